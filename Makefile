@@ -32,7 +32,7 @@ FUZZ ?=
 LAWS := tests/unit/gossip/test_replication.py tests/unit/gossip/test_rows.py tests/unit/gossip/test_codec.py
 
 .DEFAULT_GOAL := help
-.PHONY: help demo testbed test test-part test-all test-clock fuzz check bench deb rpm lock clean environment
+.PHONY: help demo testbed test test-part test-all test-clock wording fuzz check bench deb rpm lock clean environment
 
 help: ## list these targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' Makefile
@@ -62,6 +62,11 @@ test-all: ## the same with the slow ones
 test-clock: ## tests without engines, run a year from now, in another time zone and language
 	@tools/bootstrap dev
 	@$(PYTHON_BIN) -m tests.elsewhere $(PYTHON_BIN) -m pytest -n 2 -m "not slow and not engine" $(CLOCK_TESTS)
+
+wording: ## record what vacnet says in tests/wording/ again; read the difference before you commit it
+	@tools/bootstrap dev
+	rm -f tests/wording/*.txt
+	RECORD_WORDING=1 $(PYTHON_BIN) -m pytest -q -n 2 tests/unit
 
 fuzz: ## feed a factory what nobody should send: 200,000 inputs, or FUZZ="--inputs N --seconds S --seed X"
 	@tools/bootstrap dev

@@ -28,6 +28,8 @@ settings.register_profile(
 )
 settings.load_profile("vacnet")
 
+pytest.register_assert_rewrite("tests.wording")
+
 _LONGEST = "tests/simulation/test_storms.py"
 _TOGETHER = ("tests/integration/docker/", "tests/integration/libvirt/", "tests/integration/testbed/")
 

@@ -23,6 +23,7 @@ from vacnet.agent import claims
 from vacnet.agent.claims import RoomDemand
 from vacnet.agent.scheduler import Scheduler
 from vacnet.decide.shares import Quota
+from vacnet.view.why import why_of
 
 Patch = pytest.MonkeyPatch
 LIVES = 1200
@@ -94,7 +95,7 @@ def test_a_pencil_finds_the_same_quota():
 
     def look(world):
         for node in world.nodes:
-            why = node.agent.why("large", node.now)  # type: ignore[union-attr]
+            why = why_of(node.agent, "large", node.now)  # type: ignore[union-attr]
             facts = _plain(why)
             wrongs.append(wrong(facts))
             kept.append(facts["kept"]["processors"])

@@ -6,6 +6,7 @@ import pytest
 
 from tests.simulation.decide_space import HOUR, play, target
 from tests.simulation.payloads import Scripted, says, works
+from vacnet.view.space import view_of
 
 HOSTS = 6
 BROKEN_SECONDS = 600.0
@@ -18,7 +19,7 @@ def _failing(hosts, course, seconds=HOUR / 2):
     _counts, world = play(
         lambda: {"wanted": Scripted(course)}, (wanted,), factories=hosts, processors=4, seconds=seconds
     )
-    return sum(node.agent.view(node.now).targets[0].failing for node in world.nodes)
+    return sum(view_of(node.agent, node.now).targets[0].failing for node in world.nodes)
 
 
 @pytest.mark.parametrize("code", [600, 500, 700])

@@ -13,6 +13,7 @@ from vacnet.agent.events import SettingsChanged, Stopping
 from vacnet.config.model import Proof, Target
 from vacnet.gossip.anti_entropy import AntiEntropy, Pulls
 from vacnet.outcomes import Kind
+from vacnet.view.space import view_of
 
 LOSSY = Weather(loss=0.01, delay_seconds=(0.001, 0.1))
 
@@ -160,7 +161,7 @@ def _shares(seed):
     world = run(scenario, seed)
     agent = world.nodes[0].agent
     assert isinstance(agent, Agent)
-    views = agent.view(world.clock.now).targets
+    views = view_of(agent, world.clock.now).targets
     assert sum(view.processors for view in views) >= 98
     return {view.name: view.processors for view in views}
 

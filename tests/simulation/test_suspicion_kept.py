@@ -8,6 +8,7 @@ from tests.simulation.decide_space import HOUR, play, scheduler, target
 from tests.simulation.payloads import Scripted, says, works
 from vacnet.agent.agent import Agent
 from vacnet.decide.host_failures import NOT_SUSPECTED, Suspicion
+from vacnet.view.space import view_of
 
 BROKEN = "factory1.sim.example.org"
 
@@ -20,7 +21,7 @@ def _told(world, number):
     """Return what the table of the space on a node says of the broken factory: its note and its flags."""
     node = world.nodes[number]
     assert isinstance(node.agent, Agent)
-    factory = next(one for one in node.agent.view(node.now).factories if one.name == BROKEN)
+    factory = next(one for one in view_of(node.agent, node.now).factories if one.name == BROKEN)
     return factory.note, factory.flags
 
 

@@ -12,6 +12,7 @@ from tests.simulation.pencil import wrong
 from tests.simulation.world import Scenario, Weather, run
 from vacnet.agent.agent import Agent
 from vacnet.config.model import Proof, Target
+from vacnet.view.why import why_of
 
 SECONDS = 400.0
 EVERY_SECONDS = 3.1
@@ -45,7 +46,7 @@ def _proofs(seed, check):
         for node in world.nodes:
             for target in scenario.targets:
                 agent = node.agent
-                why = agent.why(target.name, world.clock.now) if isinstance(agent, Agent) else None
+                why = why_of(agent, target.name, world.clock.now) if isinstance(agent, Agent) else None
                 if why is not None:
                     check(msgspec.json.decode(msgspec.json.encode(why)))
 

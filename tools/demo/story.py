@@ -12,8 +12,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tools.demo.server import Progress
-from vacnet.agent.view import TargetState
 from vacnet.factory.api.types import SpaceState
+from vacnet.view.types import TargetState
 
 WORKER = "demo-mandelbrot"
 """The target that takes its work from the queue."""

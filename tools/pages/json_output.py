@@ -12,7 +12,7 @@ from types import ModuleType
 
 from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet.accounting import sums
-from vacnet.agent import view
+from vacnet.agent import events
 from vacnet.cli import config, history, key, logs, pipe, support
 from vacnet.cli import health as cli_health
 from vacnet.cli import peers as cli_peers
@@ -21,10 +21,12 @@ from vacnet.console import health, peers
 from vacnet.decide import placement, shares
 from vacnet.factory.api import types
 from vacnet.simulate import result
+from vacnet.view import types as view
 
 SOURCES = (
     types,
     view,
+    events,
     history,
     sums,
     cli_health,

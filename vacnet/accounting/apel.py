@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 
 from vacnet.accounting.benchmark import benchmarks
-from vacnet.agent.view import AccountedMachine, AccountingOwner
+from vacnet.view.types import AccountedMachine, AccountingOwner
 
 V03, V04 = "v0.3", "v0.4"
 KIB = 1024

@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from vacnet.accounting.benchmark import benchmarks
-from vacnet.agent.view import AccountedMachine, AccountingOwner
+from vacnet.view.types import AccountedMachine, AccountingOwner
 
 MIB = 1 << 20
 

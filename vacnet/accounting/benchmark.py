@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from vacnet.agent.view import AccountedMachine, AccountingOwner
 from vacnet.config.model import Settings
+from vacnet.view.types import AccountedMachine, AccountingOwner
 
 UNSCORED: Mapping[str, float] = {"HEPscore23": 1.0}
 

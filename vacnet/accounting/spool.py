@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from vacnet.accounting import apel, auditor
-from vacnet.agent.view import AccountedMachine, AccountingOwner
 from vacnet.config.sections import AccountingFormat
+from vacnet.view.types import AccountedMachine, AccountingOwner
 
 FILE_MACHINES_MAX = 1000
 """APEL's messages must be smaller than 1 MB."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
-from vacnet.agent.view import AccountedMachine
+from vacnet.view.types import AccountedMachine
 
 
 def _local_time(wall: float) -> str:

@@ -23,6 +23,7 @@ from vacnet.agent.events import (
     AgentSettings,
     DatagramReceived,
     Decided,
+    Decision,
     Effect,
     Event,
     HoldOrdered,
@@ -46,18 +47,15 @@ from vacnet.agent.events import (
     Stopping,
     Woke,
 )
-from vacnet.agent.explain import explain
 from vacnet.agent.inbox import URGENT_DELAY_SECONDS, GossipInbox
 from vacnet.agent.local_target import LocalTarget, SavedTarget
-from vacnet.agent.notices import NAMESAKE_GONE
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host, Members, OwnFactoryRow, PeerContact
 from vacnet.agent.rule_versions import Rules
 from vacnet.agent.scheduler import Scheduler
-from vacnet.agent.snapshot import Snapshot
-from vacnet.agent.view import Decision, SpaceView, Why
 from vacnet.config.model import Target
 from vacnet.decide.host_failures import NOT_SUSPECTED
+from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS
 from vacnet.gossip.core import Datagram, GossipConfig
 from vacnet.gossip.protocol import Gossip
@@ -99,13 +97,16 @@ class Agent:
         self._rules = Rules()
         self._members = Members(restored.members)
         self._effects: list[Effect] = []
-        self._inbox = GossipInbox(self.scheduler, self.host, self._rules, self._members, self._effects)
+        self.activity = RecentActivity()
+        self._inbox = GossipInbox(
+            self.scheduler, self.host, self._rules, self._members, self.activity, self._effects
+        )
         self._last_rules: tuple[tuple[str, str], ...] = ()
         self.decision = Decision(now, "", ())
         self.scheduler.set_settings(settings, now)
         restore(self.scheduler, restored, now)
         for end in restored.ends:
-            self._inbox.outcomes.add(end.target, settings.factory, end.code, end.at)
+            self.activity.add_end(end.target, settings.factory, end.code, end.at)
         self.gossip.set_members([(member.name, member.address) for member in restored.members], now)
         self._follow_up(now)
 
@@ -138,14 +139,6 @@ class Agent:
         self._effects.clear()
         return effects
 
-    def view(self, now: float) -> SpaceView:
-        """Return the space as this factory sees it now."""
-        return Snapshot(self.scheduler, self.host, self._inbox.outcomes, self._inbox.starts, now).view()
-
-    def why(self, target: str, now: float) -> Why | None:
-        """Return why a target is or is not chosen here; None if it is not offered."""
-        return explain(self.scheduler, self.host, target, now)
-
     # --- events ---------------------------------------------------------------------------------------
 
     def _find(self, uuid: str) -> tuple[LocalTarget, OwnMachine] | None:
@@ -163,7 +156,7 @@ class Agent:
             case MachineStarted() if machine.started_at is None:
                 machine.silent = event.silent
                 local.begin(machine, now)
-                self._inbox.starts.add(1, now)
+                self.activity.add_starts(1, now)
             case MachineStarted() if machine.silent:
                 local.hear(machine)
             case MachineProved():
@@ -171,7 +164,7 @@ class Agent:
             case MachineEnded() if machine.unfinished:
                 local.end(machine, event.outcome, event.lived_seconds, now)
                 code = event.outcome.told_code
-                self._inbox.outcomes.add(local.target.name, self.settings.factory, code, now)
+                self.activity.add_end(local.target.name, self.settings.factory, code, now)
             case MachineNotMade():
                 local.drop(event.uuid, event.reason, event.retry_seconds, now)
             case _:
@@ -259,7 +252,10 @@ class Agent:
         self.host.update(contact, now)
         self.scheduler.unreachable, self.scheduler.alone = contact.met, not (contact.live or contact.missing)
         if conflicted and not self.host.is_conflicted:
-            fields = {"factory": self.settings.factory, "words": NAMESAKE_GONE}
+            fields = {
+                "factory": self.settings.factory,
+                "words": "the other factory with this name has been silent for a minute",
+            }
             self._effects.append(Notify("factory.conflict-over", fields))
         self.decision = self._rules.decide(self.scheduler, self.host.reasons, now)
         self._publish(now)

@@ -21,7 +21,7 @@ from random import Random
 
 import msgspec
 
-from vacnet.agent.view import Reason
+from vacnet.agent.events import Reason
 from vacnet.config.model import Target
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.placement import (

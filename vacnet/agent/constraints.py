@@ -14,10 +14,9 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.claims import OwnClaim, OwnReservation
-from vacnet.agent.events import AgentSettings, HostFacts
+from vacnet.agent.events import AgentSettings, HostFacts, Reason
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.space_target import SpaceTarget
-from vacnet.agent.view import Reason
 from vacnet.config.model import Target
 from vacnet.decide.placement import (
     GB,

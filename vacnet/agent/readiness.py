@@ -17,9 +17,8 @@ from collections.abc import Collection, Container, Iterable, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.agent.events import AgentSettings, HostFacts, MetMember, PersistMembers
+from vacnet.agent.events import AgentSettings, HostFacts, MetMember, PersistMembers, Reason
 from vacnet.agent.rule_versions import newest_rule_version
-from vacnet.agent.view import Reason
 from vacnet.gossip.constants import CONFLICT_SECONDS, SAVED_MEMBERS_MAX
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import FactoryRow, Flags

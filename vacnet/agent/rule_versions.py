@@ -15,9 +15,9 @@ from functools import partial
 
 import msgspec
 
+from vacnet.agent.events import Decision, Reason
 from vacnet.agent.scheduler import Scheduler
 from vacnet.agent.space_target import CountedMembers
-from vacnet.agent.view import Decision, Reason
 from vacnet.gossip.table import Member
 
 BY_VERSION: Mapping[int, Callable[[Scheduler, tuple[Reason, ...], float], Decision]] = {

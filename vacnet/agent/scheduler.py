@@ -30,11 +30,10 @@ from vacnet.agent.constraints import (
     StartCheck,
     first_unmet_constraint,
 )
-from vacnet.agent.events import AgentSettings, Effect, StartMachine, Ticket
+from vacnet.agent.events import AgentSettings, Decision, Effect, Reason, StartMachine, Ticket
 from vacnet.agent.local_target import LocalTarget, SavedTarget, new_local_target, without_share
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.space_target import CountedMembers, members_of, new_space_target
-from vacnet.agent.view import Decision, Reason
 from vacnet.config.model import Target
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
 from vacnet.decide.placement import (

@@ -12,7 +12,6 @@ import msgspec
 
 from vacnet.accounting.spool import FILE_FORMATS, FILE_MACHINES_MAX, new_name, publish, write
 from vacnet.accounting.sums import Sum, as_csv, sums
-from vacnet.agent.view import AccountedMachine, AccountingOwner
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, TARGET, CommandError, Exit, FactoryOptions
 from vacnet.cli.lists import unknown_target
@@ -22,6 +21,7 @@ from vacnet.console.history import HOUR, heard, history_view
 from vacnet.factory.api.client import Client
 from vacnet.factory.api.types import HISTORY_SECONDS_MAX, SCHEMA, History
 from vacnet.quantities import plural
+from vacnet.view.types import AccountedMachine, AccountingOwner
 
 By = Literal["target", "hour", "day", "outcome", "code", "kind", "factory"]
 

@@ -14,7 +14,6 @@ import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from vacnet.agent.view import FactoryState
 from vacnet.cli import output
 from vacnet.cli.app import (
     FACTORY,
@@ -35,6 +34,7 @@ from vacnet.console.model import clean
 from vacnet.console.targets import targets_view
 from vacnet.factory.api.client import Client, ClientError
 from vacnet.factory.api.types import ENDED_AFAR_MAX, ENDED_MAX, HISTORY_SECONDS_MAX, Machines, SpaceState
+from vacnet.view.types import FactoryState
 
 
 def targets(

@@ -20,7 +20,6 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from vacnet import __version__
-from vacnet.agent.view import EventState
 from vacnet.cli import output
 from vacnet.cli.app import (
     DEFAULT_OUTPUT,
@@ -44,9 +43,11 @@ from vacnet.factory.api.client import Client
 from vacnet.factory.api.types import SpaceState
 from vacnet.gossip.security import key_id
 from vacnet.quantities import plural
+from vacnet.view.space import view_of
+from vacnet.view.types import EventState
 
 if TYPE_CHECKING:
-    from vacnet.agent.recording import Replayed as Run
+    from vacnet.factory.api.recording_format import Replayed as Run
 
 EVENTS_SHOWN = 100
 """How many events are shown without --tail."""
@@ -423,7 +424,7 @@ def replay(
     """
     run = _replay(file, key, until)
     header, counts = run.header, run.counts
-    state = output.space_state(run.agent.view(run.now), header.space, header.factory, run.wall)
+    state = output.space_state(view_of(run.agent, run.now), header.space, header.factory, run.wall)
     state = msgspec.structs.replace(state, version=header.version)
     if options.json:
         facts = Facts(
@@ -445,7 +446,7 @@ def replay(
 
 
 def _replay(file: Path, key: Path | None, until: float) -> Run:
-    from vacnet.agent.recording import DivergedError, RecordingError, ThawError, entries, replay
+    from vacnet.factory.api.recording_format import DivergedError, RecordingError, ThawError, entries, replay
 
     keys = (*load_config(None).keys, *(read_named_keys(key) if key else ()))
     secrets = {key_id(one.secret): one.secret for one in keys}

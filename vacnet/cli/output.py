@@ -20,12 +20,12 @@ from typing import TYPE_CHECKING, Self, TypeVar
 import msgspec
 
 from vacnet import __version__
-from vacnet.agent.view import SpaceView
 from vacnet.cli.app import CommandError, Exit, FactoryOptions, OutputOptions, RemoteOptions
 from vacnet.console.model import View
 from vacnet.factory.api.client import Client, ClientError, default_socket
 from vacnet.factory.api.types import SpaceState
 from vacnet.quantities import duration
+from vacnet.view.types import SpaceView
 
 if TYPE_CHECKING:
     from vacnet.cli.remote import SpaceReader

@@ -21,7 +21,6 @@ from typing import Annotated
 
 import msgspec
 
-from vacnet.agent.notices import STOP_ONE
 from vacnet.cli import files, output
 from vacnet.cli.app import (
     DEFAULT_OUTPUT,
@@ -48,6 +47,7 @@ from vacnet.gossip.messages import Address, Hello, Type, Welcome
 from vacnet.gossip.observer import ObserverSession
 from vacnet.gossip.security import Key, Rejected
 from vacnet.quantities import plural
+from vacnet.view.notices import STOP_ONE
 
 
 class PeersChanged(msgspec.Struct, frozen=True, kw_only=True):

@@ -19,7 +19,6 @@ from typing import NoReturn, Self
 
 import msgspec
 
-from vacnet.agent.snapshot import ObserverView
 from vacnet.cli.app import CommandError, Exit, RemoteOptions
 from vacnet.cli.files import LoadedConfig, load_config, read_named_keys
 from vacnet.cli.output import space_state
@@ -30,6 +29,7 @@ from vacnet.gossip.core import Datagram
 from vacnet.gossip.messages import Address, Topic
 from vacnet.gossip.observer import Observer, QueryClient
 from vacnet.gossip.security import Key, KeyRing, Rejected, Role
+from vacnet.view.space import ObserverView
 
 # --- addresses and keys -----------------------------------------------------------------------------
 

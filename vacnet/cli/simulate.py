@@ -19,7 +19,6 @@ import msgspec
 from cyclopts import Parameter
 from msgspec.structs import replace
 
-from vacnet.agent.view import MachineState, TargetState
 from vacnet.cli.app import LOCAL, CommandError, Exit, FactoryOptions
 from vacnet.cli.files import load_config, read_scenario_file
 from vacnet.cli.output import SimulationProgress, client_for, print_message, print_table
@@ -32,6 +31,7 @@ from vacnet.quantities import duration, plural
 from vacnet.simulate.result import result_of
 from vacnet.simulate.scenario import FACTORIES_MAX, Site, read_site
 from vacnet.simulate.vac3 import RULES
+from vacnet.view.types import MachineState, TargetState
 
 
 def simulate(

@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Annotated, Literal, NoReturn, Self
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from vacnet.agent.view import EventState, MachineState
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, NO_PEERS, CommandError, Exit, FactoryOptions, RemoteOptions
 from vacnet.cli.orders import sudo_user
@@ -32,6 +31,7 @@ from vacnet.console.space import space_view
 from vacnet.factory.api import types
 from vacnet.factory.api.client import FAILED, NO_INPUT, ClientError
 from vacnet.factory.api.types import Machines, SpaceState
+from vacnet.view.types import EventState, MachineState
 
 if TYPE_CHECKING:
     from vacnet.console.dashboard.data import Source

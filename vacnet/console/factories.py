@@ -11,10 +11,10 @@ from collections.abc import Collection, Iterable
 import msgspec
 
 from vacnet import quantities
-from vacnet.agent.view import FactoryState
 from vacnet.console import model
 from vacnet.console.model import STALE_SECONDS, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.factory.api.types import SpaceState
+from vacnet.view.types import FactoryState
 
 LOAD_HIGH = 1.25
 """The load per processor above which a load is marked; it is the default of `overload_per_processor`."""

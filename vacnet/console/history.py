@@ -13,12 +13,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 import msgspec
 
 from vacnet import quantities
-from vacnet.agent.view import TallyState
 from vacnet.console import model
 from vacnet.console.model import EMPTY, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
 from vacnet.factory.api.types import History, SpaceState
 from vacnet.outcomes import means
+from vacnet.view.types import TallyState
 
 HOUR = 3600.0
 SHORTEST_SECONDS = 60.0

@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from vacnet import quantities
-from vacnet.agent.view import EventState, MachineState
 from vacnet.console import model
 from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
 from vacnet.factory.api.types import Machines
+from vacnet.view.types import EventState, MachineState
 
 # --- `vacnet machines` -------------------------------------------------------------------------------------
 

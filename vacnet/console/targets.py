@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from vacnet.agent.view import OutcomeState, TargetState
 from vacnet.console import model
 from vacnet.console.model import STALE_SECONDS, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.factory.api.types import SpaceState
+from vacnet.view.types import OutcomeState, TargetState
 
 
 class OutcomeSign(msgspec.Struct, frozen=True):

@@ -13,12 +13,13 @@ from collections.abc import Callable, Mapping, Sequence
 from textwrap import wrap
 from typing import TypeVar
 
-from vacnet.agent.view import FactoryCounts, HoldFacts, Reason, RoomFacts, Why
+from vacnet.agent.events import Reason
 from vacnet.console import model
 from vacnet.decide.shares import Choice, Deficit
 from vacnet.decide.tickets import NO_CAP, RANK_SECONDS, RANKS_IN_TURN
 from vacnet.factory.api.types import DecisionState
 from vacnet.quantities import duration, plural
+from vacnet.view.types import FactoryCounts, HoldFacts, RoomFacts, Why
 
 INDENT = 9
 GAP = "  "

@@ -23,7 +23,6 @@ import msgspec
 from vacnet.accounting import apel
 from vacnet.accounting.benchmark import why_unscored
 from vacnet.accounting.spool import FILE_FORMATS, FILE_MACHINES_MAX, FileFormat, new_name, publish, write
-from vacnet.agent.view import AccountedMachine, AccountingOwner
 from vacnet.config.model import Settings
 from vacnet.record.accounting import (
     SpoolState,
@@ -35,6 +34,7 @@ from vacnet.record.accounting import (
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
 from vacnet.record.writer import Step, WritePriority
+from vacnet.view.types import AccountedMachine, AccountingOwner
 
 T = TypeVar("T")
 

@@ -32,7 +32,6 @@ from vacnet.agent.events import (
     SettingsChanged,
     Stopping,
 )
-from vacnet.agent.notices import OTHER_VERSION, stranger_lines
 from vacnet.config.model import Problem, Settings
 from vacnet.config.peers_file import Peer
 from vacnet.config.show import until_restart
@@ -57,7 +56,7 @@ from vacnet.factory.settings import NO_KEY, Read, for_agent, overrides_in_force,
 from vacnet.factory.systemd import feed_watchdog, tell_systemd
 from vacnet.factory.targets import TargetCatalog
 from vacnet.factory.udp import Endpoint, Losses
-from vacnet.factory.vacquery import VacResponder
+from vacnet.factory.vacquery.server import VacResponder
 from vacnet.fetch.downtimes import Downtimes
 from vacnet.fetch.fetcher import Fetcher
 from vacnet.fetch.pipes import PipePoller
@@ -68,6 +67,7 @@ from vacnet.machines.manager import MachineManager
 from vacnet.quantities import plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
+from vacnet.view.notices import OTHER_VERSION, stranger_lines
 
 BROKEN_TOLD_MAX = 10
 """How many datagrams that crashed the agent are logged with a traceback. All of them are counted."""

@@ -22,7 +22,6 @@ from prometheus_client import Histogram
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Event
-from vacnet.agent.view import FactoryState, MachineState
 from vacnet.decide.backoff import WindowState
 from vacnet.factory.api.answers import CONDITIONS, TOPICS
 from vacnet.factory.api.types import SpaceState
@@ -33,6 +32,7 @@ from vacnet.machines.lifecycle import State
 from vacnet.outcomes import Kind
 from vacnet.record.machines import COUNTED_AS_ENDED, NOT_MADE, STARTED
 from vacnet.record.rows import Count, RecordError
+from vacnet.view.types import FactoryState, MachineState
 
 GONE_SECONDS = 3600.0
 """For so long after its last machine the counts of a target that is no longer offered are reported."""

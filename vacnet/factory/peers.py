@@ -20,7 +20,6 @@ import msgspec
 import psutil
 
 from vacnet.agent.events import PeersChanged
-from vacnet.agent.view import FactoryState
 from vacnet.config.peers_file import Peer
 from vacnet.config.text import explain_resolver_error, format_address, is_loopback, parse_address
 from vacnet.factory.api.types import KeyState, PeerState
@@ -28,6 +27,7 @@ from vacnet.factory.host import boot_seconds
 from vacnet.gossip.messages import Address
 from vacnet.gossip.security import KeyRing
 from vacnet.gossip.table import Member, Table
+from vacnet.view.types import FactoryState
 
 OWN_ADDRESSES_SECONDS = 60.0
 """How long the host's own addresses are cached. They change rarely, but every answer needs them."""

@@ -325,7 +325,9 @@ def status_error(response: aiohttp.ClientResponse, proxy: str) -> UnavailableErr
     words = f"{who} answered with status {response.status} {phrase if phrase.isprintable() else ''}".rstrip()
     if response.status in GONE_STATUSES and who == "the server":
         return WithdrawnError(words)
-    return UnavailableError(words, _retry_after(response.headers) if response.status in ASKS_TO_WAIT else 0.0)
+    return UnavailableError(
+        words, retry_seconds=_retry_after(response.headers) if response.status in ASKS_TO_WAIT else 0.0
+    )
 
 
 def _is_by_proxy(headers: Mapping[str, str]) -> bool:

@@ -275,7 +275,7 @@ class FetchedImages:
             self._files.drop_part(address)
             if validators != Validators():  # so that it is not downloaded again until it changes
                 self._files.remember(address, replace(cached, validators=validators))
-            raise UnavailableError(str(error), NO_IMAGE_SECONDS) from None
+            raise UnavailableError(str(error), retry_seconds=NO_IMAGE_SECONDS) from None
 
     async def _report_progress(self, address: Address, progress: DownloadProgress) -> None:
         while True:

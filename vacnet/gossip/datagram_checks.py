@@ -19,11 +19,13 @@ import math
 
 import msgspec
 
+from vacnet.config.text import format_address
 from vacnet.gossip import constants
 from vacnet.gossip.core import Core, TokenBucket, WrongKey
 from vacnet.gossip.messages import SHAPES, Address, Type
 from vacnet.gossip.security import NOBODY, Header, Key, Reject, Rejected, Role, open_body, unpack_header
 from vacnet.gossip.table import Link, Member
+from vacnet.problems import Problem
 
 GREETINGS = frozenset({Type.HELLO, Type.WELCOME, Type.QUERY, Type.ANSWER})
 """Accepted from a sender that is not validated."""
@@ -134,6 +136,28 @@ class RateLimiter:
         constants.make_room(self._by_address, constants.OBSERVERS_MAX)
         self._by_address[address] = bucket
         return bool(bucket.take(now) and self._all.take(now))
+
+
+REFUSALS = {
+    Reject.KEY: Problem(
+        "key.unknown",
+        "the factory there uses a key that this factory does not have",
+        "if both belong to the same space, one of them has the wrong key: on its host, run `vacnet key add "
+        "FILE` with the right key, then `vacnet key use ID` with the ID shown. If they belong to different "
+        "spaces, remove this host from the other factory's peers file",
+    ),
+    Reject.TAG: Problem(
+        "key.other-space",
+        "the factory there has one of our keys, but its datagrams fail authentication",
+        "most likely its [space] name differs from ours: make the names match, and restart the factory whose "
+        "settings you changed. If the names already match, the datagrams are damaged or forged",
+    ),
+}
+
+
+def refusal(address: Address, reason: Reject) -> Problem:
+    """Explain why datagrams from an address are refused, for somebody who finds it in a log."""
+    return REFUSALS[reason].about(f"datagrams from {format_address(*address)} are refused")
 
 
 class UnknownKeySender(msgspec.Struct, frozen=True):

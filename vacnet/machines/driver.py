@@ -15,28 +15,28 @@ import msgspec
 
 from vacnet.config.model import Model, Target
 from vacnet.machines.spec import Spec
+from vacnet.problems import Problem, ProblemError
 
 
-class StartFailedError(Exception):
+class StartFailedError(ProblemError):
     """The engine could not start the machine, and the host is to blame. The text is the engine's error."""
 
 
-class NoProgramError(Exception):
+class NoProgramError(ProblemError):
     """What the machine should run is not a program on any host, and the target is to blame."""
 
 
-class UnavailableError(Exception):
-    """An engine, an image or a file is unavailable, so no machine is created for now.
-
-    The text tells an admin why.
-    """
+class UnavailableError(ProblemError):
+    """An engine, an image or a file is unavailable, so no machine is created for now."""
 
     not_installed = False
     """The host does not have this engine, so no machine is running on it."""
 
-    def __init__(self, message: str, retry_seconds: float = 0.0) -> None:
+    def __init__(
+        self, code: str | Problem, text: str = "", remedy: str = "", *, retry_seconds: float = 0.0
+    ) -> None:
         """`retry_seconds` is how long a server asked clients to wait, or 0 if it did not say."""
-        super().__init__(message)
+        super().__init__(code, text, remedy)
         self.retry_seconds = retry_seconds
 
 

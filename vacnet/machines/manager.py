@@ -13,9 +13,8 @@ from pathlib import Path
 
 from vacnet.agent.events import Event as AgentEvent
 from vacnet.agent.events import Notify, PastEnd, RestoredMachine, StartMachine
-from vacnet.agent.inbox import OUTCOMES_KEPT
-from vacnet.agent.view import MachineState
 from vacnet.config.model import Model
+from vacnet.gossip.activity import ENDS_KEPT
 from vacnet.gossip.rows import initial_window
 from vacnet.machines import directory
 from vacnet.machines.driver import Driver, NoDriver
@@ -34,6 +33,7 @@ from vacnet.machines.spec import CONSOLE, Clock, HostIdentity, Sources, Spec, ma
 from vacnet.machines.steps import Steps
 from vacnet.machines.worker import MachineWorker, Workers
 from vacnet.record.store import Record
+from vacnet.view.types import MachineState
 
 GB = 1_000_000_000
 CHECKS_MAX = 10
@@ -120,9 +120,7 @@ class MachineManager:
     async def last_ends(self) -> tuple[PastEnd, ...]:
         """The last machines of each target that ended, so that a restarted factory can show them."""
         now = self._context.now()
-        return tuple(
-            describe_past_end(end, now) for end in await self._context.record.last_ends(OUTCOMES_KEPT)
-        )
+        return tuple(describe_past_end(end, now) for end in await self._context.record.last_ends(ENDS_KEPT))
 
     async def run(self) -> None:
         """Manage the machines until cancelled; they keep running afterwards."""

@@ -10,7 +10,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from vacnet.agent.view import Decision, EventState
+from vacnet.agent.events import Decision
+from vacnet.view.types import EventState
 
 CUT_EVERY = 64
 """Old rows are deleted once for so many new ones, so a table may exceed its limit by this number."""

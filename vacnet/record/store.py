@@ -21,8 +21,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 import structlog
 
-from vacnet.agent.events import MetMember
-from vacnet.agent.view import Decision, TallyState
+from vacnet.agent.events import Decision, MetMember
 from vacnet.decide.host_failures import Suspicion
 from vacnet.gossip.rows import BackoffWindow
 from vacnet.record import events_and_decisions, state
@@ -34,6 +33,7 @@ from vacnet.record.lock import lock_directory
 from vacnet.record.rows import Column, NameMismatchError, NotWrittenError, RecordError
 from vacnet.record.state import Clocks
 from vacnet.record.writer import Step, WritePriority, Writer
+from vacnet.view.types import TallyState
 
 T = TypeVar("T")
 P = ParamSpec("P")

@@ -18,6 +18,7 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
     Decided,
+    Decision,
     KeysChanged,
     MachineEnded,
     Notify,
@@ -25,12 +26,14 @@ from vacnet.agent.events import (
     SettingsChanged,
     StartMachine,
 )
-from vacnet.agent.view import Decision, SpaceView, Why
 from vacnet.config.model import Target
 from vacnet.gossip.messages import Address
 from vacnet.simulate.node import Clock, Network, Node
 from vacnet.simulate.result import RunLog
 from vacnet.simulate.scenario import Site, workloads
+from vacnet.view.space import view_of
+from vacnet.view.types import SpaceView, Why
+from vacnet.view.why import why_of
 
 SPACE = "sim.example.org"
 PORT = 8884
@@ -189,7 +192,7 @@ class WatchedAgents:
 
     def view(self) -> SpaceView:
         """Return the space as the first factory sees it."""
-        return self._agent().view(self.clock.now)
+        return view_of(self._agent(), self.clock.now)
 
     def machines(self, factory: str) -> list[WatchedMachine]:
         """Return the machines of a factory."""
@@ -212,7 +215,7 @@ class WatchedAgents:
 
     def why(self, target: str) -> Why | None:
         """Return why the first factory starts machines of a target or not."""
-        return self._agent().why(target, self.clock.now)
+        return why_of(self._agent(), target, self.clock.now)
 
     def _agent(self) -> Agent:
         agent = self._space.nodes[0].agent

@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from vacnet import quantities
 from vacnet.agent.events import Notify
-from vacnet.agent.view import FactoryState, OutcomeState, SpaceView, TargetState
 from vacnet.config.model import Target
 from vacnet.simulate.agents import EVENTS_KEPT, SPACE, WatchedMachine
 from vacnet.simulate.node import Clock, outcome_of
 from vacnet.simulate.scenario import Hosts, Site, Workload, workloads
+from vacnet.view.types import FactoryState, OutcomeState, SpaceView, TargetState
 
 TICKETS = 64
 """A target with this many tickets is open."""

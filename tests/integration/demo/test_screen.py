@@ -8,8 +8,8 @@ from tools.demo.picture import Canvas
 from tools.demo.screen import TerminalScreen
 from tools.demo.server import Progress
 from tools.demo.story import Observation
-from vacnet.agent.view import FactoryState
 from vacnet.factory.api.types import SpaceState
+from vacnet.view.types import FactoryState
 
 PROGRESS = Progress(waiting=0, leased=0, done=0, total=4, drained=True, takers=0)
 

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 from tools.demo.server import Progress
 from tools.demo.story import STORY, WORKER, Action, Observation, Story
-from vacnet.agent.view import FactoryState, TargetState
 from vacnet.factory.api.types import SpaceState
+from vacnet.view.types import FactoryState, TargetState
 
 NOTHING_YET = Progress(waiting=0, leased=0, done=0, total=4, drained=True, takers=0)
 

@@ -9,8 +9,8 @@ import pytest
 
 from tests.integration.factory.test_drain import vacnet
 from tools.space.space import Member, Space, until
-from vacnet.agent.view import TargetState
 from vacnet.factory.api.client import ClientError
+from vacnet.view.types import TargetState
 
 PATIENCE_SECONDS = 120.0
 

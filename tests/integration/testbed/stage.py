@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from tools.space.settings import write_file
 from tools.space.space import until
 from tools.testbed import Node, Testbed
-from vacnet.agent.view import MachineState, TargetState
 from vacnet.factory.api.client import ClientError
+from vacnet.view.types import MachineState, TargetState
 
 PATIENCE_SECONDS = 120.0
 QUIET = "[factory]\ndraining = true\n"

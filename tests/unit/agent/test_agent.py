@@ -22,6 +22,8 @@ from vacnet.agent.events import (
 from vacnet.config.model import Proof, Target
 from vacnet.gossip.rows import BackoffWindow, TargetRow
 from vacnet.outcomes import Ending, Policy, judge
+from vacnet.view.space import view_of
+from vacnet.view.why import why_of
 
 NOW = 1000.0
 
@@ -50,7 +52,7 @@ def _machine(target="work", processors=3):
 
 
 def _free(agent):
-    return agent.view(NOW).factories[0].processors_free
+    return view_of(agent, NOW).factories[0].processors_free
 
 
 def _starts(agent):
@@ -70,7 +72,7 @@ def test_its_processors_are_taken_at_once_and_once_only():
     assert _free(agent) == 1
     agent.handle(MachineAdopted(_machine()), NOW)
     assert _free(agent) == 1
-    assert agent.view(NOW).targets[0].machines_running == 1
+    assert view_of(agent, NOW).targets[0].machines_running == 1
 
 
 def test_nothing_is_started_on_the_room_that_it_has():
@@ -84,7 +86,7 @@ def test_a_target_that_is_not_offered_any_more_counts_too():
     agent = _agent()
     agent.handle(MachineAdopted(_machine("gone")), NOW)
     assert _free(agent) == 1
-    assert {target.name for target in agent.view(NOW).targets} == {"work", "gone"}
+    assert {target.name for target in view_of(agent, NOW).targets} == {"work", "gone"}
 
 
 def test_its_end_gives_the_room_back_and_counts():
@@ -93,7 +95,7 @@ def test_its_end_gives_the_room_back_and_counts():
     outcome = judge(Ending(lived_seconds=40.0, message=b"200 done\n"), Policy(fizzle_seconds=600))
     agent.handle(MachineEnded("u-1", outcome, 40.0), NOW + 1)
     assert _free(agent) == 4
-    assert [one.code for one in agent.view(NOW + 1).targets[0].outcomes] == [200]
+    assert [one.code for one in view_of(agent, NOW + 1).targets[0].outcomes] == [200]
 
 
 @pytest.mark.parametrize(("news", "urgent"), [({}, False), ({"claim": 0}, True), ({"tickets": 1}, True)])
@@ -106,7 +108,7 @@ def test_who_lacks_room_is_told_which_target_has_it_and_until_when():
     agent = _agent()
     agent.handle(MachineAdopted(replace(_machine("atlas", processors=4), deadline_at=NOW + 3600.0)), NOW)
     agent.handle(SettingsChanged(_settings(1.0)), NOW + 1.0)
-    why = agent.why("work", NOW + 1.0)
+    why = why_of(agent, "work", NOW + 1.0)
     assert why.reason.rule == "fit.none"
     assert [(one.target, one.processors) for one in why.holders] == [("atlas", 4)]
     assert why.room_in == 3599.0

@@ -17,6 +17,7 @@ from vacnet.agent.events import (
 )
 from vacnet.config.model import Model, Target
 from vacnet.decide.placement import Resources, fits
+from vacnet.view.why import why_of
 
 GIB = 1 << 30
 
@@ -38,7 +39,7 @@ def test_what_never_fits_is_told_with_what_the_host_has(processors, memory_gib, 
     )
     agent = Agent(settings, Restored(epoch=1, instance=bytes(8)), KeysChanged(()), Random(1), 0.0)
     agent.handle(HostChanged(HostFacts()), 0.0)
-    why = agent.why("large", 0.0)
+    why = why_of(agent, "large", 0.0)
     assert why is not None
     assert why.reason is not None
     told = why.reason.words if why.reason.rule == "fit.never" else ""
@@ -66,7 +67,7 @@ def _beside_a_machine(target, *others, size=1, deadline_at=None):
     )
     agent.handle(MachineAdopted(machine), 0.0)
     agent.handle(HostChanged(HostFacts(deadline_at=deadline_at)), 0.0)
-    why = agent.why(target.name, 0.0)
+    why = why_of(agent, target.name, 0.0)
     assert why is not None
     assert why.reason is not None
     return why.reason.words
@@ -102,7 +103,7 @@ def _unmet(target, facts):
     agent = Agent(settings, Restored(epoch=1, instance=bytes(8)), KeysChanged(()), Random(1), 0.0)
     agent.handle(HostChanged(facts), 0.0)
     agent.handle(HostChanged(facts), 60.0)
-    why = agent.why(target.name, 60.0)
+    why = why_of(agent, target.name, 60.0)
     assert why is not None
     return why.reason.rule if why.reason else ""
 

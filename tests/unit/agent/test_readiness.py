@@ -15,6 +15,7 @@ from vacnet.agent.events import (
     MetMember,
     PeersChanged,
     PersistMembers,
+    Reason,
     Restored,
     Send,
     SettingsChanged,
@@ -22,7 +23,6 @@ from vacnet.agent.events import (
     Woke,
 )
 from vacnet.agent.readiness import ANNOUNCE_SECONDS, SETTLE_SECONDS, Host, OwnFactoryRow, PeerContact
-from vacnet.agent.view import Reason
 from vacnet.gossip import constants
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import Flags

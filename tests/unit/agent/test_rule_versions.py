@@ -11,12 +11,12 @@ from tests.unit.gossip.net import space
 from vacnet.agent import rule_versions
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, HostChanged, HostFacts, KeysChanged, Restored, Woke
-from vacnet.agent.inbox import RecentOutcomes, RecentStarts
 from vacnet.agent.readiness import Host
 from vacnet.agent.rule_versions import Rules
 from vacnet.agent.scheduler import Scheduler
-from vacnet.agent.snapshot import Snapshot
+from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.rows import FactoryRow
+from vacnet.view.space import Snapshot
 
 SETTINGS = AgentSettings(space="s", factory="f0", processors=4)
 
@@ -52,7 +52,7 @@ def _decided(net):
 def _view(net):
     scheduler = Scheduler(SETTINGS, net.gossip("f0").table, Random(0))
     host = Host(SETTINGS, net.now)
-    return Snapshot(scheduler, host, RecentOutcomes(), RecentStarts(), net.now).view()
+    return Snapshot(scheduler, host, RecentActivity(), net.now).view()
 
 
 def test_one_factory_that_was_not_updated_holds_the_space_to_its_rule_until_it_is(net):

@@ -21,6 +21,7 @@ from vacnet.agent.events import (
 from vacnet.config.model import Target
 from vacnet.gossip.rows import BackoffWindow, Hold
 from vacnet.outcomes import Ending, Policy, judge
+from vacnet.view.space import view_of
 
 NOW = 1000.0
 DONE = judge(Ending(lived_seconds=40.0, message=b"200 done\n"), Policy(fizzle_seconds=600))
@@ -57,7 +58,7 @@ def _machine(*, ended=False):
 
 
 def _shown(agent):
-    return [target.name for target in agent.view(NOW).targets]
+    return [target.name for target in view_of(agent, NOW).targets]
 
 
 def _told(agent):
@@ -109,7 +110,7 @@ def test_a_machine_of_a_target_that_was_never_offered_takes_it_along():
     agent = _agent("other")
     agent.handle(MachineAdopted(_machine()), NOW)
     assert _shown(agent) == ["other", "work"]
-    other, work = agent.view(NOW).targets
+    other, work = view_of(agent, NOW).targets
     assert other.words == "target_share is 0, so no machines will start"
     assert work.words == "the target's definition is missing or invalid, so no more machines will start"
     agent.handle(ENDS[0], NOW + 1)

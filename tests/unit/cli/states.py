@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from tests.unit.cli.canned import LOG
 from tests.unit.console import past, scenes
 from tests.unit.console.test_console_why import GROWING, IDLE, NAMES, SCENES
-from vacnet.agent.view import Reason, Why
+from vacnet.agent.events import Reason
 from vacnet.factory.api.types import (
     DrainState,
     ErrorAnswer,
@@ -21,6 +21,7 @@ from vacnet.factory.api.types import (
     Stopped,
     WhyState,
 )
+from vacnet.view.types import Why
 
 LATER_SECONDS = 60.0
 """So far ahead is the clock of a factory, so that no answer is old when it is shown."""

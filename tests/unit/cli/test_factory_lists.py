@@ -9,7 +9,8 @@ import re
 import msgspec
 import pytest
 
-from tests.unit.console import goldens, scenes
+from tests import wording
+from tests.unit.console import scenes
 from vacnet.cli.lists import ACL, prometheus_targets, squid_lines, without_address
 
 LABEL = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
@@ -85,9 +86,9 @@ def test_a_name_that_was_never_heard_cannot_keep_squid_from_its_start():
 
 
 def test_the_lists_look_as_they_did():
-    goldens.check("factories-squid", "".join(f"{line}\n" for line in squid_lines(MIXED)))
+    wording.check_named("factories-squid", "".join(f"{line}\n" for line in squid_lines(MIXED)))
     told = msgspec.json.format(msgspec.json.encode(prometheus_targets(MIXED)), indent=2).decode()
-    goldens.check("factories-prometheus-sd", told + "\n")
+    wording.check_named("factories-prometheus-sd", told + "\n")
 
 
 def test_a_space_of_nobody_is_an_empty_list():

@@ -10,9 +10,10 @@ import sys
 import msgspec
 import pytest
 
+from tests import wording
 from tests.unit.cli.canned import answering, answers
 from tests.unit.cli.conftest import ROOT
-from tests.unit.console import goldens, scenes
+from tests.unit.console import scenes
 from vacnet.cli import files
 from vacnet.cli.app import LOCAL, Exit
 from vacnet.cli.output import CLEAR, Waiting, client_for, print_message
@@ -64,7 +65,7 @@ def test_every_help_gives_an_example_or_the_first_steps(vacnet, command):
     done = vacnet(*command.split(), "--help", COLUMNS="80")
     assert (done.returncode, done.stderr) == (0, "")
     assert f"Example: vacnet {command}" in done.stdout or (not command and "First steps" in done.stdout)
-    goldens.check(f"help-{command.replace(' ', '-') or 'vacnet'}", done.stdout)
+    wording.check_named(f"help-{command.replace(' ', '-') or 'vacnet'}", done.stdout)
 
 
 def test_without_a_terminal_the_space_is_printed_once_and_uncut(vacnet, daemon):

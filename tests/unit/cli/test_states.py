@@ -1,12 +1,13 @@
-"""What each command says in each state of a space, and where no factory answers, as goldens."""
+"""What each command says in each state of a space, and where no factory answers."""
 
 import re
 
 import pytest
 
+from tests import wording
 from tests.unit.cli import states
 from tests.unit.cli.canned import answering
-from tests.unit.console import goldens, past, scenes
+from tests.unit.console import past, scenes
 from tests.unit.console.drawn import drawn
 from vacnet.cli import files, health
 from vacnet.cli.app import FactoryOptions, build
@@ -33,7 +34,7 @@ COMMANDS = {
 }
 """Those whose words are not a table of one width alone."""
 TABLES = frozenset({"space", "targets", "factories", "machines", "history", "accounting", "peers list"})
-"""With goldens at several widths in tests/unit/console."""
+"""Recorded at several widths in tests/unit/console."""
 LOOKS_AT_HOST = {
     "doctor": "below, as far as it asks the factory; of the host in test_host_checks.py",
     "support": "test_host_checks.py",
@@ -69,7 +70,7 @@ def test_a_command_says_what_it_did_in_every_state(vacnet, short_path, tmp_path,
         told.append(f"== {state}: exits with {done.returncode}\n{done.stdout.rstrip()}\n{streams}")
     text = f"$ vacnet {COMMANDS[command]}\n\n" + "\n".join(told)
     text = text.replace(str(tmp_path), "HOME").replace(str(short_path), "/run/vacnet")
-    goldens.check(f"states-{command}", _of_any_time(text))
+    wording.check_named(f"states-{command}", _of_any_time(text))
 
 
 def _of_any_time(text):
@@ -86,7 +87,7 @@ def test_the_doctor_says_what_the_factory_suffers_from_in_every_state(short_path
         with answering(short_path / "control.sock", states.answers(state)) as socket:
             found = tuple(health.check_factory(settings, FactoryOptions(socket=socket)))
         told.append(f"== {state}\n{drawn(doctor_view(Diagnosis(findings=found)), 80)}")
-    goldens.check("states-doctor-factory", "\n".join(told))
+    wording.check_named("states-doctor-factory", "\n".join(told))
 
 
 def test_the_doctor_does_not_advise_to_run_the_doctor(short_path):
@@ -143,4 +144,4 @@ def test_without_a_daemon_each_command_says_in_one_line_what_to_do(vacnet, tmp_p
         told += [f"$ vacnet {words}   # exits with {done.returncode}", *lines]
     text = "".join(f"{line}\n" for line in told).replace(str(tmp_path), "/run/vacnet")
     assert "Traceback" not in text
-    goldens.check("no-daemon", text)
+    wording.check_named("no-daemon", text)

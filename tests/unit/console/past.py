@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.unit.console.scenes import GIB, NOW
 from vacnet.agent.readiness import ISOLATED
-from vacnet.agent.view import EventState, TallyState
 from vacnet.factory.api.types import Condition, Events, Health, HealthNumbers, History
+from vacnet.view.types import EventState, TallyState
 
 HOUR = 3600.0
 THIS_HOUR = NOW // HOUR * HOUR

@@ -5,12 +5,12 @@ from __future__ import annotations
 import msgspec
 
 from vacnet.agent.readiness import ISOLATED
-from vacnet.agent.view import FactoryState, MachineState, OutcomeState, TargetState
 from vacnet.factory.api.types import Machines, Peers, PeerState, SpaceState
 from vacnet.factory.peers import NEVER_HEARD
+from vacnet.view.types import FactoryState, MachineState, OutcomeState, TargetState
 
 VERSION = "0.1.0"
-"""Of all factories in the scenes; the goldens were drawn with it."""
+"""Of all factories in the scenes; the recorded screens were drawn with it."""
 NOW = 1_795_521_781.0
 """2026-11-24 12:03:01 UTC."""
 

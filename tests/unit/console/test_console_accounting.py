@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.unit.console import goldens, scenes
+from tests import wording
+from tests.unit.console import scenes
 from tests.unit.console.drawn import drawn
 from vacnet.accounting.sums import Sum
 from vacnet.console.accounting import accounting_view
@@ -25,4 +26,4 @@ SUMS = (
 @pytest.mark.parametrize("sums", [SUMS, SUMS[:1], ()], ids=["several", "one", "none"])
 def test_it_looks_as_it_did(sums, width, request):
     view = accounting_view("vac01.example.org", scenes.NOW - 30 * 24 * HOUR, scenes.NOW, sums, "group")
-    goldens.check(f"accounting-{request.node.callspec.id}", drawn(view, width))
+    wording.check_named(f"accounting-{request.node.callspec.id}", drawn(view, width))

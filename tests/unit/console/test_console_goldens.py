@@ -7,7 +7,8 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
-from tests.unit.console import goldens, scenes
+from tests import wording
+from tests.unit.console import scenes
 from tests.unit.console.drawn import drawn
 from vacnet.console.factories import factories_view
 from vacnet.console.machines import machines_view
@@ -31,13 +32,13 @@ OF_SPACE: dict[str, Callable[[SpaceState, float], View]] = {
 @pytest.mark.parametrize("command", OF_SPACE)
 def test_a_view_of_the_space_looks_as_it_did(command, scene, width):
     view = OF_SPACE[command](scenes.SPACES[scene], scenes.NOW)
-    goldens.check(f"{command}-{scene}-{width}", drawn(view, width))
+    wording.check_named(f"{command}-{scene}-{width}", drawn(view, width))
 
 
 @pytest.mark.parametrize("width", WIDTHS)
 @pytest.mark.parametrize("scene", scenes.MACHINES)
 def test_the_machines_look_as_they_did(scene, width):
-    goldens.check(
+    wording.check_named(
         f"machines-{scene}-{width}", drawn(machines_view(scenes.MACHINES[scene], scenes.NOW), width)
     )
 
@@ -45,7 +46,7 @@ def test_the_machines_look_as_they_did(scene, width):
 @pytest.mark.parametrize("width", WIDTHS)
 @pytest.mark.parametrize("scene", scenes.PEERS)
 def test_the_peers_look_as_they_did(scene, width):
-    goldens.check(f"peers-{scene}-{width}", drawn(peers_view(scenes.PEERS[scene], scenes.NOW), width))
+    wording.check_named(f"peers-{scene}-{width}", drawn(peers_view(scenes.PEERS[scene], scenes.NOW), width))
 
 
 def test_what_is_wrong_with_the_file_stands_above_it_and_nobody_is_told_to_add_to_it():
@@ -58,7 +59,7 @@ def test_what_is_wrong_with_the_file_stands_above_it_and_nobody_is_told_to_add_t
 @pytest.mark.parametrize("width", WIDTHS)
 def test_the_peers_of_the_file_alone_look_as_they_did(width):
     view = listed_view(("vac02.example.org", "vac03.example.org:5996"), "/etc/vacnet/peers.toml")
-    goldens.check(f"peers-no-daemon-{width}", drawn(view, width))
+    wording.check_named(f"peers-no-daemon-{width}", drawn(view, width))
 
 
 EVERY_VIEW: dict[str, View] = {
@@ -105,14 +106,14 @@ def _check_ascii(name, view):
     told = drawn(view, 80, ascii_signs=True)
     assert told.isascii()
     assert max(map(len, told.splitlines())) <= 80
-    goldens.check(f"{name}-80-ascii", told)
+    wording.check_named(f"{name}-80-ascii", told)
 
 
 def test_a_space_whose_factory_no_longer_answers_says_so_above_all():
     view = space_view(
         scenes.HEALTHY, scenes.NOW + 42, trouble="no factory is listening on /run/vacnet/control.sock"
     )
-    goldens.check("space-no-daemon-80", drawn(view, 80))
+    wording.check_named("space-no-daemon-80", drawn(view, 80))
 
 
 def test_of_whom_nothing_is_taken_stands_above_the_peers():

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.console import goldens, past
+from tests import wording
+from tests.unit.console import past
 from vacnet.console.health import (
     LINE_BYTES_MAX,
     TROUBLES,
@@ -38,7 +39,7 @@ EXPECTED = {
 def test_a_state_has_its_status_and_its_line(scene):
     verdict = judge(past.HEALTHS[scene], PLAIN)
     assert verdict.status is EXPECTED[scene]
-    goldens.check(f"health-{scene}", line(verdict) + "\n")
+    wording.check_named(f"health-{scene}", line(verdict) + "\n")
 
 
 @pytest.mark.parametrize("scene", past.HEALTHS)

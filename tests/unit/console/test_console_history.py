@@ -5,7 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.unit.console import goldens, past, scenes
+from tests import wording
+from tests.unit.console import past, scenes
 from tests.unit.console.drawn import drawn
 from vacnet.console.history import DIMENSIONS, HOUR, heard, history_view
 from vacnet.console.machines import event_line
@@ -22,18 +23,18 @@ def told(scene, by, *, ascii_signs=False):
 
 @pytest.mark.parametrize("scene", past.HISTORIES)
 def test_a_history_looks_as_it_did(scene):
-    goldens.check(f"history-{scene}-80", told(scene, "target"))
-    goldens.check(f"history-{scene}-80-ascii", told(scene, "target", ascii_signs=True))
+    wording.check_named(f"history-{scene}-80", told(scene, "target"))
+    wording.check_named(f"history-{scene}-80-ascii", told(scene, "target", ascii_signs=True))
 
 
 @pytest.mark.parametrize("by", [by for by in DIMENSIONS if by not in {"target", "factory"}])
 def test_a_history_by_other_things_looks_as_it_did(by):
-    goldens.check(f"history-by-{by}-80", told("healthy", by))
+    wording.check_named(f"history-by-{by}-80", told("healthy", by))
 
 
 def test_a_history_by_factory_is_what_was_heard():
     view = history_view(heard(scenes.HEALTHY, DAY_AGO), scenes.NOW, "factory", DAY_AGO)
-    goldens.check("history-by-factory-80", drawn(view, 80))
+    wording.check_named("history-by-factory-80", drawn(view, 80))
 
 
 @pytest.mark.parametrize("scene", past.HAPPENED)
@@ -41,7 +42,7 @@ def test_events_look_as_they_did(scene):
     lines = [
         line.plain for event in past.HAPPENED[scene] for line in log_lines(event_line(event), 80, full=False)
     ]
-    goldens.check(f"events-{scene}-80", "".join(f"{line}\n" for line in lines))
+    wording.check_named(f"events-{scene}-80", "".join(f"{line}\n" for line in lines))
 
 
 def test_what_was_heard_ends_where_it_was_asked_to_begin():

@@ -5,7 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from tests.unit.console import goldens, scenes
+from tests import wording
+from tests.unit.console import scenes
 from tests.unit.console.drawn import drawn
 from vacnet.console.peers import LIKELY, Checked, CheckedPeer, Listed, check_view, keys_view, may_lack
 
@@ -45,7 +46,7 @@ PEERS = {
 @pytest.mark.parametrize("width", [80, 160])
 def test_a_check_looks_as_it_did(scene, width):
     told = drawn(check_view(Checked(space="vac.example.org", peers=PEERS[scene])), width)
-    goldens.check(f"peers-check-{scene}-{width}", told)
+    wording.check_named(f"peers-check-{scene}-{width}", told)
     assert (LIKELY[0][0] in told) == any(peer.mute for peer in PEERS[scene])
 
 

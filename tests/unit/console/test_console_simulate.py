@@ -7,7 +7,7 @@ import math
 import msgspec
 import pytest
 
-from tests.unit.console import goldens
+from tests import wording
 from tests.unit.console.drawn import drawn
 from vacnet.console.model import LEVELS, area, ascii_only
 from vacnet.console.simulate import simulate_view
@@ -62,7 +62,7 @@ RESULT = Result(
 
 @pytest.mark.parametrize("width", [80, 160])
 def test_a_result_looks_as_it_did(width):
-    goldens.check(f"simulate-{width}", drawn(simulate_view(RESULT), width))
+    wording.check_named(f"simulate-{width}", drawn(simulate_view(RESULT), width))
 
 
 def test_on_a_narrow_terminal_what_is_asked_and_what_is_got_stay():

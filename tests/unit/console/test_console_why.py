@@ -8,25 +8,24 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.console import goldens
+from tests import wording
 from tests.unit.console.scenes import NOW
 from vacnet.agent.claims import Step
-from vacnet.agent.view import (
+from vacnet.agent.events import Decision, Reason
+from vacnet.console.why import REMEDIES, STEPS_OF, VERDICTS, answer, past, proof
+from vacnet.decide.shares import Choice, Contender, Deficit, Quota
+from vacnet.decide.tickets import NO_CAP
+from vacnet.factory.api.types import DecisionState
+from vacnet.view.types import (
     Candidate,
-    Decision,
     FactoryCounts,
     GrowthFacts,
     HoldFacts,
-    Reason,
     RoomFacts,
     RoomHolder,
     Why,
     WindowFacts,
 )
-from vacnet.console.why import REMEDIES, STEPS_OF, VERDICTS, answer, past, proof
-from vacnet.decide.shares import Choice, Contender, Deficit, Quota
-from vacnet.decide.tickets import NO_CAP
-from vacnet.factory.api.types import DecisionState
 
 PAGE = Path(__file__).parents[3] / "docs" / "why.md"
 SOURCES = Path(__file__).parents[3] / "vacnet"
@@ -145,7 +144,7 @@ DECISION = Decision(
 @pytest.mark.parametrize(("form", "told"), [("why-brief", answer), ("why", proof)])
 def test_the_answer_at_a_glance_and_the_proof_read_as_they_did(form, told, scene, width):
     text = told(SCENES[scene], width)
-    goldens.check(f"{form}-{scene}-{width}", text + "\n")
+    wording.check_named(f"{form}-{scene}-{width}", text + "\n")
     assert "\x1b" not in text
 
 
@@ -329,7 +328,7 @@ def test_many_factories_are_counted_and_not_named():
 
 def test_a_moment_gone_by_is_told_from_the_record():
     state = DecisionState(factory=NAMES[0], time=NOW, made=NOW - 3600, decision=DECISION)
-    goldens.check("why-past", past(state, "", 100) + "\n")
+    wording.check_named("why-past", past(state, "", 100) + "\n")
     assert "window.back-off" not in past(state, "worker", 100)
     assert "nosuch was not a target" in past(state, "nosuch", 100)
     assert "nothing was said" not in past(state, "worker", 100)

@@ -1,4 +1,4 @@
-"""The XML that libvirt is given, as goldens and by what must hold of any."""
+"""The XML that libvirt is given and by what must hold of any."""
 
 from typing import Any
 from xml.etree import ElementTree as ET
@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from tests.unit.console import goldens
+from tests import wording
 from tests.unit.drivers.libvirt_samples import parsed, plan_of
 from vacnet.config.model import Model
 from vacnet.drivers.libvirt import domain
@@ -28,7 +28,7 @@ SCENES: dict[str, dict[str, Any]] = {
 
 @pytest.mark.parametrize("scene", SCENES)
 def test_the_xml_of_each_kind_of_machine(scene):
-    goldens.check(f"libvirt-{scene}", domain_xml(plan_of(**SCENES[scene])))
+    wording.check_named(f"libvirt-{scene}", domain_xml(plan_of(**SCENES[scene])))
 
 
 def test_a_machine_without_a_network_has_no_card_and_says_nothing_of_one():

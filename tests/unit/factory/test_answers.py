@@ -9,7 +9,6 @@ import msgspec
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, HostChanged, HostFacts, KeysChanged, Restored, Ticket
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.view import FactoryState
 from vacnet.config.model import Model, Target
 from vacnet.console.health import TROUBLES
 from vacnet.decide.host_failures import Suspicion
@@ -17,6 +16,7 @@ from vacnet.factory.api import answers
 from vacnet.factory.api.answers import CONDITIONS, conditions, numbers
 from vacnet.factory.host import NO_RUNTIME
 from vacnet.factory.logs import Warnings
+from vacnet.view.types import FactoryState
 
 NOW = 1000.0
 

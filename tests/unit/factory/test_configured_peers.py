@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from vacnet.agent.events import PeersChanged
-from vacnet.agent.view import FactoryState
 from vacnet.config.peers_file import Peer, read_peers
 from vacnet.config.toml import SourceFile
 from vacnet.factory.peers import Resolved, Resolver, pair, peer_states, unheard
+from vacnet.view.types import FactoryState
 
 LITERAL = Peer("10.0.0.5", "10.0.0.5", 8885)
 NAMED = Peer("far.example", "far.example", 7)

@@ -14,7 +14,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from vacnet.agent.view import EventState
 from vacnet.factory.api import server
 from vacnet.factory.api.client import Client, ClientError, default_socket
 from vacnet.factory.api.server import ControlServer, SocketFileError, refuse_if_taken
@@ -35,6 +34,7 @@ from vacnet.factory.api.types import (
     Stopped,
 )
 from vacnet.record.rows import RecordError
+from vacnet.view.types import EventState
 
 PATIENCE_SECONDS = 120.0
 

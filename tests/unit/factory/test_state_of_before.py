@@ -20,6 +20,7 @@ from vacnet.machines import directory
 from vacnet.machines.driver import MachineStatus
 from vacnet.machines.spec import HostIdentity
 from vacnet.record.store import Record
+from vacnet.view.space import view_of
 
 STATE = Path(__file__).parent / "state_of_before" / "state.tar.gz"
 FACTORY = "vac01.example.org"
@@ -62,7 +63,7 @@ async def _targets(harness):
     settings = AgentSettings(space="kept", factory=FACTORY, processors=4, targets=targets)
     agent = Agent(settings, restored, KeysChanged(()), Random(1), now)
     agent.handle(HostChanged(HostFacts()), now)
-    return {target.name: target for target in agent.view(now).targets}
+    return {target.name: target for target in view_of(agent, now).targets}
 
 
 async def test_targets_stand_as_they_stood(harness):

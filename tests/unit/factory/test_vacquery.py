@@ -9,15 +9,15 @@ import pytest
 
 from tests.unit.console import scenes
 from tests.unit.factory.vac_client import VacClient
-from vacnet.agent import vacquery
-from vacnet.agent.vacquery import Picture, answers, read_question
-from vacnet.agent.view import OutcomeState, SpaceView
 from vacnet.config.model import Target
 from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.toml import SourceFile
-from vacnet.factory import vacquery as responder
 from vacnet.factory.logs import Warnings
-from vacnet.factory.vacquery import VacResponder
+from vacnet.factory.vacquery import messages as vacquery
+from vacnet.factory.vacquery import server as responder
+from vacnet.factory.vacquery.messages import Picture, answers, read_question
+from vacnet.factory.vacquery.server import VacResponder
+from vacnet.view.types import OutcomeState, SpaceView
 
 HOST = HostDefaults(
     node_name="WN01.example.org",

@@ -20,12 +20,12 @@ from vacnet.agent.events import (
     Woke,
 )
 from vacnet.agent.readiness import PeerContact
-from vacnet.agent.view import MachineState
 from vacnet.config.model import Target
 from vacnet.factory.health import work
 from vacnet.factory.health.work import CALM_SECONDS, WorkWatch
 from vacnet.factory.logs import Warnings
 from vacnet.outcomes import Ending, Policy, judge
+from vacnet.view.types import MachineState
 
 NO_SQUID = b"600 no squid answers"
 EMPTY = b"300 no work"

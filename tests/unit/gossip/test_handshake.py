@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from tests.unit.gossip.net import SECRET, SPACE, Faults, Net, row_of, space
-from vacnet.agent.notices import namesake_notes, namesake_reports, twins
 from vacnet.gossip import constants, messages
 from vacnet.gossip.constants import EPOCH_STEP_MAX
 from vacnet.gossip.core import AddressValidated, FactoryLive, NameConflict, VersionMismatch
@@ -20,6 +19,7 @@ from vacnet.gossip.security import (
     seal,
 )
 from vacnet.gossip.table import Liveness
+from vacnet.view.notices import namesake_notes, namesake_reports, twins
 
 
 def _space_of(count):

@@ -3,7 +3,7 @@
 import sqlite3
 from pathlib import Path
 
-from vacnet.agent.view import Decision, Reason
+from vacnet.agent.events import Decision, Reason
 from vacnet.record import events_and_decisions, schema
 from vacnet.record.events_and_decisions import DAY_SECONDS, EVENTS
 

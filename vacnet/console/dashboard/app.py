@@ -15,13 +15,13 @@ from textual import events
 from textual.binding import Binding, BindingType
 from textual.widgets import Input
 
-from vacnet.agent.view import EventState, FactoryState, MachineState, TargetState
 from vacnet.console import factories, model, targets, why
 from vacnet.console.dashboard import keys, rows
 from vacnet.console.dashboard.data import MachinesAnswer, Scope
 from vacnet.console.dashboard.pane import LinePopup, Pane, TextPopup
 from vacnet.console.dashboard.screen import SpaceScreen, warnings
 from vacnet.factory.api.client import ClientError
+from vacnet.view.types import EventState, FactoryState, MachineState, TargetState
 
 ENDED_SHOWN = 50
 LOG_LINES = 500

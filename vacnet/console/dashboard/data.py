@@ -16,7 +16,6 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet import quantities
-from vacnet.agent.view import EventState, MachineState
 from vacnet.console import model
 from vacnet.console.dashboard.rows import decision_event
 from vacnet.factory.api.client import ClientError
@@ -35,6 +34,7 @@ from vacnet.factory.api.types import (
     Stopped,
     WhyState,
 )
+from vacnet.view.types import EventState, MachineState
 
 EVENTS_KEPT = 1_000
 """How many events the dashboard keeps; `vacnet events` shows all."""

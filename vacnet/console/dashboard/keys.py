@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from vacnet.agent.view import FactoryState, MachineState, TargetState
 from vacnet.console import orders
 from vacnet.console.dashboard.data import Source
 from vacnet.factory.api.types import DrainOrder, DrainState, HoldOrder, StopOrder
+from vacnet.view.types import FactoryState, MachineState, TargetState
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):

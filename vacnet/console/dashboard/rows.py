@@ -12,11 +12,11 @@ from typing import Any
 
 import msgspec
 
-from vacnet.agent.view import EventState, FactoryState, MachineState, TargetState
 from vacnet.console import factories, machines, model, targets
 from vacnet.console.dashboard.filter import Listing, SortOrder
 from vacnet.console.model import Cell, Column, Row, Span, Tone, cell
 from vacnet.factory.api.types import DecisionState
+from vacnet.view.types import EventState, FactoryState, MachineState, TargetState
 
 
 class RowContext(msgspec.Struct, frozen=True, kw_only=True):

@@ -19,16 +19,7 @@ import msgspec
 
 from vacnet import __version__
 from vacnet.agent.agent import Agent
-from vacnet.agent.notices import (
-    address_notes,
-    brief_notes,
-    namesake_reports,
-    stranger_lines,
-    stranger_reports,
-    twins,
-)
 from vacnet.agent.rule_versions import rule_version_trouble
-from vacnet.agent.view import FactoryState
 from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
 from vacnet.factory import peers as factory_peers
@@ -61,6 +52,17 @@ from vacnet.machines.spec import CONSOLE
 from vacnet.record.disk_full import explain
 from vacnet.record.rows import ENDED, RecordError
 from vacnet.record.store import Record
+from vacnet.view.notices import (
+    address_notes,
+    brief_notes,
+    namesake_reports,
+    stranger_lines,
+    stranger_reports,
+    twins,
+)
+from vacnet.view.space import view_of
+from vacnet.view.types import FactoryState
+from vacnet.view.why import why_of
 
 TOPICS = (
     *("settings", "override", "keys", "peers", "pipes", "targets", "metrics", "cvmfs", "accounting"),
@@ -156,7 +158,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     async def space(self) -> SpaceState:
         """Answer /v1/space."""
         now, settings, gossip = boot_seconds(), self.settings(), self.agent.gossip
-        view, notes = self.agent.view(now), brief_notes(gossip, now)
+        view, notes = view_of(self.agent, now), brief_notes(gossip, now)
         unheard = factory_peers.unheard(self._peers(view.factories), notes, twins(gossip, now))
         reasons = (self.restricted(), self.drained(), self.record.trouble)
         return SpaceState(
@@ -209,7 +211,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     async def peers(self) -> Peers:
         """Answer /v1/peers."""
         now, gossip = boot_seconds(), self.agent.gossip
-        factories = self.agent.view(now).factories
+        factories = view_of(self.agent, now).factories
         return Peers(
             factory=self.settings().factory.name,
             time=time.time(),
@@ -261,7 +263,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         """Answer /v1/health."""
         settings, now = self.settings(), boot_seconds()
         why = "; ".join(filter(None, (self.restricted(), self.record.trouble)))
-        factories = self.agent.view(now).factories
+        factories = view_of(self.agent, now).factories
         unheard = factory_peers.unheard(self._peers(factories), conflicts=twins(self.agent.gossip, now))
         quiet = (peer.name for peer in unheard if not peer.flags)
         dropped = await self.record.dropped(time.time() - DROPPED_SECONDS)
@@ -311,7 +313,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
 
     async def why(self, target: str) -> WhyState:
         """Answer /v1/targets/{target}/why."""
-        why = self.agent.why(target, boot_seconds())
+        why = why_of(self.agent, target, boot_seconds())
         if why is None:
             raise RefusedError(HTTPStatus.NOT_FOUND, self.targets.why_missing(target))
         flaws = tuple(flaw.words for flaw in self.targets.flawed() if flaw.name == target)

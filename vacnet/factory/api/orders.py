@@ -22,7 +22,6 @@ import msgspec
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import HoldOrdered, Notify, PersistHold
-from vacnet.agent.view import MachineState
 from vacnet.config.model import Settings, Target
 from vacnet.config.sections import FactorySettings
 from vacnet.factory.api.types import (
@@ -46,6 +45,8 @@ from vacnet.machines.spec import machine_name
 from vacnet.quantities import plural
 from vacnet.record.rows import MachineRecord
 from vacnet.record.store import Record
+from vacnet.view.space import view_of
+from vacnet.view.types import MachineState
 
 DRAIN_KEPT_AS = "drain"
 HOLDS_KEPT_AS = "holds"
@@ -405,7 +406,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         row = await self.record.machine(machine)
         if row is not None:
             return RefusedError(HTTPStatus.CONFLICT, _has_ended(row))
-        others = (known.name for known in self.agent().view(boot_seconds()).factories if not known.itself)
+        others = (known.name for known in view_of(self.agent(), boot_seconds()).factories if not known.itself)
         if factory := _factory_of(machine, others, self.settings().factory.machine_name_pattern):
             words = (
                 f"judging by its name, the machine belongs to {factory}; run `vacnet stop {machine} "

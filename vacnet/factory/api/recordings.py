@@ -4,7 +4,7 @@ A snapshot is the compressed answer of `/v1/space` with the machines of this fac
 it, that is reported once, and the factory goes on without snapshots.
 
 A recording is streamed to the command that requested it. The command writes the file, so that it belongs to
-the user. The factory never waits for a listener: one that is too slow is cut off. See `agent.recording`.
+the user. The factory never waits for a listener: one that is too slow is cut off. See `recording_format`.
 
 The size of a console log is limited, so its writer may remove its middle or start it again at any time.
 Before a reader goes on, it checks that the last bytes it read are still in the same place. If they are not,
@@ -27,15 +27,15 @@ from typing import Protocol
 import msgspec
 
 from vacnet import __version__
-from vacnet.agent import recording
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Effect, Event
-from vacnet.agent.view import MachineState
+from vacnet.factory.api import recording_format as recording
 from vacnet.factory.api.types import Machines, PastState, SpaceState
 from vacnet.factory.event_loop import EventLoop
 from vacnet.factory.logs import log_event, log_failure
 from vacnet.record.disk_full import explain
 from vacnet.record.snapshots import Snapshot, SnapshotLog, interval_seconds
+from vacnet.view.types import MachineState
 
 FILE = "pictures.db"
 UNPACKED_BYTES_MAX = 64 << 20

@@ -22,7 +22,6 @@ import msgspec
 from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Event, GatherAnswer, QuestionAnswered
-from vacnet.agent.view import MachineState
 from vacnet.factory.api.types import ENDED_AFAR_MAX, RefusedError
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
@@ -37,6 +36,8 @@ from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
 from vacnet.quantities import duration
 from vacnet.record.store import Record
+from vacnet.view.space import view_of
+from vacnet.view.types import MachineState
 
 PATIENCE_SECONDS = 3.0
 """How long to wait without any progress. A query is repeated six times in this time."""
@@ -282,7 +283,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
             "version": __version__,
             "up_seconds": f"{now - self.started_at:.0f}",
             **{f"counter.{name}": str(count) for name, count in self.counters().items()},
-            **{f"target.{one.name}": f"{one.words}; here: {one.here}" for one in agent.view(now).targets},
+            **{f"target.{one.name}": f"{one.words}; here: {one.here}" for one in view_of(agent, now).targets},
             **{f"warning.{number:03}": line for number, line in enumerate(self.warnings())},
         }
         left = [Detail(name, details[name]) for name in sorted(details) if name > after]

@@ -1,17 +1,17 @@
 """What the control API answers and takes: the JSON that commands and programs read.
 
 Durations are in seconds, times in Unix seconds, sizes in bytes. The rows of targets, factories and machines
-are in `agent.view`.
+are in `view.types`.
 """
 
 from __future__ import annotations
 
 import msgspec
 
-from vacnet.agent.view import (
+from vacnet.agent.events import Decision
+from vacnet.view.types import (
     AccountedMachine,
     AccountingOwner,
-    Decision,
     EventState,
     FactoryState,
     MachineState,

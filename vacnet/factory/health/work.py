@@ -13,8 +13,6 @@ from pathlib import Path
 from vacnet.agent.agent import Agent
 from vacnet.agent.constraints import why_too_large
 from vacnet.agent.local_target import LocalTarget
-from vacnet.agent.snapshot import FAILING_STREAK
-from vacnet.agent.view import MachineState
 from vacnet.factory.health import faults
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.factory.logs import Warnings
@@ -25,6 +23,8 @@ from vacnet.outcomes import Kind, means
 from vacnet.quantities import plural
 from vacnet.record.rows import MachineRecord, RecordError
 from vacnet.record.store import Record
+from vacnet.view.space import FAILING_STREAK, view_of
+from vacnet.view.types import MachineState
 
 LOOK_SECONDS = 5.0
 CALM_SECONDS = 600.0
@@ -229,4 +229,6 @@ def _failing(agent: Agent, now: float) -> list[str]:
         and means(one.local.message_code, Kind.ERROR)
         and not one.local.counts(now).proven_running
     ]
-    return [one.name for one in agent.view(now).targets if one.failing and one.name in here] if here else []
+    return (
+        [one.name for one in view_of(agent, now).targets if one.failing and one.name in here] if here else []
+    )

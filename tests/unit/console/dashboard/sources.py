@@ -13,7 +13,7 @@ import msgspec
 from tests.unit.console import past, scenes
 from tests.unit.console.scenes import NOW
 from tests.unit.console.test_console_why import IDLE
-from vacnet.agent.view import Decision, EventState, Reason
+from vacnet.agent.events import Decision, Reason
 from vacnet.factory.api.client import ClientError
 from vacnet.factory.api.types import (
     DecisionState,
@@ -26,6 +26,7 @@ from vacnet.factory.api.types import (
     Stopped,
     WhyState,
 )
+from vacnet.view.types import EventState
 
 HERE = "vac01.example.org"
 PATIENCE_SECONDS = 120.0

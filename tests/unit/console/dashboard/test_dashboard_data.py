@@ -13,7 +13,7 @@ from tests.unit.console.dashboard.sources import GONE, HERE, Canned
 from tests.unit.console.past import event
 from tests.unit.console.scenes import NOW
 from tests.unit.console.test_console_why import HAS, IDLE
-from vacnet.agent.view import Decision, Reason
+from vacnet.agent.events import Decision, Reason
 from vacnet.console.dashboard.data import (
     EVENTS_KEPT,
     FACTORIES_ASKED_MAX,

@@ -6,7 +6,8 @@ from collections.abc import Mapping
 
 import pytest
 
-from tests.unit.console import goldens, past, scenes
+from tests import wording
+from tests.unit.console import past, scenes
 from tests.unit.console.dashboard.screens import LARGE, SMALL, opened
 from tests.unit.console.dashboard.sources import ALBUM, GONE, HERE, Canned
 
@@ -50,13 +51,13 @@ def of(scene):
 @pytest.mark.parametrize("scene", STATES)
 async def test_the_screen_looks_as_it_did(scene, size):
     async with opened(of(scene), SIZES[size]) as shown:
-        goldens.check(f"dashboard-{scene}-{size}", shown.text)
+        wording.check_named(f"dashboard-{scene}-{size}", shown.text)
 
 
 @pytest.mark.parametrize("where", WHERE)
 async def test_where_keys_lead_it_looks_as_it_did(where):
     async with opened(of(where)) as shown:
-        goldens.check(f"dashboard-{where}-80", await shown.press(*WHERE[where]))
+        wording.check_named(f"dashboard-{where}-80", await shown.press(*WHERE[where]))
 
 
 @pytest.mark.parametrize("size", SIZES)
@@ -68,30 +69,30 @@ async def test_a_factory_that_goes_leaves_its_last_picture_and_says_so(size):
         for ask in (shown.app._ask_space, shown.app.ask_machines):
             ask()
             await shown.settled()
-        goldens.check(f"dashboard-no-daemon-{size}", shown.text)
-        goldens.check(f"dashboard-no-daemon-machines-{size}", await shown.press("3"))
+        wording.check_named(f"dashboard-no-daemon-{size}", shown.text)
+        wording.check_named(f"dashboard-no-daemon-machines-{size}", await shown.press("3"))
 
 
 async def test_a_reason_is_asked_for():
     async with opened(of("healthy"), write=True) as shown:
-        goldens.check("dashboard-reason-80", await shown.press("h", *"new"))
+        wording.check_named("dashboard-reason-80", await shown.press("h", *"new"))
 
 
 async def test_the_answer_to_an_order_is_told():
     async with opened(of("healthy"), write=True) as shown:
-        goldens.check("dashboard-ordered-80", await shown.press("2", "d", *"new", "enter"))
+        wording.check_named("dashboard-ordered-80", await shown.press("2", "d", *"new", "enter"))
 
 
 @pytest.mark.parametrize("scene", ["one-silent", "black-hole"])
 async def test_in_ascii_it_looks_as_it_did(scene):
     async with opened(of(scene), ascii_signs=True) as shown:
         assert shown.text.isascii()
-        goldens.check(f"dashboard-{scene}-80-ascii", shown.text)
+        wording.check_named(f"dashboard-{scene}-80-ascii", shown.text)
 
 
 async def test_of_very_many_what_is_special_stands_first():
     async with opened(Canned(state=many()), SMALL) as shown:
-        goldens.check("dashboard-many-80", shown.text)
+        wording.check_named("dashboard-many-80", shown.text)
 
 
 def many():

@@ -13,7 +13,6 @@ from rich.cells import cell_len
 
 from tests.unit.console import past, scenes
 from tests.unit.console.scenes import NOW
-from vacnet.agent.view import EventState
 from vacnet.console.dashboard.pane import (
     DETAILS,
     HEADING_LINES,
@@ -25,6 +24,7 @@ from vacnet.console.dashboard.pane import (
     panes_shown,
 )
 from vacnet.console.dashboard.rows import EVENTS, FACTORIES, KINDS, MACHINES, TARGETS, RowContext
+from vacnet.view.types import EventState
 
 MOMENT = RowContext(now=NOW)
 WIDE = "界" * 30

@@ -1,0 +1,1 @@
+"""Answers the VacQuery datagrams that Vac 3's commands and monitors send."""

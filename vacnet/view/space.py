@@ -1,0 +1,361 @@
+"""The whole space at one moment, copied into the types of `view`: as a factory sees it, or an observer.
+
+Words for people are made here once, so that every table, answer and test shows the same ones.
+
+An observer has only what rows tell: a target's share is that of the factory asked, else the highest; its
+model, its origin and what a factory would do with it stay empty.
+"""
+
+from __future__ import annotations
+
+import functools
+import math
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from random import Random
+
+import msgspec
+from msgspec import structs
+from msgspec.structs import replace
+
+from vacnet.agent.agent import Agent
+from vacnet.agent.constraints import ScheduledTarget, cap_of_space, held_words, why_no_share
+from vacnet.agent.events import AgentSettings
+from vacnet.agent.readiness import Host
+from vacnet.agent.rule_versions import (
+    NONE_ANNOUNCED,
+    AnnouncedVersions,
+    announced_versions,
+    rule_version_note,
+)
+from vacnet.agent.scheduler import Scheduler
+from vacnet.agent.space_target import members_of
+from vacnet.config.model import Target
+from vacnet.config.text import format_address
+from vacnet.decide.backoff import WindowState
+from vacnet.decide.target_status import TargetReport, after_back_off, status_of
+from vacnet.decide.tickets import first_claimant
+from vacnet.gossip.activity import RecentActivity
+from vacnet.gossip.core import RowsChanged
+from vacnet.gossip.observer import Observer
+from vacnet.gossip.rows import NO_HOLD, Flags, TargetRow, initial_window, merge_holds, merge_windows
+from vacnet.gossip.table import Liveness, Member
+from vacnet.outcomes import Kind, means
+from vacnet.quantities import duration, plural
+from vacnet.view.notices import differences, namesake_words
+from vacnet.view.types import FactoryState, OutcomeState, SpaceView, TargetState
+
+WHY_THERE = "run `vacnet space` there to see why"
+"""The row of another factory has only flags; the reasons behind them do not travel."""
+_EXPLAINED_THERE = Flags.DRAINING | Flags.CONFLICT | Flags.VETO | Flags.SUSPECT | Flags.TROUBLE
+FAILING_STREAK = 6
+"""Back-offs in a row after which failures are no hiccup: by default they take four minutes, and what is tried
+between them comes on top."""
+
+
+def view_of(agent: Agent, now: float) -> SpaceView:
+    """Return the space as this factory sees it now."""
+    return Snapshot(agent.scheduler, agent.host, agent.activity, now).view()
+
+
+class Snapshot(msgspec.Struct, frozen=True, dict=True):
+    """Makes the view of one moment."""
+
+    scheduler: Scheduler
+    host: Host
+    activity: RecentActivity
+    now: float
+
+    def view(self) -> SpaceView:
+        """Return the whole space."""
+        members = sorted(self._members, key=lambda member: member.name)
+        return SpaceView(
+            factories=tuple(map(self._factory, members)),
+            targets=tuple(self._target(target) for _, target in sorted(self.scheduler.targets.items())),
+            starts_last_minute=self.activity.starts_last_minute(self.now),
+            rule_version=self._announced.lowest,
+        )
+
+    @cached_property
+    def _members(self) -> list[Member]:
+        return self.scheduler.table.counted(self.now)
+
+    @cached_property
+    def _announced(self) -> AnnouncedVersions:
+        return announced_versions(self.scheduler.table.live(self.now))
+
+    # --- factories ------------------------------------------------------------------------------------------
+
+    def _factory(self, member: Member) -> FactoryState:
+        row, me = member.row, self.scheduler.table.me
+        itself = member is me
+        state = Liveness.LIVE if itself else member.liveness(self.now)
+        measured = self.host.facts if itself else row
+        digests = {row.settings_digest, me.row.settings_digest}  # an empty one says nothing
+        differ = state is Liveness.LIVE and len(digests) > 1 and all(digests)
+        return FactoryState(
+            name=member.name,
+            itself=itself,
+            state=state.value,
+            heard_seconds=0.0 if itself or member.heard_at is None else max(0.0, self.now - member.heard_at),
+            address=row.advertise or (format_address(*member.address) if member.address else ""),
+            flags=tuple((flag.name or "").lower() for flag in Flags if flag & row.flags),
+            processors_total=row.processors_total,
+            processors_free=row.processors_free,
+            machines_running=sum(target.machines_running for target in member.targets.values()),
+            machines_starting=sum(target.machines_starting for target in member.targets.values()),
+            load=measured.load,
+            memory_free_bytes=measured.memory_free_bytes,
+            disk_free_bytes=measured.disk_free_bytes,
+            deadline_seconds=None if row.deadline_at is None else row.deadline_at - self.now,
+            version=row.software_version,
+            settings_differ=differ,
+            note=self._note(member, differ=differ),
+            rule_version=row.rule_version if member.row_version else NONE_ANNOUNCED,
+        )
+
+    def _note(self, member: Member, *, differ: bool) -> str:
+        """Return what is special about a factory."""
+        me, state = self.scheduler.table.me, member.liveness(self.now)
+        if member is me and (reasons := self.host.conditions()):
+            return reasons[0].words
+        if state is Liveness.SILENT:
+            return (
+                "silent: its machines count as running until it has been silent for a day; check its host "
+                "and the network"
+            )
+        if state is Liveness.DEPARTED:
+            some = any(row.machines_running + row.machines_starting for row in member.targets.values())
+            machines = (
+                "its machines count as running until ten minutes after it left"
+                if some
+                else "it had no machines left"
+            )
+            return f"departed: {machines}"
+        notes = [self._flags_note(member)] if member is not me else []
+        notes += list(self._failing(member))[:2]
+        if member.row_version:
+            notes.append(rule_version_note(member.row.rule_version, self._announced))
+        if differ:
+            notes.append(f"settings differ from ours ({differences(member.targets, me.targets)})")
+        return "; ".join(filter(None, notes))
+
+    def _flags_note(self, member: Member) -> str:
+        if namesakes := namesake_words(member, self.now):
+            return namesakes
+        flags = member.row.flags
+        return WHY_THERE if flags & _EXPLAINED_THERE and not flags & Flags.SETTLING else ""
+
+    def _failing(self, member: Member) -> Iterator[str]:
+        """Yield which targets fail on a factory; first those for which this one suspects itself."""
+        targets = self.scheduler.targets if member is self.scheduler.table.me else {}
+        checks = [(name, targets[name].local.self_check.suspicion) for name in sorted(targets)]
+        suspected = {name: suspicion for name, suspicion in checks if suspicion.count}
+        for name, suspicion in suspected.items():
+            how = "finds work elsewhere but not here" if suspicion.no_work else "fails here but not elsewhere"
+            yield f"{name} {how}"
+        failing = sorted(row.target for row in member.targets.values() if _fails(row))
+        where = "here" if member is self.scheduler.table.me else "there"
+        yield from (f"{name} fails {where}" for name in failing if name not in suspected)
+
+    # --- targets --------------------------------------------------------------------------------------------
+
+    def _target(self, target: ScheduledTarget) -> TargetState:
+        name, definition, status = target.name, target.definition, target.status
+        window = status.window
+        back_off = max(0.0, window.ends_at() - self.now) if status.state is WindowState.BACK_OFF else 0.0
+        outcomes = self._outcomes(name)
+        last = outcomes[-1] if outcomes else None
+        state, words = self._state(target)
+        return TargetState(
+            name=name,
+            model=definition.machine_model.value,
+            origin=definition.origin,
+            share=_part(self._share(target), map(self._share, self.scheduler.targets.values())),
+            got=_part(self._processors[name], self._processors.values()),
+            machines_running=status.machines_running,
+            machines_starting=status.machines_starting,
+            processors=status.processors,
+            state=state,
+            words=words,
+            window_number=window.number,
+            window_opener=window.opener,
+            window_length_seconds=window.length_seconds,
+            back_off_left_seconds=back_off,
+            streak=window.streak,
+            proofs=status.proofs,
+            noworks=status.noworks,
+            tickets_available=status.available,
+            tickets_taken=status.taken.bit_count(),
+            here=target.reason.words if target.reason else "",
+            held_here=name in self.host.facts.holds,
+            last_code=last.code if last else 0,
+            last_ago_seconds=last.ago_seconds if last else None,
+            last_factory=last.factory if last else "",
+            outcomes=outcomes,
+            failing=state in _SEEKING and window.streak >= FAILING_STREAK and _all_failed(outcomes),
+        )
+
+    def _outcomes(self, target: str) -> tuple[OutcomeState, ...]:
+        return tuple(
+            OutcomeState(
+                kind=next((kind for kind in Kind if means(end.code, kind)), Kind.NEUTRAL).value,
+                code=end.code,
+                factory=end.factory,
+                ago_seconds=max(0.0, self.now - end.at),
+            )
+            for end in self.activity.ends.get(target, ())
+        )
+
+    @cached_property
+    def _processors(self) -> dict[str, int]:
+        """Return by target the processors that its machines have; a claim has none yet."""
+        processors = dict.fromkeys(self.scheduler.targets, 0)
+        for member in self._members:
+            for name, row in member.targets.items():
+                if name in processors:
+                    processors[name] += row.processors_running + row.processors_starting
+        return processors
+
+    def _share(self, target: ScheduledTarget) -> float:
+        """Return a target's share against the others; 0 while it is held or nobody can make its machines."""
+        nothing = target.local.hold.held or self._made_nowhere(target)
+        return 0.0 if nothing else max(0.0, target.definition.target_share)
+
+    def _made_nowhere(self, target: ScheduledTarget) -> bool:
+        """Tell whether this host has no engine for a target and no factory shows that it has one.
+
+        A factory that has one is a candidate, or has tried the target; then its share is due to it.
+        """
+        status = target.status
+        tried = status.window.number or status.machines_running or status.machines_starting
+        known = bool(status.candidates or tried or status.proof_at is not None)
+        engines_away = self.scheduler.capacity.facts.engines_away
+        return not known and bool(engines_away.get(target.definition.machine_model))
+
+    def _state(self, target: ScheduledTarget) -> tuple[str, str]:
+        """Return a target's state and what it means now."""
+        model = target.definition.machine_model
+        if no_share := why_no_share(target):
+            return "no share", no_share
+        if held := held_words(target.local.hold, self.now):
+            return "held", held
+        if self._made_nowhere(target):
+            away = f"no live factory has a working engine for machine_model {model}"
+            return "no share", f"{away}, so other targets get this target's share"
+        state, words = target.status.state.value, self._window_words(target)
+        held = self.host.facts.holds.get(target.name, "")
+        return state, f"{held}; state in the space: {state}, {words}" if held else words
+
+    def _window_words(self, target: ScheduledTarget) -> str:
+        status = target.status
+        if status.state is WindowState.BACK_OFF:
+            left = duration(max(0.0, status.window.ends_at() - self.now))
+            who = first_claimant(target.name, after_back_off(status))
+            probes = f", then {who} probes first" if who else ""
+            return f"{self._why_back_off(target)}; {left} left{probes}"
+        if status.state is WindowState.PROBING:
+            return _probing_words(target)
+        cap = cap_of_space(target.definition, status)
+        if status.state is WindowState.GROWING:
+            taken = f"{status.taken.bit_count()} of {status.available} tickets taken"
+            words = f"{plural(status.proofs, 'machine')} found work, {taken}"
+        elif not status.machines_running + status.machines_starting:
+            words = "no machine is running"
+        else:
+            found = plural(status.proven_running, "running machine")
+            words = f"{found} found work, {status.unproven} still looking"
+        return f"{words}; at its limit: {cap}" if cap else words
+
+    def _why_back_off(self, target: ScheduledTarget) -> str:
+        outcomes = self._outcomes(target.name)
+        failed = outcomes and outcomes[-1].kind == Kind.ERROR
+        return f"machines fail with code {outcomes[-1].code}" if failed else "no work"
+
+
+_SEEKING = frozenset({WindowState.BACK_OFF.value, WindowState.PROBING.value})
+"""States of a target of which no machine has found work since the last back-off."""
+
+
+def _all_failed(outcomes: Iterable[OutcomeState]) -> bool:
+    """Tell whether the newest outcomes are failures; a machine that finds no work shows that all is well."""
+    newest = sorted(outcomes, key=lambda outcome: outcome.ago_seconds)
+    kinds = [outcome.kind for outcome in newest if outcome.kind != Kind.NEUTRAL]
+    return {*kinds[:FAILING_STREAK]} == {Kind.ERROR}
+
+
+def _fails(row: TargetRow) -> bool:
+    """Tell whether the last that a factory heard of its machines is a fault of its own."""
+    return row.can_start == 0 and row.error_at is not None and row.error_at > (row.verdict_at or -math.inf)
+
+
+def _part(value: float, of: Iterable[float]) -> float:
+    total = sum(of)
+    return value / total if total else 0.0
+
+
+def _probing_words(target: ScheduledTarget) -> str:
+    if target.status.taken & 1:
+        return "a probe is running"
+    claimed = next((claim.factory for claim in target.status.claims), "")
+    if who := claimed or first_claimant(target.name, target.status):
+        return f"{who} probes next"
+    here = f"; here: {target.reason.words}" if target.reason else ""
+    return f"no factory can probe right now{here}"
+
+
+class ObserverView(msgspec.Struct):
+    """The space as an observer sees it, who has no factory."""
+
+    observer: Observer
+    space: str
+    activity: RecentActivity = msgspec.field(default_factory=RecentActivity)
+
+    def take_events(self, now: float) -> None:
+        """Take in what the observer was told since the last call."""
+        for event in self.observer.events():
+            if isinstance(event, RowsChanged):
+                for change in event.rows.values():
+                    self.activity.row_changed(event.factory, change.before, change.after, now)
+        self.activity.sort()
+
+    def view(self, now: float) -> SpaceView:
+        """Return the space at `now`."""
+        table, asked = self.observer.table, self._asked()
+        if asked in table.factories:  # settings differ from those of the factory asked
+            digest = table.factories[asked].row.settings_digest
+            table.me.row = replace(table.me.row, settings_digest=digest)
+        rows = self._rows(now)
+        definitions = tuple(Target(name=name, target_share=self._share(rows[name])) for name in sorted(rows))
+        settings = AgentSettings(space=self.space, factory="", processors=0, targets=definitions)
+        scheduler = Scheduler(settings, table, Random(0))
+        scheduler.set_settings(settings, now)
+        for name, peers in rows.items():
+            target = scheduler.targets[name]
+            target.local.hold = functools.reduce(
+                lambda hold, peer: merge_holds(peer.row.target, hold, peer.row.hold), peers, NO_HOLD
+            )
+            window = merge_windows(name, [initial_window(now), *(peer.row.window for peer in peers)])
+            target.space.status = status_of(target.definition, window, peers, now)
+        view = Snapshot(scheduler, Host(settings, now), self.activity, now).view()
+        factories = tuple(factory for factory in view.factories if not factory.itself)
+        targets = tuple(structs.replace(target, model="", origin="", here="") for target in view.targets)
+        return structs.replace(view, factories=factories, targets=targets)
+
+    def _rows(self, now: float) -> dict[str, list[TargetReport]]:
+        """Return the rows of all factories by target."""
+        members = members_of(self.observer.table, now)
+        names = {
+            name
+            for one in members.by_name.values()
+            for name, row in one.member.targets.items()
+            if not row.gone
+        }
+        return {name: members.peers(name) for name in names}
+
+    def _asked(self) -> str:
+        return self.observer.responder.name if self.observer.responder else ""
+
+    def _share(self, peers: list[TargetReport]) -> float:
+        asked = [peer.row.share for peer in peers if peer.factory == self._asked()]
+        return max(asked or [peer.row.share for peer in peers])

@@ -1,0 +1,179 @@
+"""Why a target was or was not chosen: everything that the rules looked at.
+
+It is enough to check a decision with a pencil. Every number comes from the function that the decision
+itself uses. The types are in `view.types`; `docs/why.md` explains how to read them.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from vacnet.agent.agent import Agent
+from vacnet.agent.constraints import ScheduledTarget
+from vacnet.agent.scheduler import Scheduler
+from vacnet.decide.backoff import WindowState
+from vacnet.decide.target_status import TargetReport, TargetStatus, after_back_off, processors_of
+from vacnet.decide.tickets import allowance, chance, free_tickets, looking, priority, proven
+from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TICKETS, Hold
+from vacnet.view.types import (
+    Candidate,
+    FactoryCounts,
+    GrowthFacts,
+    HoldFacts,
+    RoomFacts,
+    RoomHolder,
+    Why,
+    WindowFacts,
+)
+
+
+def why_of(agent: Agent, name: str, now: float) -> Why | None:
+    """Return why a target is or is not chosen here; None for one that is not offered."""
+    scheduler = agent.scheduler
+    if (target := scheduler.targets.get(name)) is None:
+        return None
+    status, definition, settings = target.status, target.definition, scheduler.settings
+    own = TargetReport(
+        settings.factory,
+        live=True,
+        keeps_tickets=True,
+        row=scheduler.row(target, now),
+        weight=settings.weight,
+    )
+    lacks_room = target.reason is not None and target.reason.rule == "fit.none"
+    counts = tuple(_counts(peer, status, now) for peer in (own, *target.space.others()))
+    return Why(
+        target=name,
+        factory=settings.factory,
+        share=definition.target_share,
+        group=definition.group or name,
+        hold=_hold(target.local.hold, now),
+        window=_window(target, now),
+        has=counts,
+        next_ticket=_next_ticket(status),
+        candidates=_candidates(name, status, counts),
+        growth=_growth(scheduler, target) if status.state is WindowState.OPEN else None,
+        kept=_room(scheduler, target, now) if name in scheduler.large else None,
+        reason=target.reason,
+        vetoes=agent.host.reasons,
+        choice=scheduler.choice,
+        choice_ago=None if scheduler.choice is None else now - scheduler.chosen_at,
+        holders=_holders(scheduler, name, now) if lacks_room else (),
+        room_in=scheduler.capacity.room_in(target, now) if lacks_room else None,
+    )
+
+
+def _counts(peer: TargetReport, status: TargetStatus, now: float) -> FactoryCounts:
+    row = peer.row
+    counts = peer.keeps_tickets and row.window.identity == status.window.identity
+    return FactoryCounts(
+        factory=peer.factory,
+        live=peer.live,
+        weight=peer.weight,
+        machines_running=row.machines_running,
+        machines_starting=row.machines_starting,
+        processors=processors_of(peer),
+        can=row.can_start,
+        proven=row.proven_running,
+        unproven=row.unproven,
+        proofs=row.proofs if counts else 0,
+        noworks=row.noworks if counts else 0,
+        uncontradicted=row.uncontradicted if counts else 0,
+        tickets=tuple(bit for bit in range(TICKETS) if counts and row.tickets >> bit & 1),
+        claim=next((claim.ticket for claim in status.claims if claim.factory == peer.factory), NO_CLAIM),
+        kept=row.processors_claimed if peer.live and row.claim == RESERVATION else 0,
+        last_code=row.message_code,
+        last_ago=_ago(row.message_at, now),
+        error_code=row.error_code,
+        error_ago=_ago(row.error_at, now),
+    )
+
+
+def _ago(at: float | None, now: float) -> float | None:
+    return None if at is None else now - at
+
+
+def _hold(hold: Hold, now: float) -> HoldFacts | None:
+    if not hold.number:
+        return None
+    ago = max(0.0, now - hold.at)
+    return HoldFacts(number=hold.number, author=hold.author, ago=ago, held=hold.held, reason=hold.reason)
+
+
+def _window(target: ScheduledTarget, now: float) -> WindowFacts:
+    status, window = target.status, target.status.window
+    return WindowFacts(
+        number=window.number,
+        opener=window.opener,
+        opened_ago=now - window.opened_at,
+        length=window.length_seconds,
+        streak=window.streak,
+        open=window.open,
+        state=status.state.value,
+        ends_in=window.ends_at() - now,
+        gain=status.gain,
+        proofs=status.proofs,
+        noworks=status.noworks,
+        uncontradicted=status.uncontradicted,
+        unproven=status.unproven,
+        tickets_out=status.available,
+    )
+
+
+def _next_ticket(status: TargetStatus) -> int:
+    """Return the lowest free ticket; during back-off that of the probe."""
+    coming = after_back_off(status) if status.state is WindowState.BACK_OFF else status
+    return next(free_tickets(coming), -1)
+
+
+def _candidates(name: str, status: TargetStatus, counts: Sequence[FactoryCounts]) -> tuple[Candidate, ...]:
+    """Return who could start one by the rows, which may be a moment old."""
+    ticket = _next_ticket(status)
+    if ticket < 0 or status.state is WindowState.OPEN:
+        return ()
+    able = (one.factory for one in counts if one.live and one.can > 0)
+    lots = sorted((priority(name, status.window, factory, ticket), factory) for factory in able)
+    return tuple(Candidate(factory, f"{lot:016x}", rank) for rank, (lot, factory) in enumerate(lots))
+
+
+def _growth(scheduler: Scheduler, target: ScheduledTarget) -> GrowthFacts:
+    status = target.status
+    processors = scheduler.space_processors
+    return GrowthFacts(
+        processors=processors,
+        proven=proven(status),
+        allowance=allowance(status, processors),
+        unproven=looking(status),
+        candidates=len(status.candidates),
+        chance=chance(status, processors),
+    )
+
+
+def _room(scheduler: Scheduler, target: ScheduledTarget, now: float) -> RoomFacts:
+    quota, reservation = scheduler.quota(target, scheduler.members(now)), target.reservation
+    return RoomFacts(
+        quota=quota,
+        lack=quota.deficit,
+        allowed=quota.allowed,
+        starved_for=_ago(reservation.starved_since, now),
+        begins_in=None if math.isinf(reservation.due) else reservation.due - now,
+        processors=reservation.processors,
+        ends_in=None if math.isinf(reservation.until) else reservation.until - now,
+    )
+
+
+def _holders(scheduler: Scheduler, name: str, now: float) -> tuple[RoomHolder, ...]:
+    """Return the other targets with machines on this host."""
+    others = [(other, other.local.counts(now)) for other in scheduler.targets.values() if other.name != name]
+    holders = [
+        RoomHolder(
+            target=other.name,
+            machines=counts.unfinished,
+            processors=counts.processors,
+            max_wallclock_seconds=other.definition.max_wallclock_seconds,
+        )
+        for other, counts in others
+        if counts.unfinished
+    ]
+    return tuple(sorted(holders, key=lambda holder: (-holder.processors, holder.target)))
