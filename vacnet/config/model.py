@@ -12,9 +12,11 @@ import functools
 import hashlib
 from collections.abc import Mapping
 from types import MappingProxyType
+from typing import Any
 
 import msgspec
 
+from vacnet import problems
 from vacnet.config.sections import (
     EMPTY,
     GIB,
@@ -99,19 +101,36 @@ class Place(msgspec.Struct, frozen=True):
         return f"{self.file}:{self.line}" if self.line else self.file
 
 
-class Problem(msgspec.Struct, frozen=True):
+class FileProblem(problems.Problem, frozen=True, kw_only=True):
     """An error or a warning about a file."""
 
     place: Place
-    key: str
-    message: str
-    """What is wrong, with the value, what was expected and what to do."""
+    key: str = ""
+    message: str = ""
+    """Text and remedy in one line. It is filled in automatically, for `--json`."""
     fatal: bool = True
     """False if only this entry is ignored and everything else is used."""
+
+    def __post_init__(self) -> None:
+        """Fill in `message`."""
+        msgspec.structs.force_setattr(self, "message", problems.Problem.__str__(self))
 
     def __str__(self) -> str:
         """Format as one line for a terminal or a log."""
         return clean(f"{self.place}: {self.key + ': ' if self.key else ''}{self.message}")
+
+    @classmethod
+    def at(cls, place: Place, key: str, problem: problems.Problem, *, fatal: bool = True) -> FileProblem:
+        """Attach a place and a key to a problem."""
+        return cls(problem.code, problem.text, problem.remedy, place=place, key=key, fatal=fatal)
+
+
+def _without_code(place: Place, key: str, message: str, fatal: bool = True) -> FileProblem:  # noqa: FBT001, FBT002
+    return FileProblem("settings.problem", message, place=place, key=key, fatal=fatal)
+
+
+Problem: Any = _without_code
+"""Deprecated: use `FileProblem`."""
 
 
 class Target(msgspec.Struct, frozen=True, kw_only=True):

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from vacnet.config.model import Place, Problem
+from vacnet.config.model import FileProblem, Place, Problem
 from vacnet.config.reader import show_value, unknown_name
 from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
 from vacnet.config.toml import SourceFile, read_toml
@@ -49,7 +49,7 @@ class Peer(msgspec.Struct, frozen=True):
 def read_peers(file: SourceFile) -> tuple[tuple[Peer, ...], tuple[Problem, ...]]:
     """Return the peers in a file without duplicates, and the problems in other lines."""
     read = read_toml(file)
-    if isinstance(read, Problem):
+    if isinstance(read, FileProblem):
         return (), (read,)
     problems = [
         msgspec.structs.replace(

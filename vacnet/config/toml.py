@@ -19,7 +19,7 @@ from types import MappingProxyType
 
 import msgspec
 
-from vacnet.config.model import Place, Problem
+from vacnet.config.model import FileProblem, Place
 from vacnet.config.text import WHITESPACE, decode_text, explain_decode_error
 
 Path = tuple[str | int, ...]
@@ -45,16 +45,16 @@ class Toml(msgspec.Struct, frozen=True):
     lines: Mapping[Path, int]
 
 
-def read_toml(file: SourceFile) -> Toml | Problem:
+def read_toml(file: SourceFile) -> Toml | FileProblem:
     """Parse a file, or explain why it is not valid TOML."""
     if len(file.data) > FILE_BYTES_MAX:
         words = f"the file has at least {len(file.data)} bytes, but the limit is {FILE_BYTES_MAX}; shorten it"
-        return Problem(Place(file.name), "", words)
+        return FileProblem("file.too_large", words, place=Place(file.name))
     try:
         text = decode_text(file.data)
     except UnicodeDecodeError as error:
         line, words = explain_decode_error(error)
-        return Problem(Place(file.name, line), "", words)
+        return FileProblem("file.not_utf8", words, place=Place(file.name, line))
     try:
         return Toml(tomllib.loads(text), key_lines(text))
     except (ValueError, RecursionError) as error:
@@ -68,7 +68,7 @@ class Merged(msgspec.Struct):
     """The merged content of several files."""
 
     table: dict[str, object] = msgspec.field(default_factory=dict)
-    problems: list[Problem] = msgspec.field(default_factory=list)
+    problems: list[FileProblem] = msgspec.field(default_factory=list)
     places: list[Mapping[Path, Place]] = msgspec.field(default_factory=list)
     """Where the keys of each valid file are, in the order of the files."""
 
@@ -92,7 +92,7 @@ def merge_files(files: Sequence[SourceFile]) -> Merged:
     merged = Merged()
     for file in files:
         read = read_toml(file)
-        if isinstance(read, Problem):
+        if isinstance(read, FileProblem):
             merged.problems.append(read)
         else:
             _merge(merged.table, read.table)
@@ -197,7 +197,7 @@ def _explain(words: str) -> tuple[str, str]:
     return _EXPLAINED.get(words, (words, _CORRECT))
 
 
-def _syntax_problem(name: str, text: str, error: Exception) -> Problem:
+def _syntax_problem(name: str, text: str, error: Exception) -> FileProblem:
     """Explain why a text is not valid TOML, and suggest a correction.
 
     Corrections are only suggested if they are likely to be right. Values are not quoted, because they may be
@@ -216,13 +216,13 @@ def _syntax_problem(name: str, text: str, error: Exception) -> Problem:
         )
         if is_among_others:
             words += f", and move what you need from {folder} to {shlex.quote(directory)}"
-        return Problem(Place(name), "", words)
+        return FileProblem("toml.vac_file", words, place=Place(name))
     words, line = _position(error, text)
     if isinstance(error, RecursionError | TooDeepError):
         limit = f"keys and values can be nested at most {DEPTH_MAX} levels deep; use fewer levels"
-        return Problem(Place(name, line), "", limit)
+        return FileProblem("toml.too_deep", limit, place=Place(name, line))
     told = _meant(words, text, line) or ". ".join(_explain(words))
-    return Problem(Place(name, line), "", f"this is not valid TOML: {told}")
+    return FileProblem("toml.syntax", f"this is not valid TOML: {told}", place=Place(name, line))
 
 
 def _meant(words: str, text: str, line: int) -> str:
