@@ -17,6 +17,7 @@ from weakref import WeakValueDictionary
 import structlog
 
 from vacnet.machines.driver import StartFailedError, UnavailableError
+from vacnet.tasks import Tasks, in_own_thread, resolve
 
 MESSAGE_CHARACTERS_MAX = 600
 """Longer messages of an engine are shortened; those of runc can fill pages."""
@@ -138,13 +139,8 @@ class ThreadPool:
 
     def _work(self) -> None:
         while (item := self._next()) is not None:
-            future, job = item
-            if future.set_running_or_notify_cancel():
-                try:
-                    future.set_result(job())
-                except BaseException as error:  # noqa: BLE001 (the caller gets it, whatever it is)
-                    future.set_exception(error)
-            del item, future, job  # so that an idle thread keeps no objects alive
+            resolve(*item)
+            del item  # so that an idle thread keeps no objects alive
         self._at_end()
 
     def _next(self) -> tuple[Future[Any], Callable[[], Any]] | None:
@@ -175,10 +171,8 @@ class HangSafeReader:
     """
 
     def __init__(self, seconds: float = FILE_SECONDS) -> None:
-        """Give up on each read after `seconds`."""
         self._seconds = seconds
-        self._reads: dict[str, asyncio.Future[Any]] = {}
-        """The running reads by place."""
+        self._reads = Tasks[str, Any]()
 
     async def run(
         self, place: str, job: Callable[[], T], remedy: str = "check if its file system is hung"
@@ -192,38 +186,25 @@ class HangSafeReader:
             async with asyncio.timeout(self._seconds):
                 while earlier := self._find_blocking(place):
                     await asyncio.wait([earlier])
-                return await asyncio.shield(self._begin(place, job))
+                read = self._reads.start(place, lambda: _read_in_thread(place, job))
+                result: T = await asyncio.shield(read)
+                return result
         except TimeoutError:
-            raise UnavailableError(
-                f"{place} could not be read within {self._seconds:g} s; {remedy}"
-            ) from None
+            text = f"{place} could not be read within {self._seconds:g} s"
+            raise UnavailableError("files.hung", text, remedy) from None
 
     def _find_blocking(self, place: str) -> asyncio.Future[Any] | None:
         """Return the read that has to end before a read of `place` can start, if there is one."""
-        oldest = next(iter(self._reads.values()), None) if len(self._reads) >= READS_MAX else None
-        return self._reads.get(place, oldest)
+        running = self._reads.running
+        return running.get(place, next(iter(running.values())) if len(running) >= READS_MAX else None)
 
-    def _begin(self, place: str, job: Callable[[], T]) -> asyncio.Future[T]:
-        found = Future[T]()
 
-        def work() -> None:
-            try:
-                found.set_result(job())
-            except BaseException as error:  # noqa: BLE001 (the caller gets it, whatever it is)
-                found.set_exception(error)
-
-        def end(read: asyncio.Future[T]) -> None:
-            del self._reads[place]
-            read.exception()  # marks it as retrieved, in case the caller has given up
-
-        read = self._reads[place] = asyncio.wrap_future(found)
-        read.add_done_callback(end)
-        try:
-            # A daemon thread, since a read that hangs must not keep the factory from exiting.
-            threading.Thread(target=work, name="files", daemon=True).start()
-        except RuntimeError as error:
-            found.set_exception(UnavailableError(f"{place} could not be read: {error}; end some processes"))
-        return read
+def _read_in_thread(place: str, job: Callable[[], T]) -> asyncio.Future[T]:
+    try:
+        return in_own_thread(job, "files")
+    except RuntimeError as error:
+        text = f"{place} could not be read: {error}"
+        raise UnavailableError("files.no-thread", text, "end some processes") from error
 
 
 class FailureLog:

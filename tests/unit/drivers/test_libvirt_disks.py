@@ -10,10 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import wording
 from tests.unit.drivers.libvirt_samples import spec_of
 from vacnet.config.model import Model
 from vacnet.drivers.libvirt import disks
-from vacnet.drivers.libvirt.disks import CLUSTER, GB, SIZE_MAX, FormatError, disks_of, overlay, qcow2_bytes
+from vacnet.drivers.libvirt.disks import CLUSTER, GB, SIZE_MAX, disks_of, overlay, qcow2_bytes
 from vacnet.machines.driver import DiskImage, ImageFormat, UnavailableError
 
 IMAGE = DiskImage(Path("/images/i"), ImageFormat.QCOW2, 1 << 20)
@@ -117,22 +118,22 @@ def test_the_size_that_a_guest_sees_is_read():
 
 
 @pytest.mark.parametrize(
-    ("fields", "words"),
+    ("fields", "code"),
     [
-        ({"at8": 104}, "needs a backing file"),
-        ({"at72": 4}, "stores its data in another file"),
-        ({"at32": 1}, "is encrypted"),
-        ({"at4": 4}, "version 4"),
+        ({"at8": 104}, "qcow2.backing-file"),
+        ({"at72": 4}, "qcow2.external-data"),
+        ({"at32": 1}, "qcow2.encrypted"),
+        ({"at4": 4}, "qcow2.version"),
     ],
 )
-def test_an_image_that_leads_elsewhere_is_refused(fields, words):
-    with pytest.raises(FormatError, match=words):
+def test_an_image_that_leads_elsewhere_is_refused(fields, code):
+    with wording.raises(UnavailableError, code):
         qcow2_bytes(header(**fields))
 
 
 @given(st.binary(max_size=200))
 def test_any_bytes_are_a_header_or_a_refusal(start):
-    with suppress(FormatError):
+    with suppress(UnavailableError):
         assert qcow2_bytes(start) >= 0
 
 
@@ -169,23 +170,23 @@ EL_TORITO = {17 * 2048 + 7: b"EL TORITO SPECIFICATION"}
 
 
 def test_a_disk_with_a_boot_sector_and_a_cd_with_a_boot_record_boot(tmp_path):
-    assert disks.disk_bytes(raw(tmp_path, SECTOR), from_cd=False) == 40 << 10
-    assert disks.disk_bytes(raw(tmp_path, {**VOLUME, **EL_TORITO}), from_cd=True) == 40 << 10
+    assert disks.disk_bytes(raw(tmp_path, SECTOR), "the image", from_cd=False) == 40 << 10
+    assert disks.disk_bytes(raw(tmp_path, {**VOLUME, **EL_TORITO}), "the image", from_cd=True) == 40 << 10
 
 
 @pytest.mark.parametrize(
-    ("parts", "from_cd", "words"),
+    ("parts", "from_cd", "code"),
     [
-        ({}, False, "is not bootable, because it has no boot sector"),
-        (SECTOR, True, r"is not a CD-ROM image .* set machine_model to vm or vm-raw"),
-        (VOLUME, True, "is not a bootable CD-ROM"),
+        ({}, False, "image.no-boot-sector"),
+        (SECTOR, True, "image.not-cd"),
+        (VOLUME, True, "image.no-boot-record"),
     ],
 )
-def test_an_image_that_does_not_boot_is_told(tmp_path, parts, from_cd, words):
-    with pytest.raises(FormatError, match=words):
-        disks.disk_bytes(raw(tmp_path, parts), from_cd=from_cd)
+def test_an_image_that_does_not_boot_is_told(tmp_path, parts, from_cd, code):
+    with wording.raises(UnavailableError, code):
+        disks.disk_bytes(raw(tmp_path, parts), "the image", from_cd=from_cd)
 
 
 def test_an_image_that_is_gone_is_told(tmp_path):
-    with pytest.raises(FormatError, match="cannot be read: No such file"):
-        disks.disk_bytes(DiskImage(tmp_path / "none", ImageFormat.RAW, 0), from_cd=False)
+    with wording.raises(UnavailableError, "image.unreadable"):
+        disks.disk_bytes(DiskImage(tmp_path / "none", ImageFormat.RAW, 0), "the image", from_cd=False)

@@ -243,79 +243,70 @@ _VOLUME_AT, _VOLUME = 16 * 2048 + 1, b"CD001"
 _BOOT_RECORD_AT, _BOOT_RECORD = 17 * 2048 + 7, b"EL TORITO SPECIFICATION"
 
 
-class FormatError(Exception):
-    """An image cannot be used. The message continues a sentence that starts with the name of the image."""
+_CONVERT = "`qemu-img convert -O qcow2 IMAGE NEW_IMAGE`"
 
 
-def disk_bytes(image: DiskImage, *, from_cd: bool) -> int:
+def disk_bytes(image: DiskImage, name: str, *, from_cd: bool) -> int:
     """Return the size of an image's disk as the guest sees it, rounded up to whole sectors.
 
-    `from_cd` means that the image has to be a CD-ROM.
+    `name` is what messages call the image. `from_cd` means that it has to be a CD-ROM.
 
     Raises:
-        FormatError: a machine cannot boot from it. The message says what to do.
+        UnavailableError: a machine cannot boot from it.
     """
     try:
-        size = _disk_bytes(image, from_cd=from_cd)
+        with image.path.open("rb") as file:
+            start = file.read(_BOOT_RECORD_AT + len(_BOOT_RECORD))
+            size = os.fstat(file.fileno()).st_size
     except OSError as error:
-        raise FormatError(f"cannot be read: {error.strerror}") from error
+        raise UnavailableError("image.unreadable", f"{name} cannot be read: {error.strerror}") from error
+    if from_cd:
+        _check_cd(start, name)
+    elif image.format is ImageFormat.QCOW2:
+        size = qcow2_bytes(start, name)
+    elif not start.startswith(_BOOT_SIGNATURE, _BOOT_SIGNATURE_AT):
+        raise UnavailableError(
+            "image.no-boot-sector",
+            f"{name} is not bootable, because it has no boot sector",
+            "if the file is compressed, decompress it; if it is neither raw nor QCOW2, convert it with "
+            f"{_CONVERT}",
+        )
     return -(-size // SECTOR) * SECTOR
 
 
-def _disk_bytes(image: DiskImage, *, from_cd: bool) -> int:
-    with image.path.open("rb") as file:
-        start = file.read(_BOOT_RECORD_AT + len(_BOOT_RECORD))
-    if from_cd:
-        _check_cd(start)
-    elif image.format is ImageFormat.QCOW2:
-        return qcow2_bytes(start[:HEADER_BYTES])
-    elif not start.startswith(_BOOT_SIGNATURE, _BOOT_SIGNATURE_AT):
-        raise FormatError(
-            "is not bootable, because it has no boot sector; if the file is compressed, decompress it; if it "
-            "is neither raw nor QCOW2, convert it with `qemu-img convert -O qcow2 IMAGE NEW_IMAGE`"
-        )
-    return image.path.stat().st_size
-
-
-def _check_cd(start: bytes) -> None:
+def _check_cd(start: bytes, name: str) -> None:
     if not start.startswith(_VOLUME, _VOLUME_AT):
-        raise FormatError(
-            "is not a CD-ROM image (ISO 9660), which cernvm3 and cernvm4 machines need; for a disk image, "
-            "set machine_model to vm or vm-raw"
+        raise UnavailableError(
+            "image.not-cd",
+            f"{name} is not a CD-ROM image (ISO 9660), which cernvm3 and cernvm4 machines need",
+            "for a disk image, set machine_model to vm or vm-raw",
         )
     if not start.startswith(_BOOT_RECORD, _BOOT_RECORD_AT):
-        raise FormatError(
-            "is not a bootable CD-ROM image, because it has no El Torito boot record; use a bootable one"
-        )
+        text = f"{name} is not a bootable CD-ROM image, because it has no El Torito boot record"
+        raise UnavailableError("image.no-boot-record", text, "use a bootable one")
 
 
-def qcow2_bytes(header: bytes) -> int:
-    """Return the disk size in the header of a QCOW2 image.
+def qcow2_bytes(header: bytes, name: str = "the image") -> int:
+    """Check the header of a QCOW2 image, and return its disk size. `name` is what messages call the image.
 
     Raises:
-        FormatError: machines cannot use this image.
+        UnavailableError: machines cannot or must not use this image.
     """
     if len(header) < HEADER_BYTES or not header.startswith(_MAGIC):
-        raise FormatError("is damaged: its QCOW2 header is incomplete; replace the image")
+        text = f"{name} is damaged: its QCOW2 header is incomplete"
+        raise UnavailableError("qcow2.incomplete", text, "replace the image")
     _, version, backing_at, _, _, size, encrypted = _FIELDS_OF_VERSION_2.unpack_from(header)
     if version not in {2, 3}:
-        raise FormatError(
-            f"is a version {version} QCOW2 image, which vacnet does not support; convert it with "
-            "`qemu-img convert -O qcow2 IMAGE NEW_IMAGE`"
-        )
+        text = f"{name} is a version {version} QCOW2 image, which vacnet does not support"
+        raise UnavailableError("qcow2.version", text, f"convert it with {_CONVERT}")
+    remedy = f"make the image self-contained with {_CONVERT}"
     if backing_at:
-        raise FormatError(
-            "needs a backing file; make the image self-contained with `qemu-img convert -O qcow2 IMAGE "
-            "NEW_IMAGE`"
-        )
+        raise UnavailableError("qcow2.backing-file", f"{name} needs a backing file", remedy)
     if encrypted:
-        raise FormatError("is encrypted; use an unencrypted image")
+        raise UnavailableError("qcow2.encrypted", f"{name} is encrypted", "use an unencrypted image")
     (incompatible,) = struct.unpack_from(">Q", header, _INCOMPATIBLE_AT)
     if version > 2 and incompatible & _EXTERNAL_DATA:  # noqa: PLR2004 (version 2 ends before the field)
-        raise FormatError(
-            "stores its data in another file; make the image self-contained with `qemu-img convert -O qcow2 "
-            "IMAGE NEW_IMAGE`"
-        )
+        raise UnavailableError("qcow2.external-data", f"{name} stores its data in another file", remedy)
     return int(size)
 
 

@@ -148,10 +148,8 @@ class Starter:
     def _make_disks(
         self, spec: Spec, image: DiskImage, card: Card | None, *, seeded: bool
     ) -> tuple[Disk, ...]:
-        try:
-            size = disks.disk_bytes(image, from_cd=LAYOUTS[spec.target.machine_model].from_cd)
-        except disks.FormatError as error:  # names the target: a downloaded file is soon removed
-            raise UnavailableError(f"{spec.target.name}'s image {error}") from error
+        name = f"{spec.target.name}'s image"  # not its path, because a downloaded file is soon removed
+        size = disks.disk_bytes(image, name, from_cd=LAYOUTS[spec.target.machine_model].from_cd)
         seed = self._metadata.seed(spec, card) if seeded else b""
         if image.path.parent == spec.directory:  # otherwise it belongs to the site
             selinux.set_type(image.path, selinux.IMAGE_TYPE)

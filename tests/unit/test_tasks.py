@@ -1,0 +1,45 @@
+"""Shared background tasks."""
+
+import asyncio
+import threading
+
+import pytest
+
+from vacnet.tasks import StillRunningError, Tasks, in_own_thread
+
+
+async def test_callers_share_a_task_that_outlasts_their_patience():
+    tasks, go, started = Tasks(), asyncio.Event(), []
+
+    async def job():
+        started.append(1)
+        await go.wait()
+        return "result"
+
+    with pytest.raises(StillRunningError):
+        await tasks.run("key", job, 0.01)
+    cancelled, patient = (asyncio.create_task(tasks.run("key", job)) for _ in range(2))
+    await asyncio.sleep(0)
+    cancelled.cancel()
+    go.set()
+    assert (await patient, started, tasks.running) == ("result", [1], {})
+
+
+async def test_a_failure_is_reported_once_and_raised_in_every_caller():
+    failed = []
+    tasks = Tasks(lambda key, _error: failed.append(key))
+
+    async def job():
+        raise TimeoutError
+
+    errors = await asyncio.gather(tasks.run("key", job, 9), tasks.run("key", job, 9), return_exceptions=True)
+    assert ([type(error) for error in errors], failed) == ([TimeoutError] * 2, ["key"])
+
+
+async def test_closing_does_not_wait_for_a_thread_that_hangs():
+    tasks, go = Tasks(), threading.Event()
+    task = tasks.start("key", lambda: in_own_thread(go.wait, "test"))
+    await tasks.close()
+    go.set()
+    assert task.cancelled()
+    assert not tasks.running
