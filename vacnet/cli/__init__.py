@@ -21,7 +21,8 @@ from cyclopts import (
     UnusedCliTokensError,
 )
 
-from vacnet.cli.app import CommandError, Exit, build
+from vacnet.cli.app import build
+from vacnet.exits import Exit
 
 MONITORING_COMMAND = "health"
 
@@ -86,7 +87,8 @@ _PATH_ERRORS: dict[type[OSError], str] = {
 
 def explain_failure(error: BaseException) -> tuple[str, int] | None:
     """Return the line for stderr and the exit code, or None if the error is a bug in vacnet."""
-    from vacnet.cli.files import no_such_file, or_sudo  # late: only failures need them
+    from vacnet.cli.errors import CommandError  # late: only failures need them
+    from vacnet.cli.files import no_such_file, or_sudo
     from vacnet.factory.api.client import ClientError
 
     explained: tuple[str, int]

@@ -6,56 +6,34 @@ needs none of them, because the help line of each command is in `COMMANDS`.
 
 from __future__ import annotations
 
-import enum
 import os
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 from cyclopts import App, Parameter
 
 from vacnet import __version__
+from vacnet.exits import Exit as Exit  # noqa: PLC0414
 
 if TYPE_CHECKING:
     from cyclopts.completion import CompletionContext
 
-
-class Exit(enum.IntEnum):
-    """Exit codes of all commands, taken from sysexits.h where it has a suitable one."""
-
-    meaning: str
-
-    def __new__(cls, code: int, meaning: str) -> Self:
-        """Make a number with a `meaning`."""
-        made = int.__new__(cls, code)
-        made._value_, made.meaning = code, meaning
-        return made
-
-    OK = 0, "done"
-    FAILED = 1, "the command or a check failed; the output says why"
-    WRONG_USE = 2, "incorrect usage"
-    NO_INPUT = 66, "no such file, machine, target, factory, peer or key"
-    NO_DAEMON = 69, "no factory on the control socket, or packages for --web are missing"
-    SOFTWARE = 70, "internal error in the factory; see its log"
-    TOO_SLOW = 75, "no answer in time, or --timeout was reached"
-    PROTOCOL = 76, "the factory and this command have incompatible versions"
-    NO_PERMISSION = 77, "no permission to use a file or the control socket"
-    BAD_SETTINGS = 78, "errors in the settings, the key or peers file, a pipe or a scenario"
-    INTERRUPTED = 130, "interrupted by Ctrl-C"
-    CLOSED_PIPE = 141, "the program reading the output closed the pipe"
+    from vacnet.cli.errors import CommandError as CommandError  # noqa: PLC0414
+    from vacnet.cli.errors import list_names as list_names  # noqa: PLC0414
+    from vacnet.cli.errors import suggest as suggest  # noqa: PLC0414
+    from vacnet.cli.errors import suggest_similar as suggest_similar  # noqa: PLC0414
 
 
-class CommandError(Exception):
-    """Ends a command with one line on stderr and an exit code."""
+def __getattr__(name: str) -> object:
+    if name not in {"CommandError", "suggest", "suggest_similar", "list_names"}:
+        raise AttributeError(name)
+    from vacnet.cli import errors
 
-    def __init__(self, words: str, code: Exit = Exit.FAILED) -> None:
-        """Take the line for stderr and the exit code."""
-        super().__init__(words)
-        self.words = words
-        self.code = code
+    return getattr(errors, name)
 
 
 NamesOf = Literal["targets", "machines", "factories", "peers"]
@@ -124,29 +102,6 @@ class RemoteOptions:
 DEFAULT_OUTPUT = OutputOptions()
 LOCAL = FactoryOptions()
 NO_PEERS = RemoteOptions()
-
-
-NAMES_MAX = 8
-"""A message lists names only if there are no more than this."""
-
-
-def suggest(name: str, known: Iterable[str]) -> str:
-    """Return `did you mean X?` or, if no name is similar, the known names; empty if they are too many."""
-    names = set(known)
-    return suggest_similar(name, names) or list_names(sorted(names))
-
-
-def suggest_similar(name: str, known: Iterable[str]) -> str:
-    """Return `did you mean X?`; empty if no name is similar."""
-    import difflib  # only mistakes need it
-
-    near = difflib.get_close_matches(name, sorted(set(known)), n=1)
-    return f"did you mean {near[0]}?" if near else ""
-
-
-def list_names(names: list[str]) -> str:
-    """Return `available: X, Y`; empty if there are none, or too many."""
-    return f"available: {', '.join(names)}" if 0 < len(names) <= NAMES_MAX else ""
 
 
 HELP = "vacnet runs virtual machines, containers and processes on a pool of hosts, without a head node."

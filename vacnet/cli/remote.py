@@ -23,7 +23,7 @@ from vacnet.cli.app import CommandError, Exit, RemoteOptions
 from vacnet.cli.files import LoadedConfig, load_config, read_named_keys
 from vacnet.cli.output import space_state
 from vacnet.config.text import ADDRESS_FORM, explain_resolver_error, parse_address
-from vacnet.factory.api.client import NO_INPUT, TOO_SLOW, WRONG_USE, ClientError
+from vacnet.factory.api.client import ClientError
 from vacnet.factory.api.types import Machines, SpaceState
 from vacnet.gossip.core import Datagram
 from vacnet.gossip.messages import Address, Topic
@@ -199,7 +199,7 @@ class SpaceReader:
             words = (
                 f"{observer.responder.name} answered but did not finish sending within {wait:g} s; try again"
             )
-            raise ClientError(words, TOO_SLOW)
+            raise ClientError(words, Exit.TOO_SLOW)
         view = self._view.view(time.monotonic())
         return space_state(view, self._access.space, observer.responder.name, time.time())
 
@@ -219,7 +219,7 @@ def _unanswered(access: Access) -> ClientError:
         f"no factory in space {access.space!r} answered at {asked}; to find out why, run `vacnet peers "
         "check` with the same --peer, --key and --name"
     )
-    return ClientError(words, TOO_SLOW)
+    return ClientError(words, Exit.TOO_SLOW)
 
 
 # --- machines ---------------------------------------------------------------------------------------
@@ -285,7 +285,9 @@ def _only_on_host(what: str, command: str) -> Callable[..., NoReturn]:
 
     def refuse(_self: object, *arguments: object, **_: object) -> NoReturn:
         there = command.format(*arguments)
-        raise ClientError(f"cannot show {what} with --peer; run `{there}` on the factory's host", WRONG_USE)
+        raise ClientError(
+            f"cannot show {what} with --peer; run `{there}` on the factory's host", Exit.WRONG_USE
+        )
 
     return refuse
 
@@ -315,7 +317,7 @@ class RemoteSource:
             access = Access((address,), access.key, access.space)
         elif factory != self._responder:
             raise ClientError(
-                f"the address of {factory} is unknown; run `vacnet machines` on its host", NO_INPUT
+                f"the address of {factory} is unknown; run `vacnet machines` on its host", Exit.NO_INPUT
             )
         return msgspec.structs.replace(read_machines(access, ended), age_seconds=time.monotonic() - began)
 
@@ -327,6 +329,6 @@ class RemoteSource:
     past = _only_on_host("history", "vacnet space")
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
-        raise ClientError("--peer is read-only; run the command on the factory's host", WRONG_USE)
+        raise ClientError("--peer is read-only; run the command on the factory's host", Exit.WRONG_USE)
 
     drain = undrain = stop = hold = _refuse

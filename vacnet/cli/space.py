@@ -29,7 +29,7 @@ from vacnet.config.text import ADDRESS_FORM, explain_resolver_error, parse_addre
 from vacnet.console.orders import Goal, progress
 from vacnet.console.space import space_view
 from vacnet.factory.api import types
-from vacnet.factory.api.client import FAILED, NO_INPUT, ClientError
+from vacnet.factory.api.client import ClientError
 from vacnet.factory.api.types import Machines, SpaceState
 from vacnet.view.types import EventState, MachineState
 
@@ -360,7 +360,7 @@ class SimulatedSource:
         with self._lock:
             why = self._run.why(target)
         if why is None:
-            raise ClientError("reasons can be shown only in simulations of up to 60 factories", NO_INPUT)
+            raise ClientError("reasons can be shown only in simulations of up to 60 factories", Exit.NO_INPUT)
         return types.WhyState(factory=self._run.here, time=self.clock(), why=why)
 
     def decision(self, at: int) -> types.DecisionState:  # noqa: ARG002 (only the last is kept)
@@ -373,7 +373,7 @@ class SimulatedSource:
 
     def log_tail(self, machine: str, lines: int) -> bytes:  # noqa: ARG002
         """Raise ClientError: simulated machines write no logs."""
-        raise ClientError("simulated machines have no logs", NO_INPUT)
+        raise ClientError("simulated machines have no logs", Exit.NO_INPUT)
 
     def past(self, at: float, step: int = 0) -> types.PastState:
         """Return the last snapshot before `at`, or the one that is `step` snapshots later or earlier."""
@@ -388,7 +388,7 @@ class SimulatedSource:
         return types.PastState(factory=here, time=now, first=first, made=snapshot.time, space=snapshot)
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
-        raise ClientError("a simulated space cannot be changed", FAILED)
+        raise ClientError("a simulated space cannot be changed", Exit.FAILED)
 
     drain = undrain = stop = hold = _refuse
 

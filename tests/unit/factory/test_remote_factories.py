@@ -116,8 +116,8 @@ async def test_who_does_not_answer_is_told_in_one_line_with_when_it_was_heard(ag
     there.lost = 1 << 30
     with pytest.raises(RefusedError, match=words) as refused:
         await there.machines()
-    assert "f1.example.org did not answer" in refused.value.words
-    assert "\n" not in refused.value.words
+    assert "f1.example.org did not answer" in str(refused.value)
+    assert "\n" not in str(refused.value)
 
 
 async def test_whoever_is_not_known_or_cannot_be_told_apart_is_not_asked():

@@ -22,6 +22,7 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.rule_versions import rule_version_trouble
 from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
+from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
 from vacnet.factory.accounting_export import owner_of
 from vacnet.factory.api.recordings import Recorder, Snapshots, console_pieces
@@ -49,8 +50,9 @@ from vacnet.factory.targets import TargetCatalog
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
 from vacnet.machines.spec import CONSOLE
+from vacnet.problems import Problem
 from vacnet.record.disk_full import explain
-from vacnet.record.rows import ENDED, RecordError
+from vacnet.record.rows import ENDED
 from vacnet.record.store import Record
 from vacnet.view.notices import (
     address_notes,
@@ -83,27 +85,29 @@ DROPPED_SECONDS = 3600.0
 
 def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Condition]:
     """Yield the current problems of a factory; `now` is in seconds of CLOCK_BOOTTIME."""
+    for name, problem in _problems(agent, warnings, now):
+        parts = problem if isinstance(problem, Problem) else Problem(f"host.{name}", problem)
+        yield Condition(name=name, words=str(parts), problem=parts)
+
+
+def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[str, Problem | str]]:
     for reason in agent.host.conditions():
         if reason.rule not in {"host.settings", "host.crashes"}:  # reported as `restricted` and as a topic
-            yield Condition(name=reason.rule.removeprefix("host."), words=reason.words)
-    for topic in TOPICS:
-        yield from (Condition(name=topic, words=line) for line in warnings.of(topic))
-    yield from (Condition(name="wrong-key", words=line) for line in stranger_reports(agent.gossip, now))
-    yield from (Condition(name="namesakes", words=line) for line in namesake_reports(agent.gossip.table, now))
+            yield reason.rule.removeprefix("host."), reason.words
+    yield from ((topic, problem) for topic in TOPICS for problem in warnings.of(topic))
+    yield from (("wrong-key", problem) for problem in stranger_reports(agent.gossip, now))
+    yield from (("namesakes", problem) for problem in namesake_reports(agent.gossip.table, now))
     for model, why in agent.host.facts.engines_away.items():
         if not why.startswith(NO_RUNTIME):  # nobody can fix that here
-            yield Condition(name="engine", words=f"{model}: {why}")
+            yield "engine", f"{model}: {why}"
     for name, target in agent.scheduler.targets.items():
         if (suspicion := target.local.self_check.suspicion).count:
             what = "find work elsewhere but not here" if suspicion.no_work else "fail here but not elsewhere"
-            words = (
-                f"{name} machines {what}, so this host seems to be at fault; "
-                "`vacnet machines --ended 20` shows how they ended"
-            )
-            yield Condition(name="black-hole", words=words)
+            text = f"{name} machines {what}, so this host seems to be at fault"
+            remedy = "`vacnet machines --ended 20` shows how they ended"
+            yield "black-hole", Problem("host.black-hole", text, remedy)
         if target.local.cannot_be_made(now):
-            words = f"{name} machines cannot start here: {target.local.not_made}"
-            yield Condition(name="not-made", words=words)
+            yield "not-made", f"{name} machines cannot start here: {target.local.not_made}"
 
 
 def numbers(
@@ -125,13 +129,6 @@ def numbers(
         disk_free_bytes=disk.f_bavail * disk.f_frsize,
         disk_total_bytes=disk.f_blocks * disk.f_frsize,
     )
-
-
-def failure_words(error: Exception) -> str:
-    """Return why a request failed. The errors of the record are already written for people."""
-    if isinstance(error, RecordError):
-        return str(error)
-    return f"the factory could not answer because of an internal error ({error!r}); see the factory's log"
 
 
 class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
@@ -212,23 +209,23 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         """Answer /v1/peers."""
         now, gossip = boot_seconds(), self.agent.gossip
         factories = view_of(self.agent, now).factories
+        notes = address_notes(gossip, now)
+        peers = factory_peers.peer_states(
+            self._peers(factories), factories, gossip.table.factories, notes, twins(gossip, now)
+        )
+        own = (*self.warnings.of("peers"), *self.warnings.of("keys"), *self.warnings.passing())
+        senders = [sender.address for sender in gossip.unknown_key_senders(now)]
+        reports = dict(zip(senders, stranger_reports(gossip, now), strict=True))
+        noted = {peer.address for peer in peers if peer.note}
+        others = (report for sender, report in reports.items() if format_address(*sender) not in noted)
         return Peers(
             factory=self.settings().factory.name,
             time=time.time(),
-            peers=factory_peers.peer_states(
-                self._peers(factories),
-                factories,
-                gossip.table.factories,
-                address_notes(gossip, now),
-                twins(gossip, now),
-            ),
+            peers=peers,
             keys=factory_peers.key_states(gossip.keys, gossip.table, now),
-            warnings=(
-                *self.warnings.of("peers"),
-                *self.warnings.of("keys"),
-                *self.warnings.passing(),
-                *stranger_reports(gossip, now),
-            ),
+            warnings=tuple(map(str, (*own, *reports.values()))),
+            refused={format_address(*sender): str(notes[sender]) for sender in senders},
+            other_warnings=tuple(map(str, (*own, *others))),
         )
 
     async def events(self, after: int, limit: int) -> Events:
@@ -262,7 +259,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     async def health(self) -> Health:
         """Answer /v1/health."""
         settings, now = self.settings(), boot_seconds()
-        why = "; ".join(filter(None, (self.restricted(), self.record.trouble)))
+        restricted = self.restricted()
+        why = "; ".join(filter(None, (restricted, self.record.trouble)))
         factories = view_of(self.agent, now).factories
         unheard = factory_peers.unheard(self._peers(factories), conflicts=twins(self.agent.gossip, now))
         quiet = (peer.name for peer in unheard if not peer.flags)
@@ -276,6 +274,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             up_seconds=now - self.started_at,
             pid=os.getpid(),
             counters=self.counters(),
+            restrictions=(Problem("settings.restricted", restricted),) if restricted else (),
             trouble=self.record.trouble,
             conditions=tuple(conditions(self.agent, self.warnings, now)),
             numbers=numbers(factories, quiet, Path(settings.state_directory), dropped),

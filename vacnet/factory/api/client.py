@@ -20,6 +20,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
+from vacnet.exits import Exit
 from vacnet.factory.api.types import (
     SCHEMA,
     Accounting,
@@ -41,28 +42,20 @@ from vacnet.factory.api.types import (
     UndrainOrder,
     WhyState,
 )
-
-FAILED = 1
-"""The factory refused an order."""
-WRONG_USE = 2
-"""The factory did not understand a request."""
-NO_INPUT = 66
-"""The machine or target does not exist."""
-UNAVAILABLE = 69
-"""No factory answers."""
-SOFTWARE = 70
-"""The factory had an internal error."""
-TOO_SLOW = 75
-PROTOCOL = 76
-"""The versions of factory and command do not match."""
-NO_PERMISSION = 77
+from vacnet.problems import Problem, ProblemError
 
 ANSWER_BYTES_MAX = 64 << 20
 """Far more than any factory sends: 10,000 machines and a thousand factories take 10 MB."""
 
 CHUNK_BYTES = 1 << 16
 ERRORS_FROM = 400
-EXIT_OF_STATUS = {400: WRONG_USE, 404: NO_INPUT, 409: FAILED, 429: FAILED, 504: TOO_SLOW}
+EXIT_OF_STATUS = {
+    400: Exit.WRONG_USE,
+    404: Exit.NO_INPUT,
+    409: Exit.FAILED,
+    429: Exit.FAILED,
+    504: Exit.TOO_SLOW,
+}
 """The exit code for each HTTP status. Any other status is an error of the factory."""
 
 SYSTEM_SOCKET = Path("/run/vacnet/control.sock")
@@ -70,14 +63,19 @@ SYSTEM_SOCKET = Path("/run/vacnet/control.sock")
 _Answer = TypeVar("_Answer", bound=msgspec.Struct)
 
 
-class ClientError(Exception):
-    """A failed request: a message for people, and the exit code for the command."""
+class ClientError(ProblemError):
+    """A failed request, with the exit code for the command."""
 
-    def __init__(self, words: str, exit_code: int) -> None:
-        """Set message and exit code."""
-        super().__init__(words)
-        self.words = words
+    def __init__(
+        self, code: str | Problem, text: str | int = "", remedy: str = "", *, exit_code: Exit = Exit.FAILED
+    ) -> None:
+        """Take a problem, or its parts."""
+        if isinstance(text, int):
+            exit_code = next(one for one in Exit if one == text)
+            text = ""
+        super().__init__(code, text, remedy)
         self.exit_code = exit_code
+        self.words = str(self)
 
 
 def default_socket() -> Path:
@@ -132,7 +130,6 @@ class Client:
             after = answer.machines[-1].serial if more else after
 
     def health(self) -> Health:
-        """Return the health of the factory."""
         return self._get("/v1/health", Health)
 
     def drain_state(self) -> DrainState:
@@ -222,51 +219,42 @@ class Client:
             connection.request("GET" if order is None else "POST", path, order)
             yield connected, connection.getresponse()
         except (OSError, http.client.HTTPException) as error:
-            raise self._explained(error) from error
+            raise self._explain(error) from error
         finally:
             connection.close()
 
-    def _explained(self, error: Exception) -> ClientError:
-        words, code = next(row[1:] for row in _EXPLANATIONS if isinstance(error, row[0]))
-        where = self.socket_path
+    def _explain(self, error: Exception) -> ClientError:
+        path, exit_code = self.socket_path, Exit.NO_DAEMON
         why = " ".join(str(getattr(error, "strerror", None) or error).split())[:200]
-        given = words.format(path=where, error=why, seconds=self.timeout_seconds, whom=_whom(where))
-        return ClientError(given, code)
-
-
-_NO_DAEMON = (
-    "no factory is listening on {path}; run `systemctl start vacnet` or `vacnet run`, or choose another "
-    "factory with --config, --socket or VACNET_SOCKET"
-)
-
-_EXPLANATIONS: tuple[tuple[type[Exception] | tuple[type[Exception], ...], str, int], ...] = (
-    (FileNotFoundError, _NO_DAEMON, UNAVAILABLE),
-    (ConnectionRefusedError, _NO_DAEMON, UNAVAILABLE),
-    (PermissionError, "you are not allowed to use {path}: only {whom}", NO_PERMISSION),
-    (
-        TimeoutError,
-        (
-            "the factory at {path} did not answer within {seconds:g} s; see the factory's log, and check "
-            "whether the host is overloaded"
-        ),
-        TOO_SLOW,
-    ),
-    (
-        BlockingIOError,
-        (
-            "the factory at {path} is not accepting connections, because it is overloaded or hung; try again "
-            "in a minute; if that fails, restart the factory (machines keep running)"
-        ),
-        TOO_SLOW,
-    ),
-    (
-        (ConnectionResetError, BrokenPipeError, http.client.IncompleteRead),
-        "the factory at {path} stopped before finishing its answer; see the factory's log",
-        UNAVAILABLE,
-    ),
-    (OSError, "the socket {path} cannot be used ({error}); check the path", UNAVAILABLE),
-    (Exception, "the program answering at {path} is not a factory ({error}); check the path", PROTOCOL),
-)
+        match error:
+            case FileNotFoundError() | ConnectionRefusedError():
+                code, text = "control.no-factory", f"no factory is listening on {path}"
+                remedy = (
+                    "run `systemctl start vacnet` or `vacnet run`, or choose another factory with --config, "
+                    "--socket or VACNET_SOCKET"
+                )
+            case PermissionError():
+                code, exit_code = "control.no-permission", Exit.NO_PERMISSION
+                users, remedy = _who_may_use(path)
+                text = f"you are not allowed to use {path}: only {users}"
+            case TimeoutError():
+                code, exit_code = "control.timeout", Exit.TOO_SLOW
+                text = f"the factory at {path} did not answer within {self.timeout_seconds:g} s"
+                remedy = "see the factory's log, and check whether the host is overloaded"
+            case BlockingIOError():
+                code, exit_code = "control.not-accepting", Exit.TOO_SLOW
+                text = f"the factory at {path} is not accepting connections, because it is overloaded or hung"
+                remedy = "try again in a minute; if that fails, restart the factory (machines keep running)"
+            case ConnectionResetError() | BrokenPipeError() | http.client.IncompleteRead():
+                code, text = "control.cut-off", f"the factory at {path} stopped before finishing its answer"
+                remedy = "see the factory's log"
+            case OSError():
+                code, text = "control.bad-socket", f"the socket {path} cannot be used ({why})"
+                remedy = "check the path"
+            case _:
+                code, exit_code = "control.not-a-factory", Exit.PROTOCOL
+                text, remedy = f"the program answering at {path} is not a factory ({why})", "check the path"
+        return ClientError(code, text, remedy, exit_code=exit_code)
 
 
 class _Envelope(msgspec.Struct):
@@ -284,41 +272,40 @@ def _decode(body: bytes, status: int, answer: type[_Answer]) -> _Answer:
     try:
         schema = msgspec.json.decode(body, type=_Envelope).schema
         if schema != SCHEMA:
-            raise ClientError(_skew(schema), PROTOCOL)
+            raise ClientError(_version_mismatch(schema), exit_code=Exit.PROTOCOL)
         if status >= ERRORS_FROM:
-            words = msgspec.json.decode(body, type=ErrorAnswer).error
-            raise ClientError(words, EXIT_OF_STATUS.get(status, SOFTWARE))
+            refusal = msgspec.json.decode(body, type=ErrorAnswer)
+            problem = refusal.problem or Problem("control.refused", refusal.error)
+            raise ClientError(problem, exit_code=EXIT_OF_STATUS.get(status, Exit.SOFTWARE))
         return msgspec.json.decode(body, type=answer)
     except msgspec.MsgspecError as error:
-        words = f"the answer cannot be decoded ({error}); check that the socket belongs to a factory"
-        raise ClientError(words, PROTOCOL) from error
+        text, remedy = f"the answer cannot be decoded ({error})", "check that the socket belongs to a factory"
+        raise ClientError("control.bad-answer", text, remedy, exit_code=Exit.PROTOCOL) from error
 
 
-def _skew(schema: int) -> str:
+def _version_mismatch(schema: int) -> Problem:
     age = "newer" if schema > SCHEMA else "older"
-    return (
+    return Problem(
+        f"control.{age}-factory",
         f"the factory is {age} than this command (it uses schema {schema}, but this command expects "
-        f"{SCHEMA}); use the same version of vacnet as the factory, or restart the factory if vacnet "
-        "was upgraded"
+        f"{SCHEMA})",
+        "use the same version of vacnet as the factory, or restart the factory if vacnet was upgraded",
     )
 
 
-def _whom(path: Path) -> str:
+def _who_may_use(path: Path) -> tuple[str, str]:
     """Return who may use a socket and how to get access. Nobody is advised to join the group root."""
     try:
         group = grp.getgrgid(path.stat().st_gid).gr_name
     except PermissionError:
-        return "users with access to its directory can; use sudo"
+        return "users with access to its directory can", "use sudo"
     except (OSError, KeyError):
         group = "vacnet"
     if group == "root":
-        return (
-            "root can, because the group set in [control] did not exist when the factory started; use sudo. "
-            "To work without sudo, create that group and add yourself to it (for the default group, run "
-            "`groupadd --system vacnet` and `usermod -aG vacnet USER` as root), restart the factory, and log "
-            "in again"
+        return "root can, because the group set in [control] did not exist when the factory started", (
+            "use sudo. To work without sudo, create that group and add yourself to it (for the default "
+            "group, run `groupadd --system vacnet` and `usermod -aG vacnet USER` as root), restart the "
+            "factory, and log in again"
         )
-    return (
-        f"root and the {group} group can; use sudo, or run `usermod -aG {group} USER` as root, then log in "
-        "again"
-    )
+    remedy = f"use sudo, or run `usermod -aG {group} USER` as root, then log in again"
+    return f"root and the {group} group can", remedy

@@ -114,12 +114,13 @@ def unordered(settings: FactorySettings, outage: Outage | None) -> str:
 
 
 def outage_words(outage: Outage | None) -> str:
-    """Return a description of the site's outage, or an empty string."""
-    if outage is None:
-        return ""
+    """Return that the host is draining for the site's outage, or an empty string."""
+    return f"[downtime] draining for {_describe_outage(outage)}" if outage else ""
+
+
+def _describe_outage(outage: Outage) -> str:
     times = f"from {clock_time(outage.start)} to {clock_time(outage.end)}"
-    why = outage.description or "no description"
-    return f"[downtime] draining for an outage announced in GOCDB, {times}: {why}"
+    return f"an outage announced in GOCDB, {times}: {outage.description or 'no description'}"
 
 
 def deadline(settings: FactorySettings, drain: Drain | None, outage_at: float | None = None) -> float | None:
@@ -296,6 +297,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         """Return why the host is drained, and which machines are left."""
         drain, settings = self.ordered_drain, self.settings().factory
         remaining = await self.manager.find_remaining()
+        outage = self.downtimes.draining()
         wanted = {target.machine_model for target in self.targets()}
         return DrainState(
             factory=settings.name,
@@ -308,7 +310,9 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             by=drain.by if drain else None,
             now=bool(drain and drain.now),
             until_reboot=bool(drain and drain.boot_id),
-            in_settings=unordered(settings, self.downtimes.draining()),
+            in_settings=unordered(settings, outage),
+            setting=IN_SETTINGS if settings.draining else "",
+            outage=_describe_outage(outage) if outage else "",
             before=before,
             left=tuple(sorted(remaining.ids)),
             last_deadline=max(map(ends_by, self.manager.live()), default=None),

@@ -27,7 +27,7 @@ import msgspec
 from aiohttp import web
 
 from vacnet.config.patterns import SOCKET_PATH_MAX, UNFINISHED_SOCKET_SUFFIX
-from vacnet.factory.api.answers import FactoryAnswers, failure_words
+from vacnet.factory.api.answers import FactoryAnswers
 from vacnet.factory.api.orders import AdminOrders
 from vacnet.factory.api.types import (
     ENDED_MAX,
@@ -40,6 +40,8 @@ from vacnet.factory.api.types import (
 )
 from vacnet.factory.host import tick
 from vacnet.factory.logs import log_failure
+from vacnet.problems import Problem, ProblemError
+from vacnet.record.rows import RecordError
 
 
 class Bounds(msgspec.Struct, frozen=True, kw_only=True):
@@ -180,13 +182,15 @@ STREAMS_MAX = 64
 GONE_SECONDS = 0.5
 """How often to check that the receiver of a log or recording is still connected."""
 
-TOO_MANY = ErrorAnswer(error="this factory already has 256 connections; try again in a minute")
+TOO_MANY = Problem("control.too-many", "this factory already has 256 connections", "try again in a minute")
 BOUNDS = Bounds(
     connections=256,  # dashboards and scripts of some dozen people; a daemon may open 1,024 files by default
     patience_seconds=10.0,
     life_seconds=60.0,  # the slowest answer takes seconds
     bytes_in=1 << 20,
-    full=refusal("503 Service Unavailable", msgspec.json.encode(TOO_MANY)),
+    full=refusal(
+        "503 Service Unavailable", msgspec.json.encode(ErrorAnswer(error=str(TOO_MANY), problem=TOO_MANY))
+    ),
 )
 
 _CREDENTIALS = struct.Struct("3i")
@@ -200,8 +204,8 @@ Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 # --- the socket file ------------------------------------------------------------------------------------
 
 
-class SocketFileError(Exception):
-    """The socket cannot be created; the message says why and what to do."""
+class SocketFileError(ProblemError):
+    """The socket cannot be created."""
 
 
 def listening(path: Path, group: str) -> socket.socket:
@@ -212,7 +216,9 @@ def listening(path: Path, group: str) -> socket.socket:
     """
     most = SOCKET_PATH_MAX - len(UNFINISHED_SOCKET_SUFFIX)
     if len(os.fsencode(path)) > most:
-        raise SocketFileError(f"[control] socket {path}: this path is too long; use at most {most} bytes")
+        raise SocketFileError(
+            "socket.too-long", f"{path}: this path is too long", f"use at most {most} bytes"
+        )
     refuse_if_taken(path)
     made = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -228,7 +234,9 @@ def listening(path: Path, group: str) -> socket.socket:
     except OSError as error:
         made.close()
         raise SocketFileError(
-            f"[control] socket {path}: cannot be created ({error.strerror}); check its directory and disk"
+            "socket.not-created",
+            f"{path}: cannot be created ({error.strerror})",
+            "check its directory and disk",
         ) from error
     return made
 
@@ -242,17 +250,17 @@ def refuse_if_taken(path: Path) -> None:
     if not path.exists() and not path.is_symlink():
         return
     if not path.is_socket():
-        raise SocketFileError(
-            f"[control] socket {path}: this file exists but is not a socket; remove it or choose another path"
-        )
+        text = "this file exists but is not a socket"
+        raise SocketFileError("socket.other-file", f"{path}: {text}", "remove it or choose another path")
     with suppress(ConnectionRefusedError, FileNotFoundError), socket.socket(socket.AF_UNIX) as probe:
         probe.settimeout(1.0)
-        why = "another factory is listening there; stop that factory, or choose another path"
         try:
             probe.connect(str(path))
         except PermissionError:
-            why = "this socket belongs to another user; choose another path"
-        raise SocketFileError(f"[control] socket {path}: {why}")
+            text = "this socket belongs to another user"
+            raise SocketFileError("socket.other-user", f"{path}: {text}", "choose another path") from None
+        text = "another factory is listening there"
+        raise SocketFileError("socket.in-use", f"{path}: {text}", "stop that factory, or choose another path")
 
 
 # --- the server -----------------------------------------------------------------------------------------
@@ -279,7 +287,11 @@ class ControlServer:
         Raises:
             SocketFileError: another factory listens there, or the path cannot be a socket.
         """
-        made = listening(self._path, self._group)
+        try:
+            made = listening(self._path, self._group)
+        except SocketFileError as error:
+            problem = error.problem
+            raise SocketFileError(problem.code, f"[control] socket {problem.text}", problem.remedy) from error
         await self._runner.setup()
         await self._serve(made)
         self._looking = asyncio.create_task(self._keep_listening(), name="keep the control socket")
@@ -315,7 +327,7 @@ class ControlServer:
         return self._runner.server()
 
     def _application(self) -> web.Application:
-        middlewares = [self._note_question, _refuse_in_words]
+        middlewares = [self._note_question, _errors_as_json]
         application = web.Application(middlewares=middlewares, client_max_size=ORDER_BYTES_MAX)
         for path, answer in self._questions().items():
             application.router.add_get(path, _json(answer))
@@ -395,8 +407,8 @@ class ControlServer:
         response.force_close()
         async with aclosing(chunks):
             if self.limit.kept_open >= STREAMS_MAX:
-                words = f"{STREAMS_MAX} logs and recordings are already open; close one first"
-                raise RefusedError(HTTPStatus.TOO_MANY_REQUESTS, words)
+                text = f"{STREAMS_MAX} logs and recordings are already open"
+                raise RefusedError(HTTPStatus.TOO_MANY_REQUESTS, "stream.too-many", text, "close one first")
             self.limit.keep_open(request)
             first = await anext(chunks, b"")  # raises any refusal before the status is sent
             with suppress(ConnectionError, TimeoutError):
@@ -427,22 +439,30 @@ def _response(answer: msgspec.Struct, status: int = HTTPStatus.OK) -> web.Respon
 
 
 @web.middleware
-async def _refuse_in_words(request: web.Request, handler: Handler) -> web.StreamResponse:
+async def _errors_as_json(request: web.Request, handler: Handler) -> web.StreamResponse:
     try:
         return await handler(request)
     except RefusedError as refused:
-        words, status = refused.words, refused.status
+        problem, status = refused.problem, refused.status
     except web.HTTPNotFound as refused:
-        words = f"this factory does not support {request.path}; if vacnet was upgraded, restart the factory"
-        status = refused.status
+        text, status = f"this factory does not support {request.path}", refused.status
+        problem = Problem("request.unknown-path", text, "if vacnet was upgraded, restart the factory")
     except web.HTTPException as refused:
-        words, status = f"{request.method} {request.path}: {refused.reason}", refused.status
+        problem = Problem("request.refused", f"{request.method} {request.path}: {refused.reason}")
+        status = refused.status
     except (ConnectionError, asyncio.CancelledError):
         raise
-    except Exception as error:  # noqa: BLE001 (no question may end the daemon)
+    except Exception as error:  # noqa: BLE001 (no request may end the daemon)
         log_failure("control.failed", error)
-        words, status = failure_words(error), HTTPStatus.INTERNAL_SERVER_ERROR
-    return _response(ErrorAnswer(error=words), status)
+        problem, status = _explain_failure(error), HTTPStatus.INTERNAL_SERVER_ERROR
+    return _response(ErrorAnswer(error=str(problem), problem=problem), status)
+
+
+def _explain_failure(error: Exception) -> Problem:
+    if isinstance(error, RecordError):  # already written for people
+        return Problem("request.record-failed", str(error))
+    text = f"the factory could not answer because of an internal error ({error!r})"
+    return Problem("request.failed", text, "see the factory's log")
 
 
 async def _order(request: web.Request, kind: type[_Order]) -> _Order:
@@ -450,8 +470,8 @@ async def _order(request: web.Request, kind: type[_Order]) -> _Order:
         return msgspec.json.decode(await request.read(), type=kind)
     except msgspec.MsgspecError as error:
         fields = ", ".join(kind.__struct_fields__)
-        words = f"POST {request.path}: {error}; expected a JSON object with the fields {fields}"
-        raise RefusedError(HTTPStatus.BAD_REQUEST, words) from error
+        text, remedy = f"POST {request.path}: {error}", f"expected a JSON object with the fields {fields}"
+        raise RefusedError(HTTPStatus.BAD_REQUEST, "request.bad-json", text, remedy) from error
 
 
 def _who(request: web.Request, named: str) -> str:
@@ -472,8 +492,8 @@ def _who(request: web.Request, named: str) -> str:
 def _number(request: web.Request, name: str, default: int, most: int) -> int:
     text = request.query.get(name, str(default))
     if not text.isascii() or not text.isdecimal() or int(text[:20]) > most:
-        words = f"{name}={text[:40]!r}: expected a whole number from 0 to {most}"
-        raise RefusedError(HTTPStatus.BAD_REQUEST, words)
+        why = f"{name}={text[:40]!r}: expected a whole number from 0 to {most}"
+        raise RefusedError(HTTPStatus.BAD_REQUEST, "request.bad-number", why)
     return int(text)
 
 

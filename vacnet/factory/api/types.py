@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from vacnet.agent.events import Decision
+from vacnet.problems import Problem, ProblemError
 from vacnet.view.types import (
     AccountedMachine,
     AccountingOwner,
@@ -30,16 +31,17 @@ class ErrorAnswer(msgspec.Struct, frozen=True, kw_only=True):
     schema: int = SCHEMA
     error: str
     """What is wrong and what to do, for people."""
+    problem: Problem | None = None
+    """The same in parts; None: the factory is an older version."""
 
 
-class RefusedError(Exception):
-    """A question or order that is refused: the HTTP status and the words of the answer."""
+class RefusedError(ProblemError):
+    """A request that is refused, with the HTTP status of the answer."""
 
-    def __init__(self, status: int, words: str) -> None:
-        """Keep both."""
-        super().__init__(words)
+    def __init__(self, status: int, code: str | Problem, text: str = "", remedy: str = "") -> None:
+        """Take the status, then a problem or its parts."""
+        super().__init__(code, text, remedy)
         self.status = status
-        self.words = words
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,6 +76,8 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
     """Stable: a veto (`draining`, `overload` ...), `isolated`, a topic (`settings`, `keys`, `peers` ...),
     `wrong-key`, `namesakes`, `engine` or `black-hole`."""
     words: str
+    problem: Problem | None = None
+    """`words` in parts; None: the factory is an older version."""
 
 
 class HealthNumbers(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,6 +110,8 @@ class Health(Answer, frozen=True, kw_only=True):
     pid: int
     counters: dict[str, int]
     """What the socket layer and the agent counted since the start, by stable names."""
+    restrictions: tuple[Problem, ...] = ()
+    """The part of `words` that is not `trouble`: why the settings allow no machine to start."""
     trouble: str = ""
     """Why the record cannot be written; empty: it can."""
     conditions: tuple[Condition, ...] = ()
@@ -171,6 +177,10 @@ class DrainState(Answer, frozen=True, kw_only=True):
     """When all of them must have ended; None: none left, or unknown."""
     unknown: str
     """Engines not answering, so what they are running is unknown; empty: all answer."""
+    setting: str = ""
+    """The part of `in_settings` that is a line of the settings; empty: no line drains the host."""
+    outage: str = ""
+    """The site's outage that drains the host, as in `an outage announced in GOCDB, from ...`; empty: none."""
 
 
 class UndrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -231,6 +241,8 @@ class Flaw(msgspec.Struct, frozen=True, kw_only=True):
     """The target, or for a pipe the PREFIX in `[pipes.PREFIX]`, which its targets' names start with."""
     words: str
     """File and line, or address; what is wrong; what to do; for a pipe, whether an older copy is used."""
+    problem: Problem | None = None
+    """`words` in parts; None: the factory is an older version."""
 
 
 class SpaceState(msgspec.Struct, frozen=True, kw_only=True):
@@ -347,3 +359,7 @@ class Peers(Answer, frozen=True, kw_only=True):
     """In the order of the key file."""
     warnings: tuple[str, ...] = ()
     """Senders whose datagrams are refused, and why: a wrong key, another space."""
+    refused: dict[str, str] = {}
+    """Why datagrams are refused, by the sender's address."""
+    other_warnings: tuple[str, ...] | None = None
+    """`warnings` without those that the `note` of a peer repeats; None: the factory is an older version."""
