@@ -1,7 +1,7 @@
 """A simulated factory: the real agent with simulated machines, which consist only of times and codes.
 
 Like the daemon, a `Node` carries out the agent's effects, reports events to it, and decides nothing itself.
-Time advances only in `Clock.run_until`, and all random numbers come from one seed, so runs are repeatable.
+Time advances only when the `Clock` is run, and all random numbers come from one seed, so runs are repeatable.
 """
 
 from __future__ import annotations
@@ -70,6 +70,15 @@ class Clock(msgspec.Struct):
             self.now, _, action, arguments = pop(heap)
             action(*arguments)
         self.now = time
+
+    def run_next(self, until: float) -> bool:
+        """Run one action that is due up to `until`. If there is none, advance to then and return False."""
+        if not self._heap or self._heap[0][0] > until:
+            self.now = max(self.now, until)
+            return False
+        self.now, _, action, arguments = heapq.heappop(self._heap)
+        action(*arguments)
+        return True
 
 
 class Network(msgspec.Struct):

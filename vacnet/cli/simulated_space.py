@@ -1,0 +1,221 @@
+"""`vacnet space --simulate`: runs a simulation with real agents, and shows the first factory's view of it."""
+
+from __future__ import annotations
+
+import bisect
+import sys
+import threading
+import time
+from collections import deque
+from itertools import count
+from typing import NoReturn, Self
+
+from vacnet.agent.agent import Agent
+from vacnet.agent.events import Decided, Decision, MachineEnded, Notify, RestoredMachine, StartMachine
+from vacnet.cli.output import space_state
+from vacnet.factory.api import types
+from vacnet.factory.api.client import FAILED, NO_INPUT, ClientError
+from vacnet.problems import Problem
+from vacnet.simulate.agents import AgentSpace
+from vacnet.simulate.scenario import HOUR_SECONDS, Site
+from vacnet.view.space import view_of
+from vacnet.view.types import EventState, MachineState
+from vacnet.view.why import why_of
+
+STEP_SECONDS = 0.1
+"""How much real time one step may take. The dashboard's requests wait for the end of a step."""
+REST_SECONDS = 0.01
+SWITCH_SECONDS = 0.001
+"""How long the simulation may keep the interpreter when a key is pressed."""
+MEASURE_SECONDS = 2.0
+"""The speed is measured over this much real time."""
+SLOW_PART = 0.8
+"""A simulation below this part of its pace counts as too slow."""
+SNAPSHOT_SECONDS = 10.0
+SNAPSHOTS_MAX = 2_000
+EVENTS_MAX = 2_000
+MEMORY_BYTES = 2 << 30
+"""Memory of a simulated machine, for each of its processors."""
+ENDED = Problem("simulation.ended", "the scenario has ended; final state shown")
+
+
+class SimulatedSource:
+    """The dashboard's source (`console.dashboard.data.Source`) for a simulated space.
+
+    A thread runs the simulation in short steps, and requests are answered between two steps. If the host is
+    too slow for the pace, simulated time passes more slowly and a warning says so; nothing is skipped.
+    """
+
+    def __init__(self, site: Site, pace: float, seed: int = 0) -> None:
+        """Prepare to simulate `pace` seconds in each real second."""
+        self._site, self._pace, self._speed = site, pace, pace
+        self._began_wall, self._lock = time.time(), threading.Lock()
+        self._events: deque[EventState] = deque(maxlen=EVENTS_MAX)
+        self._serials = count(1)
+        self._snapshots: deque[types.SpaceState] = deque(maxlen=SNAPSHOTS_MAX)
+        self._decision: tuple[float | None, Decision | None] = None, None
+        self._stopped = threading.Event()
+        self._thread = threading.Thread(target=self._simulate, name="simulation", daemon=True)
+        space = AgentSpace(site, seed, self._watch)
+        self._nodes, self._clock, self._here = space.nodes, space.clock, space.nodes[0].name
+        while space.nodes[0].agent is None:
+            space.clock.run_next(site.seconds)
+        self._agent: Agent = space.nodes[0].agent
+
+    def __enter__(self) -> Self:
+        """Start the simulation."""
+        sys.setswitchinterval(SWITCH_SECONDS)
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Stop the simulation."""
+        self._stopped.set()
+        self._thread.join()
+
+    def clock(self) -> float:
+        """Return the simulated time in Unix seconds; it starts at the real time of the start."""
+        return self._began_wall + self._clock.now
+
+    def warnings(self) -> list[Problem]:
+        """Return why simulated time does not pass at the pace, if it does not."""
+        if self._clock.now >= self._site.seconds:
+            return [ENDED]
+        if self._speed >= SLOW_PART * self._pace:
+            return []
+        speed = f"{self._speed:.0f}" if self._speed >= 10 else f"{self._speed:.2g}"  # noqa: PLR2004 (two digits)
+        text = f"the simulation runs at pace {speed} instead of {self._pace:g}"
+        return [Problem("simulation.slow", text, "simulate fewer factories, or lower --pace")]
+
+    def space(self) -> types.SpaceState:
+        with self._lock:
+            return self._space()
+
+    def machines_of(self, factory: str, ended: int = 0) -> types.Machines:
+        """Return the running machines of a factory, then its last `ended` machines that have ended."""
+        with self._lock:
+            found = [one for node in self._nodes if node.name == factory for one in node.machines.values()]
+        states = [self._machine(factory, number, machine) for number, machine in enumerate(found)]
+        live = [state for state in states if state.ended is None]
+        past = sorted((state for state in states if state.ended), key=lambda state: state.ended or 0.0)
+        chosen = (*live, *past[max(0, len(past) - ended) :])
+        return types.Machines(factory=factory, time=self.clock(), machines=chosen)
+
+    def peers(self) -> types.Peers:
+        """Return no peers, because the scenario sets the network delays."""
+        return types.Peers(factory=self._here, time=self.clock(), peers=())
+
+    def events(self, after: int = 0, limit: int = 100) -> types.Events:
+        with self._lock:
+            found = tuple(event for event in self._events if event.serial > after)[:limit]
+        return types.Events(factory=self._here, time=self.clock(), events=found)
+
+    def why(self, target: str) -> types.WhyState:
+        with self._lock:
+            why = why_of(self._agent, target, self._clock.now)
+        if why is None:
+            raise ClientError(f"the scenario has no target {target}", NO_INPUT)
+        return types.WhyState(factory=self._here, time=self.clock(), why=why)
+
+    def decision(self, at: int) -> types.DecisionState:  # noqa: ARG002 (only the last is kept)
+        made, decision = self._decision
+        return types.DecisionState(factory=self._here, time=self.clock(), made=made, decision=decision)
+
+    def log_tail(self, machine: str, lines: int) -> bytes:  # noqa: ARG002
+        raise ClientError("simulated machines have no logs", NO_INPUT)
+
+    def past(self, at: float, step: int = 0) -> types.PastState:
+        """Return the last snapshot before `at`, or the one that is `step` snapshots later or earlier."""
+        with self._lock:
+            kept = list(self._snapshots)
+        here, now = self._here, self.clock()
+        first = kept[0].time if kept else None
+        place = bisect.bisect_right([snapshot.time for snapshot in kept], at) - 1
+        if not kept or (place < 0 and step <= 0):
+            return types.PastState(factory=here, time=now, first=first)
+        snapshot = kept[max(0, min(len(kept) - 1, place + step))]
+        return types.PastState(factory=here, time=now, first=first, made=snapshot.time, space=snapshot)
+
+    def _refuse(self, *_: object, **__: object) -> NoReturn:
+        raise ClientError("a simulated space cannot be changed", FAILED)
+
+    drain = undrain = stop = hold = _refuse
+
+    def pass_time(self, until: float, step_seconds: float) -> None:
+        """Simulate until a time without waiting, for callers that do not start the thread."""
+        while self._clock.now < until:
+            self._clock.run_until(min(until, self._clock.now + step_seconds))
+            self._keep_snapshot()
+
+    # --- private: except for `_simulate` and `_machine`, the caller holds the lock ----------------------
+
+    def _simulate(self) -> None:
+        began = measured_at = time.monotonic()
+        measured = self._clock.now
+        while not self._stopped.wait(REST_SECONDS):
+            now = time.monotonic()
+            due = min((now - began) * self._pace, self._site.seconds)
+            with self._lock:
+                while self._clock.run_next(due) and time.monotonic() < now + STEP_SECONDS:
+                    pass
+                self._keep_snapshot()
+            if now >= measured_at + MEASURE_SECONDS:
+                self._speed = (self._clock.now - measured) / (now - measured_at)
+                measured_at, measured = now, self._clock.now
+
+    def _watch(self, factory: str, what: object, now: float) -> None:
+        """Keep the events and the last decision of the first factory."""
+        if factory != self._here:
+            return
+        at = self._began_wall + now
+        if isinstance(what, Decided):
+            self._decision = at, what.decision
+        elif event := _event_for(what):
+            name, fields, serial = event.name, dict(event.fields), next(self._serials)
+            self._events.append(
+                EventState(serial=serial, time=at, name=name, fields=fields, warning=event.warning)
+            )
+
+    def _keep_snapshot(self) -> None:
+        if not self._snapshots or self.clock() - self._snapshots[-1].time >= SNAPSHOT_SECONDS:
+            self._snapshots.append(self._space())
+
+    def _space(self) -> types.SpaceState:
+        view, warnings = view_of(self._agent, self._clock.now), tuple(map(str, self.warnings()))
+        return space_state(view, self._site.name, self._here, self.clock(), warnings)
+
+    def _machine(self, factory: str, number: int, machine: RestoredMachine) -> MachineState:
+        began, outcome = self._began_wall, machine.outcome
+        started = None if machine.started_at is None else began + machine.started_at
+        ended = None if machine.ended_at is None else began + machine.ended_at
+        host, _, domain = factory.partition(".")
+        return MachineState(
+            name=f"{host}-{number:02}.{domain}",
+            id=machine.uuid,
+            uuid=machine.uuid,
+            factory=factory,
+            target=machine.target,
+            state="ended" if ended else "running" if started else "starting",
+            processors=machine.processors,
+            memory_bytes=MEMORY_BYTES * machine.processors,
+            kind="PR",
+            created=began + machine.created_at,
+            started=started,
+            ended=ended,
+            hours=0.0 if started is None else ((ended or self.clock()) - started) / HOUR_SECONDS,
+            deadline=began + machine.deadline_at,
+            proven=machine.proved_at is not None,
+            ticket=machine.ticket.number,
+            outcome=outcome.kind.value if outcome else "",
+            message=str(outcome.message.code) if outcome else "",
+        )
+
+
+def _event_for(what: object) -> Notify | None:
+    """Return the event that a factory would log for an effect or for the end of a machine."""
+    if isinstance(what, StartMachine):
+        return Notify("machine.starting", {"target": what.target.name, "machine": what.uuid})
+    if isinstance(what, MachineEnded):
+        kind, code = what.outcome.kind.value, what.outcome.message.code
+        return Notify("machine.ended", {"outcome": kind, "message": str(code), "machine": what.uuid})
+    return what if isinstance(what, Notify) else None
