@@ -15,16 +15,17 @@ from pathlib import Path
 from statistics import fmean
 from typing import Annotated, Literal
 
-import msgspec
 from cyclopts import Parameter
 from msgspec.structs import replace
 
-from vacnet.cli.app import LOCAL, CommandError, Exit, FactoryOptions
+from vacnet.cli.app import LOCAL, FactoryOptions
+from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import load_config, read_scenario_file
 from vacnet.cli.output import SimulationProgress, client_for, print_message, print_table
 from vacnet.config.model import Settings, Target
 from vacnet.config.toml import SourceFile
 from vacnet.console.simulate import simulate_view
+from vacnet.exits import Exit
 from vacnet.factory.api.client import Client
 from vacnet.factory.api.types import SpaceState
 from vacnet.quantities import duration, plural
@@ -66,7 +67,7 @@ def simulate(
         options: Whom to ask and how to print.
     """
     if (scenario is None) is not from_live:
-        raise CommandError("use either a scenario or --from-live", Exit.WRONG_USE)
+        raise UsageError("simulation.no-scenario", "use either a scenario or --from-live")
     assumed: tuple[str, ...] = ()
     if scenario is not None:
         file = read_scenario_file(scenario)
@@ -74,8 +75,8 @@ def simulate(
         file, assumed = live_scenario(options)
     changed = SourceFile("--set", "".join(f"{_toml_line(change)}\n" for change in changes).encode())
     site = build_site([file, changed] if changes else [file], add_factories)
-    said = (*changes, *([f"{add_factories} more factories"] if add_factories else []))
-    runs = [(site, said)]
+    described = (*changes, *([f"{add_factories} more factories"] if add_factories else []))
+    runs = [(site, described)]
     if compare:  # both run for the same time, because a different length is not a change to the site
         runs.append((replace(build_site([file]), seconds=site.seconds), ()))
     with SimulationProgress(len(runs)) as progress:
@@ -83,7 +84,7 @@ def simulate(
             result_of(one, RULES[rule](one, seed, progress), rule, seed, changes=made, assumed=assumed)
             for one, made in runs
         )
-    answer = msgspec.structs.replace(result, before=before[0] if before else None)
+    answer = replace(result, before=before[0] if before else None)
     print_table(answer, simulate_view, options)
 
 
@@ -91,8 +92,8 @@ def _toml_line(change: str) -> str:
     """Return KEY=VALUE as TOML; a value that is not valid TOML becomes a string."""
     key, equals, value = (part.strip() for part in change.partition("="))
     if not equals or not value or "\n" in change or not _is_toml(f"{key} = 0"):
-        words = f"--set {change!r}: expected KEY=VALUE, such as targets.lhcb.target_share=30"
-        raise CommandError(words, Exit.WRONG_USE)
+        text = f"--set {change!r}: expected KEY=VALUE, such as targets.lhcb.target_share=30"
+        raise UsageError("simulation.bad-change", text)
     return f"{key} = {value if _is_toml(f'value = {value}') else json.dumps(value)}"
 
 
@@ -111,14 +112,14 @@ def build_site(files: list[SourceFile], more_factories: int = 0) -> Site:
         *rest, last = reading.problems
         for problem in rest:
             print_message(f"vacnet: {problem}")
-        raise CommandError(str(last), Exit.BAD_SETTINGS)
+        raise CommandError(last.code, str(last), exit_code=Exit.BAD_SETTINGS)
     most = FACTORIES_MAX - reading.site.factories
     if not 0 <= more_factories <= most:
-        words = (
-            f"--add-factories {more_factories} is not between 0 and {most}; a simulation can have at most "
-            f"{FACTORIES_MAX} factories"
+        raise UsageError(
+            "simulation.too-large",
+            f"--add-factories {more_factories} is not between 0 and {most}",
+            f"a simulation can have at most {FACTORIES_MAX} factories",
         )
-        raise CommandError(words, Exit.WRONG_USE)
     return reading.site.with_more(more_factories) if more_factories else reading.site
 
 
@@ -162,7 +163,7 @@ def live_scenario(options: FactoryOptions) -> tuple[SourceFile, tuple[str, ...]]
 
     client = client_for(options)
     space = client.space()
-    settings = _settings_of(space, options)
+    settings = _local_settings(space, options)
     factories, assumed = _factories(space, settings.factory.processors_per_superslot if settings else 1)
     targets: Tables = {}
     payloads: Tables = {}
@@ -170,14 +171,14 @@ def live_scenario(options: FactoryOptions) -> tuple[SourceFile, tuple[str, ...]]
     machines = client.machines(ended=ENDED_MACHINES).machines
     for target in space.targets:
         own = [machine for machine in machines if machine.target == target.name]
-        targets[target.name], of_options = _target(client, target, defined.get(target.name), own)
-        payloads[target.name], of_payload = _payload(target, own)
-        assumed += [*of_options, *of_payload]
+        targets[target.name], about_options = _target(client, target, defined.get(target.name), own)
+        payloads[target.name], about_payload = _payload(target, own)
+        assumed += [*about_options, *about_payload]
     tables = {"factories": factories, "targets": targets, "payloads": payloads}
     return SourceFile(LIVE_SPACE, tomlkit.dumps(tables).encode()), tuple(assumed)
 
 
-def _settings_of(space: SpaceState, options: FactoryOptions) -> Settings | None:
+def _local_settings(space: SpaceState, options: FactoryOptions) -> Settings | None:
     """Return the settings of this host if they are valid and belong to the factory that answered."""
     try:
         settings = load_config(options.config).settings
@@ -194,13 +195,14 @@ def _factories(space: SpaceState, superslot: int) -> tuple[Tables, list[str]]:
         if factory.state == "live" and "draining" not in factory.flags and factory.processors_total > 0
     ]
     if not working:
-        words = (
-            f"every factory in space {space.space!r} is draining or not live; use a scenario file instead of "
-            "--from-live"
+        raise CommandError(
+            "simulation.no-factories",
+            f"every factory in space {space.space!r} is draining or not live",
+            "use a scenario file instead of --from-live",
         )
-        raise CommandError(words)
     if not space.targets:
-        raise CommandError(f"space {space.space!r} has no targets, so there is nothing to simulate")
+        text = f"space {space.space!r} has no targets, so there is nothing to simulate"
+        raise CommandError("simulation.no-targets", text)
     tables: Tables = {}
     for processors, count in sorted(Counter(factory.processors_total for factory in working).items()):
         tables[f"of-{processors}"] = {
@@ -238,17 +240,17 @@ def _target(
         first = target.window_length_seconds / 2 ** min(target.streak - 1, DOUBLINGS_MAX)
         estimated["backoff_seconds"] = max(1, round(first))
     numbers = ", ".join(f"{name} {value}" for name, value in estimated.items())
-    words = (
+    assumed = (
         f"{target.name}: {f'{numbers}, and ' if numbers else ''}built-in values for all "
         f"{'other ' if numbers else ''}options, because its definition was not found in this host's settings"
     )
-    return options | estimated, [words]
+    return options | estimated, [assumed]
 
 
 def _payload(target: TargetState, machines: Sequence[MachineState]) -> tuple[dict[str, object], list[str]]:
     """Return how machines of a target behave, judging by those that have ended here, and the assumptions."""
-    worked = _lives(machines, lambda machine: machine.outcome == "ok" or machine.proven)
-    empty = _lives(machines, lambda machine: machine.outcome == "nowork")
+    worked = _lifetimes(machines, lambda machine: machine.outcome == "ok" or machine.proven)
+    empty = _lifetimes(machines, lambda machine: machine.outcome == "nowork")
     is_empty = bool(target.window_number) and target.state in {"back-off", "probing"}
     payload: dict[str, object] = {"empty_hours": [[0, 1000]]} if is_empty else {}
     assumed = ["its queue stays empty" if is_empty else "it always has work"]
@@ -263,10 +265,10 @@ def _payload(target: TargetState, machines: Sequence[MachineState]) -> tuple[dic
     return payload, [f"{target.name}: {'; '.join(assumed)}"]
 
 
-def _mean(lives: Sequence[float]) -> str:
-    return f"{duration(fmean(lives))} (the mean of {plural(len(lives), 'machine')} on this host)"
+def _mean(lifetimes: Sequence[float]) -> str:
+    return f"{duration(fmean(lifetimes))} (the mean of {plural(len(lifetimes), 'machine')} on this host)"
 
 
-def _lives(machines: Sequence[MachineState], which: Callable[[MachineState], bool]) -> list[float]:
+def _lifetimes(machines: Sequence[MachineState], which: Callable[[MachineState], bool]) -> list[float]:
     """Return how long the ended machines that match `which` have run, in seconds."""
     return [m.hours * 3600 for m in machines if m.ended is not None and m.hours > 0 and which(m)]

@@ -13,8 +13,9 @@ from typing import NoReturn, Self
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Decided, Decision, MachineEnded, Notify, RestoredMachine, StartMachine
 from vacnet.cli.output import space_state
+from vacnet.exits import Exit
 from vacnet.factory.api import types
-from vacnet.factory.api.client import FAILED, NO_INPUT, ClientError
+from vacnet.factory.api.client import ClientError
 from vacnet.problems import Problem
 from vacnet.simulate.agents import AgentSpace
 from vacnet.simulate.scenario import HOUR_SECONDS, Site
@@ -114,7 +115,9 @@ class SimulatedSource:
         with self._lock:
             why = why_of(self._agent, target, self._clock.now)
         if why is None:
-            raise ClientError(f"the scenario has no target {target}", NO_INPUT)
+            raise ClientError(
+                "target.unknown", f"the scenario has no target {target}", exit_code=Exit.NO_INPUT
+            )
         return types.WhyState(factory=self._here, time=self.clock(), why=why)
 
     def decision(self, at: int) -> types.DecisionState:  # noqa: ARG002 (only the last is kept)
@@ -122,7 +125,7 @@ class SimulatedSource:
         return types.DecisionState(factory=self._here, time=self.clock(), made=made, decision=decision)
 
     def log_tail(self, machine: str, lines: int) -> bytes:  # noqa: ARG002
-        raise ClientError("simulated machines have no logs", NO_INPUT)
+        raise ClientError("simulation.no-logs", "simulated machines have no logs", exit_code=Exit.NO_INPUT)
 
     def past(self, at: float, step: int = 0) -> types.PastState:
         """Return the last snapshot before `at`, or the one that is `step` snapshots later or earlier."""
@@ -137,7 +140,7 @@ class SimulatedSource:
         return types.PastState(factory=here, time=now, first=first, made=snapshot.time, space=snapshot)
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
-        raise ClientError("a simulated space cannot be changed", FAILED)
+        raise ClientError("simulation.read-only", "a simulated space cannot be changed")
 
     drain = undrain = stop = hold = _refuse
 
