@@ -17,6 +17,7 @@ from vacnet import quantities
 from vacnet.console import model
 from vacnet.console.model import clean
 from vacnet.factory.api.types import DrainState, HoldState, SpaceState
+from vacnet.problems import Problem
 from vacnet.view.types import FactoryState
 
 NEAR_SECONDS = 600.0
@@ -94,6 +95,10 @@ def still_drained(state: DrainState) -> str:
     )
 
 
+def why_still_draining(state: DrainState) -> Problem:
+    return Problem("drain.in-settings", still_drained(state))
+
+
 def held(state: HoldState) -> str:
     """Return the answer to an order to hold or release a target: the holds in force, and the one before."""
     name = clean(state.target)
@@ -124,6 +129,14 @@ class GoalProgress(msgspec.Struct, frozen=True):
     """What is left, or the message that the goal is reached."""
     fatal: str = ""
     """Why the goal cannot be reached; empty if it can."""
+
+    @property
+    def text(self) -> str:
+        return self.words
+
+    @property
+    def problem(self) -> Problem | None:
+        return Problem("wait.none-draining", self.fatal) if self.fatal else None
 
 
 def progress(state: SpaceState, goal: Goal) -> GoalProgress:

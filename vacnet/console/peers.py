@@ -10,6 +10,7 @@ import msgspec
 from vacnet.console import model
 from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.factory.api.types import Peers, PeerState
+from vacnet.problems import Problem
 from vacnet.quantities import plural
 
 # --- `vacnet key list` -------------------------------------------------------------------------------------
@@ -72,16 +73,18 @@ def _key_row(key: ListedKey) -> Row:
     return Row(cells=cells, important=key.loaded is False)
 
 
-def may_lack(key: str, state: Peers) -> str:
-    """Return a warning about live factories that have not used a key, and so may lack it; empty if none."""
+def missing_key_warning(key: str, state: Peers) -> Problem | None:
+    """Return a warning about live factories that have not used a key, and so may lack it."""
     others = (peer for peer in state.peers if peer.state == "live" and peer.key != key)
     live = sorted(peer.factory or peer.name for peer in others)
     if not live:
-        return ""
-    return (
-        f"{model.summarize_names(live)} may lack key {key} and be unable to hear this factory; run "
-        "`vacnet key list` there to check"
-    )
+        return None
+    text = f"{model.summarize_names(live)} may lack key {key} and be unable to hear this factory"
+    return Problem("key.maybe-missing", text, "run `vacnet key list` there to check")
+
+
+def may_lack(key: str, state: Peers) -> str:
+    return str(missing_key_warning(key, state) or "")
 
 
 # --- `vacnet peers list` -----------------------------------------------------------------------------------

@@ -1,1 +1,1 @@
-"""What people are shown of an agent: the space, and why a target was or was not chosen. Decides nothing."""
+"""What people are shown: the state of the space, and why a target was or was not chosen."""

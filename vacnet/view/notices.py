@@ -1,13 +1,14 @@
-"""What an admin is told of other factories: unknown keys, two of one name, settings that differ.
+"""Warnings about other factories: wrong keys, name conflicts, and settings that differ.
 
-Each text says what it means and what to do, for somebody who meets an address in a log and knows nothing of
-keys.
+They are written for an admin who finds an address in a log and knows nothing about keys.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from math import isclose
+
+from msgspec.structs import replace
 
 from vacnet.config.text import format_address
 from vacnet.gossip.datagram_checks import REFUSALS, UnknownKeySender
@@ -16,109 +17,129 @@ from vacnet.gossip.protocol import Gossip
 from vacnet.gossip.rows import TargetRow
 from vacnet.gossip.security import Reject
 from vacnet.gossip.table import Member, Table
+from vacnet.problems import Problem
 from vacnet.quantities import duration
 
-# --- datagrams that no key opens --------------------------------------------------------------------------
-
-WRONG_KEY = "gossip.wrong-key"
-"""Name of the event; its field `why` has the words."""
 OTHER_VERSION = "gossip.other-version"
-"""Likewise, of a factory that speaks no version of the protocol that this one speaks."""
+"""The event for a factory that has no protocol version in common with this one."""
 
-_BRIEFLY: Mapping[Reject, str] = {
+# --- wrong keys -------------------------------------------------------------------------------------------
+
+_BRIEF_TEXTS: Mapping[Reject, str] = {
     Reject.KEY: "uses none of our keys",
     Reject.TAG: "seems to be in another space",
 }
 
 
-def stranger_lines(gossip: Gossip, now: float) -> tuple[str, ...]:
-    """Return a line of at most 80 columns for each address of which nothing is taken now."""
-    return tuple(f"{format_address(*one.address)} {_brief(one)}" for one in gossip.unknown_key_senders(now))
+def wrong_key_warnings(gossip: Gossip, now: float, *, brief: bool = False) -> dict[Address, Problem]:
+    """Return a warning for each address whose datagrams are refused; a `brief` one fits in 80 columns."""
+    warnings = {}
+    for sender in gossip.unknown_key_senders(now):
+        address, problem = format_address(*sender.address), _wrong_key(sender, brief=brief)
+        text = (
+            f"{address} {problem.text}" if brief else f"datagrams from {address} are refused: {problem.text}"
+        )
+        warnings[sender.address] = replace(problem, text=text)
+    return warnings
 
 
-def stranger_reports(gossip: Gossip, now: float) -> tuple[str, ...]:
-    """Return the same with what it means and what to do."""
-    return tuple(
-        f"datagrams from {format_address(*one.address)} are refused: {_full(one)}"
-        for one in gossip.unknown_key_senders(now)
-    )
+def _wrong_key(sender: UnknownKeySender, *, brief: bool) -> Problem:
+    problem = REFUSALS[sender.reason]
+    if brief:
+        return Problem(problem.code, _BRIEF_TEXTS[sender.reason], "see `vacnet peers list`")
+    return replace(problem, text=f"{problem.text} (last datagram: {duration(sender.ago)} ago)")
 
 
-def address_notes(gossip: Gossip, now: float) -> dict[Address, str]:
-    """Return by address why no peer is heard there, if that is known."""
-    return _by_address(gossip, now, _full)
+def why_unheard(gossip: Gossip, now: float, *, brief: bool = False) -> dict[Address, Problem]:
+    """Return for each address why no peer is heard from there, if that is known."""
+    wrong_keys = {one.address: _wrong_key(one, brief=brief) for one in gossip.unknown_key_senders(now)}
+    return dict(_other_conflicts(gossip.table, now)) | wrong_keys | _own_conflict(gossip, now)
 
 
-def brief_notes(gossip: Gossip, now: float) -> dict[Address, str]:
-    """Return the same for a line of a table."""
-    return _by_address(gossip, now, _brief)
+# --- name conflicts: two running factories have the same name ---------------------------------------------
 
-
-def _by_address(gossip: Gossip, now: float, say: Callable[[UnknownKeySender], str]) -> dict[Address, str]:
-    notes = namesake_notes(gossip.table, now)
-    notes |= {sender.address: say(sender) for sender in gossip.unknown_key_senders(now)}
-    if (address := gossip.name_conflict_address(now)) is not None:
-        notes[address] = f"another factory with our name is running there: {STOP_ONE}"
-    return notes
-
-
-def _brief(sender: UnknownKeySender) -> str:
-    return f"{_BRIEFLY[sender.reason]}; see `vacnet peers list`"
-
-
-def _full(sender: UnknownKeySender) -> str:
-    return f"{REFUSALS[sender.reason]} (last datagram: {duration(sender.ago)} ago)"
-
-
-# --- two factories of one name ----------------------------------------------------------------------------
-
-STOP_ONE = (
+NAME_CONFLICT_REMEDY = (
     "stop one of the two, or restart one with a different name in [factory] and a different state_directory"
 )
 
 
-def namesake_words(member: Member, now: float) -> str:
-    """Return where two factories bear this one's name, and what to do; empty: only one runs."""
+def name_conflict(member: Member, now: float) -> Problem | None:
+    """Return where two factories with this member's name are running, or None if there is only one."""
     second = member.conflict_address(now)
     if second is None or member.address is None:
-        return ""
+        return None
     at = " and at ".join(sorted((format_address(*member.address), format_address(*second))))
-    return f"two factories with this name are running, at {at}: {STOP_ONE}"
+    return Problem(
+        "name.conflict", f"two factories with this name are running, at {at}", NAME_CONFLICT_REMEDY
+    )
+
+
+def name_conflict_warnings(table: Table, now: float) -> tuple[Problem, ...]:
+    """Return the name conflicts among the other factories."""
+    return tuple(problem.about(one.name) for one in table.others() if (problem := name_conflict(one, now)))
+
+
+def name_conflict_addresses(gossip: Gossip, now: float) -> frozenset[Address]:
+    """Return the addresses of factories that have the name of a known factory, or ours."""
+    return frozenset(dict(_other_conflicts(gossip.table, now)) | _own_conflict(gossip, now))
+
+
+def _other_conflicts(table: Table, now: float) -> Iterator[tuple[Address, Problem]]:
+    for one in table.others():
+        if (second := one.conflict_address(now)) is not None and one.address is not None:
+            text = f"another factory named {one.name} is running at {format_address(*one.address)}"
+            yield second, Problem("name.conflict", text, NAME_CONFLICT_REMEDY)
+
+
+def _own_conflict(gossip: Gossip, now: float) -> dict[Address, Problem]:
+    if (address := gossip.name_conflict_address(now)) is None:
+        return {}
+    text = "another factory with our name is running there"
+    return {address: Problem("name.own-conflict", text, NAME_CONFLICT_REMEDY)}
+
+
+# --- the same as text -------------------------------------------------------------------------------------
+
+STOP_ONE = NAME_CONFLICT_REMEDY
+twins = name_conflict_addresses
+
+
+def stranger_lines(gossip: Gossip, now: float) -> tuple[str, ...]:
+    return tuple(map(str, wrong_key_warnings(gossip, now, brief=True).values()))
+
+
+def stranger_reports(gossip: Gossip, now: float) -> tuple[str, ...]:
+    return tuple(map(str, wrong_key_warnings(gossip, now).values()))
+
+
+def address_notes(gossip: Gossip, now: float) -> dict[Address, str]:
+    return {address: str(problem) for address, problem in why_unheard(gossip, now).items()}
+
+
+def brief_notes(gossip: Gossip, now: float) -> dict[Address, str]:
+    return {address: str(problem) for address, problem in why_unheard(gossip, now, brief=True).items()}
 
 
 def namesake_reports(table: Table, now: float) -> tuple[str, ...]:
-    """Return the same of all known factories, each with its name."""
-    found = ((member.name, namesake_words(member, now)) for member in table.others())
-    return tuple(f"{name}: {words}" for name, words in found if words)
+    return tuple(f"{problem.text}: {problem.remedy}" for problem in name_conflict_warnings(table, now))
 
 
 def namesake_notes(table: Table, now: float) -> dict[Address, str]:
-    """Return by address that a second factory of a name runs there, and where the other is."""
-    return {
-        second: f"another factory named {one.name} is running at {format_address(*one.address)}: {STOP_ONE}"
-        for one in table.others()
-        if (second := one.conflict_address(now)) is not None and one.address is not None
-    }
-
-
-def twins(gossip: Gossip, now: float) -> frozenset[Address]:
-    """Return where a second factory runs of a name that is known, this one's own included."""
-    own = gossip.name_conflict_address(now)
-    return frozenset((*namesake_notes(gossip.table, now), *(() if own is None else (own,))))
+    return {address: str(problem) for address, problem in _other_conflicts(table, now)}
 
 
 # --- settings that differ ---------------------------------------------------------------------------------
 
 NAMED_MAX = 3
-"""Targets named of one kind; the others are counted."""
+"""How many targets are named for each kind of difference; the rest are counted."""
 SHARE_TOLERANCE = 1e-3
 """Shares are rounded on the wire."""
 ELSEWHERE = "pipes, [defaults] or user_data options"
-"""No row has these: only the digest of the settings shows that something differs."""
+"""Settings that are in no gossip row; only the digest of all settings shows that they differ."""
 
 
 def differences(theirs: Mapping[str, TargetRow], ours: Mapping[str, TargetRow]) -> str:
-    """Return in which targets another factory's settings differ from ours, as far as rows tell."""
+    """Describe how another factory's targets differ from ours, as far as their rows show it."""
     there, here = _offered(theirs), _offered(ours)
     both = sorted(there.keys() & here.keys())
     defined = [name for name in both if there[name].digest != here[name].digest]
@@ -133,14 +154,13 @@ def differences(theirs: Mapping[str, TargetRow], ours: Mapping[str, TargetRow]) 
         ("only there:", sorted(there.keys() - here.keys())),
         ("only here:", sorted(here.keys() - there.keys())),
     )
-    return "; ".join(f"{kind} {_first_of(names)}" for kind, names in kinds if names) or ELSEWHERE
+    return "; ".join(f"{kind} {_summarize(names)}" for kind, names in kinds if names) or ELSEWHERE
 
 
 def _offered(rows: Mapping[str, TargetRow]) -> dict[str, TargetRow]:
     return {name: row for name, row in rows.items() if not row.gone}
 
 
-def _first_of(names: Iterable[str]) -> str:
-    every = list(names)
-    left = len(every) - NAMED_MAX
-    return ", ".join(every[:NAMED_MAX]) + (f" and {left} more" if left > 0 else "")
+def _summarize(names: Sequence[str]) -> str:
+    left = len(names) - NAMED_MAX
+    return ", ".join(names[:NAMED_MAX]) + (f" and {left} more" if left > 0 else "")

@@ -1,9 +1,9 @@
-"""The whole space at one moment, copied into the types of `view`: as a factory sees it, or an observer.
+"""Builds the view of a whole space, as a factory or an observer sees it.
 
-Words for people are made here once, so that every table, answer and test shows the same ones.
+The explanations for people are written here, so that all tables and answers show the same text.
 
-An observer has only what rows tell: a target's share is that of the factory asked, else the highest; its
-model, its origin and what a factory would do with it stay empty.
+An observer knows only the gossip rows. It takes a target's share from the factory that it asked, or else the
+highest of all factories, and leaves `model`, `origin` and `here` empty.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from functools import cached_property
 from random import Random
 
 import msgspec
-from msgspec import structs
 from msgspec.structs import replace
 
 from vacnet.agent.agent import Agent
@@ -42,15 +41,14 @@ from vacnet.gossip.rows import NO_HOLD, Flags, TargetRow, initial_window, merge_
 from vacnet.gossip.table import Liveness, Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration, plural
-from vacnet.view.notices import differences, namesake_words
+from vacnet.view.notices import differences, name_conflict
 from vacnet.view.types import FactoryState, OutcomeState, SpaceView, TargetState
 
 WHY_THERE = "run `vacnet space` there to see why"
-"""The row of another factory has only flags; the reasons behind them do not travel."""
+"""Gossip carries only the flags of a factory, not the reasons behind them."""
 _EXPLAINED_THERE = Flags.DRAINING | Flags.CONFLICT | Flags.VETO | Flags.SUSPECT | Flags.TROUBLE
 FAILING_STREAK = 6
-"""Back-offs in a row after which failures are no hiccup: by default they take four minutes, and what is tried
-between them comes on top."""
+"""After this many back-offs in a row, failures count as lasting. By default that takes over four minutes."""
 
 
 def view_of(agent: Agent, now: float) -> SpaceView:
@@ -59,7 +57,7 @@ def view_of(agent: Agent, now: float) -> SpaceView:
 
 
 class Snapshot(msgspec.Struct, frozen=True, dict=True):
-    """Makes the view of one moment."""
+    """Builds the view of one moment."""
 
     scheduler: Scheduler
     host: Host
@@ -67,7 +65,6 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
     now: float
 
     def view(self) -> SpaceView:
-        """Return the whole space."""
         members = sorted(self._members, key=lambda member: member.name)
         return SpaceView(
             factories=tuple(map(self._factory, members)),
@@ -91,8 +88,9 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
         itself = member is me
         state = Liveness.LIVE if itself else member.liveness(self.now)
         measured = self.host.facts if itself else row
-        digests = {row.settings_digest, me.row.settings_digest}  # an empty one says nothing
+        digests = {row.settings_digest, me.row.settings_digest}  # empty: not known
         differ = state is Liveness.LIVE and len(digests) > 1 and all(digests)
+        absence = _explain_absence(member, state)
         return FactoryState(
             name=member.name,
             itself=itself,
@@ -110,28 +108,16 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
             deadline_seconds=None if row.deadline_at is None else row.deadline_at - self.now,
             version=row.software_version,
             settings_differ=differ,
-            note=self._note(member, differ=differ),
+            note=f"{state.value}: {absence}" if absence else self._note(member, differ=differ),
+            detail=absence,
             rule_version=row.rule_version if member.row_version else NONE_ANNOUNCED,
         )
 
     def _note(self, member: Member, *, differ: bool) -> str:
-        """Return what is special about a factory."""
-        me, state = self.scheduler.table.me, member.liveness(self.now)
+        """Return what needs attention on a live factory."""
+        me = self.scheduler.table.me
         if member is me and (reasons := self.host.conditions()):
             return reasons[0].words
-        if state is Liveness.SILENT:
-            return (
-                "silent: its machines count as running until it has been silent for a day; check its host "
-                "and the network"
-            )
-        if state is Liveness.DEPARTED:
-            some = any(row.machines_running + row.machines_starting for row in member.targets.values())
-            machines = (
-                "its machines count as running until ten minutes after it left"
-                if some
-                else "it had no machines left"
-            )
-            return f"departed: {machines}"
         notes = [self._flags_note(member)] if member is not me else []
         notes += list(self._failing(member))[:2]
         if member.row_version:
@@ -141,13 +127,13 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
         return "; ".join(filter(None, notes))
 
     def _flags_note(self, member: Member) -> str:
-        if namesakes := namesake_words(member, self.now):
-            return namesakes
+        if conflict := name_conflict(member, self.now):
+            return str(conflict)
         flags = member.row.flags
         return WHY_THERE if flags & _EXPLAINED_THERE and not flags & Flags.SETTLING else ""
 
     def _failing(self, member: Member) -> Iterator[str]:
-        """Yield which targets fail on a factory; first those for which this one suspects itself."""
+        """Yield the targets that fail on a factory, starting with those that seem to fail only here."""
         targets = self.scheduler.targets if member is self.scheduler.table.me else {}
         checks = [(name, targets[name].local.self_check.suspicion) for name in sorted(targets)]
         suspected = {name: suspicion for name, suspicion in checks if suspicion.count}
@@ -167,17 +153,20 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
         outcomes = self._outcomes(name)
         last = outcomes[-1] if outcomes else None
         state, words = self._state(target)
+        reason = target.reason
+        here = f"; here: {reason.words}" if reason and _nobody_can_probe(target, state) else ""
         return TargetState(
             name=name,
             model=definition.machine_model.value,
             origin=definition.origin,
-            share=_part(self._share(target), map(self._share, self.scheduler.targets.values())),
-            got=_part(self._processors[name], self._processors.values()),
+            share=_fraction(self._share(target), map(self._share, self.scheduler.targets.values())),
+            got=_fraction(self._processors[name], self._processors.values()),
             machines_running=status.machines_running,
             machines_starting=status.machines_starting,
             processors=status.processors,
             state=state,
-            words=words,
+            words=words + here,
+            detail=words if here else "",
             window_number=window.number,
             window_opener=window.opener,
             window_length_seconds=window.length_seconds,
@@ -187,13 +176,14 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
             noworks=status.noworks,
             tickets_available=status.available,
             tickets_taken=status.taken.bit_count(),
-            here=target.reason.words if target.reason else "",
+            here=reason.words if reason else "",
+            here_rule=reason.rule if reason else "",
             held_here=name in self.host.facts.holds,
             last_code=last.code if last else 0,
             last_ago_seconds=last.ago_seconds if last else None,
             last_factory=last.factory if last else "",
             outcomes=outcomes,
-            failing=state in _SEEKING and window.streak >= FAILING_STREAK and _all_failed(outcomes),
+            failing=state in _WITHOUT_PROOF and window.streak >= FAILING_STREAK and _all_failed(outcomes),
         )
 
     def _outcomes(self, target: str) -> tuple[OutcomeState, ...]:
@@ -209,7 +199,7 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
 
     @cached_property
     def _processors(self) -> dict[str, int]:
-        """Return by target the processors that its machines have; a claim has none yet."""
+        """Return how many processors each target's machines have; claims do not count."""
         processors = dict.fromkeys(self.scheduler.targets, 0)
         for member in self._members:
             for name, row in member.targets.items():
@@ -218,14 +208,14 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
         return processors
 
     def _share(self, target: ScheduledTarget) -> float:
-        """Return a target's share against the others; 0 while it is held or nobody can make its machines."""
-        nothing = target.local.hold.held or self._made_nowhere(target)
+        """Return a target's `target_share`, or 0 while it is held or no factory can run its machines."""
+        nothing = target.local.hold.held or self._has_no_engine(target)
         return 0.0 if nothing else max(0.0, target.definition.target_share)
 
-    def _made_nowhere(self, target: ScheduledTarget) -> bool:
-        """Tell whether this host has no engine for a target and no factory shows that it has one.
+    def _has_no_engine(self, target: ScheduledTarget) -> bool:
+        """Return whether neither this host nor, as far as we know, any other has an engine for a target.
 
-        A factory that has one is a candidate, or has tried the target; then its share is due to it.
+        A factory with an engine would be a candidate, or would have tried the target.
         """
         status = target.status
         tried = status.window.number or status.machines_running or status.machines_starting
@@ -240,14 +230,14 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
             return "no share", no_share
         if held := held_words(target.local.hold, self.now):
             return "held", held
-        if self._made_nowhere(target):
+        if self._has_no_engine(target):
             away = f"no live factory has a working engine for machine_model {model}"
             return "no share", f"{away}, so other targets get this target's share"
-        state, words = target.status.state.value, self._window_words(target)
+        state, words = target.status.state.value, self._explain_window(target)
         held = self.host.facts.holds.get(target.name, "")
         return state, f"{held}; state in the space: {state}, {words}" if held else words
 
-    def _window_words(self, target: ScheduledTarget) -> str:
+    def _explain_window(self, target: ScheduledTarget) -> str:
         status = target.status
         if status.state is WindowState.BACK_OFF:
             left = duration(max(0.0, status.window.ends_at() - self.now))
@@ -255,7 +245,7 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
             probes = f", then {who} probes first" if who else ""
             return f"{self._why_back_off(target)}; {left} left{probes}"
         if status.state is WindowState.PROBING:
-            return _probing_words(target)
+            return _explain_probing(target)
         cap = cap_of_space(target.definition, status)
         if status.state is WindowState.GROWING:
             taken = f"{status.taken.bit_count()} of {status.available} tickets taken"
@@ -273,46 +263,65 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
         return f"machines fail with code {outcomes[-1].code}" if failed else "no work"
 
 
-_SEEKING = frozenset({WindowState.BACK_OFF.value, WindowState.PROBING.value})
-"""States of a target of which no machine has found work since the last back-off."""
+_WITHOUT_PROOF = frozenset({WindowState.BACK_OFF.value, WindowState.PROBING.value})
+"""States in which no machine has found work since the last back-off."""
 
 
 def _all_failed(outcomes: Iterable[OutcomeState]) -> bool:
-    """Tell whether the newest outcomes are failures; a machine that finds no work shows that all is well."""
+    """Return whether the newest outcomes are all errors; finding no work is not an error."""
     newest = sorted(outcomes, key=lambda outcome: outcome.ago_seconds)
     kinds = [outcome.kind for outcome in newest if outcome.kind != Kind.NEUTRAL]
     return {*kinds[:FAILING_STREAK]} == {Kind.ERROR}
 
 
 def _fails(row: TargetRow) -> bool:
-    """Tell whether the last that a factory heard of its machines is a fault of its own."""
+    """Return whether a factory starts no machines of a target because its last ones failed there."""
     return row.can_start == 0 and row.error_at is not None and row.error_at > (row.verdict_at or -math.inf)
 
 
-def _part(value: float, of: Iterable[float]) -> float:
-    total = sum(of)
+def _fraction(value: float, values: Iterable[float]) -> float:
+    total = sum(values)
     return value / total if total else 0.0
 
 
-def _probing_words(target: ScheduledTarget) -> str:
+def _explain_absence(member: Member, state: Liveness) -> str:
+    """Return how the machines of a silent or departed factory are counted; empty for other factories."""
+    if state is Liveness.SILENT:
+        return (
+            "its machines count as running until it has been silent for a day; check its host and the network"
+        )
+    if state is not Liveness.DEPARTED:
+        return ""
+    if any(row.machines_running + row.machines_starting for row in member.targets.values()):
+        return "its machines count as running until ten minutes after it left"
+    return "it had no machines left"
+
+
+def _explain_probing(target: ScheduledTarget) -> str:
     if target.status.taken & 1:
         return "a probe is running"
+    who = _next_prober(target)
+    return f"{who} probes next" if who else "no factory can probe right now"
+
+
+def _next_prober(target: ScheduledTarget) -> str:
     claimed = next((claim.factory for claim in target.status.claims), "")
-    if who := claimed or first_claimant(target.name, target.status):
-        return f"{who} probes next"
-    here = f"; here: {target.reason.words}" if target.reason else ""
-    return f"no factory can probe right now{here}"
+    return claimed or first_claimant(target.name, target.status)
+
+
+def _nobody_can_probe(target: ScheduledTarget, state: str) -> bool:
+    return state == WindowState.PROBING.value and not target.status.taken & 1 and not _next_prober(target)
 
 
 class ObserverView(msgspec.Struct):
-    """The space as an observer sees it, who has no factory."""
+    """The space as an observer sees it: a command that listens to gossip without being a factory."""
 
     observer: Observer
     space: str
     activity: RecentActivity = msgspec.field(default_factory=RecentActivity)
 
     def take_events(self, now: float) -> None:
-        """Take in what the observer was told since the last call."""
+        """Process the events that the observer has received since the last call."""
         for event in self.observer.events():
             if isinstance(event, RowsChanged):
                 for change in event.rows.values():
@@ -320,9 +329,8 @@ class ObserverView(msgspec.Struct):
         self.activity.sort()
 
     def view(self, now: float) -> SpaceView:
-        """Return the space at `now`."""
         table, asked = self.observer.table, self._asked()
-        if asked in table.factories:  # settings differ from those of the factory asked
+        if asked in table.factories:  # compare settings with those of the factory that was asked
             digest = table.factories[asked].row.settings_digest
             table.me.row = replace(table.me.row, settings_digest=digest)
         rows = self._rows(now)
@@ -339,8 +347,10 @@ class ObserverView(msgspec.Struct):
             target.space.status = status_of(target.definition, window, peers, now)
         view = Snapshot(scheduler, Host(settings, now), self.activity, now).view()
         factories = tuple(factory for factory in view.factories if not factory.itself)
-        targets = tuple(structs.replace(target, model="", origin="", here="") for target in view.targets)
-        return structs.replace(view, factories=factories, targets=targets)
+        targets = tuple(
+            replace(target, model="", origin="", here="", here_rule="") for target in view.targets
+        )
+        return replace(view, factories=factories, targets=targets)
 
     def _rows(self, now: float) -> dict[str, list[TargetReport]]:
         """Return the rows of all factories by target."""

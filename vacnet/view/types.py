@@ -1,6 +1,6 @@
-"""What is shown of a space: its targets, factories, machines and decisions, in tables and by the control API.
+"""The targets, factories, machines and decisions of a space, as tables and the control API show them.
 
-These are the JSON of `--json` too (docs/json.md), so a field may be added and none renamed. Durations are in
+`--json` prints these structs (docs/json.md), so fields may be added but never renamed. Durations are in
 seconds, sizes in bytes.
 """
 
@@ -58,7 +58,11 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     outcomes: tuple[OutcomeState, ...] = ()
     """Newest last, at most 24."""
     failing: bool = False
-    """Every machine tried has failed for long, wherever it was tried."""
+    """Whether its machines have kept failing for a long time, on every host that tried."""
+    detail: str = ""
+    """`words` without `here`, if it includes that; otherwise empty."""
+    here_rule: str = ""
+    """The rule behind `here`, such as `window.back-off`."""
 
 
 class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
@@ -88,6 +92,8 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     """For people: what needs attention."""
     rule_version: int = 0
     """The newest version of the decision rules it supports; 0: unknown."""
+    detail: str = ""
+    """`note` without the name of the state, if it begins with that; otherwise empty."""
 
 
 class MachineState(msgspec.Struct, frozen=True, kw_only=True):
@@ -152,7 +158,7 @@ class TallyState(msgspec.Struct, frozen=True, kw_only=True):
     """`ok`, `nowork`, `error` or `neutral`."""
     code: int
     hour: float
-    """Its start, in Unix seconds."""
+    """The start of the hour, in Unix seconds."""
     ended: int
     ran: int
     """How many of them ran at all."""
@@ -161,7 +167,7 @@ class TallyState(msgspec.Struct, frozen=True, kw_only=True):
     last: float
     """When the last of them ended, in Unix seconds."""
     words: str
-    """Its message; empty: unknown."""
+    """The message of the last one; empty: unknown."""
     factory: str = ""
     """Where they ended; empty: on the factory that answers."""
 
@@ -192,21 +198,21 @@ class AccountedMachine(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AccountingOwner(msgspec.Struct, frozen=True, kw_only=True):
-    """Whose work it is."""
+    """The site, space and factory to which the work is credited."""
 
     site: str
     space: str
     factory: str
     benchmark_name: str = ""
     benchmark_per_processor: float = 0.0
-    """Today's, for machines that ended before `benchmark` was set; 0: not set."""
+    """The current value, for machines that ended before `benchmark` was set; 0: not set."""
 
 
 # --- why: times are seconds before now (`ago`) or from now (`in`) ------------------------------------------
 
 
 class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
-    """What one factory's row says of the target."""
+    """One factory's counts for the target."""
 
     factory: str
     live: bool
@@ -233,7 +239,7 @@ class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """The window and what follows from it."""
+    """The target's current window, and the counts in it."""
 
     number: int
     opener: str
@@ -256,7 +262,7 @@ class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Candidate(msgspec.Struct, frozen=True):
-    """A factory that could start one: its lot for the next free ticket; the lowest goes first."""
+    """A factory that could start a machine, and its lot for the next free ticket; the lowest goes first."""
 
     factory: str
     lot: str
@@ -274,10 +280,10 @@ class GrowthFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Machines that found work, and those that replaced one that had."""
     allowance: float
     unproven: int
-    """All others that may still find work."""
+    """All other machines that may still find work."""
     candidates: int
     chance: float
-    """That this factory starts one within a second."""
+    """The probability that this factory starts a machine within a second."""
 
 
 class HoldFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -295,15 +301,15 @@ class RoomFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     quota: Quota
     lack: float
-    """Processors x weight."""
+    """How far the target is below its share, in processors x weight."""
     allowed: int
-    """Factories that may keep room."""
+    """How many factories may keep room."""
     starved_for: float | None
     """Seconds for which only lack of room has kept it from starting here; None: not starved."""
     begins_in: float | None
     """Seconds until this host keeps room, unless enough others do first; None: not its turn."""
     processors: int
-    """Kept here, 0: none."""
+    """Processors kept here; 0: none."""
     ends_in: float | None
     """Seconds it can still be kept."""
 
@@ -319,7 +325,7 @@ class RoomHolder(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Why(msgspec.Struct, frozen=True, kw_only=True):
-    """One target on one factory at one moment."""
+    """Everything that decides whether this factory starts a machine of the target."""
 
     target: str
     factory: str
@@ -332,20 +338,20 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     has: tuple[FactoryCounts, ...]
     """All factories counted, starting with this one."""
     next_ticket: int
-    """The lowest free one, or the probe's during back-off; -1: none is free."""
+    """The lowest free ticket, or the probe's during back-off; -1: none is free."""
     candidates: tuple[Candidate, ...]
     growth: GrowthFacts | None
-    """For open targets."""
+    """Only for open targets."""
     kept: RoomFacts | None
-    """For large targets, whose room others take bit by bit."""
+    """Only for large targets, for which room may have to be kept."""
     reason: Reason | None
-    """The latest one."""
+    """Why the target was or was not chosen in the last decision."""
     vetoes: tuple[Reason, ...]
-    """Host-wide ones."""
+    """Reasons that stop all targets on this host."""
     choice: Choice | None
-    """This factory's last one; `choice_ago` says when."""
+    """This factory's last choice between targets; `choice_ago` says when."""
     choice_ago: float | None
     holders: tuple[RoomHolder, ...] = ()
-    """If the target lacks room here: who has it, the most processors first."""
+    """If the target lacks room here: the targets that use the host, those with the most processors first."""
     room_in: float | None = None
-    """Seconds until one of its machines fits here at the latest; None: it fits, or nobody knows."""
+    """Seconds until one of its machines fits here at the latest; None: it fits, or it is not known."""

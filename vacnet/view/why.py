@@ -1,7 +1,6 @@
-"""Why a target was or was not chosen: everything that the rules looked at.
+"""Why a target was or was not chosen: all inputs of the decision, so that it can be checked by hand.
 
-It is enough to check a decision with a pencil. Every number comes from the function that the decision
-itself uses. The types are in `view.types`; `docs/why.md` explains how to read them.
+Every number comes from the function that the decision itself uses. `docs/why.md` explains how to read them.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from vacnet.view.types import (
 
 
 def why_of(agent: Agent, name: str, now: float) -> Why | None:
-    """Return why a target is or is not chosen here; None for one that is not offered."""
+    """Return why a target is or is not chosen here; None if this factory does not have the target."""
     scheduler = agent.scheduler
     if (target := scheduler.targets.get(name)) is None:
         return None
@@ -66,7 +65,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
 
 def _counts(peer: TargetReport, status: TargetStatus, now: float) -> FactoryCounts:
     row = peer.row
-    counts = peer.keeps_tickets and row.window.identity == status.window.identity
+    in_window = peer.keeps_tickets and row.window.identity == status.window.identity
     return FactoryCounts(
         factory=peer.factory,
         live=peer.live,
@@ -77,10 +76,10 @@ def _counts(peer: TargetReport, status: TargetStatus, now: float) -> FactoryCoun
         can=row.can_start,
         proven=row.proven_running,
         unproven=row.unproven,
-        proofs=row.proofs if counts else 0,
-        noworks=row.noworks if counts else 0,
-        uncontradicted=row.uncontradicted if counts else 0,
-        tickets=tuple(bit for bit in range(TICKETS) if counts and row.tickets >> bit & 1),
+        proofs=row.proofs if in_window else 0,
+        noworks=row.noworks if in_window else 0,
+        uncontradicted=row.uncontradicted if in_window else 0,
+        tickets=tuple(bit for bit in range(TICKETS) if in_window and row.tickets >> bit & 1),
         claim=next((claim.ticket for claim in status.claims if claim.factory == peer.factory), NO_CLAIM),
         kept=row.processors_claimed if peer.live and row.claim == RESERVATION else 0,
         last_code=row.message_code,
@@ -122,13 +121,13 @@ def _window(target: ScheduledTarget, now: float) -> WindowFacts:
 
 
 def _next_ticket(status: TargetStatus) -> int:
-    """Return the lowest free ticket; during back-off that of the probe."""
+    """Return the lowest free ticket; during back-off, the ticket of the coming probe."""
     coming = after_back_off(status) if status.state is WindowState.BACK_OFF else status
     return next(free_tickets(coming), -1)
 
 
 def _candidates(name: str, status: TargetStatus, counts: Sequence[FactoryCounts]) -> tuple[Candidate, ...]:
-    """Return who could start one by the rows, which may be a moment old."""
+    """Return the factories that could start a machine, according to their last rows."""
     ticket = _next_ticket(status)
     if ticket < 0 or status.state is WindowState.OPEN:
         return ()

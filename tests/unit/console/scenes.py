@@ -1,20 +1,18 @@
-"""Answers of a factory by hand, one for each state in which an admin may find a space."""
+"""A factory's answers for each state in which an admin may find a space."""
 
 from __future__ import annotations
 
 import msgspec
 
+from tests.unit.console.builders import GIB, NOW, VERSION, make_factory, make_machine, make_target, make_view
 from vacnet.agent.readiness import ISOLATED
-from vacnet.factory.api.types import Machines, Peers, PeerState, SpaceState
+from vacnet.factory.api.types import Machines, Peers, PeerState
 from vacnet.factory.peers import NEVER_HEARD
-from vacnet.view.types import FactoryState, MachineState, OutcomeState, TargetState
+from vacnet.view.types import OutcomeState
 
-VERSION = "0.1.0"
-"""Of all factories in the scenes; the recorded screens were drawn with it."""
-NOW = 1_795_521_781.0
-"""2026-11-24 12:03:01 UTC."""
+factory, machine, target = make_factory, make_machine, make_target
+__all__ = ["GIB"]
 
-GIB = 1 << 30
 KINDS = {"o": ("ok", 200), "n": ("nowork", 300), "e": ("error", 500), ".": ("neutral", 200)}
 
 
@@ -32,56 +30,7 @@ def outcomes(signs):
     )
 
 
-def target(name, state, words, **changes):
-    values = {
-        "name": name,
-        "model": "process",
-        "origin": "/etc/vacnet/vacnet.toml:12",
-        "share": 0.5,
-        "got": 0.5,
-        "machines_running": 0,
-        "machines_starting": 0,
-        "processors": 0,
-        "state": state,
-        "words": words,
-        "window_number": 3,
-        "window_opener": "vac02.example.org",
-        "window_length_seconds": 600.0,
-        "back_off_left_seconds": 0.0,
-        "streak": 1,
-        "proofs": 0,
-        "noworks": 0,
-        "tickets_available": 1,
-        "tickets_taken": 0,
-        "here": "furthest below its share",
-    }
-    return msgspec.structs.replace(msgspec.convert(values, TargetState), **changes)
-
-
-def factory(name, **changes):
-    values = {
-        "name": name,
-        "itself": False,
-        "state": "live",
-        "heard_seconds": 0.4,
-        "address": "192.0.2.11:5995",
-        "flags": (),
-        "processors_total": 16,
-        "processors_free": 2,
-        "machines_running": 14,
-        "machines_starting": 0,
-        "load": 13.2,
-        "memory_free_bytes": 20 * GIB,
-        "disk_free_bytes": 310 * GIB,
-        "deadline_seconds": None,
-        "version": VERSION,
-        "settings_differ": False,
-        "note": "",
-    }
-    return msgspec.structs.replace(msgspec.convert(values, FactoryState), **changes)
-
-
-LHCB = target(
+LHCB = make_target(
     "lhcb-prod",
     "open",
     "furthest below its share",
@@ -100,7 +49,7 @@ LHCB = target(
     last_factory="vac03.example.org",
     outcomes=outcomes("oooooooonooooooooooo.ooo"),
 )
-ATLAS = target(
+ATLAS = make_target(
     "atlas-mcore",
     "growing",
     "5 tickets of 9 taken, 4 proofs",
@@ -119,7 +68,7 @@ ATLAS = target(
     last_factory="vac01.example.org",
     outcomes=outcomes("ooooeeoooooooooo"),
 )
-SKA = target(
+SKA = make_target(
     "ska-sim",
     "back-off",
     "no work; 4m12s left, then vac03.example.org probes first",
@@ -138,33 +87,29 @@ SKA = target(
 )
 TARGETS = (ATLAS, LHCB, SKA)
 
-VAC01 = factory("vac01.example.org", itself=True, heard_seconds=None, address="192.0.2.11:5995")
-VAC02 = factory("vac02.example.org", processors_free=0, machines_running=16, load=15.8, heard_seconds=0.9)
-VAC03 = factory("vac03.example.org", processors_free=12, machines_running=4, machines_starting=2, load=3.1)
-VAC04 = factory("vac04.example.org", processors_free=0, machines_running=16, load=24.3, heard_seconds=1.4)
+VAC01 = make_factory("vac01.example.org", itself=True, heard_seconds=None, address="192.0.2.11:5995")
+VAC02 = make_factory(
+    "vac02.example.org", processors_free=0, machines_running=16, load=15.8, heard_seconds=0.9
+)
+VAC03 = make_factory(
+    "vac03.example.org", processors_free=12, machines_running=4, machines_starting=2, load=3.1
+)
+VAC04 = make_factory(
+    "vac04.example.org", processors_free=0, machines_running=16, load=24.3, heard_seconds=1.4
+)
 
 
 def space(factories, targets=TARGETS, **changes):
-    values = {
-        "space": "vac.example.org",
-        "factory": "vac01.example.org",
-        "time": NOW,
-        "version": VERSION,
-        "factories": factories,
-        "targets": targets,
-        "starts_last_minute": 12,
-        "warnings": (),
-    }
-    return msgspec.structs.replace(msgspec.convert(values, SpaceState), **changes)
+    return make_view(factories, targets, **changes)
 
 
 SILENT = (
     "silent: its machines count as running until it has been silent for a day; check its host and the network"
 )
-SILENT_04 = factory(
+SILENT_04 = make_factory(
     "vac04.example.org", state="silent", heard_seconds=372.0, machines_running=16, note=SILENT
 )
-DRAINING_02 = factory(
+DRAINING_02 = make_factory(
     "vac02.example.org",
     flags=("draining",),
     processors_free=9,
@@ -178,11 +123,11 @@ ONE_SILENT = space((VAC01, VAC02, VAC03, SILENT_04))
 DRAINING = space((VAC01, DRAINING_02, VAC03, VAC04))
 BACK_OFF = space(
     tuple(
-        factory(f"vac0{n}.example.org", itself=n == 1, processors_free=16, machines_running=0, load=0.1)
+        make_factory(f"vac0{n}.example.org", itself=n == 1, processors_free=16, machines_running=0, load=0.1)
         for n in (1, 2, 3)
     ),
     (
-        target(
+        make_target(
             "ska-sim",
             "back-off",
             "no work; 1m20s left, then vac03.example.org probes first",
@@ -192,7 +137,7 @@ BACK_OFF = space(
             back_off_left_seconds=80.0,
             outcomes=outcomes("ooooonnnnn"),
         ),
-        target(
+        make_target(
             "lhcb-prod",
             "probing",
             "vac02.example.org holds the only ticket, for 12s",
@@ -207,9 +152,9 @@ BACK_OFF = space(
 PARTITIONED = space(
     (
         msgspec.structs.replace(VAC01, flags=("isolated",), note=ISOLATED.words),
-        factory("vac02.example.org", state="silent", heard_seconds=48.0, note=SILENT),
-        factory("vac03.example.org", state="silent", heard_seconds=47.0, note=SILENT),
-        factory(
+        make_factory("vac02.example.org", state="silent", heard_seconds=48.0, note=SILENT),
+        make_factory("vac03.example.org", state="silent", heard_seconds=47.0, note=SILENT),
+        make_factory(
             "vac04.example.org",
             state="unknown",
             heard_seconds=None,
@@ -220,7 +165,7 @@ PARTITIONED = space(
 )
 EMPTY = space(
     (
-        factory(
+        make_factory(
             "vac01.example.org",
             itself=True,
             flags=("settling",),
@@ -235,7 +180,7 @@ EMPTY = space(
 
 BLACK_HOLE = space(
     (
-        factory(
+        make_factory(
             "vac01.example.org",
             itself=True,
             processors_free=16,
@@ -261,8 +206,10 @@ BLACK_HOLE = space(
 
 DEMO = space(
     (
-        factory("demo-1", itself=True, processors_total=4, processors_free=0, machines_running=4, load=6.2),
-        factory(
+        make_factory(
+            "demo-1", itself=True, processors_total=4, processors_free=0, machines_running=4, load=6.2
+        ),
+        make_factory(
             "demo-2",
             processors_total=4,
             processors_free=1,
@@ -271,12 +218,12 @@ DEMO = space(
             load=6.2,
             heard_seconds=0.2,
         ),
-        factory(
+        make_factory(
             "demo-3", processors_total=4, processors_free=0, machines_running=4, load=6.2, heard_seconds=0.7
         ),
     ),
     (
-        target(
+        make_target(
             "mandelbrot",
             "open",
             "working: furthest below its share",
@@ -286,7 +233,7 @@ DEMO = space(
             machines_starting=1,
             outcomes=outcomes("oooooooooooo"),
         ),
-        target(
+        make_target(
             "idle",
             "back-off",
             "no work; 23s left, then demo-2 probes first",
@@ -296,7 +243,7 @@ DEMO = space(
             back_off_left_seconds=23.0,
             outcomes=outcomes("nnn"),
         ),
-        target(
+        make_target(
             "faulty",
             "growing",
             "errors on demo-3 alone, kept away from there for 16s",
@@ -323,41 +270,11 @@ SPACES = {
 }
 
 
-def machine(number, target_name, state, hours=2.0, ended=None, **changes):
-    started = (ended or NOW) - 3600 * hours
-    values = {
-        "name": f"vac01-{number:02d}.example.org",
-        "id": f"1795520000_{target_name}_{number:02d}",
-        "uuid": f"00000000-0000-4000-8000-0000000000{number:02d}",
-        "factory": "vac01.example.org",
-        "target": target_name,
-        "state": state,
-        "processors": 1,
-        "memory_bytes": 2 * GIB,
-        "kind": "PR",
-        "created": started,
-        "started": started,
-        "ended": ended,
-        "hours": hours,
-        "cpu_seconds": 7000.0,
-        "cpu_efficiency": 0.97,
-        "cpu_efficiency_recent": 0.99,
-        "deadline": NOW + 79200,
-        "proven": True,
-        "ticket": -1,
-        "outcome": "",
-        "message": "",
-        "by_vacnet": False,
-        "directory": f"/var/lib/vacnet/machines/1795520000_{target_name}_{number:02d}",
-    }
-    return msgspec.structs.replace(msgspec.convert(values, MachineState), **changes)
-
-
 WORKING = (
-    machine(
+    make_machine(
         0, "lhcb-prod", "running", processors=8, kind="VM", cpu_efficiency=0.875, cpu_efficiency_recent=0.973
     ),
-    machine(
+    make_machine(
         1,
         "lhcb-prod",
         "starting",
@@ -369,7 +286,7 @@ WORKING = (
         proven=False,
         created=NOW - 8,
     ),
-    machine(
+    make_machine(
         2,
         "atlas-mcore",
         "running",
@@ -379,7 +296,7 @@ WORKING = (
         cpu_efficiency=0.31,
         cpu_efficiency_recent=0.02,
     ),
-    machine(
+    make_machine(
         3,
         "ska-sim",
         "running",
@@ -389,10 +306,10 @@ WORKING = (
         proven=False,
         ticket=0,
     ),
-    machine(4, "lhcb-prod", "stopping", hours=23.9),
+    make_machine(4, "lhcb-prod", "stopping", hours=23.9),
 )
 ENDED = (
-    machine(
+    make_machine(
         5,
         "ska-sim",
         "ended",
@@ -403,7 +320,7 @@ ENDED = (
         cpu_efficiency=0.4,
         cpu_efficiency_recent=None,
     ),
-    machine(
+    make_machine(
         6,
         "lhcb-prod",
         "ended",
@@ -413,7 +330,7 @@ ENDED = (
         message="200 Success",
         cpu_efficiency_recent=None,
     ),
-    machine(
+    make_machine(
         7,
         "atlas-mcore",
         "ended",
@@ -426,7 +343,7 @@ ENDED = (
     ),
 )
 FAILED = tuple(
-    machine(
+    make_machine(
         number,
         "lhcb-prod",
         "ended",
@@ -448,8 +365,8 @@ MACHINES = {
         factory="vac01.example.org",
         time=NOW,
         machines=(
-            machine(0, "lhcb-prod", "stopping", processors=8, kind="VM", deadline=NOW + 25),
-            machine(1, "ska-sim", "running", deadline=NOW + 21_600),
+            make_machine(0, "lhcb-prod", "stopping", processors=8, kind="VM", deadline=NOW + 25),
+            make_machine(1, "ska-sim", "running", deadline=NOW + 21_600),
         ),
     ),
     "black-hole": Machines(factory="vac01.example.org", time=NOW, machines=FAILED),
@@ -457,7 +374,7 @@ MACHINES = {
     "afar": Machines(
         factory="vac02.example.org",
         time=NOW,
-        machines=(machine(0, "lhcb-prod", "running", factory="vac02.example.org", directory=""),),
+        machines=(make_machine(0, "lhcb-prod", "running", factory="vac02.example.org", directory=""),),
         asked_by="vac01.example.org",
         age_seconds=0.042,
     ),
