@@ -15,6 +15,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -32,7 +33,7 @@ from vacnet.agent.events import (
     SettingsChanged,
     Stopping,
 )
-from vacnet.config.model import Problem, Settings
+from vacnet.config.model import FileProblem, Settings
 from vacnet.config.peers_file import Peer
 from vacnet.config.show import until_restart
 from vacnet.factory.accounting_export import AccountingExport
@@ -55,7 +56,7 @@ from vacnet.factory.repositories import Repositories
 from vacnet.factory.settings import NO_KEY, Read, for_agent, overrides_in_force, waits_for_restart
 from vacnet.factory.systemd import feed_watchdog, tell_systemd
 from vacnet.factory.targets import TargetCatalog
-from vacnet.factory.udp import Endpoint, Losses
+from vacnet.factory.udp import Endpoint, ListenError, watch_losses
 from vacnet.factory.vacquery.server import VacResponder
 from vacnet.fetch.downtimes import Downtimes
 from vacnet.fetch.fetcher import Fetcher
@@ -64,12 +65,13 @@ from vacnet.fetch.user_data import UserDataSource
 from vacnet.gossip.constants import SENDER_WARNING_SECONDS
 from vacnet.gossip.messages import Address
 from vacnet.machines.manager import MachineManager
+from vacnet.problems import Problem
 from vacnet.quantities import plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
 from vacnet.view.notices import OTHER_VERSION, stranger_lines
 
-BROKEN_TOLD_MAX = 10
+TRACEBACKS_MAX = 10
 """How many datagrams that crashed the agent are logged with a traceback. All of them are counted."""
 OTHER_VERSION_SHOWN_SECONDS = 2 * SENDER_WARNING_SECONDS
 """Longer than the agent takes to repeat this warning, so that it stays visible while it is true."""
@@ -96,18 +98,12 @@ class Factory:
     _loop: EventLoop
 
     def __init__(
-        self, settings: Settings, record: Record, problems: tuple[Problem, ...], on_step: OnStep
+        self, settings: Settings, record: Record, problems: tuple[FileProblem, ...], on_step: OnStep
     ) -> None:
-        """Bind the sockets and create all parts that do not need the agent.
+        """Bind the sockets, or raise `ListenError`, and create all parts that do not need the agent.
 
-        Args:
-            settings: the settings to start with.
-            record: the record in the state directory.
-            problems: errors in the settings files, if `settings` are an older copy; nothing starts then.
-            on_step: called with each step of a machine's life cycle.
-
-        Raises:
-            ListenError: an address of `[space] listen` cannot be bound.
+        If `settings` are an older copy, `problems` are the errors in the current files, and no machine
+        starts. `on_step` is called with each step of a machine's life cycle.
         """
         state = Path(settings.state_directory)
         self.settings = settings
@@ -121,8 +117,10 @@ class Factory:
         self._servers = AsyncExitStack()
         self._has_keys = False
         self._warnings = Warnings(self._notify)
-        self._endpoint = Endpoint(settings.space.listen, self._datagram)
-        self._losses = Losses(self._endpoint, self._notify, self._warnings.show_for)
+        try:
+            self._endpoint = Endpoint(settings.space.listen, self._datagram)
+        except ListenError as error:
+            raise ListenError(error.problem.about("[space] listen")) from error
         self._fetcher = Fetcher(settings.fetch, state, __version__)
         self._pipes = PipePoller(
             self._fetcher, self._targets_changed, time.time, problems_changed=self._warn_of_pipes
@@ -146,14 +144,14 @@ class Factory:
         self._manager = self._make_manager(on_step)
         self._orders = self._make_orders()
         self._accounting = AccountingExport(
-            record, lambda: self.settings, lambda lines: self._warnings.replace("accounting", lines)
+            record, lambda: self.settings, partial(self._warnings.replace, "accounting")
         )
         self._remote = RemoteFactories(lambda: self._agent.gossip, self._endpoint.send)
         self._decisions = decision_histogram()
         self._record_counts = RecordCounts(record.counts)
         if problems:
             self._targets.bad_settings = problems
-            self._warnings.replace("settings", map(str, problems))
+            self._warnings.replace("settings", problems)
             self._restrictions["settings"] = LAST_GOOD_SETTINGS
 
     def _make_manager(self, on_step: OnStep) -> MachineManager:
@@ -205,7 +203,10 @@ class Factory:
             agent=lambda: self._agent,
             manager=self._manager,
             record=self._record,
-            warnings=lambda: (*self._warnings.all(), *stranger_lines(self._agent.gossip, boot_seconds())),
+            warnings=lambda: (
+                *map(str, self._warnings.current()),
+                *stranger_lines(self._agent.gossip, boot_seconds()),
+            ),
             counters=self._counters,
             feed=self._feed,
             started_at=self._started_at,
@@ -227,7 +228,7 @@ class Factory:
         early, self._early_events = self._early_events or [], None
         for event in (HostChanged(self._host.facts), *early):  # the host first: it may forbid a start
             self._loop.feed(event)
-        self._warn_of_override()
+        self._warnings.replace("override", overrides_in_force(self.settings))
 
     async def _restored(self, machines: tuple[RestoredMachine, ...]) -> Restored:
         now = boot_seconds()
@@ -243,16 +244,10 @@ class Factory:
         )
 
     async def serve(self) -> None:
-        """Begin to receive datagrams, and open the control socket and the metrics.
-
-        Raises:
-            SocketFileError: the control socket cannot be made.
-        """
+        """Begin to receive datagrams, and open the control socket (or raise `SocketFileError`)."""
         self._endpoint.watch(asyncio.get_running_loop(), self._agent.gossip.table.heartbeat)
         settings, servers = self.settings, self._servers
-        snapshots = Snapshots(
-            Path(settings.state_directory), lambda lines: self._warnings.replace("snapshots", lines)
-        )
+        snapshots = Snapshots(Path(settings.state_directory), partial(self._warnings.replace, "snapshots"))
         servers.push_async_callback(snapshots.close)
         answers = self._answers(snapshots)
         control = ControlServer(Path(settings.control.socket), settings.control.group, answers, self._orders)
@@ -304,7 +299,7 @@ class Factory:
             try:
                 await server.start(address)
             except MetricsError as error:
-                self._warnings.replace("metrics", (str(error),))
+                self._warnings.replace("metrics", [error.problem.about("[metrics] listen")])
 
     def tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the background work that must run as long as the factory."""
@@ -316,7 +311,7 @@ class Factory:
             self._repositories.run(),
             self._credentials.run(),
             self._resolver.run(),
-            self._losses.run(),
+            watch_losses(self._endpoint, self._notify, self._warnings),
             self._accounting.run(),
             self._crashes.run(),
             WorkWatch(
@@ -360,7 +355,7 @@ class Factory:
     def use_settings(self, read: Read) -> None:
         """Apply settings that were read again. Bad settings only change the warnings."""
         self._targets.bad_settings = read.problems
-        self._warnings.replace("settings", map(str, read.problems))
+        self._warnings.replace("settings", read.problems)
         if read.settings is None:
             return
         self._warnings.replace("restart", waits_for_restart(self.settings, read.settings))
@@ -377,9 +372,9 @@ class Factory:
         self._downtimes.set_settings(settings.downtime)
         self._targets_changed()
         self._apply_orders()
-        self._warn_of_override()
+        self._warnings.replace("override", overrides_in_force(self.settings))
 
-    def use_keys(self, keys: KeysChanged | None, problems: Iterable[str]) -> None:
+    def use_keys(self, keys: KeysChanged | None, problems: Iterable[Problem | str]) -> None:
         """Use the keys of the key file. None means that it has none; the previous keys are kept."""
         self._warnings.replace("keys", problems)
         if keys is not None:
@@ -388,7 +383,7 @@ class Factory:
         self._restrictions["keys"] = "" if self._has_keys else NO_KEY
         self._apply_orders()
 
-    def use_peers(self, peers: Iterable[Peer] | None, problems: Iterable[str]) -> None:
+    def use_peers(self, peers: Iterable[Peer] | None, problems: Iterable[Problem | str]) -> None:
         """Use the peers of the peers file. None means that it is unreadable; the previous peers are kept."""
         self._warnings.replace("peers", problems)
         if peers is not None:
@@ -437,9 +432,6 @@ class Factory:
         self._record.forget_targets({target.name for target in self._targets.all()})
         self._feed(SettingsChanged(for_agent(self.settings, self._targets.all(), self._resolver.advertised)))
 
-    def _warn_of_override(self) -> None:
-        self._warnings.replace("override", overrides_in_force(self.settings))
-
     # --- events -----------------------------------------------------------------------------------------
 
     def _feed(self, event: Event) -> None:
@@ -454,7 +446,7 @@ class Factory:
             self._feed(DatagramReceived(data, address))
 
     def _datagram_broke_agent(self, error: Exception) -> None:
-        if self._loop.counters["datagrams_broke_the_agent"] <= BROKEN_TOLD_MAX:
+        if self._loop.counters["datagrams_broke_the_agent"] <= TRACEBACKS_MAX:
             log_failure("datagram.broke", error)
 
     async def _hold_in_space(self, order: HoldOrdered) -> None:
@@ -467,12 +459,13 @@ class Factory:
         log_event(event.name, event.fields, warning=event.warning)
         self._record.add_event(event.name, event.fields, warning=event.warning)
         if event.name == OTHER_VERSION:
-            self._warnings.show_for(OTHER_VERSION_SHOWN_SECONDS, str(event.fields["why"]))
+            self._warnings.show_for(
+                OTHER_VERSION_SHOWN_SECONDS, Problem(event.name, str(event.fields["why"]))
+            )
 
     # --- numbers ----------------------------------------------------------------------------------------
 
     def _status(self) -> str:
-        """Return the status line for `systemctl status`."""
         machines, targets = len(self._manager.live()), len(self._targets.all())
         counted = f"{plural(machines, 'machine')} of {plural(targets, 'target')}"
         return "; ".join(filter(None, (self._restricted(), self._orders.drained(), counted)))
@@ -481,7 +474,6 @@ class Factory:
         return counters(self._agent.gossip.counters, self._endpoint, self._loop.counters)
 
     async def _scrape(self, answers: FactoryAnswers) -> Scrape:
-        """Collect the state from which the metrics are made."""
         udp = self._endpoint.counters
         return Scrape(
             space=await answers.space(),

@@ -15,6 +15,7 @@ import os
 import select
 import sys
 from collections.abc import Callable, Iterable, Mapping, MutableMapping
+from itertools import chain
 from types import MappingProxyType
 from typing import Literal, TextIO, cast
 
@@ -24,6 +25,7 @@ from structlog.typing import Processor, WrappedLogger
 from vacnet.agent.events import Notify
 from vacnet.factory.health import faults
 from vacnet.factory.host import boot_seconds
+from vacnet.problems import Problem
 
 Form = Literal["people", "json"]
 
@@ -171,8 +173,8 @@ class _LibraryHandler(logging.Handler):
             log_event("library", fields, warning=record.levelno >= logging.WARNING)
 
 
-LINES_MAX = 20
-"""How many lines a topic may have. A broken file can cause a thousand, but the first few are enough."""
+WARNINGS_MAX = 20
+"""How many warnings a topic may have. A broken file can cause a thousand, but the first few are enough."""
 
 CALM: Mapping[str, tuple[str, str]] = MappingProxyType(
     {
@@ -186,43 +188,50 @@ CALM: Mapping[str, tuple[str, str]] = MappingProxyType(
 class Warnings:
     """The current warnings by topic (`settings`, `peers`, `keys`, `pipes` ...)."""
 
-    def __init__(self, notify: Callable[[Notify], None], now: Callable[[], float] = boot_seconds) -> None:
-        """Call `notify` for each new line, and for each topic whose last warning has gone."""
+    def __init__(self, notify: Callable[[Notify], None]) -> None:
+        """Call `notify` for each new warning, and for each topic whose last warning has gone."""
         self._notify = notify
-        self._now = now
-        self._lines: dict[str, tuple[str, ...]] = {}
-        self._passing: dict[str, float] = {}
+        self._topics: dict[str, tuple[Problem, ...]] = {}
+        self._shown_until: dict[Problem, float] = {}
 
-    def replace(self, topic: str, lines: Iterable[str]) -> None:
+    def replace(self, topic: str, problems: Iterable[Problem | str]) -> None:
         """Replace all warnings of a topic."""
-        came, went = CALM.get(topic, (f"{topic}.bad", f"{topic}.good"))
-        before = self._lines.pop(topic, ())
-        now = tuple(dict.fromkeys(lines))[:LINES_MAX]
-        for line in now:
-            if line not in before:
-                self._notify(Notify(came, {"why": line}, warning=topic not in CALM))
+        began, ended = CALM.get(topic, (f"{topic}.bad", f"{topic}.good"))
+        before = self._topics.pop(topic, ())
+        given = (Problem(topic, one) if isinstance(one, str) else one for one in problems)
+        now = tuple(dict.fromkeys(given))[:WARNINGS_MAX]
+        for problem in now:
+            if problem not in before:
+                self._notify(Notify(began, {"why": str(problem)}, warning=topic not in CALM))
         if now:
-            self._lines[topic] = now
+            self._topics[topic] = now
         elif before:
-            self._notify(Notify(went))
+            self._notify(Notify(ended))
 
-    def show_for(self, seconds: float, line: str) -> None:
+    def show_for(self, seconds: float, problem: Problem) -> None:
         """Show a warning for some time. It is not logged, because its event is in the log already."""
-        self._passing.pop(line, None)
-        self._passing[line] = self._now() + seconds
-        while len(self._passing) > LINES_MAX:
-            del self._passing[next(iter(self._passing))]
+        self._shown_until.pop(problem, None)
+        self._shown_until[problem] = boot_seconds() + seconds
+        while len(self._shown_until) > WARNINGS_MAX:
+            del self._shown_until[next(iter(self._shown_until))]
+
+    def about(self, topic: str) -> tuple[Problem, ...]:
+        return self._topics.get(topic, ())
+
+    def temporary(self) -> tuple[Problem, ...]:
+        """Return the warnings of `show_for` whose time is not up."""
+        now = boot_seconds()
+        return tuple(problem for problem, until in self._shown_until.items() if now < until)
+
+    def current(self) -> tuple[Problem, ...]:
+        """Return all warnings: those of topics, oldest topic first, then the temporary ones."""
+        return (*chain.from_iterable(self._topics.values()), *self.temporary())
 
     def of(self, topic: str) -> tuple[str, ...]:
-        """Return the warnings of one topic."""
-        return self._lines.get(topic, ())
+        return tuple(map(str, self.about(topic)))
 
     def passing(self) -> tuple[str, ...]:
-        """Return the warnings that are shown only for some time."""
-        now = self._now()
-        self._passing = {line: until for line, until in self._passing.items() if now < until}
-        return tuple(self._passing)
+        return tuple(map(str, self.temporary()))
 
     def all(self) -> tuple[str, ...]:
-        """Return all warnings: those of topics, oldest topic first, then those shown for some time."""
-        return (*(line for lines in self._lines.values() for line in lines), *self.passing())
+        return tuple(map(str, self.current()))

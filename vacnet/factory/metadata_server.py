@@ -30,6 +30,7 @@ import msgspec
 from aiohttp import web
 
 from vacnet.config.text import format_address
+from vacnet.factory.connections import Bounds, ConnectionLimit, connection_of
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
 from vacnet.factory.systemd import KeptSockets
@@ -44,12 +45,7 @@ BURST = 300.0
 PER_SECOND = 50.0
 """Limits for the requests of one machine. cloud-init sends about eighty at once during a boot."""
 
-PER_PEER_MAX = 32
-CONNECTIONS_MAX = 2048
-HEAD_SECONDS = 20.0
-"""How long a client may take to send a valid request."""
-LIFE_SECONDS = 600.0
-"""How long a connection may last in total."""
+BOUNDS = Bounds(connections=2048, per_group=32, evict=True, patience_seconds=20.0, life_seconds=600.0)
 LINGER_SECONDS = 1.0
 """How long a client that is refused while it sends a body may take to read the reason."""
 STRANGERS = "strangers"
@@ -64,7 +60,7 @@ _LISTEN_REMEDIES = {
     errno.EACCES: "run the factory as root, because ports below 1024 are reserved for root",
 }
 BACKLOG = 512
-PIECE_BYTES = 1 << 18
+CHUNK_BYTES = 1 << 18
 WRITERS = 4
 SMALL_BYTES = 1 << 16
 """Files up to this size, such as heartbeats, are collected in memory and written in one step."""
@@ -77,86 +73,8 @@ INCOMPLETE = (ConnectionError, EOFError, web.HTTPException, web.RequestPayloadEr
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_SILENT = logging.Logger("metadata", logging.CRITICAL + 1)  # noqa: LOG001 (no setting must wake it)
+_SILENT = logging.Logger("metadata", logging.CRITICAL + 1)  # noqa: LOG001 (no setting may enable it)
 """Discards messages, because a machine could fill the log with invalid HTTP requests."""
-
-
-class Connection(web.RequestHandler):
-    """One connection to the service."""
-
-    __slots__ = ("_counted_as", "_is_served", "_others", "_timers", "has_asked", "own_port_of", "peer")
-
-    def __init__(
-        self, server: web.Server, own_port_of: str, others: Connections, is_served: Callable[[str], bool]
-    ) -> None:
-        """Serve a connection.
-
-        Args:
-            server: the server that accepted the connection.
-            own_port_of: the machine to which the port belongs, or an empty string for a shared port.
-            others: all open connections, to which this one is added.
-            is_served: returns whether a peer is a machine of this factory.
-        """
-        super().__init__(
-            server,
-            loop=asyncio.get_running_loop(),
-            logger=_SILENT,
-            access_log=None,  # type: ignore[arg-type] # as documented: none is written
-            lingering_time=LINGER_SECONDS,
-            auto_decompress=False,  # files are stored as the machine sent them
-        )
-        self.own_port_of = own_port_of
-        self.peer = ""
-        self.has_asked = False
-        """Whether the machine has sent a valid request."""
-        self._counted_as = ""
-        self._others = others
-        self._is_served = is_served
-        self._timers: list[asyncio.TimerHandle] = []
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Count the connection, and close the oldest one without a request if there are too many."""
-        super().connection_made(transport)
-        self.peer = self.own_port_of or str((transport.get_extra_info("peername") or ("",))[0])
-        self._counted_as = self.peer if self._is_served(self.peer) else STRANGERS
-        loop = asyncio.get_running_loop()
-        self._timers = [
-            loop.call_later(HEAD_SECONDS, self._end_if_silent),
-            loop.call_later(LIFE_SECONDS, self.end),
-        ]
-        mine = self._others.setdefault(self._counted_as, [])
-        mine.append(self)
-        if len(mine) > PER_PEER_MAX or sum(map(len, self._others.values())) > CONNECTIONS_MAX:
-            next(connection for connection in mine if not connection.has_asked).end()
-
-    def connection_lost(self, exc: BaseException | None) -> None:
-        """Remove the connection from the count."""
-        for timer in self._timers:
-            timer.cancel()
-        self._uncount()
-        super().connection_lost(exc)
-
-    def end(self) -> None:
-        """Abort the connection, because a normal close would wait for a client that does not read."""
-        self._uncount()
-        if self.transport is not None:
-            self.transport.abort()
-        self.force_close()
-
-    def _end_if_silent(self) -> None:
-        if not self.has_asked:
-            self.end()
-
-    def _uncount(self) -> None:
-        mine = self._others.get(self._counted_as, [])
-        if self in mine:
-            mine.remove(self)
-        if not mine:
-            self._others.pop(self._counted_as, None)
-
-
-Connections = dict[str, list[Connection]]
-"""The open connections of each client, oldest first."""
 
 
 class _Served(msgspec.Struct, frozen=True):
@@ -179,25 +97,21 @@ class _Port(msgspec.Struct, frozen=True):
 class MetadataServer:
     """Serves the machines of one factory, as drivers ask (`machines.driver.MetadataService`)."""
 
-    def __init__(
-        self,
-        site: Callable[[], Site] = Site,
-        clock: Callable[[], float] = boot_seconds,
-        kept: KeptSockets | None = None,
-    ) -> None:
-        """Prepare the service. It opens no port until a driver asks for one.
-
-        Args:
-            site: returns the site's data for machines. It may block.
-            clock: returns a time in seconds.
-            kept: listening sockets of the previous run. By default, those that systemd has passed.
-        """
-        self._kept = KeptSockets() if kept is None else kept
+    def __init__(self, site: Callable[[], Site] = Site, kept: KeptSockets | None = None) -> None:
+        """`site` returns the site's data for machines. No port is opened until a driver asks for one."""
+        self._kept = kept or KeptSockets()
         self._site = site
-        self._clock = clock
         self._tokens = Tokens(secrets.token_bytes(32))
-        self._web = web.Server(self._answer)
-        self._connections: Connections = {}
+        self._web = web.Server(
+            self._answer,
+            logger=_SILENT,
+            access_log=None,
+            lingering_time=LINGER_SECONDS,
+            auto_decompress=False,  # files are stored as the machine sent them
+        )
+        self._limit = ConnectionLimit(
+            self._web, BOUNDS, lambda peer: peer if peer in self._served else STRANGERS
+        )
         self._shared_ports: dict[tuple[str, int], _Port] = {}
         self._own_ports: dict[str, _Port] = {}
         self._served: dict[str, _Served] = {}
@@ -254,7 +168,7 @@ class MetadataServer:
         self._writers.shutdown(wait=False, cancel_futures=True)
 
     def _serve(self, client: MetadataClient, base: str = "") -> _Served:
-        limit = TokenBucket(PER_SECOND, BURST, self._clock())
+        limit = TokenBucket(PER_SECOND, BURST, boot_seconds())
         return _Served(client, Outputs(client.spec), limit, base)
 
     def _base(self, client: MetadataClient) -> str:
@@ -274,24 +188,24 @@ class MetadataServer:
             where = format_address(address, port)
             why, remedy = os.strerror(error.errno or 0), _LISTEN_REMEDIES.get(error.errno or 0, "")
             raise UnavailableError(
-                f"the metadata service cannot listen on {where} ({why}); {remedy or 'restart the factory'}"
+                "metadata.cannot-listen",
+                f"the metadata service cannot listen on {where} ({why})",
+                remedy or "restart the factory",
             ) from None
         number = found.getsockname()[1]  # the kernel chose it for port 0
         self._kept.keep(machine_id or f"{address}-{number}", found.fileno())
-        connect = partial(Connection, self._web, machine_id, self._connections, self._served.__contains__)
+        connect = partial(self._limit.accept, machine_id)
         loop = asyncio.get_running_loop()
         return _Port(await loop.create_server(connect, sock=found, backlog=BACKLOG), number)
 
     # --- requests ---------------------------------------------------------------------------------------
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
-        connection = request.protocol
-        assert isinstance(connection, Connection)  # noqa: S101 (as `_open` makes them)
         try:
-            answer = await self._answer_to(connection, request)
+            answer = await self._answer_to(request)
         except INCOMPLETE:
             answer = Response(400, b"the request did not come whole\n")
-        except Exception as error:  # noqa: BLE001 (no question may end the daemon)
+        except Exception as error:  # noqa: BLE001 (no request may end the daemon)
             log_failure("metadata.failed", error)
             answer = Response(500, b"the factory failed to answer; its log says why\n")
         response = web.Response(status=answer.status, body=answer.body, content_type=answer.content_type)
@@ -299,15 +213,16 @@ class MetadataServer:
         response.force_close()
         return response
 
-    async def _answer_to(self, connection: Connection, request: web.BaseRequest) -> Response:
-        served = self._served.get(connection.peer)
+    async def _answer_to(self, request: web.BaseRequest) -> Response:
+        connection = connection_of(request)
+        served = self._served.get(connection.peer) if connection else None
         path = _path(request, served) if served else ""
         if served is None or not path:
             return Response(403, b"no machine of this factory has this address\n")
-        connection.has_asked = True
+        self._limit.mark_active(request)
         with suppress(OSError):
             (served.client.spec.directory / NEVER_ASKED).unlink(missing_ok=True)
-        now = self._clock()
+        now = boot_seconds()
         if not served.limit.take(now):
             return Response(429, b"too many requests; wait a second\n", headers={"Retry-After": "1"})
         headers = {name.lower(): value for name, value in request.headers.items()}
@@ -331,8 +246,8 @@ class MetadataServer:
             incoming = await self._in_thread(outputs.begin, name, length)
             try:
                 _invite_body(request)
-                async for piece in request.content.iter_chunked(PIECE_BYTES):
-                    await self._in_thread(incoming.write, piece)
+                async for chunk in request.content.iter_chunked(CHUNK_BYTES):
+                    await self._in_thread(incoming.write, chunk)
                 await self._in_thread(incoming.finish)
             finally:
                 await asyncio.shield(self._in_thread(incoming.drop))

@@ -19,33 +19,32 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
 from vacnet.config.text import OFF, explain_resolver_error, format_address, parse_address
-from vacnet.factory.api.server import Bounds, ConnectionLimit
+from vacnet.factory.connections import Bounds, ConnectionLimit
 from vacnet.factory.logs import log_failure
 from vacnet.factory.metrics import ROWS, Scrape
+from vacnet.problems import ProblemError
 
-CONNECTIONS_MAX = 16
-"""Enough for two Prometheus servers and some admins with curl."""
-PATIENCE_SECONDS = 10.0
-"""The default timeout of Prometheus for a scrape."""
-BYTES_IN_MAX = 1 << 16
-"""A request from Prometheus has a few hundred bytes."""
+BOUNDS = Bounds(
+    connections=16,  # two Prometheus servers and some admins with curl
+    patience_seconds=10.0,
+    life_seconds=10.0,  # the default timeout of Prometheus for a scrape
+    bytes_in=1 << 16,  # a request from Prometheus has a few hundred bytes
+)
 SCRAPE_SECONDS = 1.0
 """How long the result of a scrape is reused for other clients."""
 
 
-class MetricsError(Exception):
-    """The metrics cannot be served. The message says why and what to do."""
+class MetricsError(ProblemError):
+    """The metrics cannot be served."""
 
 
 class FactoryCollector(Collector):
     """Passes the metrics of one scrape to `prometheus_client`."""
 
     def __init__(self, scrape: Scrape) -> None:
-        """Collect the metrics from `scrape`."""
         self._scrape = scrape
 
     def collect(self) -> Iterator[Metric]:
-        """Yield every metric."""
         for row in ROWS:
             family = (CounterMetricFamily if row.kind == "counter" else GaugeMetricFamily)(
                 row.name, row.words, labels=row.labels
@@ -76,13 +75,7 @@ class MetricsServer:
         """The encoded metrics of the last scrape, by content type."""
         self._next_scrape = -math.inf
         self._web = web.Server(self._answer, access_log=None, lingering_time=0.0)
-        bounds = Bounds(
-            connections=CONNECTIONS_MAX,
-            patience_seconds=PATIENCE_SECONDS,
-            life_seconds=PATIENCE_SECONDS,
-            bytes_in=BYTES_IN_MAX,
-        )
-        self._limit = ConnectionLimit(self._web, bounds)
+        self._limit = ConnectionLimit(self._web, BOUNDS)
         self._listening: asyncio.Server | None = None
 
     async def start(self, address: tuple[str, int]) -> None:
@@ -93,7 +86,9 @@ class MetricsServer:
         """
         loop = asyncio.get_running_loop()
         try:
-            self._listening = await loop.create_server(self._limit.accept, *address, backlog=CONNECTIONS_MAX)
+            self._listening = await loop.create_server(
+                self._limit.accept, *address, backlog=BOUNDS.connections
+            )
         except OSError as error:
             where = format_address(*address)
             # asyncio's own message would repeat the address.
@@ -103,12 +98,12 @@ class MetricsServer:
                 else os.strerror(error.errno or 0)
             )
             raise MetricsError(
-                f"[metrics] listen: cannot listen on TCP address {where} ({why}), so there are no "
-                f'metrics; choose another address:port, or "{OFF}", and restart the factory'
+                "metrics.cannot-listen",
+                f"cannot listen on TCP address {where} ({why}), so there are no metrics",
+                f'choose another address:port, or "{OFF}", and restart the factory',
             ) from error
 
     async def close(self) -> None:
-        """Stop listening, and close all connections."""
         if self._listening is not None:
             self._listening.close()
         await self._web.shutdown(timeout=0.2)
@@ -134,7 +129,7 @@ class MetricsServer:
                 self._next_scrape = now + SCRAPE_SECONDS
             if content_type not in self._bodies:
                 self._bodies[content_type] = encode(self._registry)
-        except Exception as error:  # noqa: BLE001 (no question may end the daemon)
+        except Exception as error:  # noqa: BLE001 (no request may end the daemon)
             log_failure("metrics.failed", error)
             return web.Response(status=500, text="the factory could not answer; see the factory's log\n")
         return web.Response(body=self._bodies[content_type], headers={"Content-Type": content_type})

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 STATUS_SECONDS = 30.0
-FIRST = 3
+FIRST_DESCRIPTOR = 3
 """The first descriptor that systemd passes."""
 
 
@@ -30,9 +30,9 @@ def tell_systemd(*descriptors: int, **fields: str | int) -> None:
         return
     # Remove line ends, which separate fields: a status may contain the reason that a user gave.
     text = "\n".join(f"{name}={' '.join(str(value).split())}" for name, value in fields.items())
-    with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as made:
-        made.connect("\0" + path[1:] if path.startswith("@") else path)
-        socket.send_fds(made, [text.encode()], descriptors)
+    with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sock:
+        sock.connect("\0" + path[1:] if path.startswith("@") else path)
+        socket.send_fds(sock, [text.encode()], descriptors)
 
 
 def tell_reloading() -> None:
@@ -58,7 +58,7 @@ async def feed_watchdog(status: Callable[[], str]) -> None:
 class KeptSockets:
     """The listening sockets that systemd keeps for this factory, by name."""
 
-    def __init__(self, first: int = FIRST) -> None:
+    def __init__(self, first: int = FIRST_DESCRIPTOR) -> None:
         """Take over the sockets of the previous run; `first` is the first descriptor that systemd passed."""
         names = _passed_names()
         self._left = {name: socket.socket(fileno=number) for number, name in enumerate(names, first)}

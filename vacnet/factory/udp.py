@@ -22,6 +22,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import ipaddress
+import math
 import socket
 import struct
 from collections import Counter
@@ -30,12 +31,14 @@ from typing import Any
 
 from vacnet.agent.events import Notify
 from vacnet.factory.host import tick
+from vacnet.factory.logs import Warnings
 from vacnet.gossip.messages import Address
 from vacnet.gossip.table import HeartbeatInterval
+from vacnet.problems import Problem, ProblemError
 from vacnet.quantities import plural
 
 DATAGRAMS_A_TURN = 64
-MOMENT_BEATS = 1 / 600
+BATCH_BEATS = 1 / 600
 """How long datagrams are collected, in heartbeats. That is 8 ms in a small space, where two datagrams rarely
 arrive in that time, and 100 ms in a space of thousands, where it saves a fifth of the processor time."""
 DATAGRAM_BYTES_MAX = 2048
@@ -51,23 +54,45 @@ IPV6_MTU_DISCOVER = 23
 PMTUDISC_DO = 2
 SO_RCVBUFFORCE = 33
 SO_MEMINFO = 55
-MEMINFO_WORDS = 9
+MEMINFO_FIELDS = 9
 MEMINFO_DROPS = 8
 
 
-class ListenError(Exception):
-    """An address of `[space] listen` cannot be used. The message says which one, why, and what to do."""
+_BIND_PROBLEMS = {
+    errno.EADDRINUSE: (
+        "listen.in-use",
+        "another program is using the port; find it with `ss -ulpn` as root and stop it{or_port}",
+    ),
+    errno.EADDRNOTAVAIL: (
+        "listen.no-address",
+        "this host does not have that address; use one listed by `ip address`, or 0.0.0.0",
+    ),
+    errno.EACCES: (
+        "listen.no-permission",
+        "ports below 1024 are reserved for root; run the factory as root{or_port}",
+    ),
+    errno.EAFNOSUPPORT: ("listen.no-ipv6", "this host has no IPv6; use an IPv4 address, such as 0.0.0.0"),
+    errno.EINVAL: (
+        "listen.no-interface",
+        "a link-local address must include the interface, as in [fe80::1%eth0]:8885",
+    ),
+}
+"""Code and remedy, by errno."""
+
+
+class ListenError(ProblemError):
+    """A UDP address cannot be used."""
 
 
 class Endpoint:
     """The UDP sockets of a factory."""
 
     def __init__(
-        self, listen: tuple[str, ...], receive: Callable[[bytes, Address], None], key: str = "[space] listen"
+        self, listen: tuple[str, ...], receive: Callable[[bytes, Address], None], *, fixed_port: bool = False
     ) -> None:
         """Bind every ``address:port`` of `listen`, and call `receive` with each datagram.
 
-        `key` is the name of the setting for error messages.
+        With `fixed_port`, errors do not suggest another port.
 
         Raises:
             ListenError: an address cannot be bound. Then none is.
@@ -78,12 +103,12 @@ class Endpoint:
         self._heard_on: dict[Address, socket.socket] = {}
         """The socket on which each sender was last heard, most recent last, if there is a choice."""
         try:
-            self._sockets.extend(_bound(address, key) for address in listen)
+            self._sockets.extend(bind(address, fixed_port=fixed_port) for address in listen)
         except ListenError:
             self.close()
             raise
         self._beat = HeartbeatInterval(0.0)
-        self._woken_at = 0.0
+        self._last_wake = -math.inf
         self._waiting: dict[socket.socket, asyncio.TimerHandle] = {}
         """Sockets whose datagrams are being collected, with the timer that reads them."""
         self._first = {each.family == socket.AF_INET6: each for each in reversed(self._sockets)}
@@ -97,14 +122,12 @@ class Endpoint:
             loop.add_reader(each.fileno(), self._wake, loop, each)
 
     def unwatch(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Stop receiving."""
         for each in self._sockets:
             loop.remove_reader(each.fileno())
             if (waiting := self._waiting.pop(each, None)) is not None:
                 waiting.cancel()
 
     def close(self) -> None:
-        """Close all sockets."""
         for each in self._sockets:
             each.close()
 
@@ -112,10 +135,10 @@ class Endpoint:
         """Return the bound addresses, with the ports that the kernel chose for port 0."""
         return tuple(each.getsockname()[:2] for each in self._sockets)
 
-    def drain(self, most: int) -> None:
-        """Read the datagrams that have already arrived, up to `most` from each socket."""
+    def drain(self, limit: int) -> None:
+        """Read the datagrams that have already arrived, up to `limit` from each socket."""
         for each in self._sockets:
-            self._take(each, most)
+            self._read(each, limit)
 
     def send(self, data: bytes, address: Address) -> None:
         """Send a datagram from the socket that last heard its receiver, or the first of its family."""
@@ -132,7 +155,7 @@ class Endpoint:
 
     def dropped_by_kernel(self) -> int:
         """Return how many datagrams the kernel dropped because its buffer was full."""
-        return sum(_drops(each) for each in self._sockets)
+        return sum(_dropped(each) for each in self._sockets)
 
     def receive_buffer_bytes(self) -> int:
         """Return the size of the smallest receive buffer. The kernel reports twice that size (socket(7))."""
@@ -142,33 +165,33 @@ class Endpoint:
     def _wake(self, loop: asyncio.AbstractEventLoop, source: socket.socket) -> None:
         """Read a socket, or begin to collect datagrams if the last wake-up was only a moment ago."""
         now = loop.time()
-        if now - self._woken_at < (moment := MOMENT_BEATS * self._beat.seconds):
+        if now - self._last_wake < (pause := BATCH_BEATS * self._beat.seconds):
             loop.remove_reader(source.fileno())
-            self._waiting[source] = loop.call_later(moment, self._take_together, loop, source)
+            self._waiting[source] = loop.call_later(pause, self._read_batch, loop, source)
         else:
-            self._woken_at = now
-            self._take(source, DATAGRAMS_A_TURN)
+            self._last_wake = now
+            self._read(source, DATAGRAMS_A_TURN)
 
-    def _take_together(self, loop: asyncio.AbstractEventLoop, source: socket.socket) -> None:
+    def _read_batch(self, loop: asyncio.AbstractEventLoop, source: socket.socket) -> None:
         """Read the collected datagrams, and go on collecting until none arrive."""
-        taken = DATAGRAMS_A_TURN
+        count = DATAGRAMS_A_TURN
         try:
-            taken = self._take(source, DATAGRAMS_A_TURN)
+            count = self._read(source, DATAGRAMS_A_TURN)
         finally:  # even if handling a datagram failed, the next ones must be read
-            if taken:
-                pause = 0.0 if taken == DATAGRAMS_A_TURN else MOMENT_BEATS * self._beat.seconds
-                self._waiting[source] = loop.call_later(pause, self._take_together, loop, source)
+            if count:
+                pause = 0.0 if count == DATAGRAMS_A_TURN else BATCH_BEATS * self._beat.seconds
+                self._waiting[source] = loop.call_later(pause, self._read_batch, loop, source)
             else:
                 del self._waiting[source]
                 loop.add_reader(source.fileno(), self._wake, loop, source)
 
-    def _take(self, source: socket.socket, most: int) -> int:
-        """Read and pass on up to `most` datagrams; return how many there were."""
-        for taken in range(most):
+    def _read(self, source: socket.socket, limit: int) -> int:
+        """Read and pass on up to `limit` datagrams; return how many there were."""
+        for count in range(limit):
             try:
                 data, address = source.recvfrom(DATAGRAM_BYTES_MAX)
             except BlockingIOError:
-                return taken
+                return count
             except OSError as error:  # an ICMP error for something we sent; there may still be datagrams
                 self._count("receive", error)
                 continue
@@ -177,7 +200,7 @@ class Endpoint:
             if self._has_choice:
                 self._remember(sender, source)
             self._receive(data, sender)
-        return most
+        return limit
 
     def _remember(self, sender: Address, source: socket.socket) -> None:
         """Remember which socket heard a sender, so that a host in two networks answers in the right one."""
@@ -209,136 +232,98 @@ def split_address(text: str) -> Address:
     """Return ``(ip, port)`` of ``ip:port`` or ``[ip]:port``.
 
     Raises:
-        ValueError: it is neither. The message says what was expected.
+        ListenError: it is neither.
     """
     host, separator, port = text.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     if not separator or not port.isdecimal() or int(port) > 0xFFFF:  # noqa: PLR2004 (the largest port)
-        raise ValueError(f"{text!r} is not an address:port such as 0.0.0.0:8885 or [::]:8885")
-    ipaddress.ip_address(host.partition("%")[0])
+        why = f"{text!r} is not an address:port such as 0.0.0.0:8885 or [::]:8885"
+        raise ListenError("listen.invalid", why, "use a local address")
+    try:
+        ipaddress.ip_address(host.partition("%")[0])
+    except ValueError as error:
+        raise ListenError("listen.invalid", str(error), "use a local address") from error
     return host, int(port)
 
 
-def _bound(text: str, key: str) -> socket.socket:
+def bind(address: str, *, fixed_port: bool = False) -> socket.socket:
+    """Return a UDP socket that is bound to ``ip:port``, or raise `ListenError`."""
     try:
-        host, port = split_address(text)
-    except ValueError as error:
-        raise ListenError(f"{key}: {error}; use a local address") from error
-    try:
-        return _open(host, port)
+        return _open(*split_address(address))
     except OSError as error:
-        raise ListenError(_why_not_bound(text, key, error)) from error
+        code, remedy = _BIND_PROBLEMS.get(error.errno or 0, ("listen.failed", "choose another address"))
+        remedy = remedy.format(or_port="" if fixed_port else ", or choose another port")
+        raise ListenError(
+            code, f"cannot listen on UDP address {address} ({error.strerror})", remedy
+        ) from error
 
 
 def _open(host: str, port: int) -> socket.socket:
-    made = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM)
+    sock = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM)
     try:
-        _prepare(made)
-        made.bind((host, port))
+        _prepare(sock)
+        sock.bind((host, port))
     except OSError:
-        made.close()
+        sock.close()
         raise
-    return made
+    return sock
 
 
-def _why_not_bound(text: str, key: str, error: OSError) -> str:
-    advice = {
-        errno.EADDRINUSE: (
-            "another program is using the port; find it with `ss -ulpn` as root and stop it, or choose "
-            "another port"
-        ),
-        errno.EADDRNOTAVAIL: (
-            "this host does not have that address; use one listed by `ip address`, or 0.0.0.0"
-        ),
-        errno.EACCES: (
-            "ports below 1024 are reserved for root; run the factory as root, or choose another port"
-        ),
-        errno.EAFNOSUPPORT: "this host has no IPv6; use an IPv4 address, such as 0.0.0.0",
-        errno.EINVAL: "a link-local address must include the interface, as in [fe80::1%eth0]:8885",
-    }
-    what_to_do = advice.get(error.errno or 0, "choose another address")
-    return f"{key}: cannot listen on UDP address {text} ({error.strerror}); {what_to_do}"
-
-
-def _prepare(made: socket.socket) -> None:
-    made.settimeout(0)
-    if made.family == socket.AF_INET6:
-        made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        made.setsockopt(socket.IPPROTO_IPV6, IPV6_MTU_DISCOVER, PMTUDISC_DO)
+def _prepare(sock: socket.socket) -> None:
+    sock.settimeout(0)
+    if sock.family == socket.AF_INET6:
+        sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        sock.setsockopt(socket.IPPROTO_IPV6, IPV6_MTU_DISCOVER, PMTUDISC_DO)
     else:
-        made.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, PMTUDISC_DO)
+        sock.setsockopt(socket.IPPROTO_IP, IP_MTU_DISCOVER, PMTUDISC_DO)
     try:  # root may go beyond net.core.rmem_max, which is 208 KiB by default
-        made.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
+        sock.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
     except PermissionError:
-        made.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
 
 
-def _drops(of: socket.socket) -> int:
+def _dropped(source: socket.socket) -> int:
     try:
-        told = of.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, 4 * MEMINFO_WORDS)
+        meminfo = source.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, 4 * MEMINFO_FIELDS)
     except OSError:  # a kernel before 4.12
         return 0
-    words: tuple[int, ...] = struct.unpack(f"{len(told) // 4}I", told)
-    return words[MEMINFO_DROPS] if len(words) > MEMINFO_DROPS else 0
+    fields: tuple[int, ...] = struct.unpack(f"{len(meminfo) // 4}I", meminfo)
+    return fields[MEMINFO_DROPS] if len(fields) > MEMINFO_DROPS else 0
 
 
 # --- losses ---------------------------------------------------------------------------------------------
 
-LOOK_SECONDS = 2.0
+CHECK_SECONDS = 2.0
 SHOWN_SECONDS = 60.0
-REMEDY = (
+ENLARGE_BUFFER = (
     f"as root, run `sysctl -w net.core.rmem_max={RECEIVE_BUFFER_BYTES}`, add the setting to a file in "
     "/etc/sysctl.d, and restart the factory"
 )
 
 
-class Losses:
-    """Reports a receive buffer that is too small, and datagrams that the kernel dropped."""
-
-    def __init__(
-        self, endpoint: Endpoint, notify: Callable[[Notify], None], show: Callable[[float, str], None]
-    ) -> None:
-        """Log by `notify`, and show a warning for some seconds by `show`."""
-        self._endpoint = endpoint
-        self._notify = notify
-        self._show = show
-        self._dropped = 0
-
-    def small_buffer(self) -> str:
-        """Return a warning if the receive buffer is too small, or an empty string."""
-        granted = self._endpoint.receive_buffer_bytes()
-        if granted >= RECEIVE_BUFFER_BYTES:
-            return ""
-        return (
+async def watch_losses(endpoint: Endpoint, notify: Callable[[Notify], None], warnings: Warnings) -> None:
+    """Report a receive buffer that is too small once, and then all datagrams that the kernel drops."""
+    granted = endpoint.receive_buffer_bytes()
+    if granted < RECEIVE_BUFFER_BYTES:
+        text = (
             f"the kernel allows a gossip receive buffer of only {granted >> 10} KiB instead of "
-            f"{RECEIVE_BUFFER_BYTES >> 10} KiB, so in a large space some data will arrive late; {REMEDY}"
+            f"{RECEIVE_BUFFER_BYTES >> 10} KiB, so in a large space some data will arrive late"
         )
-
-    def look(self) -> None:
-        """Report the datagrams that were dropped since the last call."""
-        dropped = self._endpoint.dropped_by_kernel()
-        fresh, self._dropped = dropped - self._dropped, dropped
-        if fresh <= 0:
-            return
-        fields = {"datagrams": fresh, "since_start": dropped}
-        self._notify(Notify("gossip.dropped", fields, warning=True))
-        words = (
-            f"the kernel has dropped {plural(dropped, 'datagram')} since the factory started, because the "
-            "receive buffer was full; lost data will be resent"
-        )
-        self._show(SHOWN_SECONDS, f"{words}. {self._remedy()}")
-
-    def _remedy(self) -> str:
-        """Return what to do about datagrams that were dropped."""
-        if self.small_buffer():
-            return f"Enlarge the receive buffer: {REMEDY}"
-        ports = " and ".join(str(port) for port in sorted({port for _, port in self._endpoint.addresses()}))
-        return f"If this persists, check the host's load and what is sending to UDP port {ports}"
-
-    async def run(self) -> None:
-        """Report a small buffer once, then check for dropped datagrams every two seconds, for ever."""
-        if why := self.small_buffer():
-            self._notify(Notify("gossip.small-buffer", {"why": why}, warning=True))
-        while True:
-            await tick(LOOK_SECONDS)
-            self.look()
+        problem = Problem("gossip.small-buffer", text, ENLARGE_BUFFER)
+        notify(Notify(problem.code, {"why": str(problem)}, warning=True))
+        remedy = f"enlarge the receive buffer: {ENLARGE_BUFFER}"
+    else:
+        ports = " and ".join(map(str, sorted({port for _, port in endpoint.addresses()})))
+        remedy = f"if this persists, check the host's load and what is sending to UDP port {ports}"
+    dropped = 0
+    while True:
+        await tick(CHECK_SECONDS)
+        before, dropped = dropped, endpoint.dropped_by_kernel()
+        if dropped > before:
+            fields = {"datagrams": dropped - before, "since_start": dropped}
+            notify(Notify("gossip.dropped", fields, warning=True))
+            text = (
+                f"the kernel has dropped {plural(dropped, 'datagram')} since the factory started, because "
+                "the receive buffer was full; lost data will be resent"
+            )
+            warnings.show_for(SHOWN_SECONDS, Problem("gossip.dropped", text, remedy))

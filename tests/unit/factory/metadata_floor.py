@@ -6,6 +6,7 @@ import asyncio
 from contextlib import asynccontextmanager
 
 import aiohttp
+from msgspec.structs import replace
 
 from tests.unit.machines.metadata_samples import SITE, resident
 from vacnet.factory.metadata_server import MetadataServer
@@ -33,6 +34,13 @@ class Floor:
 
     def outputs(self, by=FIRST):
         return self.machines[by].spec.directory / "joboutputs"
+
+    @property
+    def connections(self):
+        return self.server._limit.groups
+
+    def limit(self, **bounds):
+        self.server._limit.bounds = replace(self.server._limit.bounds, **bounds)
 
     def outputs_of(self, machine):
         return [path.name for path in (machine.spec.directory / "joboutputs").iterdir()]

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import gzip
+import itertools
 import sys
 from contextlib import suppress
 
 import pytest
 import structlog
 
+from tests import wording
 from tests.unit.factory.metadata_floor import FIRST, SECOND, having_a_floor
 from tests.unit.machines.metadata_samples import resident
 from vacnet.factory import metadata_server
+from vacnet.factory.metadata_server import BOUNDS
 from vacnet.machines import uploads
 
 HEAD = "{} HTTP/1.1\r\nHost: 169.254.169.254\r\n"
@@ -109,17 +112,17 @@ async def test_a_part_of_a_file_does_not_pass_for_the_whole(floor):
     assert status(await floor.raw(request("PUT /joboutputs/log", b"whole"))) == 201
     answer = await floor.raw(request("PUT /joboutputs/log", b"le", Content_Range="bytes 3-4/5"))
     assert status(answer) == 400
-    assert b"a file must be uploaded whole" in answer
+    wording.check(answer.partition(b"\r\n\r\n")[2].decode())
     assert (floor.outputs() / "log").read_bytes() == b"whole"
 
 
-async def test_who_never_reads_the_answer_is_closed_all_the_same(floor, tmp_path, monkeypatch):
-    monkeypatch.setattr(metadata_server, "LIFE_SECONDS", 0.2)
+async def test_who_never_reads_the_answer_is_closed_all_the_same(floor, tmp_path):
+    floor.limit(life_seconds=0.2)
     (floor.machines[FIRST].spec.directory / "user_data").write_bytes(bytes(64 * MIB))
     reader, writer = await asyncio.open_connection("127.0.0.1", floor.port, local_addr=(FIRST, 0))
     writer.write(request("GET /latest/user-data"))
     await reader.readexactly(1)
-    while floor.server._connections:  # noqa: ASYNC110 (the end of a connection has no event here)
+    while floor.connections:  # noqa: ASYNC110 (the end of a connection has no event here)
         await asyncio.sleep(0.001)
     writer.close()
 
@@ -130,7 +133,8 @@ async def test_a_fault_of_the_host_s_is_not_told_as_the_machine_s(floor):
     (machine / "user_data").mkdir()
     with structlog.testing.capture_logs() as told:
         answer = await floor.ask("/latest/user-data")
-    assert answer == (500, b"the factory failed to answer; its log says why\n")
+    assert answer[0] == 500
+    wording.check(answer[1].decode())
     assert [line["event"] for line in told] == ["metadata.failed"]
 
 
@@ -138,13 +142,14 @@ async def test_a_directory_that_is_gone_is_told(floor):
     (floor.machines[FIRST].spec.directory / "joboutputs").rmdir()
     with structlog.testing.capture_logs() as told:
         answer = await floor.ask("/joboutputs/log", method="PUT", data=b"x")
-    assert answer == (500, b"the host cannot save this file (No such file or directory)\n")
+    assert answer[0] == 500
+    wording.check(answer[1].decode())
     assert told == []
 
 
 async def test_a_hundred_thousand_files_are_a_thousand(floor, monkeypatch):
     monkeypatch.setattr(uploads, "FILES_MAX", 20)
-    floor.server._clock = iter(range(0, 1_000_000, 10)).__next__  # never too many
+    monkeypatch.setattr(metadata_server, "boot_seconds", itertools.count(0, 10).__next__)  # no rate limit
     told = [status(await floor.raw(request(f"PUT /joboutputs/{number}", b"x"))) for number in range(60)]
     assert (told.count(201), told.count(507)) == (20, 40)
     assert len(list(floor.outputs().iterdir())) == 20
@@ -164,7 +169,7 @@ async def test_who_knocks_at_another_s_door_learns_and_leaves_nothing(floor, tmp
     for prefix in ("", f"/{thief.spec.uuid}", f"/{victim.spec.uuid[:-1]}"):
         assert (await floor.ask(f"{prefix}/latest/user-data", port=port))[0] == 403
         put = await floor.ask(f"{prefix}/joboutputs/shutdown_message", port=port, method="PUT", data=b"200")
-        assert put == (403, b"no machine of this factory has this address\n")
+        assert put[0] == 403
     assert floor.outputs_of(victim) == floor.outputs_of(thief) == []
 
 
@@ -173,7 +178,7 @@ async def test_who_knocks_without_end_does_not_keep_a_machine_out(floor, tmp_pat
     port = await floor.server.open_port(victim)
     knocking = [
         await asyncio.open_connection("127.0.0.1", port, local_addr=(FIRST, 0))
-        for _ in range(2 * metadata_server.PER_PEER_MAX)
+        for _ in range(2 * BOUNDS.per_group)
     ]
     for _, writer in knocking[::2]:
         writer.write(request("PUT /joboutputs/log", Content_Length="9"))
@@ -183,14 +188,14 @@ async def test_who_knocks_without_end_does_not_keep_a_machine_out(floor, tmp_pat
         writer.close()
 
 
-async def test_strangers_have_one_allowance_between_them_and_machines_are_answered(floor, monkeypatch):
+async def test_strangers_have_one_allowance_between_them_and_machines_are_answered(floor):
     """Who is on the host comes from as many addresses of its own as it likes."""
-    monkeypatch.setattr(metadata_server, "CONNECTIONS_MAX", 2 * metadata_server.PER_PEER_MAX)
+    floor.limit(connections=2 * BOUNDS.per_group)
     idle = [
         await asyncio.open_connection("127.0.0.1", floor.port, local_addr=(f"127.0.2.{number}", 0))
-        for number in range(1, 4 * metadata_server.PER_PEER_MAX)
+        for number in range(1, 4 * BOUNDS.per_group)
     ]
-    assert sum(map(len, floor.server._connections.values())) == metadata_server.PER_PEER_MAX
+    assert sum(map(len, floor.connections.values())) == BOUNDS.per_group
     assert (await floor.ask("/latest/meta-data/mac"))[0] == 200
     for _, writer in idle:
         writer.close()

@@ -12,10 +12,11 @@ from socket import AF_UNIX, SOCK_DGRAM
 import aiohttp
 import pytest
 
+from tests import wording
 from tests.unit.factory.metadata_floor import FIRST, NOBODY, SECOND, having_a_floor
 from tests.unit.machines.metadata_samples import USER_DATA, resident
-from vacnet.factory import metadata_server
-from vacnet.factory.metadata_server import MetadataServer
+from vacnet.factory import connections, metadata_server
+from vacnet.factory.metadata_server import BOUNDS, MetadataServer
 from vacnet.factory.systemd import KeptSockets
 from vacnet.machines.directory import read_message, shows_proof
 from vacnet.machines.driver import UnavailableError
@@ -39,7 +40,9 @@ async def test_a_machine_is_known_by_its_address(floor):
     for by, machine in floor.machines.items():
         assert await floor.ask("/latest/meta-data/instance-id", by=by) == (200, machine.spec.uuid.encode())
     assert await floor.ask("/latest/user-data") == (200, USER_DATA)
-    assert await floor.ask("/", by=NOBODY) == (403, b"no machine of this factory has this address\n")
+    status, body = await floor.ask("/", by=NOBODY)
+    assert status == 403
+    wording.check(body.decode())
 
 
 async def test_it_keeps_who_has_asked(floor):
@@ -75,7 +78,7 @@ async def test_ten_gigabytes_are_refused_before_they_come(floor):
     head = b"PUT /joboutputs/big HTTP/1.1\r\nHost: x\r\nContent-Length: 10737418240\r\n"
     told = await floor.raw(head + b"Expect: 100-continue\r\n\r\n")
     assert told.startswith(b"HTTP/1.1 413")
-    assert b"this one is 10.0 GiB" in told
+    assert b"10.0 GiB" in told
     assert list(floor.outputs().iterdir()) == []
 
 
@@ -114,11 +117,11 @@ async def test_what_is_no_http_ends_in_silence_and_the_next_is_answered(floor, c
 async def test_a_machine_has_a_few_connections_and_others_are_answered(floor):
     idle = [
         await asyncio.open_connection("127.0.0.1", floor.port, local_addr=(FIRST, 0))
-        for _ in range(metadata_server.PER_PEER_MAX)
+        for _ in range(BOUNDS.per_group)
     ]
     assert (await floor.raw(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")).startswith(b"HTTP/1.1 200")
     assert await idle[0][0].read() == b"", "the oldest that said nothing made room"
-    assert len(floor.server._connections[FIRST]) < metadata_server.PER_PEER_MAX
+    assert len(floor.connections[FIRST]) < BOUNDS.per_group
     for _, writer in idle:
         writer.close()
 
@@ -127,11 +130,11 @@ async def test_a_machine_that_has_all_its_connections_at_work_gets_no_more(floor
     head = b"PUT /joboutputs/log HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n"
     busy = [
         await asyncio.open_connection("127.0.0.1", floor.port, local_addr=(FIRST, 0))
-        for _ in range(metadata_server.PER_PEER_MAX)
+        for _ in range(BOUNDS.per_group)
     ]
     for _, writer in busy:
         writer.write(head)
-    while [one.has_asked for one in floor.server._connections.get(FIRST, [])] != [True] * len(busy):  # noqa: ASYNC110 (no event)
+    while [one.active for one in floor.connections.get(FIRST, [])] != [True] * len(busy):  # noqa: ASYNC110 (no event)
         await asyncio.sleep(0.001)
     assert await floor.raw(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n") == b""
     assert (await floor.ask("/", by=SECOND))[0] == 200
@@ -139,13 +142,13 @@ async def test_a_machine_that_has_all_its_connections_at_work_gets_no_more(floor
         writer.close()
 
 
-async def test_who_sends_no_head_is_closed(floor, monkeypatch):
-    monkeypatch.setattr(metadata_server, "HEAD_SECONDS", 0.01)
+async def test_who_sends_no_head_is_closed(floor):
+    floor.limit(patience_seconds=0.01)
     assert await floor.raw(b"GET /latest/us") == b""
 
 
-async def test_a_machine_that_asks_without_end_is_slowed_and_others_are_not(floor):
-    floor.server._clock = lambda: 1000.0  # time stands still, so nothing is filled up
+async def test_a_machine_that_asks_without_end_is_slowed_and_others_are_not(floor, monkeypatch):
+    monkeypatch.setattr(metadata_server, "boot_seconds", lambda: 1000.0)  # so no token is added
     for machine in floor.machines.values():
         floor.server.add_client(machine)
     told = [(await floor.ask("/latest/meta-data/mac"))[0] for _ in range(302)]
@@ -164,15 +167,14 @@ async def test_a_token_does_not_get_beyond_the_machine(floor):
 
 async def test_the_hops_of_a_token_are_one(floor, monkeypatch):
     hops = []
-    respond = metadata_server.Connection.connection_lost
+    respond = connections.Connection.connection_lost
 
     def lost(self, exc):
-        assert self.transport is not None
-        found = self.transport.get_extra_info("socket")
+        found = self._transport.get_extra_info("socket")
         hops.append(found.getsockopt(socket.IPPROTO_IP, socket.IP_TTL))
         respond(self, exc)
 
-    monkeypatch.setattr(metadata_server.Connection, "connection_lost", lost)
+    monkeypatch.setattr(connections.Connection, "connection_lost", lost)
     await floor.ask("/latest/api/token", method="PUT", headers={TTL_HEADER: "60"})
     while not hops:  # noqa: ASYNC110 (the end of a connection has no event here)
         await asyncio.sleep(0.001)
@@ -221,12 +223,10 @@ async def test_a_seed_disk_tells_a_machine_its_own_door(floor, tmp_path):
 
 
 async def test_an_address_that_cannot_be_had_is_told(floor):
-    with pytest.raises(
-        UnavailableError, match=r"cannot listen on 192.0.2.1:80 .Cannot assign requested address"
-    ):
+    with wording.raises(UnavailableError, "metadata.cannot-listen"):
         await floor.server.listen("192.0.2.1")
     other = MetadataServer()
-    with pytest.raises(UnavailableError, match=r"Address already in use.*another program is using this port"):
+    with wording.raises(UnavailableError, "metadata.cannot-listen", hide=[floor.port]):
         await other.listen("127.0.0.1", floor.port)
     await other.close()
     assert await floor.server.listen("127.0.0.1", 0) == floor.port
@@ -241,15 +241,15 @@ async def test_a_fault_of_ours_is_told_as_one(floor, monkeypatch):
     assert (await floor.ask("/latest/user-data"))[0] == 200
 
 
-async def test_who_never_ends_is_closed_and_leaves_nothing(floor, monkeypatch):
-    monkeypatch.setattr(metadata_server, "LIFE_SECONDS", 0.1)
+async def test_who_never_ends_is_closed_and_leaves_nothing(floor):
+    floor.limit(life_seconds=0.1)
     head = b"PUT /joboutputs/log HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n"
     await floor.raw(head + b"drip")
     home = floor.machines[FIRST].spec.directory
     while list(home.glob(".incoming-*")):  # noqa: ASYNC110 (a file has no event)
         await asyncio.sleep(0.001)
     assert list(floor.outputs().iterdir()) == []
-    assert not floor.server._connections
+    assert not floor.connections
 
 
 @contextmanager

@@ -7,6 +7,7 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
+from tests import wording
 from tests.unit.console import scenes
 from vacnet.factory import metrics, metrics_server
 from vacnet.factory.metrics import RecordCounts, Scrape, decision_histogram
@@ -93,13 +94,13 @@ async def test_whatever_else_is_asked_is_refused_at_once(port, request_, status)
     assert port.looks == 0
 
 
-async def test_a_client_that_says_nothing_is_let_go(port, monkeypatch):
-    monkeypatch.setattr(metrics_server, "PATIENCE_SECONDS", 0.05)
+async def test_a_client_that_says_nothing_is_let_go(port):
+    port.server._limit.bounds = replace(metrics_server.BOUNDS, patience_seconds=0.05)
     assert await port.ask(b"GET /metr") == b""
 
 
 async def test_connections_beyond_the_bound_are_closed_at_once(port):
-    held = [await asyncio.open_connection(*port.address) for _ in range(metrics_server.CONNECTIONS_MAX)]
+    held = [await asyncio.open_connection(*port.address) for _ in range(metrics_server.BOUNDS.connections)]
     assert await port.ask(b"") == b""
     for _, writer in held:
         writer.close()
@@ -118,10 +119,7 @@ async def _failing():
 
 
 async def test_a_port_that_is_taken_is_told_with_what_to_do(port):
-    with pytest.raises(
-        MetricsError,
-        match=r"TCP address 127\.0\.0\.1:\d+ \(Address already in use\), so .*another address:port",
-    ):
+    with wording.raises(MetricsError, "metrics.cannot-listen", hide=[port.address[1]]):
         await MetricsServer(port._look).start(port.address)
 
 

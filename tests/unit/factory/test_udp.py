@@ -3,20 +3,21 @@
 import asyncio
 import errno
 import socket
-from dataclasses import dataclass, field
+from types import SimpleNamespace
 
 import pytest
 
-from vacnet.agent.events import Notify
+from tests import wording
 from vacnet.factory import udp
+from vacnet.factory.logs import Warnings
 from vacnet.factory.udp import (
     DATAGRAMS_A_TURN,
     RECEIVE_BUFFER_BYTES,
     Endpoint,
     ListenError,
-    Losses,
     sender_of,
     split_address,
+    watch_losses,
 )
 from vacnet.gossip.table import HeartbeatInterval
 
@@ -65,19 +66,16 @@ async def test_what_comes_without_end_is_taken_together_and_whole(endpoint, rece
     endpoint.unwatch(loop)
 
 
-async def test_of_two_that_follow_each_other_the_second_waits_for_the_end_of_the_moment(
-    endpoint, received, until
-):
+async def test_the_first_datagram_is_read_at_once_and_the_next_waits_for_its_batch(endpoint, received, until):
     loop = asyncio.get_running_loop()
-    endpoint.watch(loop, HeartbeatInterval(1e6))
+    endpoint.watch(loop, HeartbeatInterval(1e15))  # the first must not wait, even soon after a boot
     _send(1, endpoint.addresses()[0])
     await until(lambda: len(received) == 1)
     _send(1, endpoint.addresses()[0])
     for _ in range(100):
         await asyncio.sleep(0)
     assert len(received) == 1
-    endpoint.drain(DATAGRAMS_A_TURN)
-    assert len(received) == 2
+    await until(lambda: endpoint.drain(DATAGRAMS_A_TURN) or len(received) == 2)
     endpoint.unwatch(loop)
 
 
@@ -143,13 +141,13 @@ def test_what_the_kernel_dropped_is_known(endpoint):
 
 def test_an_address_in_use_is_named_with_what_to_do(endpoint):
     taken = "{}:{}".format(*endpoint.addresses()[0])
-    with pytest.raises(ListenError, match=f"cannot listen on UDP address {taken} .*another port"):
+    with wording.raises(ListenError, "listen.in-use", hide=[taken]):
         Endpoint((taken,), lambda _data, _address: None)
 
 
 @pytest.mark.parametrize("text", ["localhost:5995", "5995", "127.0.0.1", "127.0.0.1:70000", "[::1]:x"])
 def test_what_is_no_address_is_refused_with_the_value(text):
-    with pytest.raises(ListenError, match=r"\[space\] listen"):
+    with wording.raises(ListenError, "listen.invalid"):
         Endpoint((text,), lambda _data, _address: None)
 
 
@@ -166,65 +164,40 @@ def test_a_host_without_ipv6_is_told_with_what_to_do(monkeypatch):
         raise OSError(errno.EAFNOSUPPORT, "Address family not supported by protocol")
 
     monkeypatch.setattr(socket, "socket", refuse)
-    with pytest.raises(ListenError, match=r"listen on UDP address \[::\]:5995 .*this host has no IPv6"):
+    with wording.raises(ListenError, "listen.no-ipv6"):
         Endpoint(("[::]:5995",), lambda _data, _address: None)
 
 
-@dataclass
-class Kernel:
-    """An endpoint as the kernel tells of it."""
+async def _watch(monkeypatch, granted, *dropped):
+    """Return the events and warnings after the kernel has reported each of these totals."""
+    totals, events, warnings = list(dropped), [], Warnings(None)
 
-    dropped: int = 0
-    granted: int = RECEIVE_BUFFER_BYTES
-    told: list[Notify] = field(default_factory=list)
-    shown: list[str] = field(default_factory=list)
+    async def tick(_seconds):
+        if not totals:
+            raise EOFError
 
-    def dropped_by_kernel(self):
-        return self.dropped
-
-    def receive_buffer_bytes(self):
-        return self.granted
-
-    def addresses(self):
-        return (("127.0.0.1", 5995), ("::1", 5995))
-
-    def losses(self):
-        return Losses(self, self.told.append, lambda _seconds, line: self.shown.append(line))
-
-
-def test_drops_are_told_when_they_come_and_not_again():
-    kernel = Kernel()
-    losses = kernel.losses()
-    for dropped in (0, 7, 7, 9):
-        kernel.dropped = dropped
-        losses.look()
-    assert [notice.fields["datagrams"] for notice in kernel.told] == [7, 2]
-    assert "dropped 9 datagrams since the factory started" in kernel.shown[-1]
-    assert kernel.shown[-1].endswith("what is sending to UDP port 5995")
-
-
-def test_drops_of_a_small_buffer_are_told_with_how_to_enlarge_it():
-    kernel = Kernel(dropped=1, granted=212_992)
-    kernel.losses().look()
-    assert (
-        f"Enlarge the receive buffer: as root, run `sysctl -w net.core.rmem_max={RECEIVE_BUFFER_BYTES}`"
-        in (kernel.shown[0])
+    monkeypatch.setattr(udp, "tick", tick)
+    kernel = SimpleNamespace(
+        dropped_by_kernel=lambda: totals.pop(0),
+        receive_buffer_bytes=lambda: granted,
+        addresses=lambda: (("127.0.0.1", 5995), ("::1", 5995)),
     )
+    with pytest.raises(EOFError):
+        await watch_losses(kernel, events.append, warnings)
+    return events, warnings.current()
 
 
-def test_a_buffer_smaller_than_asked_for_is_told_with_what_to_do():
-    assert Kernel().losses().small_buffer() == ""
-    line = Kernel(granted=212_992).losses().small_buffer()
-    assert "208 KiB instead of 4096 KiB" in line
-    assert f"net.core.rmem_max={RECEIVE_BUFFER_BYTES}" in line
+async def test_each_dropped_datagram_is_reported_once(monkeypatch):
+    events, problems = await _watch(monkeypatch, RECEIVE_BUFFER_BYTES, 0, 7, 7, 9)
+    assert [event.fields["datagrams"] for event in events] == [7, 2]
+    wording.check(problems)
 
 
-async def test_a_small_buffer_is_told_once_at_the_start():
-    kernel = Kernel(granted=212_992)
-    task = asyncio.create_task(kernel.losses().run())
-    await asyncio.sleep(0)
-    task.cancel()
-    assert [notice.name for notice in kernel.told] == ["gossip.small-buffer"]
+async def test_a_small_buffer_is_reported_once_and_is_the_remedy_for_drops(monkeypatch):
+    events, (problem,) = await _watch(monkeypatch, 212_992, 0, 1)
+    assert [event.name for event in events] == ["gossip.small-buffer", "gossip.dropped"]
+    assert f"net.core.rmem_max={RECEIVE_BUFFER_BYTES}" in problem.remedy
+    wording.check([events[0].fields["why"], problem])
 
 
 def test_a_real_socket_tells_what_it_was_granted():

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from tests import wording
 from tests.unit.console import scenes
 from tests.unit.factory.vac_client import VacClient
 from vacnet.config.model import Target
@@ -15,7 +16,7 @@ from vacnet.config.toml import SourceFile
 from vacnet.factory.logs import Warnings
 from vacnet.factory.vacquery import messages as vacquery
 from vacnet.factory.vacquery import server as responder
-from vacnet.factory.vacquery.messages import Picture, answers, read_question
+from vacnet.factory.vacquery.messages import Status, answers, parse_query
 from vacnet.factory.vacquery.server import VacResponder
 from vacnet.view.types import OutcomeState, SpaceView
 
@@ -48,8 +49,8 @@ def _view(*ends):
     )
 
 
-def _picture(machines=(), targets=(LHCB,), view=None, lines=""):
-    return Picture(
+def _status(machines=(), targets=(LHCB,), view=None, lines=""):
+    return Status(
         settings=_settings(lines),
         version="1.0",
         time=scenes.NOW + 0.9,
@@ -60,9 +61,9 @@ def _picture(machines=(), targets=(LHCB,), view=None, lines=""):
     )
 
 
-def _answers(topic, picture):
-    question = read_question(json.dumps({"message_type": topic, "space": SPACE, "cookie": "c"}).encode())
-    return [json.loads(datagram) for datagram in answers(picture, question)]
+def _answers(topic, status):
+    question = parse_query(json.dumps({"message_type": topic, "space": SPACE, "cookie": "c"}).encode())
+    return [json.loads(datagram) for datagram in answers(status, question)]
 
 
 # --- what is said ---------------------------------------------------------------------------------------
@@ -73,7 +74,7 @@ def _answers(topic, picture):
 def test_as_many_messages_come_as_each_announces_and_one_at_least(topic, count):
     machines = [scenes.machine(number, "lhcb-prod", "running") for number in range(count)]
     targets = [Target(name=f"vo-{number}") for number in range(count)]
-    found = _answers(topic, _picture(machines, targets))
+    found = _answers(topic, _status(machines, targets))
     names = {(message.get("machine"), message.get("machinetype")) for message in found}
     announced = {message.get("num_machines", message.get("num_machinetypes", 1)) for message in found}
     assert announced == {len(found)} == {len(names)}
@@ -82,12 +83,12 @@ def test_as_many_messages_come_as_each_announces_and_one_at_least(topic, count):
 
 def test_of_two_machines_with_one_name_the_later_is_told():
     old, new = (scenes.machine(0, "lhcb-prod", "running", hours=hours) for hours in (5, 1))
-    (message,) = _answers("machines_query", _picture([new, old]))
+    (message,) = _answers("machines_query", _status([new, old]))
     assert message["created_time"] == int(new.created)
 
 
 def test_a_machine_that_has_just_started_divides_nothing_by_zero():
-    (message,) = _answers("machines_query", _picture([scenes.machine(0, "lhcb-prod", "running", hours=0)]))
+    (message,) = _answers("machines_query", _status([scenes.machine(0, "lhcb-prod", "running", hours=0)]))
     assert message["heartbeat_time"] > message["started_time"]
 
 
@@ -98,30 +99,32 @@ def test_starting_machines_count_as_running_and_as_young():
         scenes.machine(2, "lhcb-prod", "running", processors=4),
         scenes.machine(3, "other", "running"),
     ]
-    (message,) = _answers("machinetypes_query", _picture(machines))
+    (message,) = _answers("machinetypes_query", _status(machines))
     counted = ("running_machines", "running_processors", "running_hs06", "num_before_fizzle", "fqan")
     assert [message[key] for key in counted] == [3, 8, 8.0, 2, "/lhcb"]
 
 
 @pytest.mark.parametrize(
-    ("ends", "told"),
+    ("ends", "code"),
     [
         ([], None),
-        ([("ok", 200, "WN01.example.org", 9.0)], "200 intended work completed"),
-        ([("nowork", 300, "WN01.example.org", 9.0), ("ok", 200, "b", 1.0)], "300 no more work"),
-        ([("error", 600, "WN01.example.org", 5.0), ("error", 700, "WN01.example.org", 1.0)], "600 failed"),
+        ([("ok", 200, "WN01.example.org", 9.0)], "200"),
+        ([("nowork", 300, "WN01.example.org", 9.0), ("ok", 200, "b", 1.0)], "300"),
+        ([("error", 600, "WN01.example.org", 5.0), ("error", 700, "WN01.example.org", 1.0)], "600"),
         ([("error", 500, "WN01.example.org", 1.0)], None),
     ],
 )
-def test_the_last_end_here_is_told_unless_the_host_is_to_blame(ends, told):
-    (message,) = _answers("machinetypes_query", _picture(view=_view(*ends)))
-    assert message["shutdown_message"] == told
+def test_the_last_end_here_is_reported_unless_the_host_is_to_blame(ends, code):
+    (message,) = _answers("machinetypes_query", _status(view=_view(*ends)))
+    shutdown_message = message["shutdown_message"]
+    assert (shutdown_message and shutdown_message[:3]) == code
+    wording.check(shutdown_message)
     assert (message["shutdown_time"] or 0) <= int(scenes.NOW + 0.9)
 
 
 def test_the_factory_bears_the_name_that_vac_lists():
-    assert {message["factory"] for message in _answers("factory_query", _picture())} == {"wn01.example.org"}
-    (named,) = _answers("factory_query", _picture(lines='factory = "old.example.org"'))
+    assert {message["factory"] for message in _answers("factory_query", _status())} == {"wn01.example.org"}
+    (named,) = _answers("factory_query", _status(lines='factory = "old.example.org"'))
     assert named["factory"] == "old.example.org"
 
 
@@ -134,17 +137,11 @@ def test_the_longest_names_fit_into_one_packet_of_ascii(topic):
         _settings(f'factory = "{host}"'),
         factory=msgspec.structs.replace(_settings().factory, site="Zürich" * 40),
     )
-    picture = _picture([machine], [Target(name=name[:63], accounting_fqan="/é" * 400)], _view())
-    measured = {**responder._measured("/srv"), "os_issue": "x" * 300}
-    whole = Picture(
-        **{
-            **{field: getattr(picture, field) for field in Picture.__slots__},
-            "settings": settings,
-            "host": measured,
-        }
-    )
+    status = _status([machine], [Target(name=name[:63], accounting_fqan="/é" * 400)], _view())
+    measured = {**responder._measure_host("/srv"), "os_issue": "x" * 300}
+    whole = msgspec.structs.replace(status, settings=settings, host=measured)
     question = {"message_type": topic, "space": SPACE, "cookie": "c" * 64}
-    for datagram in answers(whole, read_question(json.dumps(question).encode())):
+    for datagram in answers(whole, parse_query(json.dumps(question).encode())):
         assert len(datagram) < 1400
         assert datagram.isascii()
 
@@ -153,30 +150,31 @@ def test_the_longest_names_fit_into_one_packet_of_ascii(topic):
 
 
 class _Factory:
-    """What the responder looks at, and a free port for it."""
+    """What the responder reads, and a free port for it."""
 
     def __init__(self, lines, machines=2):
         with socket.socket(type=socket.SOCK_DGRAM) as free:
             free.bind(("127.0.0.1", 0))
             self.port = free.getsockname()[1]
         self.events = []
-        self.looks = 0
+        self.reads = 0
         self.made = [scenes.machine(number, "lhcb-prod", "running") for number in range(machines)]
         self.settings = lambda: _settings(f'listen = "127.0.0.1:{self.port}"\n{lines}')
         self.warnings = Warnings(self.events.append)
         self.manager = SimpleNamespace(live=lambda: self.made)
         self.targets = SimpleNamespace(all=lambda: (LHCB,))
-        self.agent = SimpleNamespace(view=self._look)
+        self.agent = self
 
-    def _look(self, _now):
-        self.looks += 1
+    def view(self, _now):
+        self.reads += 1
         return _view()
 
 
 @pytest.fixture
-async def ask():
+async def ask(monkeypatch):
     """Return a function that starts a responder and asks it datagrams; it returns the factory and answers."""
     started = []
+    monkeypatch.setattr(responder, "view_of", _Factory.view)
 
     async def ask(*datagrams, lines="", machines=2, until=None):
         factory = _Factory(lines, machines)
@@ -210,35 +208,32 @@ async def test_a_question_in_new_or_old_words_is_answered_with_its_cookie(ask, u
     old = json.dumps({"method": "machines", "space": SPACE, "cookie": "old"}).encode()
     factory, found = await ask(_question(), old, until=until)
     assert [message["cookie"] for message in found] == ["a cookie"] * 2 + ["old"] * 2
-    assert (factory.looks, factory.events) == (1, [])
+    assert (factory.reads, factory.events) == (1, [])
 
 
 @pytest.mark.parametrize(
-    ("datagram", "lines", "why"),
+    ("datagram", "lines", "code"),
     [
-        (_question(), 'allow = ["192.0.2.0/24"]', "not covered by `[vacquery] allow`"),
-        (_question(), "allow = []", "not covered by `[vacquery] allow`"),
-        (
-            _question(space="vac02\n"),
-            "",
-            'it asks about the space "vac02\\n", but `[vacquery] space` is vac01',
-        ),
-        (_question(filler="x" * 1024), "", "it is not a Vac 3 query"),
-        (_question(cookie=7), "", "it is not a Vac 3 query"),
-        (_question(cookie="x" * 200), "", "it is not a Vac 3 query"),
-        (_question(message_type="machine_status"), "", "it is not a Vac 3 query"),
-        (b"\xff" * 9, "", "it is not a Vac 3 query"),
-        (b'{"a":' + b"[" * 1000, "", "it is not a Vac 3 query"),
-        (b"", "", "it is not a Vac 3 query"),
+        pytest.param(_question(), 'allow = ["192.0.2.0/24"]', "not-allowed", id="other network"),
+        pytest.param(_question(), "allow = []", "not-allowed", id="no network"),
+        pytest.param(_question(space="vac02\n"), "", "other-space", id="other space"),
+        pytest.param(_question(filler="x" * 1024), "", "invalid", id="long"),
+        pytest.param(_question(cookie=7), "", "invalid", id="number as cookie"),
+        pytest.param(_question(cookie="x" * 200), "", "invalid", id="long cookie"),
+        pytest.param(_question(message_type="machine_status"), "", "invalid", id="an answer"),
+        pytest.param(b"\xff" * 9, "", "invalid", id="binary"),
+        pytest.param(b'{"a":' + b"[" * 1000, "", "invalid", id="deep"),
+        pytest.param(b"", "", "invalid", id="empty"),
     ],
 )
-async def test_anything_else_gets_no_answer_and_the_reason_is_told_once(ask, until, datagram, lines, why):
+async def test_anything_else_gets_no_answer_and_is_logged_once(ask, until, datagram, lines, code):
     factory, found = await ask(datagram, datagram, lines=lines, until=until)
     assert found == []
-    (event,) = factory.events
-    assert (event.name, event.warning) == ("vacquery.unanswered", True)
-    assert why in event.fields["why"]
-    assert why in factory.warnings.all()[0]
+    (event,), (problem,) = factory.events, factory.warnings.current()
+    assert (event.name, event.warning, problem.code) == ("vacquery.unanswered", True, f"vacquery.{code}")
+    assert event.fields["why"] in str(problem)
+    if datagram == b"" or code != "invalid":
+        wording.check(problem)
 
 
 async def test_no_more_is_sent_in_a_second_than_the_limit_and_one_answer(ask, until, monkeypatch):
@@ -254,11 +249,9 @@ async def test_an_address_that_is_taken_is_a_warning_and_stops_nothing():
         taken.bind(("127.0.0.1", factory.port))
         vac = VacResponder(factory, factory.events.append)
         vac.start()
-    (told,) = factory.warnings.of("vacquery")
-    assert "[vacquery] listen: cannot listen on UDP address 127.0.0.1" in told
-    assert told.endswith(
-        " and stop it; Vac 3 will get no answers until this is fixed and the factory is restarted"
-    )
+    (problem,) = factory.warnings.about("vacquery")
+    assert problem.code == "listen.in-use"
+    wording.check(problem, hide=[factory.port])
     vac.close()
 
 

@@ -43,7 +43,7 @@ class Site:
         settings = AgentSettings(space="s", factory="f0", processors=2, targets=targets)
         restored = Restored(epoch=1, instance=bytes(8))
         self.agent = Agent(settings, restored, KeysChanged(()), Random(0), self.now)
-        self.warnings = Warnings(self.told.append, lambda: self.now)
+        self.warnings = Warnings(self.told.append)
         record = SimpleNamespace(recent=self._recent)
         self.watch = WorkWatch(lambda: self.agent, list, record, self.warnings, str)
         self.ends = {}
