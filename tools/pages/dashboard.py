@@ -1,4 +1,4 @@
-"""The keys of the dashboard in `docs/dashboard.md`, from the table that the screen obeys."""
+"""The keys of the dashboard in `docs/dashboard.md`, generated from its table of keys."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `--json` prints, field by field with the docstrings of the source, for `docs/json.md`."""
+"""Generates `docs/json.md`: each field that `--json` prints, with its docstring."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 from types import ModuleType
 
 from tools.pages.markdown import documented, table, with_blocks, with_sections
+from vacnet import problems
 from vacnet.accounting import sums
 from vacnet.agent import events
 from vacnet.cli import config, history, key, logs, pipe, support
@@ -43,6 +44,7 @@ SOURCES = (
     model,
     show,
     result,
+    problems,
 )
 """Modules whose classes are answers or parts of them."""
 
@@ -89,24 +91,24 @@ _LIST = re.compile(r"tuple\[(\w+), \.\.\.\]")
 
 
 @dataclass(frozen=True, slots=True)
-class Field:
+class JsonField:
     """A field of an answer."""
 
     name: str
     kind: str
-    words: str
+    description: str
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class JsonObject:
     """An answer, or a part of one."""
 
     name: str
-    words: str
-    fields: tuple[Field, ...]
+    description: str
+    fields: tuple[JsonField, ...]
 
 
-def answers() -> dict[str, Answer]:
+def answers() -> dict[str, JsonObject]:
     """Return every answer, and every part of one, by its name."""
     nodes = {node.name: node for module in SOURCES for node in _classes(module)}
     return {name: _answer(node, nodes) for name, node in nodes.items()}
@@ -117,7 +119,7 @@ def _classes(module: ModuleType) -> Iterator[ast.ClassDef]:
     return (node for node in tree.body if isinstance(node, ast.ClassDef))
 
 
-def parts_of(name: str, known: dict[str, Answer]) -> Iterator[str]:
+def parts_of(name: str, known: dict[str, JsonObject]) -> Iterator[str]:
     """Yield an answer's name and those of its parts, each once."""
     waiting, seen = [name], set()
     while waiting:
@@ -137,18 +139,21 @@ def json_page() -> str:
     return with_sections(text, (_section(known[name]) for name in names))
 
 
-def _section(answer: Answer) -> str:
-    rows = [(f"`{field.name}`", f"`{field.kind}`", field.words) for field in answer.fields]
-    return f"{answer.name}\n\n{answer.words}\n\n{table('field | type |', rows)}"
+def _section(answer: JsonObject) -> str:
+    rows = [(f"`{field.name}`", f"`{field.kind}`", field.description) for field in answer.fields]
+    return f"{answer.name}\n\n{answer.description}\n\n{table('field | type |', rows)}"
 
 
-def _answer(node: ast.ClassDef, nodes: dict[str, ast.ClassDef]) -> Answer:
-    """Return an answer with its own fields behind those of its base."""
-    bases = (nodes[ast.unparse(base)].body for base in node.bases if ast.unparse(base) in nodes)
+def _answer(node: ast.ClassDef, nodes: dict[str, ast.ClassDef]) -> JsonObject:
+    """Return an answer with the fields of its base first, then its own."""
+    names = (ast.unparse(base).rpartition(".")[2] for base in node.bases)
+    bases = (nodes[name].body for name in names if name in nodes)
     body = [*chain.from_iterable(bases), *node.body[1:]]  # without the docstring
     fields = (
-        Field(ast.unparse(field.target), _LIST.sub(r"list of \1", ast.unparse(field.annotation)), words)
-        for field, words in documented(body)
+        JsonField(
+            ast.unparse(field.target), _LIST.sub(r"list of \1", ast.unparse(field.annotation)), description
+        )
+        for field, description in documented(body)
         if isinstance(field, ast.AnnAssign)
     )
-    return Answer(node.name, " ".join((ast.get_docstring(node) or "").split()), tuple(fields))
+    return JsonObject(node.name, " ".join((ast.get_docstring(node) or "").split()), tuple(fields))

@@ -13,7 +13,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from vacnet.cli.space import SimulatedSource, read_scenario, watched
+from vacnet.cli.files import read_scenario_file
+from vacnet.cli.simulate import build_site
+from vacnet.cli.simulated_space import SimulatedSource
 from vacnet.console.dashboard.app import Dashboard
 from vacnet.console.dashboard.screen import Options
 
@@ -21,7 +23,7 @@ SCENARIO = Path("conf/scenarios/queue-empties.toml")
 SIZE = (110, 30)
 SEED = 1
 STEP_SECONDS = 20.0
-"""Of virtual time, in one step: the source keeps pictures of the past every ten."""
+"""How much simulated time passes in one step."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +31,7 @@ class Frame:
     """Keys that are pressed at a moment, and how long the screen after them is shown."""
 
     at: float
-    """Virtual seconds."""
+    """Simulated seconds."""
     keys: Sequence[str] = ()
     shown_seconds: float = 1.5
 
@@ -53,9 +55,8 @@ STORY = (
 
 async def draw(story: Sequence[Frame]) -> list[str]:
     """Return the screens of a story, as SVG."""
-    site = read_scenario(SCENARIO)
-    run = watched(site, SEED)
-    source = SimulatedSource(site, run, pace=1.0)  # not entered: time passes here as the story says
+    site = build_site([read_scenario_file(SCENARIO)])
+    source = SimulatedSource(site, pace=1.0, seed=SEED)  # not entered, so only `pass_time` advances its clock
     dashboard = Dashboard(source, source.space(), Options(simulated=True, clock=source.clock))
     screens = []
     async with dashboard.run_test(size=SIZE) as pilot:
@@ -81,7 +82,7 @@ def _self_contained(svg: str) -> str:
 
 
 def play(screens: Sequence[str], story: Sequence[Frame]) -> str:
-    """Return one SVG that shows the screens one after the other, for ever."""
+    """Return one SVG that shows the screens one after the other, in a loop."""
     total = sum(frame.shown_seconds for frame in story)
     head = re.match(r"<svg [^>]*>", screens[0])
     if head is None:
@@ -107,9 +108,9 @@ def _renamed(inner: str, number: int) -> str:
     return re.sub(r"terminal-\d+", f"screen{number}", inner)
 
 
-def main(words: list[str]) -> None:
+def main(arguments: list[str]) -> None:
     """Write the pictures into the directory that is given."""
-    directory = Path(words[0])
+    directory = Path(arguments[0])
     screens = asyncio.run(draw(STORY))
     (directory / "dashboard.svg").write_text(screens[STORY.index(STILL)], encoding="utf-8")
     (directory / "recording.svg").write_text(play(screens, STORY), encoding="utf-8")
