@@ -310,7 +310,7 @@ async def watch_losses(endpoint: Endpoint, notify: Callable[[Notify], None], war
             f"{RECEIVE_BUFFER_BYTES >> 10} KiB, so in a large space some data will arrive late"
         )
         problem = Problem("gossip.small-buffer", text, ENLARGE_BUFFER)
-        notify(Notify(problem.code, {"why": str(problem)}, warning=True))
+        notify(Notify("gossip.small-buffer", {"why": str(problem)}, warning=True))
         remedy = f"enlarge the receive buffer: {ENLARGE_BUFFER}"
     else:
         ports = " and ".join(map(str, sorted({port for _, port in endpoint.addresses()})))

@@ -195,4 +195,4 @@ async def test_a_head_without_an_end_is_not_kept_for_prometheus_either(port):
     sent = await _sent_until_closed(writer, b"x: y\r\n" * 10_000)
     assert sent < (64 << 20), "buffers of both sides of a TCP connection take some MiB"
     assert b"vacnet_build_info" in await port.ask(b"GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n")
-    assert metrics_server.BYTES_IN_MAX < (1 << 20)
+    assert metrics_server.BOUNDS.bytes_in < (1 << 20)

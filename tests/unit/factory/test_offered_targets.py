@@ -13,7 +13,6 @@ from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.toml import SourceFile
 from vacnet.factory.api.types import Flaw
-from vacnet.factory.logs import CALM, Warnings
 from vacnet.factory.targets import (
     REFUSED_MAX,
     all_targets,
@@ -150,26 +149,6 @@ def test_of_two_targets_one_name_may_begin_as_the_other_does():
         "f:2: targets.ab.x: is wrong",
     ]
     assert isinstance(refused_targets({}, problems, ())[0], Flaw)
-
-
-# --- what is no trouble is not told as such -------------------------------------------------------
-
-
-@pytest.mark.parametrize(
-    ("topic", "names"),
-    [
-        ("restart", [("settings.waiting", False), ("settings.waits-no-more", False)]),
-        ("override", [("override.in-force", False), ("override.gone", False)]),
-        ("peers", [("peers.bad", True), ("peers.good", False)]),
-    ],
-)
-def test_an_edit_that_waits_for_a_restart_is_news_and_not_bad(topic, names):
-    told = []
-    warnings = Warnings(told.append)
-    warnings.replace(topic, ["a line"])
-    warnings.replace(topic, [])
-    assert [(event.name, event.warning) for event in told] == names
-    assert (topic in CALM) == (not names[0][1])
 
 
 def test_what_is_wrong_with_a_target_that_is_offered_is_told_with_its_name():

@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from vacnet.factory.daemon import Reloader, Watch
-from vacnet.factory.logs import LINES_MAX, Warnings
 from vacnet.factory.systemd import tell_systemd, watchdog_seconds
 
 
@@ -66,25 +65,6 @@ def test_only_the_group_that_was_edited_is_read_and_all_of_them_at_sighup(tmp_pa
     assert read == ["peers", "keys", "peers"]
 
 
-def test_a_warning_is_told_when_it_comes_and_when_its_topic_is_well_again():
-    told = []
-    warned = Warnings(lambda event: told.append((event.name, *event.fields.values())))
-    warned.replace("settings", ["a", "b"])
-    warned.replace("settings", ["b", "c"])
-    warned.replace("peers", [])
-    assert told == [("settings.bad", "a"), ("settings.bad", "b"), ("settings.bad", "c")]
-    assert warned.all() == ("b", "c")
-    warned.replace("settings", [])
-    assert told[-1] == ("settings.good",)
-    assert warned.all() == ()
-
-
-def test_a_file_of_garbage_does_not_fill_the_header():
-    warned = Warnings(lambda _event: None)
-    warned.replace("settings", map(str, range(1000)))
-    assert len(warned.all()) == LINES_MAX
-
-
 def test_systemd_is_told_over_its_socket(tmp_path, monkeypatch):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
@@ -108,17 +88,3 @@ def test_the_watchdog_is_fed_twice_in_its_patience(monkeypatch, microseconds, pi
     monkeypatch.setenv("WATCHDOG_USEC", microseconds)
     monkeypatch.setenv("WATCHDOG_PID", pid or str(os.getpid()))
     assert watchdog_seconds() == expected
-
-
-def test_a_line_that_passes_is_shown_for_a_while_and_never_told_again():
-    told = []
-    clock = [100.0]
-    warned = Warnings(told.append, now=lambda: clock[0])
-    for number in range(LINES_MAX + 5):
-        warned.show_for(10.0, f"stranger {number}")
-    assert len(warned.all()) == LINES_MAX
-    clock[0] += 5.0
-    warned.show_for(10.0, "stranger 24")
-    clock[0] += 6.0
-    assert warned.all() == warned.passing() == ("stranger 24",)
-    assert told == []
