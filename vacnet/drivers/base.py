@@ -1,4 +1,4 @@
-"""Tools that all drivers share: engine errors and their remedies, threads, locks, a log of failures."""
+"""What all drivers share: engine errors and their remedies, ownership, threads, locks, a log of failures."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import re
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager
 from typing import Any, TypeVar
@@ -16,15 +16,19 @@ from weakref import WeakValueDictionary
 
 import structlog
 
-from vacnet.machines.driver import StartFailedError, UnavailableError
+from vacnet.machines.driver import NameTakenError, StartFailedError, UnavailableError
+from vacnet.machines.spec import LABEL_PREFIX, Spec, parse_machine_id
+from vacnet.record.disk_full import file_remedy
 from vacnet.tasks import Tasks, in_own_thread, resolve
+from vacnet.throttle import Throttle
+
+MACHINE_LABEL = LABEL_PREFIX + "machine"
+FACTORY_LABEL = LABEL_PREFIX + "factory"
 
 MESSAGE_CHARACTERS_MAX = 600
 """Longer messages of an engine are shortened; those of runc can fill pages."""
 FAILURE_SECONDS = 600.0
 """How long to wait before logging the same failure again."""
-FAILURES_MAX = 1000
-"""How many failures a `FailureLog` remembers; no host has as many machines."""
 
 T = TypeVar("T")
 
@@ -62,12 +66,22 @@ def shorten(message: str) -> str:
     return line if len(line) <= MESSAGE_CHARACTERS_MAX else f"{line[:half]} ... {line[-half:]}"
 
 
-def find_remedy(message: str, remedies: Mapping[str, str]) -> str:
-    """Return the remedy of the first pattern that matches a message, or an empty string if none does.
+def find_pattern(message: str, patterns: Iterable[str]) -> str:
+    """Return the first pattern that matches an engine's message, or an empty string if none does.
 
     Engines use one or two error numbers for nearly everything, so only the text tells errors apart.
     """
-    return next((remedies[pattern] for pattern in remedies if re.search(pattern, message, re.IGNORECASE)), "")
+    return next((pattern for pattern in patterns if re.search(pattern, message, re.IGNORECASE)), "")
+
+
+def find_remedy(message: str, remedies: Mapping[str, str]) -> str:
+    """Return the remedy of the first pattern that matches, or an empty string."""
+    return remedies.get(find_pattern(message, remedies), "")
+
+
+def file_error(code: str, text: str, error: OSError) -> UnavailableError:
+    """Return the error for a file operation that failed, with the system's reason and a remedy for it."""
+    return UnavailableError(code, f"{text} ({error.strerror})", file_remedy(error))
 
 
 def start_failure(
@@ -79,8 +93,43 @@ def start_failure(
     else is a failed start, reported in the engine's words.
     """
     if remedy := find_remedy(refusal.message, remedies):
-        return UnavailableError(f"{engine} cannot start the machine: {refusal.message}; {remedy}")
-    return StartFailedError(refusal.message)
+        return UnavailableError(
+            "engine.cannot-start", f"{engine} cannot start the machine: {refusal.message}", remedy
+        )
+    return StartFailedError("engine.start-failed", refusal.message)
+
+
+def machine_of(labels: Mapping[str, str] | None, factory: str) -> str:
+    """Return the machine id in an object's labels, or an empty string if the object is not this factory's.
+
+    Anybody can set labels, and the id becomes part of a path. So an object whose label is not a valid machine
+    id does not count as ours.
+    """
+    if not labels or labels.get(FACTORY_LABEL) != factory:
+        return ""
+    machine_id = labels.get(MACHINE_LABEL, "")
+    return machine_id if parse_machine_id(machine_id) is not None else ""
+
+
+def name_taken_error(spec: Spec, found: str, labels: Mapping[str, str], rename: str) -> NameTakenError:
+    """Return the error for a machine whose name is already in use on the engine.
+
+    Args:
+        spec: the machine.
+        found: the object that has the name, like `container 0123456789ab`.
+        labels: that object's labels. `machine_of` decides whether they make it ours.
+        rename: how to rename an object that does not belong to vacnet.
+    """
+    if machine_of(labels, spec.owner):
+        text = f"the name {spec.name} is still in use by an earlier machine's {found}, which is being removed"
+        return NameTakenError("name.earlier-machine", text)
+    taken = f"the name {spec.name} is already in use by {found}, which"
+    pattern = "change machine_name_pattern in [factory]"
+    if (owner := labels.get(FACTORY_LABEL)) and owner != spec.owner:
+        return NameTakenError(
+            "name.other-factory", f"{taken} belongs to factory {owner}", f"{pattern} on either factory"
+        )
+    return NameTakenError("name.foreign", f"{taken} does not belong to vacnet", f"{rename}, or {pattern}")
 
 
 class Locks:
@@ -213,8 +262,7 @@ class FailureLog:
     def __init__(self, engine: str) -> None:
         """Log failures under the name of an engine."""
         self._engine = engine
-        self._last: dict[str, tuple[str, float]] = {}
-        """The last logged failure of each activity: its reason and when it was logged."""
+        self._throttle = Throttle(FAILURE_SECONDS)
 
     @contextmanager
     def tolerate(self, doing: str) -> Iterator[None]:
@@ -223,11 +271,7 @@ class FailureLog:
             yield
         except Exception as error:  # noqa: BLE001 (a bug in one round must not end the later ones)
             reason = f"{type(error).__name__}: {error}"
-            before, logged_at = self._last.get(doing, ("", 0.0))
-            if before != reason or time.monotonic() >= logged_at + FAILURE_SECONDS:
-                if len(self._last) >= FAILURES_MAX:
-                    self._last.clear()
-                self._last[doing] = reason, time.monotonic()
+            if self._throttle.is_due(doing, reason, time.monotonic()):
                 log.warning("engine.round-failed", engine=self._engine, doing=doing, error=reason)
         else:
-            self._last.pop(doing, None)
+            self._throttle.forget(doing)

@@ -33,11 +33,9 @@ from vacnet.config.model import Model
 from vacnet.drivers.base import AwayError, FailureLog, Locks, RefusalError, start_failure
 from vacnet.machines import selinux
 from vacnet.machines.directory import write_atomically
-from vacnet.machines.driver import MachineStatus, NameTakenError, StartFailedError, UnavailableError, Usage
-from vacnet.machines.spec import LABEL_PREFIX, Spec, parse_machine_id
-
-MACHINE_LABEL = LABEL_PREFIX + "machine"
-FACTORY_LABEL = LABEL_PREFIX + "factory"
+from vacnet.machines.driver import MachineStatus, StartFailedError, UnavailableError, Usage
+from vacnet.machines.spec import Spec
+from vacnet.tasks import Tasks
 
 KILL_SECONDS = 20.0
 """How long a killed machine may take to end: the kernel first waits for its pending disk operations."""
@@ -48,6 +46,7 @@ MEASURE_SECONDS = 5.0
 PAUSE_LOOK_SECONDS = 5.0
 """How often to check whether a paused machine is still paused."""
 PAUSED = "paused for too long by something other than vacnet"
+ENDED_FROM_OUTSIDE = "ended from outside vacnet"
 ADDRESS_SUFFIX = ".address"
 """Suffix of the file in a machine's directory that holds the address of the engine that has the machine."""
 
@@ -76,38 +75,6 @@ class EngineObject(ABC):
     def may_be_starting(self) -> bool:
         """Whether the machine may have been created but not started yet."""
         return not self.running
-
-
-def machine_of(labels: Mapping[str, str] | None, factory: str) -> str:
-    """Return the machine id in an object's labels, or an empty string if the object is not this factory's.
-
-    Anybody can set labels, and the id becomes part of a path. So an object whose label is not a valid machine
-    id does not count as ours.
-    """
-    if not labels or labels.get(FACTORY_LABEL) != factory:
-        return ""
-    machine_id = labels.get(MACHINE_LABEL, "")
-    return machine_id if parse_machine_id(machine_id) is not None else ""
-
-
-def name_taken_error(spec: Spec, found: str, owner: str, rename: str) -> NameTakenError:
-    """Return the error for a machine whose name is already in use on the engine.
-
-    Args:
-        spec: the machine.
-        found: the object that has the name, like `container 0123456789ab`.
-        owner: the factory in that object's label; empty if it has none.
-        rename: how to rename an object that does not belong to vacnet.
-    """
-    if owner == spec.owner:
-        return NameTakenError(
-            f"the name {spec.name} is still in use by an earlier machine's {found}, which is being removed"
-        )
-    taken = f"the name {spec.name} is already in use by {found}, which"
-    pattern = "change machine_name_pattern in [factory]"
-    if owner:
-        return NameTakenError(f"{taken} belongs to factory {owner}; {pattern} on either factory")
-    return NameTakenError(f"{taken} does not belong to vacnet; {rename}, or {pattern}")
 
 
 class Stuck(msgspec.Struct, frozen=True):
@@ -200,7 +167,7 @@ class EngineDriver(ABC, Generic[Obj]):
         self._ending: dict[str, asyncio.Event] = {}
         """For each object that is being stopped, an event that is set when something happens to it."""
         self._failures = FailureLog(self.name)
-        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._tasks = Tasks[str, None]()
 
     # --- what each engine implements ----------------------------------------------------------
 
@@ -327,9 +294,10 @@ class EngineDriver(ABC, Generic[Obj]):
                 await self._kill(obj)
                 if not await self._has_ended(obj, KILL_SECONDS):
                     raise UnavailableError(
-                        f"{obj} is still running {KILL_SECONDS:g} s after it was killed; one of its "
-                        "processes may be waiting on a disk or file system that is not responding (`ps -eo "
-                        "stat,pid,args | grep ^D` lists such processes)"
+                        "engine.kill-failed",
+                        f"{obj} is still running {KILL_SECONDS:g} s after it was killed",
+                        "one of its processes may be waiting on a disk or file system that is not responding "
+                        "(`ps -eo stat,pid,args | grep ^D` lists such processes)",
                     )
             finally:
                 del self._ending[obj.id]
@@ -391,7 +359,8 @@ class EngineDriver(ABC, Generic[Obj]):
                 try:
                     await self._delete(obj)
                 except RefusalError as refusal:
-                    raise UnavailableError(f"{obj} cannot be removed: {refusal.message}") from refusal
+                    text = f"{obj} cannot be removed: {refusal.message}"
+                    raise UnavailableError("engine.cannot-remove", text) from refusal
             await self._drop(machine_id)
             self._usages.pop(machine_id, None)
 
@@ -438,8 +407,8 @@ class EngineDriver(ABC, Generic[Obj]):
                 try:
                     self._objects = await self._snapshot()
                 except RefusalError as refusal:
-                    words = f"{self.engine} cannot list its {self.objects}: {refusal.message}"
-                    self._look_failure = UnavailableError(words)
+                    text = f"{self.engine} cannot list its {self.objects}: {refusal.message}"
+                    self._look_failure = UnavailableError("engine.cannot-list", text)
                 except UnavailableError as error:
                     self._look_failure = error
                 self._looks_ended = self._looks_begun
@@ -474,15 +443,12 @@ class EngineDriver(ABC, Generic[Obj]):
 
     def _run(self, what: str, job: Callable[[], Awaitable[None]]) -> None:
         """Run a job in the background, unless the same job is already running."""
-        if what not in self._tasks:
-            self._tasks[what] = asyncio.create_task(self._survive(what, job), name=f"{self.name}: {what}")
 
-    async def _survive(self, what: str, job: Callable[[], Awaitable[None]]) -> None:
-        try:
+        async def run() -> None:
             with self._failures.tolerate(what):
                 await job()
-        finally:
-            del self._tasks[what]
+
+        self._tasks.start(what, run)
 
     async def _measure_regularly(self) -> None:
         while True:
@@ -493,7 +459,4 @@ class EngineDriver(ABC, Generic[Obj]):
 
     async def close(self) -> None:
         """Stop all background jobs. The machines keep running."""
-        if tasks := list(self._tasks.values()):
-            for task in tasks:
-                task.cancel()
-            await asyncio.wait(tasks)
+        await self._tasks.close()

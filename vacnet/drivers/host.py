@@ -35,12 +35,14 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.config.model import Target
 from vacnet.drivers.base import FILE_SECONDS, HangSafeReader
 from vacnet.drivers.libvirt.client import Connection
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
 from vacnet.quantities import plural
 
 # --- mounts ----------------------------------------------------------------------------------------------
@@ -120,7 +122,8 @@ async def check_directories(target: Target, files: HangSafeReader) -> None:
     for directory in host_directories(target):
         place = f"{directory.source} in this target's mounts"
         if not await files.run(place, directory.source.is_dir):
-            raise UnavailableError(f"{place} is not a directory on this host; mount or create it")
+            text = f"{place} is not a directory on this host"
+            raise UnavailableError("mounts.not-directory", text, "mount or create it")
 
 
 # --- for containers: CernVM-FS and GPUs ------------------------------------------------------------------
@@ -134,13 +137,6 @@ PODMAN_MIN = (5, 4)
 """The first Podman whose API accepts GPU requests ("Create container" of its `compat` API)."""
 
 
-class Problem(msgspec.Struct, frozen=True):
-    """What is wrong on this host, and what to do about it."""
-
-    text: str
-    remedy: str
-
-
 def check_cvmfs(cvmfs: Path, repositories: Sequence[str]) -> None:
     """Check that containers can use these repositories below `cvmfs`. A broken one may block for ever.
 
@@ -150,7 +146,7 @@ def check_cvmfs(cvmfs: Path, repositories: Sequence[str]) -> None:
     tree_problem = find_tree_problem(cvmfs, processes.text(MOUNTINFO))
     for problem in (tree_problem, *(find_repository_problem(cvmfs / name) for name in repositories)):
         if problem is not None:
-            raise UnavailableError(f"{problem.text}; {problem.remedy}")
+            raise UnavailableError(problem)
 
 
 _CVMFS_HANGS = "run `cvmfs_config probe`, and check that this host can reach its CernVM-FS proxies"
@@ -166,6 +162,7 @@ def find_tree_problem(cvmfs: Path, mountinfo: str, root: Path = Path("/")) -> Pr
     """Return why containers cannot see repositories, or None if they can; `root` holds the host's files."""
     if not (root / cvmfs.relative_to("/")).is_dir():
         return Problem(
+            "cvmfs.missing",
             f"{cvmfs} does not exist, but targets with cvmfs_repositories need it",
             "install CernVM-FS and run `cvmfs_config setup`, or leave these targets to other hosts",
         )
@@ -174,6 +171,7 @@ def find_tree_problem(cvmfs: Path, mountinfo: str, root: Path = Path("/")) -> Pr
         return None
     point = mount.point if mount else "/"
     return Problem(
+        "cvmfs.not-shared",
         f"{cvmfs} is on the mount {point}, which is not shared, so repositories mounted later fail "
         'in running containers with "Too many levels of symbolic links"',
         f"run `mount --make-rshared {point}`, and add this command to the autofs or CernVM-FS "
@@ -190,18 +188,19 @@ def find_repository_problem(path: Path) -> Problem | None:
         return explain_repository_error(path, error.errno or errno.EIO)
 
 
-async def look_at_repositories(paths: Sequence[Path], seconds: float = FILE_SECONDS) -> list[str]:
-    """Return for each repository why it cannot be read, or an empty string. All are read at the same time."""
+async def find_repository_problems(
+    paths: Sequence[Path], seconds: float = FILE_SECONDS
+) -> list[Problem | None]:
+    """Return for each repository why it cannot be read, or None. All are read at the same time."""
     files = HangSafeReader(seconds)
 
-    async def check(path: Path) -> str:
+    async def check(path: Path) -> Problem | None:
         try:
-            problem = await files.run(str(path), lambda: find_repository_problem(path), _CVMFS_HANGS)
+            return await files.run(str(path), lambda: find_repository_problem(path), _CVMFS_HANGS)
         except UnavailableError as error:
-            return str(error)
-        return f"{problem.text}; {problem.remedy}" if problem else ""
+            return error.problem
 
-    return await asyncio.gather(*(check(path) for path in paths))
+    return await asyncio.gather(*map(check, paths))
 
 
 def explain_repository_error(path: Path, error: int) -> Problem | None:
@@ -211,15 +210,19 @@ def explain_repository_error(path: Path, error: int) -> Problem | None:
     text = f"{path} is unavailable ({os.strerror(error)})"
     if error == errno.ENOTCONN:
         return Problem(
-            text, f"its CernVM-FS process died: run `umount -l {path}`, then `cvmfs_config probe {path.name}`"
+            "cvmfs.process-died",
+            text,
+            f"its CernVM-FS process died: run `umount -l {path}`, then `cvmfs_config probe {path.name}`",
         )
     if error == errno.EIO:
         return Problem(
+            "cvmfs.unreachable",
             text,
             "check that this host can reach its CernVM-FS proxies, which `cvmfs_config showconfig "
             f"{path.name}` lists as CVMFS_HTTP_PROXY",
         )
     return Problem(
+        "cvmfs.unavailable",
         text,
         f"run `cvmfs_config probe {path.name}`, and check that CVMFS_REPOSITORIES on this host lists "
         f"{path.name}",
@@ -256,8 +259,10 @@ def check_podman_gpus(podman: str) -> None:
     version = tuple(map(int, re.findall(r"\d+", podman)[:2]))
     if podman and version < PODMAN_MIN:
         raise UnavailableError(
-            f"Podman {podman} ignores GPU requests; use Podman {'.'.join(map(str, PODMAN_MIN))} or "
-            "later, use Docker, or leave GPU targets to other hosts"
+            "gpus.old-podman",
+            f"Podman {podman} ignores GPU requests",
+            f"use Podman {'.'.join(map(str, PODMAN_MIN))} or later, use Docker, or leave GPU targets to "
+            "other hosts",
         )
 
 
@@ -304,19 +309,18 @@ def choose_gpus(wanted: int, total: int, labels: Iterable[str]) -> tuple[str, ..
     """
     used = {number for label in labels for number in label.split(",")}
     free = [str(number) for number in range(total) if str(number) not in used]
-    if len(free) < wanted:
-        needs = f"this target needs {plural(wanted, 'GPU')} per machine, but this host has"
-        if total == 0:
-            why = (
-                "none with the NVIDIA driver loaded; load it, or leave the target to other hosts (AMD GPUs "
-                "work only with Apptainer)"
-            )
-        elif wanted > total:
-            why = f"only {total}; leave the target to hosts with more GPUs"
-        else:
-            why = f"{plural(len(free), 'free GPU')} ({total} in total); wait for a machine to end"
-        raise UnavailableError(f"{needs} {why}")
-    return tuple(free[:wanted])
+    if len(free) >= wanted:
+        return tuple(free[:wanted])
+    needs = f"this target needs {plural(wanted, 'GPU')} per machine, but this host has"
+    if total == 0:
+        remedy = "load it, or leave the target to other hosts (AMD GPUs work only with Apptainer)"
+        raise UnavailableError("gpus.none", f"{needs} none with the NVIDIA driver loaded", remedy)
+    if wanted > total:
+        raise UnavailableError(
+            "gpus.too-few", f"{needs} only {total}", "leave the target to hosts with more GPUs"
+        )
+    text = f"{needs} {plural(len(free), 'free GPU')} ({total} in total)"
+    raise UnavailableError("gpus.in-use", text, "wait for a machine to end")
 
 
 # --- for virtual machines: KVM ---------------------------------------------------------------------------
@@ -341,37 +345,43 @@ class Virtualization(msgspec.Struct, frozen=True, kw_only=True):
     """QEMU's user can open /dev/kvm."""
 
     @property
-    def kvm_problem(self) -> str:
-        """Why KVM is not available and what to do, or an empty string if it is."""
-        if self.why_no_kvm:
-            why, remedy = self.why_no_kvm
-            return f"KVM is not available, because {why} ({remedy})"
-        return "" if self.opens_device else f"KVM is not available: {self.device_problem}"
+    def kvm_problem(self) -> Problem | None:
+        """Why virtual machines cannot use KVM."""
+        if missing := self.missing_kvm:
+            return replace(missing, text=f"KVM is not available, because {missing.text}")
+        return self.closed_device and self.closed_device.about("KVM is not available")
 
     @property
-    def why_no_kvm(self) -> tuple[str, str] | None:
-        """Why this host has no KVM, and what to do; None if it has, though permissions may be wrong."""
+    def missing_kvm(self) -> Problem | None:
+        """Why this host has no KVM; None if it has, though permissions may be wrong."""
         if not self.has_virtualization:
-            return (
+            return Problem(
+                "kvm.no-virtualization",
                 "the processor reports neither vmx nor svm",
-                (
-                    "enable virtualisation in the BIOS; if this host is a virtual machine, enable nested "
-                    "virtualisation on its hypervisor"
-                ),
+                "enable virtualisation in the BIOS; if this host is a virtual machine, enable nested "
+                "virtualisation on its hypervisor",
             )
         if not self.has_device:
-            return "/dev/kvm does not exist", "run `modprobe kvm_intel` or `modprobe kvm_amd`"
+            return Problem(
+                "kvm.no-device", "/dev/kvm does not exist", "run `modprobe kvm_intel` or `modprobe kvm_amd`"
+            )
         return None
 
     @property
-    def device_problem(self) -> str:
-        """What to do if /dev/kvm exists but QEMU's user cannot open it; otherwise an empty string."""
+    def why_no_kvm(self) -> tuple[str, str] | None:
+        return (self.missing_kvm.text, self.missing_kvm.remedy) if self.missing_kvm else None
+
+    @property
+    def closed_device(self) -> Problem | None:
+        """The problem if /dev/kvm exists but QEMU's user cannot open it."""
         if not self.has_device or self.opens_device:
-            return ""
-        return (
+            return None
+        return Problem(
+            "kvm.permission",
             f"QEMU's user ({self.user}) cannot open /dev/kvm, so each virtual machine takes almost a minute "
-            f"to start; run `chgrp kvm /dev/kvm; chmod 660 /dev/kvm; usermod -aG kvm {self.user}`, and add a "
-            "udev rule that sets this group and mode at each boot"
+            "to start",
+            f"run `chgrp kvm /dev/kvm; chmod 660 /dev/kvm; usermod -aG kvm {self.user}`, and add a udev rule "
+            "that sets this group and mode at each boot",
         )
 
     def domain_type(self, wanted: str) -> str:
@@ -448,3 +458,7 @@ FILES_FREE_MIN = 0.01
 def lacks_files(disk: os.statvfs_result, margin: float = 0.0) -> bool:
     """Return True if a file system has hardly any free inodes. Some file systems have no such limit."""
     return disk.f_favail < disk.f_files * FILES_FREE_MIN * (1 + margin)
+
+
+async def look_at_repositories(paths: Sequence[Path]) -> list[str]:
+    return [str(problem or "") for problem in await find_repository_problems(paths)]

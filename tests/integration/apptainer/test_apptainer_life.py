@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from tests import codes
 from tests.integration.process.process_site import is_there
 from vacnet.machines.driver import UnavailableError
 
@@ -51,7 +52,7 @@ async def test_a_container_that_cannot_be_started_is_told_in_the_words_of_apptai
 
 async def test_a_missing_image_is_no_outcome_and_leaves_nothing(site):
     driver, spec = site.driver(), site.spec("exit 0", root_image="/no/such.sif")
-    with pytest.raises(UnavailableError, match=r"root_image /no/such.sif cannot be read .No such file"):
+    with codes.raises(UnavailableError, "image.unreadable", "/no/such.sif"):
         await driver.start(spec)
     assert await driver.list_machines() == {}
     assert not is_there(spec.directory / "engine")

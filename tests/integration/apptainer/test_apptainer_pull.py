@@ -8,6 +8,7 @@ import threading
 
 import pytest
 
+from tests import codes
 from tests.integration.docker.tiny_registry import NAME, Registry
 from vacnet.machines.driver import UnavailableError
 
@@ -56,7 +57,7 @@ async def test_an_image_that_a_power_cut_left_in_part_is_pulled_again(site, serv
 async def test_credentials_are_those_of_the_file_and_without_them_it_says_where(site, serve):
     registry, image = serve("reader:secret")
     driver = site.driver()
-    with pytest.raises(UnavailableError, match=r"cannot be pulled.*auth_file in \[runtimes.apptainer\]"):
+    with codes.raises(UnavailableError, "image.pull-failed", "auth_file", "[runtimes.apptainer]"):
         await driver.start(site.spec("exit 0", root_image=image))
     token = base64.b64encode(b"reader:secret").decode()
     file = site.root / "auth.json"

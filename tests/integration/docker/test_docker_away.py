@@ -11,24 +11,24 @@ from pathlib import Path
 
 import pytest
 
+from tests import codes
 from tests.integration.docker.conftest import put_image
 from tests.integration.docker.docker_floor import Floor, until
 from tests.integration.docker.docker_site import Site
 from vacnet.config.sections import DockerSettings
+from vacnet.drivers.base import AwayError
 from vacnet.drivers.docker.client import Timeouts
 from vacnet.drivers.docker.driver import DockerDriver
 from vacnet.machines.driver import UnavailableError
+from vacnet.machines.machine import NEVER_STARTED
 
 pytestmark = pytest.mark.engine("docker")
 
 
 async def test_where_there_is_no_engine_that_is_said_with_what_to_do(root):
     driver = DockerDriver(DockerSettings(socket=f"unix://{root}/docker.sock"), root, "f1")
-    assert await driver.probe() == (
-        f"the engine's socket {root}/docker.sock does not exist; start the engine with `systemctl start "
-        "docker`, or correct the socket setting in [runtimes.docker] and restart the factory"
-    )
-    with pytest.raises(UnavailableError, match=r"docker\.sock does not exist"):
+    assert f"{root}/docker.sock" in await driver.probe()
+    with codes.raises(UnavailableError, "docker.no-socket"):
         await driver.list_machines()
     await driver.close()
 
@@ -37,9 +37,9 @@ async def test_a_socket_that_an_engine_left_behind_is_no_engine(root):
     with socket.socket(socket.AF_UNIX) as left:
         left.bind(str(root / "docker.sock"))
     driver = DockerDriver(DockerSettings(socket=f"unix://{root}/docker.sock"), root, "f1")
-    assert (await driver.probe()).startswith(
-        f"no engine is listening on {root}/docker.sock; start the engine"
-    )
+    assert f"{root}/docker.sock" in await driver.probe()
+    with codes.raises(UnavailableError, "docker.not-listening"):
+        await driver.list_machines()
     await driver.close()
 
 
@@ -57,7 +57,7 @@ async def test_a_factory_that_had_containers_concludes_nothing_from_an_engine_th
     await own_site.driver().start(own_site.spec("exec sleep 1000"))
     engine.kill()
     again = own_site.driver()
-    with pytest.raises(UnavailableError, match=r"the engine|nobody answers"):
+    with pytest.raises(AwayError):
         await again.list_machines()
     engine.start()
 
@@ -85,10 +85,10 @@ async def test_an_engine_that_hangs_is_told_as_that_and_the_loop_goes_on(own_sit
     os.kill(engine.pid, signal.SIGSTOP)
     await until(lambda: _stands(engine.pid), "each of its threads has stopped")
     try:
-        assert "did not answer within 0.5 s" in await driver.probe()
-        with pytest.raises(UnavailableError, match="did not answer within"):
+        assert "0.5 s" in await driver.probe()
+        with codes.raises(UnavailableError, "docker.timeout"):
             await driver.list_machines()
-        with pytest.raises(UnavailableError, match="did not answer within"):
+        with codes.raises(UnavailableError, "docker.timeout"):
             await driver.start(own_site.spec("exec sleep 1000"))
     finally:
         os.kill(engine.pid, signal.SIGCONT)
@@ -108,7 +108,7 @@ async def test_what_a_hanging_engine_made_after_we_gave_up_is_removed_when_it_sh
         os.kill(engine.pid, signal.SIGCONT)
     await until(own_site.containers, "the engine has made it after all", 20.0)
     patient = own_site.driver()
-    assert (await patient.list_machines())[spec.id].lost == "factory restarted before the machine started"
+    assert (await patient.list_machines())[spec.id].lost == NEVER_STARTED
     with_deadline = time.monotonic() + 20
     while own_site.containers():
         assert time.monotonic() < with_deadline
@@ -149,9 +149,7 @@ async def test_an_engine_without_room_is_told_as_that_and_leaves_nothing(root, s
     await driver.probe()
     with pytest.raises(OSError, match="No space left"):
         (small / "ballast").write_bytes(b"x" * (12 << 20))
-    with pytest.raises(
-        UnavailableError, match="no space left on device; free some space on the engine's disk"
-    ):
+    with codes.raises(UnavailableError, "engine.cannot-start", "`docker system df`"):
         await driver.start(site.spec("exec sleep 1000"))
     (small / "ballast").unlink()
     assert site.containers() == []

@@ -5,6 +5,7 @@ import subprocess
 
 import pytest
 
+from tests import codes
 from tests.integration.docker.conftest import put_image
 from tests.integration.docker.docker_site import Site, until
 from vacnet.machines.driver import UnavailableError
@@ -56,15 +57,13 @@ async def test_a_mount_that_is_not_shared_is_refused_with_the_command_that_mends
     _mount("--make-private", str(tree))
     with pytest.raises(UnavailableError) as told:
         await site.driver(cvmfs=tree).start(site.spec("exit 0", cvmfs_repositories=REPOSITORIES))
-    assert f"; run `mount --make-rshared {tree}`, " in str(told.value)
+    assert f"`mount --make-rshared {tree}`" in told.value.problem.remedy
     assert site.containers() == []
 
 
 async def test_a_host_without_cvmfs_says_what_to_install(site, root):
     driver = site.driver(cvmfs=root / "nowhere")
-    with pytest.raises(
-        UnavailableError, match="nowhere does not exist, but targets with cvmfs_repositories need it; install"
-    ):
+    with codes.raises(UnavailableError, "cvmfs.missing", "nowhere"):
         await driver.start(site.spec("exit 0", cvmfs_repositories=REPOSITORIES))
     assert (await site.run(site.spec("exit 0"), driver)).exit_code == 0
 
@@ -72,9 +71,7 @@ async def test_a_host_without_cvmfs_says_what_to_install(site, root):
 async def test_a_repository_that_cannot_be_mounted_is_named(tree, site):
     _mount("--make-rshared", str(tree))
     driver = site.driver(cvmfs=tree)
-    with pytest.raises(
-        UnavailableError, match=r"cvmfs/b.cern.ch is unavailable \(No such file or directory\)"
-    ):
+    with codes.raises(UnavailableError, "cvmfs.unavailable", "cvmfs/b.cern.ch"):
         await driver.start(site.spec("exit 0", cvmfs_repositories=("b.cern.ch",)))
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import codes
 from vacnet.config.sections import PullPolicy
 from vacnet.drivers.docker.client import Timeouts
 from vacnet.machines.driver import UnavailableError
@@ -100,7 +101,7 @@ async def test_a_slow_pull_is_told_of_holds_up_nobody_and_goes_on(own_site, serv
     began = time.monotonic()
     await driver.start(quick)
     assert time.monotonic() - began < 10.0
-    with pytest.raises(UnavailableError, match=f"image {IMAGE} is being pulled from 127.0.0.1:5000: "):
+    with codes.raises(UnavailableError, "image.pulling", IMAGE):
         await waiting
     assert own_site.inspect(slow.name) == {}
     told = []
@@ -120,17 +121,13 @@ async def test_an_image_nobody_has_is_told_with_its_name_its_registry_and_what_t
     driver = own_site.driver()
     with pytest.raises(UnavailableError) as told:
         await driver.start(own_site.spec("", root_image="docker://127.0.0.1:5000/nothing:v1"))
-    assert str(told.value).startswith(
-        "image 127.0.0.1:5000/nothing:v1 cannot be pulled from 127.0.0.1:5000: manifest"
-    )
-    assert str(told.value).endswith("; check the name and tag in root_image")
+    assert told.value.problem.code == "image.withdrawn"
+    assert "root_image" in told.value.problem.remedy
     assert own_site.containers() == []
 
 
 async def test_a_registry_that_cannot_be_reached_is_told_as_that(own_site):
-    with pytest.raises(
-        UnavailableError, match=r"connection refused; check that this host can reach the registry"
-    ):
+    with codes.raises(UnavailableError, "image.pull-failed", "127.0.0.1:9"):
         await own_site.driver().start(own_site.spec("", root_image="127.0.0.1:9/tiny"))
 
 
@@ -138,9 +135,7 @@ async def test_a_registry_that_cannot_be_reached_is_told_as_that(own_site):
 async def test_never_pulls_nothing_and_says_how_to_get_the_image(own_site, serve):
     serve()
     driver = own_site.driver(pull_policy=PullPolicy.NEVER)
-    with pytest.raises(
-        UnavailableError, match=f'image {IMAGE} is not on this host, and pull_policy .* is "never"'
-    ):
+    with codes.raises(UnavailableError, "image.never-pulled", IMAGE):
         await driver.start(own_site.spec("", root_image=IMAGE))
     assert (await own_site.run(own_site.spec("exit 0"), driver)).exit_code == 0
 
@@ -173,7 +168,5 @@ async def test_credentials_are_taken_from_the_sites_file_and_shown_to_nobody(
 async def test_a_file_of_credentials_that_cannot_be_read_is_named(own_site, serve):
     serve()
     driver = own_site.driver(auth_file="/nowhere/auth.json")
-    with pytest.raises(
-        UnavailableError, match=r"auth_file /nowhere/auth.json .*\(No such file or directory\)"
-    ):
+    with codes.raises(UnavailableError, "auth-file.unreadable", "/nowhere/auth.json"):
         await driver.start(own_site.spec("", root_image=IMAGE))

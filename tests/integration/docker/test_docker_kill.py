@@ -9,6 +9,8 @@ import sys
 
 import pytest
 
+from vacnet.machines.machine import NEVER_STARTED
+
 pytestmark = [pytest.mark.engine("docker")]
 
 FEW = 8
@@ -43,7 +45,7 @@ async def test_after_kills_at_any_moment_of_a_start_all_containers_are_seen(site
     assert set(seen) == set(there) <= set(ids), f"seed {seed}"
     for machine_id, one in seen.items():
         assert one.running == (there[machine_id] == "running"), f"seed {seed}"
-        assert one.running or one.lost == "factory restarted before the machine started", f"seed {seed}"
+        assert one.running or one.lost == NEVER_STARTED, f"seed {seed}"
     if kills > FEW:
         assert any(one.running for one in seen.values()), f"every start was killed too early, seed {seed}"
         assert set(ids) != {one for one in seen if seen[one].running}, f"none was killed in time, seed {seed}"

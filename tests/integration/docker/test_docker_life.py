@@ -6,8 +6,10 @@ import time
 
 import pytest
 
+from tests import codes
 from tests.integration.docker.docker_site import until
 from tools.engine import import_tiny_image
+from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, PAUSED
 from vacnet.machines.directory import write_token
 from vacnet.machines.driver import StartFailedError, UnavailableError
 
@@ -64,7 +66,7 @@ async def test_temporary_binds_are_fresh_and_gone_when_the_machine_is_forgotten(
 async def test_the_command_is_one_word_whatever_is_in_it(site):
     driver = site.driver()
     spec = site.spec("exit 0", container_command="/bin/true;touch$IFS/x")
-    with pytest.raises(StartFailedError, match="no such file or directory"):
+    with codes.raises(StartFailedError, "engine.start-failed", "/bin/true;touch"):
         await driver.start(spec)
     assert site.inspect(spec.name) == {}
     assert await driver.list_machines() == {}
@@ -167,10 +169,10 @@ async def test_a_machine_that_somebody_left_paused_is_ended_with_that_reason(sit
         site.api.pause(reference)
     assert (await driver.list_machines())[short.id].running
     site.api.unpause(references[0])
-    assert (await site.ended(driver, long.id)).lost == "paused for too long by something other than vacnet"
+    assert (await site.ended(driver, long.id)).lost == PAUSED
     seen = await site.driver().list_machines()
     assert seen[short.id].running
-    assert seen[long.id].lost == "paused for too long by something other than vacnet"
+    assert seen[long.id].lost == PAUSED
 
 
 @pytest.mark.parametrize("away", [False, True], ids=["factory there", "factory away"])
@@ -246,7 +248,7 @@ async def test_a_machine_that_somebody_else_killed_is_told_as_that(site):
         await anext(changes)
     site.api.kill(reference)
     seen = await site.ended(driver, spec.id)
-    assert (seen.exit_code, seen.lost) == (137, "ended from outside vacnet")
+    assert (seen.exit_code, seen.lost) == (137, ENDED_FROM_OUTSIDE)
 
 
 async def test_set_user_id_programs_give_nothing_unless_the_site_says_so(site):
@@ -282,7 +284,7 @@ async def test_a_container_that_its_engine_could_not_remove_is_removed_later(sit
     await asyncio.to_thread(subprocess.run, ["chattr", "+i", stuck], check=True)
     try:
         for _ in range(2):
-            with pytest.raises(UnavailableError, match="cannot be removed"):
+            with codes.raises(UnavailableError, "engine.cannot-remove"):
                 await driver.remove(spec.id)
     finally:
         await asyncio.to_thread(subprocess.run, ["chattr", "-i", stuck], check=True)

@@ -8,6 +8,7 @@ import pytest
 from tests.integration.docker.conftest import put_image
 from tests.integration.docker.docker_floor import Floor, until
 from tests.integration.docker.docker_site import Site
+from vacnet.drivers.docker.status import ENGINE_RESTARTED
 
 pytestmark = pytest.mark.engine("docker")
 
@@ -56,7 +57,7 @@ async def test_one_that_an_upgraded_engine_does_not_find_again_does_not_run_on(k
     keeping_engine.kill()
     (keeping_engine.home / "exec").rename(keeping_engine.home / "exec-of-the-old-one")
     await asyncio.to_thread(keeping_engine.start)
-    assert (await kept.ended(driver, spec.id)).lost == "engine restarted"
+    assert (await kept.ended(driver, spec.id)).lost == ENGINE_RESTARTED
     assert first.is_running()
     await driver.remove(spec.id)
     assert await asyncio.to_thread(psutil.wait_procs, [first], 10) == ([first], [])

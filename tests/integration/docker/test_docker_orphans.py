@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from vacnet.machines.machine import NEVER_STARTED
+
 pytestmark = pytest.mark.engine("docker")
 
 CGROUPS = Path("/sys/fs/cgroup")
@@ -32,7 +34,7 @@ async def test_it_ends_with_the_container_and_that_of_another_does_not(site):
     another = made["Id"][::-1]
     await driver.probe()
     with _sleeping_in(made["Id"]) as orphan, _sleeping_in(another) as stranger:
-        assert (await driver.list_machines())[spec.id].lost == "factory restarted before the machine started"
+        assert (await driver.list_machines())[spec.id].lost == NEVER_STARTED
         await driver.remove(spec.id)
         assert orphan.wait(10) == -9
         assert stranger.poll() is None

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from tests import codes
 from vacnet.machines.driver import NameTakenError
 
 pytestmark = pytest.mark.engine("docker")
@@ -36,10 +37,8 @@ async def test_a_name_that_a_strangers_container_has_is_left_to_it_in_clear_word
     stranger = _foreign(site, spec.name)
     with pytest.raises(NameTakenError) as told:
         await driver.start(spec)
-    assert str(told.value) == (
-        f"the name {spec.name} is already in use by container {stranger[:12]}, which does not belong to "
-        "vacnet; rename that container, or change machine_name_pattern in [factory]"
-    )
+    assert told.value.problem.code == "name.foreign"
+    assert stranger[:12] in str(told.value)
     await driver.stop(spec.id, 0.0)
     await driver.remove(spec.id)
     assert _runs(site, stranger)
@@ -51,7 +50,7 @@ async def test_a_name_that_another_factory_has_is_left_to_it_too(site):
     spec = site.spec("exec sleep 1000")
     reference = await one.start(spec)
     rival = site.spec("exit 0", factory="f2")
-    with pytest.raises(NameTakenError, match=f"which belongs to factory {site.factory('f1')}; change"):
+    with codes.raises(NameTakenError, "name.other-factory", site.factory("f1")):
         await other.start(_named(rival, spec.name))
     assert _runs(site, reference)
 
@@ -102,9 +101,7 @@ async def test_a_container_of_an_earlier_machine_that_still_has_the_name_is_wait
     earlier = site.spec("exit 3")
     await site.run(earlier, driver)
     later = _named(site.spec("exit 0"), earlier.name)
-    with pytest.raises(
-        NameTakenError, match=r"still in use by an earlier machine's container .* being removed"
-    ):
+    with codes.raises(NameTakenError, "name.earlier-machine"):
         await driver.start(later)
     assert (await driver.list_machines())[earlier.id].exit_code == 3
     await driver.remove(earlier.id)

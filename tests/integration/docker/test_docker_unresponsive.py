@@ -6,6 +6,7 @@ import signal
 import psutil
 import pytest
 
+from tests import codes
 from vacnet.drivers.docker import status
 from vacnet.drivers.docker.client import Timeouts
 from vacnet.machines.driver import UnavailableError
@@ -27,12 +28,10 @@ async def test_a_container_whose_shim_is_stuck_holds_up_no_other(site, monkeypat
     shim = shim_of(site, stuck)
     os.kill(shim, signal.SIGSTOP)
     try:
-        with pytest.raises(UnavailableError, match="did not answer within"):
+        with codes.raises(UnavailableError, "docker.timeout"):
             await driver.stop(stuck.id, 0.0)  # the engine now holds the container's lock, and waits
         assert {one.running for one in (await driver.list_machines()).values()} == {True}
-        with pytest.raises(
-            UnavailableError, match=r"is not answering requests for container .* restart the engine"
-        ):
+        with codes.raises(UnavailableError, "container.unresponsive"):
             await driver.stop(stuck.id, 0.0)
         await driver.stop(other.id, 0.0)
         await driver.remove(other.id)

@@ -9,12 +9,15 @@ from typing import Any
 
 import pytest
 
+from tests import codes
 from tests.integration.libvirt.vm_site import MIB, until
 from vacnet.drivers.base import AwayError
+from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, PAUSED
 from vacnet.drivers.libvirt import driver as libvirt_driver
 from vacnet.drivers.libvirt.client import Client
-from vacnet.drivers.libvirt.status import LOST_BY_LIBVIRT, DomainList, State
+from vacnet.drivers.libvirt.status import LOST_BY_LIBVIRT, PANICKED, DomainList, State
 from vacnet.machines.driver import UnavailableError
+from vacnet.machines.machine import NEVER_STARTED, REBOOTED
 
 pytestmark = [pytest.mark.engine("libvirt")]
 
@@ -33,10 +36,10 @@ async def why(site, driver, spec):
     """Return why a machine was lost and how it failed, when it has ended, and forget it."""
     seen = await site.ended(driver, spec)
     # Another life of the factory says the same.
-    assert _words((await site.driver(network="user").list_machines())[spec.id]) == _words(seen)
+    assert _reasons((await site.driver(network="user").list_machines())[spec.id]) == _reasons(seen)
     await driver.remove(spec.id)
     assert site.domains() == {}
-    return _words(seen)
+    return _reasons(seen)
 
 
 class CutOff:
@@ -65,7 +68,7 @@ def half_started(libvirt, spec):
     return "reason='starting up'" in status and "pid='0'" not in status
 
 
-def _words(seen):
+def _reasons(seen):
     return seen.lost, seen.failed
 
 
@@ -75,10 +78,10 @@ async def test_a_killed_qemu_is_a_machine_that_failed_if_somebody_saw_it(site):
     os.kill(pid, signal.SIGKILL)
     log = f"see /var/log/libvirt/qemu/{spec.name}.log"
     seen = await site.ended(driver, spec)
-    assert _words(seen) == ("", f"QEMU crashed or was killed: {log}")
+    assert (seen.lost, str(log) in seen.failed) == ("", True)
     seen = (await site.driver(network="user").list_machines())[spec.id]
     away = f"QEMU exited while libvirt or the factory was down: {log}"
-    assert _words(seen) == (away, "")
+    assert _reasons(seen) == (away, "")
 
 
 async def test_a_machine_that_somebody_destroyed_was_lost(site):
@@ -86,7 +89,7 @@ async def test_a_machine_that_somebody_destroyed_was_lost(site):
     site.domain(spec).destroy()
     assert await driver.start(spec) == spec.uuid
     assert not (await driver.list_machines())[spec.id].running, "what has ended is not begun again"
-    assert await why(site, driver, spec) == ("ended from outside vacnet", "")
+    assert await why(site, driver, spec) == (ENDED_FROM_OUTSIDE, "")
 
 
 def press_power_button(site, spec):
@@ -105,13 +108,13 @@ async def test_a_machine_that_somebody_told_to_end_was_lost(site, tell):
     await anext(events)  # it hears libvirt
     tell(site, spec)
     await anext(events)  # a factory looks at a machine when it hears of it
-    assert _words(await site.ended(driver, spec)) == ("ended from outside vacnet", "")
+    assert _reasons(await site.ended(driver, spec)) == (ENDED_FROM_OUTSIDE, "")
 
 
 async def test_a_machine_that_somebody_paused_is_ended_with_that_reason(site):
     driver, spec = await running(site)
     site.domain(spec).suspend()
-    assert await why(site, driver, spec) == ("paused for too long by something other than vacnet", "")
+    assert await why(site, driver, spec) == (PAUSED, "")
 
 
 async def test_a_machine_whose_domain_somebody_took_away_is_gone(site):
@@ -128,7 +131,7 @@ async def test_a_kernel_that_panics_ends_its_machine_with_that_reason(site):
     driver = site.driver(network="user")
     spec = site.linux("echo c >/proc/sysrq-trigger")
     await driver.start(spec)
-    assert await why(site, driver, spec) == ("", "its kernel panicked: see its console log")
+    assert await why(site, driver, spec) == ("", PANICKED)
 
 
 async def test_machines_outlive_a_libvirt_that_is_killed(site, libvirt):
@@ -136,9 +139,9 @@ async def test_machines_outlive_a_libvirt_that_is_killed(site, libvirt):
     changes = driver.events()
     (pid,) = libvirt.emulators()
     libvirt.kill()
-    with pytest.raises(UnavailableError, match="no answer from libvirt"):
+    with codes.raises(UnavailableError, "libvirt.no-answer"):
         await driver.list_machines()  # by a connection that has just broken, or by none
-    assert "run `systemctl start libvirtd`" in await driver.probe()
+    assert "`systemctl start libvirtd`" in await driver.probe()
     with pytest.raises(UnavailableError):
         await driver.stop(spec.id, 0.0)
     libvirt.start()
@@ -148,7 +151,7 @@ async def test_machines_outlive_a_libvirt_that_is_killed(site, libvirt):
     assert libvirt.emulators() == [pid]
     site.domain(spec).memoryStats()  # waits until libvirt has taken it back
     site.domain(spec).destroy()
-    assert await why(site, driver, spec) == ("ended from outside vacnet", "")
+    assert await why(site, driver, spec) == (ENDED_FROM_OUTSIDE, "")
 
 
 async def test_a_machine_is_ended_also_while_libvirt_has_not_taken_it_back(site, libvirt):
@@ -176,7 +179,7 @@ async def test_an_end_while_libvirt_is_away_is_found_when_it_is_back(site, libvi
     libvirt.start()
     site.again()
     seen = (await driver.list_machines())[spec.id]
-    assert (seen.running, "while libvirt or the factory was down" in seen.lost) == (False, True)
+    assert (seen.running, seen.lost.endswith(".log")) == (False, True)
 
 
 async def test_a_machine_that_libvirt_does_not_find_again_leaves_no_qemu_and_is_not_to_blame(site, libvirt):
@@ -213,7 +216,7 @@ async def test_a_machine_that_a_killed_libvirt_was_starting_is_not_to_blame(site
     libvirt.start()
     site.again()
     await until(lambda: not site.domain(spec).isActive(), "the next libvirt has ended it")
-    lost, failed = _words((await site.driver(network="user").list_machines())[spec.id])
+    lost, failed = _reasons((await site.driver(network="user").list_machines())[spec.id])
     # What libvirt says depends on how far its QEMU had come: a loaded host's has no monitor yet.
     assert ("libvirt" in lost, failed) == (True, "")
 
@@ -237,12 +240,12 @@ async def test_a_start_that_was_cut_off_before_the_machine_ran_is_told(site):
     (spec.directory / "console.log").unlink()
     site.connection.defineXML(xml)
     seen = (await site.driver().list_machines())[spec.id]
-    assert (seen.running, seen.lost) == (False, "factory restarted before the machine started")
+    assert (seen.running, seen.lost) == (False, NEVER_STARTED)
 
 
 async def test_more_memory_than_the_host_has_is_no_outcome_and_leaves_nothing(site):
     spec = site.spec(site.sector(), memory_bytes=1 << 46)
-    with pytest.raises(UnavailableError, match="lower memory_per_processor"):
+    with codes.raises(UnavailableError, "engine.cannot-start", "memory_per_processor"):
         await site.driver(network="user").start(spec)
     assert (site.domains(), site.images.held) == ({}, set())
     assert not (spec.directory / "root.qcow2").exists()
@@ -252,7 +255,7 @@ async def test_an_image_that_does_not_boot_is_no_outcome(site):
     image = site.root / "none.raw"
     image.write_bytes(bytes(MIB))
     image.chmod(0o644)
-    with pytest.raises(UnavailableError, match="is not bootable"):
+    with codes.raises(UnavailableError, "image.no-boot-sector"):
         await site.driver(network="user").start(site.spec(str(image)))
     assert (site.domains(), site.images.held) == ({}, set())
 
@@ -276,4 +279,4 @@ async def test_a_machine_that_others_start_again_after_a_reboot_has_ended(site, 
     await before.close()
     site.domain(spec).destroy()
     site.domain(spec).create()  # as libvirt-guests does
-    assert (await site.ended(site.driver(network="user"), spec)).lost == "host rebooted"
+    assert (await site.ended(site.driver(network="user"), spec)).lost == REBOOTED

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests import codes
 from tests.integration.libvirt.vm_site import PATIENCE_SECONDS, until
 from vacnet.config.model import Model
 from vacnet.drivers.libvirt import domain
@@ -99,9 +100,7 @@ async def test_a_name_that_is_taken_by_a_stranger_is_told_and_the_stranger_left_
         f"<domain type='qemu'><name>{spec.name}</name><memory unit='MiB'>16</memory>"
         "<os><type arch='x86_64' machine='pc'>hvm</type></os></domain>"
     )
-    with pytest.raises(
-        NameTakenError, match="which does not belong to vacnet; shut that domain down and rename it"
-    ):
+    with codes.raises(NameTakenError, "name.foreign", "`virsh domrename"):
         await site.driver(network="user").start(spec)
     assert set(site.domains()) == {spec.name}
     assert site.images.held == set()

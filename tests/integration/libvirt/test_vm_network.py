@@ -8,6 +8,7 @@ import subprocess
 import psutil
 import pytest
 
+from tests import codes
 from vacnet.drivers.libvirt import domain
 from vacnet.drivers.libvirt.client import Client
 from vacnet.drivers.libvirt.driver import NO_NETWORK
@@ -54,7 +55,7 @@ async def test_a_network_is_made_once_mended_when_broken_and_strangers_are_left_
     made = await fixed()
     assert await fixed() == made
     ip("addr", "del", "169.254.169.254/32", "dev", names.bridge)
-    with pytest.raises(UnavailableError, match="is misconfigured; no new virtual machines will start until"):
+    with codes.raises(UnavailableError, "network.misconfigured"):
         await own.ensure(in_use=True)
     await fixed()
     ip("link", "del", names.bridge)
@@ -75,7 +76,10 @@ async def test_a_network_gets_more_addresses_while_machines_are_on_it_and_gives_
     network = site.connection.networkLookupByName(old.names.network)
     assert "169.254.170.1'" in network.XMLDesc(0)
     new = OwnNetwork(client, names_of("new-name", str(site.root)), 250)
-    with socket.create_server(("169.254.169.254", 80)), pytest.raises(UnavailableError, match="already has"):
+    with (
+        socket.create_server(("169.254.169.254", 80)),
+        codes.raises(UnavailableError, "network.address-taken"),
+    ):
         await new.ensure(in_use=False)  # the old one's factory is there
     await new.ensure(in_use=False)
     assert old.names.bridge not in psutil.net_if_addrs()
@@ -89,7 +93,7 @@ async def test_a_second_factory_of_a_host_gets_user_mode_networking(site):
     assert first[domain.ADDRESS] == "169.254.169.0"
     assert domain.ADDRESS not in second
     assert int(second[domain.PORT]) > 0
-    with pytest.raises(UnavailableError, match=r"interface vn.* already has the address 169.254.169.254"):
+    with codes.raises(UnavailableError, "network.address-taken", "169.254.169.254"):
         await start_and_end(site, "f3", network="own")
 
 

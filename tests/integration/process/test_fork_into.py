@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from vacnet.drivers.process import fork_into, limits, processes
+from vacnet.drivers.process import limits, processes, supervisor
 
 
 @pytest.fixture
@@ -21,10 +21,10 @@ def groups():
 @pytest.mark.parametrize("refuses", [False, True], ids=["clone3", "no clone3"])
 def test_a_child_is_in_each_cgroup(groups, monkeypatch, refuses):
     if refuses:
-        monkeypatch.setattr(fork_into, "_syscall", lambda *_: -1)
-    child = fork_into.fork_into(groups)
+        monkeypatch.setattr(supervisor, "_syscall", lambda *_: -1)
+    child = supervisor.fork_into(groups)
     if child == 0:
         for group in groups:
-            fork_into.enter(group)
+            supervisor.enter(group)
         os._exit(sum(os.getpid() not in processes.members([group]) for group in groups))
     assert os.waitpid(child, 0) == (child, 0)

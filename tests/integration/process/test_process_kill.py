@@ -13,7 +13,9 @@ import pytest
 from tests.integration.process.process_site import cgroups_of, of_machines, token, until, with_argument
 from vacnet.config.model import Model
 from vacnet.drivers.process import processes, status
+from vacnet.drivers.process.status import SUPERVISOR_LOST
 from vacnet.machines.driver import UnavailableError
+from vacnet.machines.machine import REBOOTED
 
 KILLS = 40
 
@@ -118,7 +120,7 @@ async def _lose(site, **events):
 async def test_after_a_reboot_a_machine_is_told_as_lost_to_it(site):
     machine_id = await _lose(site, boot_id="00000000-0000-0000-0000-000000000000")
     status = (await site.driver().list_machines())[machine_id]
-    assert (status.running, status.lost, status.exit_code) == (False, "host rebooted", None)
+    assert (status.running, status.lost, status.exit_code) == (False, REBOOTED, None)
 
 
 async def test_a_number_that_was_used_again_is_never_mistaken(site):
@@ -155,7 +157,7 @@ async def test_a_machine_that_cannot_be_ended_hides_no_end_of_another(site, monk
             await asyncio.sleep(0.01)
         assert shown[other.id].exit_code == 5
         assert shown[stuck.id].running
-    assert (await driver.list_machines())[stuck.id].lost == "its supervisor process was killed"
+    assert (await driver.list_machines())[stuck.id].lost == SUPERVISOR_LOST
 
 
 @pytest.mark.slow

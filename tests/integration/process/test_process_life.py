@@ -1,11 +1,14 @@
 """The life of a process machine as the factory sees it: start, watch, stop, forget."""
 
 import asyncio
+import errno
+import os
 import time
 
 import pytest
 from msgspec.structs import replace
 
+from tests import codes
 from tests.integration.process.process_site import MIB, PROCESSES_ALONE, token, until, with_argument
 from vacnet.machines.driver import StartFailedError, UnavailableError
 
@@ -196,7 +199,7 @@ async def test_user_data_that_cannot_be_executed_is_told_in_clear_words(site, sc
 async def test_what_only_the_kernel_can_refuse_is_told_in_its_words(site):
     driver = site.driver()
     spec = site.spec(b"\x7fELF not really")
-    with pytest.raises(StartFailedError, match=r"cannot run .*/user_data: Exec format error"):
+    with codes.raises(StartFailedError, "process.start-failed", "/user_data", os.strerror(errno.ENOEXEC)):
         await driver.start(spec)
     assert await driver.list_machines() == {}
     assert not (spec.directory / "engine").exists()
@@ -205,12 +208,12 @@ async def test_what_only_the_kernel_can_refuse_is_told_in_its_words(site):
 @PROCESSES_ALONE
 async def test_a_container_command_is_one_program_and_never_a_shells_business(site):
     assert (await site.run(site.spec("exit 9", command="/bin/true"))).exit_code == 0
-    for command, words in (
-        ("/bin/true; reboot", "cannot be read"),
-        ("true", "expected /user_data or an absolute path"),
-        ("/etc/passwd", "does not begin with #!"),
+    for command, code in (
+        ("/bin/true; reboot", "program.unreadable"),
+        ("true", "program.relative"),
+        ("/etc/passwd", "program.no-interpreter"),
     ):
-        with pytest.raises(StartFailedError, match=words):
+        with codes.raises(StartFailedError, code):
             await site.driver().start(site.spec("exit 9", command=command))
 
 
@@ -249,15 +252,11 @@ async def test_a_directory_of_the_host_is_seen_and_written_where_the_site_says(s
 
 
 async def test_a_directory_that_is_missing_is_no_outcome(site):
-    with pytest.raises(UnavailableError, match="/no/such in this target's mounts is not a directory"):
+    with codes.raises(UnavailableError, "mounts.not-directory", "/no/such"):
         await site.driver().start(site.spec("exit 0", mounts=("/no/such",)))
 
 
 @pytest.mark.parametrize("sandbox", ["none"], indirect=True)
 async def test_without_a_sandbox_a_directory_is_where_it_is(site):
-    with pytest.raises(
-        UnavailableError,
-        match=r"mounting /srv read-only needs a sandbox, "
-        r"but \[runtimes.process\] sandbox is 'none'",
-    ):
+    with codes.raises(UnavailableError, "mounts.needs-sandbox", "/srv", "'none'"):
         await site.driver().start(site.spec("exit 0", mounts=("/srv:/srv:ro",)))

@@ -43,7 +43,7 @@ async def test_a_payload_that_outlives_the_end_of_a_greedy_child_did_not_end_for
 
 
 def _held_by_kernel(driver, controller):
-    return any(word.startswith("limited by cgroups:") and controller in word for word in driver.details)
+    return driver._capabilities is not None and controller in driver._capabilities.limited
 
 
 @PROCESSES_ALONE

@@ -5,6 +5,7 @@ import signal
 
 import pytest
 
+from tests import codes
 from tests.integration.process.process_site import Site, is_there, leads_to, token, until, with_argument
 from vacnet.machines.driver import UnavailableError
 
@@ -93,12 +94,12 @@ async def test_a_sandbox_that_was_asked_for_and_is_not_to_be_had_is_said(root, m
     site = Site(root, "bwrap")
     monkeypatch.setenv("PATH", str(root))
     problem = await site.driver().probe()
-    assert problem.startswith("[runtimes.process] sandbox is 'bwrap', but bwrap is not installed")
-    with pytest.raises(UnavailableError, match="set sandbox to 'auto' or 'none'"):
+    assert "bubblewrap" in problem
+    with codes.raises(UnavailableError, "sandbox.required", "bubblewrap"):
         await site.driver().start(site.spec("exit 0"))
     auto = Site(root, "auto").driver()
     assert await auto.probe() == ""
-    assert any("no sandbox: bwrap is not installed" in word for word in auto.details)
+    assert auto.details[-1].code == "sandbox.missing"
 
 
 async def test_a_bwrap_that_fails_is_told_with_its_words(root, monkeypatch):

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from tests.integration.process.process_site import token, until, with_argument
 from vacnet.drivers.process import processes
+from vacnet.drivers.process.status import SUPERVISOR_LOST
 
 
 def _daemon(word):
@@ -40,7 +41,7 @@ async def test_daemons_end_also_when_the_supervisor_was_killed(site):
     await until(lambda: len(with_argument(word)) >= 2, "payload and daemon sleep")
     os.kill(int(reference.split(":")[0]), signal.SIGKILL)
     status = await site.ended(driver, spec.id)
-    assert (status.lost, status.exit_code) == ("its supervisor process was killed", None)
+    assert (status.lost, status.exit_code) == (SUPERVISOR_LOST, None)
     assert with_argument(word) == []
     assert (await site.driver().list_machines())[spec.id] == status
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import codes
 from tests.integration.process.process_site import Site, is_there, until
 from vacnet.config.sections import ProcessSettings
 from vacnet.drivers.process.driver import ProcessDriver
@@ -52,20 +53,15 @@ async def test_a_directory_that_is_closed_is_opened_to_its_machine_alone_with_it
 
 @as_root
 @pytest.mark.parametrize(
-    ("name", "words"),
-    [
-        ("", "process_user is not set, but this factory runs as root"),
-        ("root", "is 'root', but machines must not run as root (uid 0); choose an unprivileged user"),
-        ("no-such-user", "this host has no such user; create the user with `useradd --system no-such-user`"),
-    ],
+    ("name", "code"),
+    [("", "process-user.not-set"), ("root", "process-user.root"), ("no-such-user", "process-user.unknown")],
 )
-async def test_a_root_factory_starts_nothing_without_a_fit_user(root, name, words):
+async def test_a_root_factory_starts_nothing_without_a_fit_user(root, name, code):
     driver = ProcessDriver(ProcessSettings(process_user=name, sandbox="none"), root, "f1")
     spec = Site(root, "none").spec("exit 0")
-    assert words in await driver.probe()
-    with pytest.raises(UnavailableError) as caught:
+    with codes.raises(UnavailableError, code) as caught:
         await driver.start(spec)
-    assert words in str(caught.value)
+    assert await driver.probe() == str(caught.value)
     assert not (spec.directory / "engine").exists()
 
 
@@ -99,9 +95,7 @@ def _close(folder):
 async def test_a_folder_closed_to_the_process_user_is_named(site, root):
     spec = site.spec("exit 0")
     _close(root)
-    with pytest.raises(
-        UnavailableError, match=f"nobody .* cannot enter {root}, .*; run `chmod a\\+x {root}`"
-    ):
+    with codes.raises(UnavailableError, "process-user.cannot-enter", "nobody", f"`chmod a+x {root}`"):
         await site.driver().start(spec)
     assert not (spec.directory / "engine").exists()
 

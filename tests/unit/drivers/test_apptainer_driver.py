@@ -1,10 +1,10 @@
 """The command line of a container of Apptainer."""
 
-import re
 from pathlib import Path
 
 import pytest
 
+from tests import wording
 from tests.unit.drivers.spec_samples import sample_spec
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import ApptainerSettings
@@ -12,7 +12,7 @@ from vacnet.drivers.apptainer import driver
 from vacnet.drivers.apptainer import images as images_of_apptainer
 from vacnet.drivers.apptainer.images import Images
 from vacnet.drivers.base import HangSafeReader
-from vacnet.drivers.process.status import EngineFolder
+from vacnet.drivers.process.plan import EngineFolder
 from vacnet.machines.driver import UnavailableError
 
 
@@ -27,29 +27,27 @@ def test_only_a_container_with_gpus_is_told_of_them_and_keeps_their_numbers(tmp_
 
 
 @pytest.mark.parametrize(
-    ("words", "remedy"),
+    "stderr",
     [
-        ("write /tmp/x: no space left on device", "free some space on the state directory's disk"),
-        (
-            "http: server gave HTTP response to HTTPS client",
-            "set root_image to an image from an HTTPS registry",
-        ),
-        ("x509: certificate signed by unknown authority", "run `update-ca-certificates`"),
-        ("tls: failed to verify certificate", "run `update-ca-certificates`"),
-        ("reading manifest: unauthorized", r"auth_file in \[runtimes.apptainer\]"),
-        ("incorrect username or password", r"in the factory user's ~/.apptainer/docker-config.json"),
-        ("dial tcp: i/o timeout", r"network, DNS and the factory's proxy settings"),
-        ('exec: "mksquashfs": executable file not found in', "install the program named in this message"),
-        ("gremlins", "/apptainer pull --disable-cache docker://r.example.org/x:1` to see the full error"),
+        "write /tmp/x: no space left on device",
+        "http: server gave HTTP response to HTTPS client",
+        "x509: certificate signed by unknown authority",
+        "tls: failed to verify certificate",
+        "reading manifest: unauthorized",
+        "incorrect username or password",
+        "toomanyrequests",
+        "dial tcp: i/o timeout",
+        'exec: "mksquashfs": executable file not found in',
+        "gremlins",
     ],
 )
-async def test_a_pull_that_failed_says_what_helps_with_apptainer(tmp_path, words, remedy):
+async def test_a_failed_pull_has_a_remedy_for_apptainer(tmp_path, stderr):
     program = tmp_path / "apptainer"
-    program.write_text(f"#!/bin/sh\necho 'FATAL: {words}' >&2\nexit 255\n")
+    program.write_text(f"#!/bin/sh\necho 'FATAL: {stderr}' >&2\nexit 255\n")
     program.chmod(0o755)
     images = Images(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
-    with pytest.raises(UnavailableError, match=f"cannot be pulled: {words}; .*{remedy}"):
+    with wording.raises(UnavailableError, "image.pull-failed"):
         await images.path_of(target, str(program), HangSafeReader())
 
 
@@ -72,7 +70,7 @@ async def test_each_program_is_told_by_its_own_variables_where_to_work(tmp_path,
 async def test_a_program_that_is_gone_is_no_full_disk(tmp_path):
     images = Images(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
-    with pytest.raises(UnavailableError, match=r"because /none/apptainer cannot be used \(No such file"):
+    with wording.raises(UnavailableError, "image.pull-file-error"):
         await images.path_of(target, "/none/apptainer", HangSafeReader())
 
 
@@ -80,7 +78,7 @@ async def test_an_image_in_a_repository_that_is_away_is_told_with_what_mounts_it
     monkeypatch.setattr(images_of_apptainer, "CVMFS", tmp_path)
     images = Images(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image=f"{tmp_path}/a.example.org/x.sif")
-    with pytest.raises(UnavailableError, match=r"a.example.org is unavailable .* `cvmfs_config probe a.exam"):
+    with wording.raises(UnavailableError, "cvmfs.unavailable"):
         await images.path_of(target, "apptainer", HangSafeReader())
 
 
@@ -94,38 +92,33 @@ FATAL ERROR: writer: failed to write file
 
 
 @pytest.mark.parametrize(
-    ("console", "told"),
+    ("console", "failed"),
     [
-        (
-            NO_ROOM,
-            "while extracting /image.sif: .* No space left on device .*; install squashfuse on this .*",
-        ),
-        ("FATAL:   could not open image /x: no such file\n", "could not open image /x: no such file"),
-        ("FATAL: no events\ncleaning up\n", ""),
-        ("", ""),
+        (NO_ROOM, True),
+        ("FATAL:   could not open image /x: no such file\n", True),
+        ("FATAL: no events\ncleaning up\n", False),
+        ("", False),
     ],
     ids=["no room", "no image", "a payload's own", "silent"],
 )
-def test_why_a_container_did_not_start_is_told_in_apptainers_words(tmp_path, console, told):
+def test_apptainers_reason_for_a_failed_start_is_reported(tmp_path, console, failed):
     (tmp_path / "console.log").write_text(console)
     folder = EngineFolder(tmp_path, {}, {}, None, {}, held=False)
-    assert re.fullmatch(told, driver._why_not_started(folder))
+    reason = driver._why_not_started(folder)
+    assert bool(reason) is failed
+    wording.check(reason)
 
 
 @pytest.mark.parametrize(
-    ("kernel", "remedy"),
+    "kernel",
     [
-        ({"user/max_user_namespaces": "0\n"}, "run `sysctl -w user.max_user_namespaces=15000`"),
-        (
-            {"user/max_user_namespaces": "9\n", "kernel/apparmor_restrict_unprivileged_userns": "1\n"},
-            "AppArmor allows them only to programs that have a profile: install `apptainer_",
-        ),
-        ({}, "if the factory runs in a container, .*; if not, check RestrictNamespaces"),
+        {"user/max_user_namespaces": "0\n"},
+        {"user/max_user_namespaces": "9\n", "kernel/apparmor_restrict_unprivileged_userns": "1\n"},
+        {},
     ],
+    ids=["sysctl", "AppArmor", "unknown"],
 )
-async def test_a_host_without_user_namespaces_is_told_the_setting_that_forbids_them(
-    monkeypatch, kernel, remedy
-):
+async def test_without_user_namespaces_the_setting_that_forbids_them_is_named(monkeypatch, kernel):
     async def fail(*_):
         return "unshare failed: Operation not permitted"
 
@@ -134,7 +127,7 @@ async def test_a_host_without_user_namespaces_is_told_the_setting_that_forbids_t
     monkeypatch.setattr(
         driver.processes, "text", lambda path: kernel.get(path.removeprefix("/proc/sys/"), "")
     )
-    with pytest.raises(UnavailableError, match=f"does not allow them .*; {remedy}"):
+    with wording.raises(UnavailableError, "apptainer.no-namespaces"):
         await driver.find_program(None)
 
 

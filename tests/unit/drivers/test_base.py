@@ -9,6 +9,7 @@ from types import MethodType
 import pytest
 from structlog.testing import capture_logs
 
+from tests import codes
 from vacnet.drivers import base
 from vacnet.drivers.base import FailureLog, HangSafeReader, Locks, ThreadPool, shorten
 from vacnet.machines.driver import UnavailableError
@@ -133,7 +134,7 @@ async def test_a_place_that_hangs_costs_one_thread_and_no_other_place(gate):
         gate.wait()
 
     for _ in range(20):
-        with pytest.raises(UnavailableError, match=r"/nfs/a could not be read within 0\.05 s"):
+        with codes.raises(UnavailableError, "files.hung", "/nfs/a", "0.05 s"):
             await files.run("/nfs/a", hang)
     assert len(_looking()) == 1
     assert await files.run("/etc/b", lambda: "here") == "here"

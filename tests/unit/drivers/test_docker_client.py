@@ -6,10 +6,12 @@ import gc
 import re
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 from urllib3.exceptions import ReadTimeoutError
 
+from tests import codes, wording
 from tests.unit.drivers.toy_docker import toy_docker
 from vacnet.drivers import base
 from vacnet.drivers.base import RefusalError, start_failure
@@ -78,28 +80,28 @@ async def test_a_file_for_registries_is_nothing_that_an_engine_fails_of(client, 
 
 
 UNREACHED = [
-    (errno.ENOENT, "/run/x.sock", "does not exist; start the engine with `systemctl start docker`"),
-    (errno.ECONNREFUSED, "/run/x.sock", "no engine is listening on /run/x.sock; start the engine with"),
-    (errno.ECONNREFUSED, "/run/podman/podman.sock", "`systemctl enable --now podman.socket`"),
-    (
-        errno.ECONNREFUSED,
-        "/run/user/9/podman/podman.sock",
-        "`systemctl --user enable --now podman.socket` as user ",
-    ),
-    (
-        errno.EACCES,
-        "/run/x.sock",
-        "lacks permission to use /run/x.sock; if the factory runs as this user, add the user",
-    ),
-    (errno.EACCES, "/run/podman/podman.sock", "'s own Podman: run `systemctl"),
+    (errno.ENOENT, "/run/x.sock", "docker.no-socket"),
+    (errno.ECONNREFUSED, "/run/x.sock", "docker.not-listening"),
+    (errno.ECONNREFUSED, "/run/podman/podman.sock", "docker.not-listening"),
+    (errno.ECONNREFUSED, "/run/user/9/podman/podman.sock", "docker.not-listening"),
+    (errno.EACCES, "/run/x.sock", "docker.permission"),
+    (errno.EACCES, "/run/podman/podman.sock", "docker.permission"),
+    (errno.EIO, "/run/x.sock", "docker.invalid-answer"),
 ]
 
 
-@pytest.mark.parametrize(("number", "path", "words"), UNREACHED)
-def test_an_engine_that_cannot_be_reached_is_told_with_what_to_do(monkeypatch, number, path, words):
+@pytest.fixture
+def users(monkeypatch):
+    monkeypatch.setattr("os.geteuid", lambda: 7)
+    monkeypatch.setattr("pwd.getpwuid", lambda uid: SimpleNamespace(pw_name=f"user{uid}"))
+
+
+@pytest.mark.usefixtures("users")
+@pytest.mark.parametrize(("number", "path", "code"), UNREACHED)
+def test_an_unreachable_engine_has_a_remedy(monkeypatch, number, path, code):
     monkeypatch.setattr(docker_client, "is_installed", lambda *_: True)
-    client = Client(f"unix://{path}")
-    assert words in str(client.translate(OSError(number, "whatever")))
+    with wording.raises(UnavailableError, code):
+        raise Client(f"unix://{path}").translate(OSError(number, "whatever"))
 
 
 @pytest.mark.parametrize("answer", [b"", b"rubbish\n", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{"])
@@ -111,8 +113,9 @@ async def test_an_answer_that_breaks_off_is_told_without_python_code(tmp_path, a
 
     async with await asyncio.start_unix_server(break_off, tmp_path / "x.sock"):
         client = Client(f"unix://{tmp_path}/x.sock")
-        with pytest.raises(UnavailableError, match=r"gave no valid answer \([^'(]+(\([^'(]+\))?\); see the"):
+        with codes.raises(UnavailableError, "docker.invalid-answer") as caught:
             await client.ask(lambda api: api.info())
+        assert not re.search(r"\('|Error\(", str(caught.value))
         client.close()
 
 
@@ -126,36 +129,30 @@ def test_an_engine_that_the_host_does_not_have_runs_nothing(tmp_path, monkeypatc
         (tmp_path / program).touch(0o755)
     error = Client("unix:///run/x.sock").translate(OSError(number, "whatever"))
     assert error.not_installed is missing
-    assert ("neither Docker nor Podman was found on this host; install" in str(error)) is missing
+    assert (error.problem.code == "docker.not-installed") is missing
+    if missing:
+        wording.check(error)
 
 
-@pytest.mark.parametrize(
-    ("uid", "command", "socket"),
-    [
-        (0, "`systemctl enable --now podman.socket`", "unix:///run/podman/podman.sock"),
-        (
-            7,
-            "`systemctl --user enable --now podman.socket` as user [^ ]+",
-            "unix:///run/user/7/podman/podman.sock",
-        ),
-    ],
-)
-def test_a_host_that_has_podman_alone_is_told_how_to_use_it(monkeypatch, uid, command, socket):
+@pytest.mark.usefixtures("users")
+@pytest.mark.parametrize("uid", [0, 7])
+def test_a_host_with_only_podman_gets_the_commands_to_use_it(monkeypatch, uid):
     monkeypatch.setattr(docker_client, "is_installed", lambda *programs: "podman" in programs)
     monkeypatch.setattr("os.geteuid", lambda: uid)
-    told = str(Client("unix:///run/x.sock").translate(OSError(errno.ENOENT, "whatever")))
-    assert re.search(rf"; run {command}, set socket in \[runtimes.docker\] to {socket}, and restart", told)
+    with wording.raises(UnavailableError, "docker.only-podman"):
+        raise Client("unix:///run/x.sock").translate(OSError(errno.ENOENT, "whatever"))
 
 
 def test_dockers_path_may_lead_to_podman(tmp_path):
     (tmp_path / "docker.sock").symlink_to("/run/podman/podman.sock")
     told = Client(f"unix://{tmp_path}/docker.sock").translate(OSError(errno.ECONNREFUSED, "whatever"))
-    assert "start the engine with `systemctl enable --now podman.socket`" in str(told)
+    assert "`systemctl enable --now podman.socket`" in str(told)
 
 
 def test_an_answer_that_stops_in_the_midst_is_told_without_python_code():
     error = ReadTimeoutError(None, "/x", "Read timed out.")
-    assert "stopped answering; see the engine's log" in str(Client("unix:///run/x.sock").translate(error))
+    with wording.raises(UnavailableError, "docker.silent"):
+        raise Client("unix:///run/x.sock").translate(error)
 
 
 def test_a_fault_of_ours_is_not_taken_for_the_engines():
@@ -164,17 +161,14 @@ def test_a_fault_of_ours_is_not_taken_for_the_engines():
 
 
 NOT_NOW = [
-    ("mkdir /var/lib/docker/overlay2/x: no space left on device", "free some space on the engine's disk"),
-    ("path /cvmfs is mounted on / but it is not a shared or slave mount", "mount --make-rshared"),
-    ('could not select device driver "" with capabilities: [[gpu]]', "NVIDIA container toolkit"),
-    ("nvidia-container-cli: initialization error: nvml error: driver not loaded: unknown", "`nvidia-smi`"),
-    ("setting up CDI devices: unresolvable CDI devices nvidia.com/gpu=0", "nvidia-ctk cdi generate"),
-    ("failed to create shim task: ttrpc: closed: unknown", "the engine may be restarting"),
-    ("No such container: 0123456789ab", "the container was removed before it could start"),
-    (
-        "container is marked for removal and cannot be started",
-        "the container was removed before it could start",
-    ),
+    "mkdir /var/lib/docker/overlay2/x: no space left on device",
+    "path /cvmfs is mounted on / but it is not a shared or slave mount",
+    'could not select device driver "" with capabilities: [[gpu]]',
+    "nvidia-container-cli: initialization error: nvml error: driver not loaded: unknown",
+    "setting up CDI devices: unresolvable CDI devices nvidia.com/gpu=0",
+    "failed to create shim task: ttrpc: closed: unknown",
+    "No such container: 0123456789ab",
+    "container is marked for removal and cannot be started",
 ]
 FAILED = [
     'OCI runtime create failed: exec: "/user_data": permission denied: unknown',
@@ -183,12 +177,10 @@ FAILED = [
 ]
 
 
-@pytest.mark.parametrize(("words", "remedy"), NOT_NOW)
-def test_what_another_try_may_mend_is_no_failure_of_the_machine(words, remedy):
-    meant = start_failure("the engine", RefusalError(500, words), START_REMEDIES)
-    assert isinstance(meant, UnavailableError)
-    assert words in str(meant)
-    assert remedy in str(meant)
+def test_what_a_retry_may_fix_is_no_failure_of_the_machine():
+    errors = [start_failure("the engine", RefusalError(500, message), START_REMEDIES) for message in NOT_NOW]
+    assert {type(error) for error in errors} == {UnavailableError}
+    wording.check(errors)
 
 
 @pytest.mark.parametrize("words", FAILED)

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
+from tests import wording
 from tests.unit.drivers.docker_samples import ended, spec_in
 from tests.unit.drivers.site_settings import settings_of
 from tests.unit.drivers.toy_docker import toy_docker
@@ -158,9 +159,7 @@ async def test_a_container_for_which_the_engine_does_not_answer_is_left_alone_an
         assert (await docker.list_machines())[spec.id].running
         assert time.monotonic() - began < 0.2, "it is not asked for at each look"
         for act in (docker.stop(spec.id, 1.0), docker._delete((await docker._look())[spec.id])):
-            with pytest.raises(
-                UnavailableError, match=r"requests for container a{12}, .* restart the engine"
-            ):
+            with wording.raises(UnavailableError, "container.unresponsive"):
                 await act
         assert "docker.unresponsive" not in [line["event"] for line in logs], "it may only be busy"
         for _ in range(2):
@@ -319,7 +318,4 @@ async def test_surprises_end_no_round_and_are_told_once(tmp_path):
 
 def test_what_an_engine_is_and_lacks_is_told_in_words():
     info = {"ServerVersion": "28.1", "Driver": "overlay2", "CgroupVersion": "2", "CgroupDriver": "systemd"}
-    assert describe_engine(info) == "version 28.1, storage driver overlay2, cgroup v2 (systemd driver)"
-    assert describe_engine({**info, "SwapLimit": False, "PidsLimit": True}).endswith(
-        "; the kernel does not enforce limits on swap"
-    )
+    wording.check([describe_engine(info), describe_engine({**info, "SwapLimit": False, "PidsLimit": True})])

@@ -10,17 +10,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import codes, wording
 from tests.unit.drivers.toy_docker import toy_docker
 from vacnet.config.sections import DockerSettings, PullPolicy
 from vacnet.drivers.docker import pull
 from vacnet.drivers.docker.client import Client
-from vacnet.drivers.docker.driver import why_no_engine
+from vacnet.drivers.docker.driver import find_engine_problem
 from vacnet.drivers.docker.pull import (
     PullProgress,
     Pulls,
     credentials_for,
+    find_missing_images,
     is_digest,
-    missing_images,
     pull_failure,
     reference_of,
     registry_of,
@@ -28,75 +29,46 @@ from vacnet.drivers.docker.pull import (
 from vacnet.machines.driver import UnavailableError
 
 PULLS = [
-    (
-        "manifest for x:y not found: manifest unknown: manifest unknown",
-        "check the name and tag in root_image",
-    ),
-    (
-        "pull access denied for x, repository does not exist or may require 'docker login': denied",
-        "check the image name; if the image is not public, set auth_file",
-    ),
-    ("dial tcp: lookup r.example.org: no such host", "check that this host can reach the registry"),
-    ("x509: certificate signed by unknown authority", "make the engine trust the registry"),
-    ("toomanyrequests: You have reached your pull rate limit", "wait until the registry's rate limit"),
-    (
-        "unexpected status from HEAD request to https://r/v2/x: 429 Too Many Requests",
-        "wait until the registry's rate limit",
-    ),
-    (
-        "no matching manifest for linux/arm64/v8 in the manifest list entries: not found",
-        "the image was built for another processor",
-    ),
-    (
-        "no matching manifest for linux/arm64 in the manifest list entries",
-        "the image was built for another processor",
-    ),
-    (
-        "error from registry: incorrect username or password",
-        "correct the credentials for this registry in the auth_file",
-    ),
-    (
-        "unexpected status code https://r/v2/x/blobs/1: 401 Unauthorized",
-        "check the image name; if the image is not",
-    ),
-    (
-        "unexpected status from HEAD request to https://r/v2/x: 503 Service Unavailable",
-        "the registry is failing",
-    ),
-    ("unexpected status from GET request to https://r/v2/x: 504 Gateway Timeout", "the registry is failing"),
-    (
-        "schema version 1 manifests are not supported",
-        "the image is in a format that engines no longer support",
-    ),
-    ("write /var/lib/docker/tmp/x: no space left on device", "free some space on the engine's disk"),
-    ("http: server gave HTTP response to HTTPS client", "let the engine use plain HTTP for this registry"),
-    ("x509: certificate has expired or is not yet valid", "check this host's clock"),
-    ("x509: certificate signed by unknown authority", "make the engine trust the registry"),
-    ("x509: certificate is valid for r.example.org, not r", "the registry's certificate is for another name"),
-    ("gremlins", "see the engine's log"),
+    "manifest for x:y not found: manifest unknown: manifest unknown",
+    "pull access denied for x, repository does not exist or may require 'docker login': denied",
+    "dial tcp: lookup r.example.org: no such host",
+    "x509: certificate signed by unknown authority",
+    "toomanyrequests: You have reached your pull rate limit",
+    "unexpected status from HEAD request to https://r/v2/x: 429 Too Many Requests",
+    "no matching manifest for linux/arm64/v8 in the manifest list entries: not found",
+    "no matching manifest for linux/arm64 in the manifest list entries",
+    "error from registry: incorrect username or password",
+    "unexpected status code https://r/v2/x/blobs/1: 401 Unauthorized",
+    "unexpected status from HEAD request to https://r/v2/x: 503 Service Unavailable",
+    "unexpected status from GET request to https://r/v2/x: 504 Gateway Timeout",
+    "schema version 1 manifests are not supported",
+    "write /var/lib/docker/tmp/x: no space left on device",
+    "http: server gave HTTP response to HTTPS client",
+    "x509: certificate has expired or is not yet valid",
+    "x509: certificate is valid for r.example.org, not r",
+    "gremlins",
 ]
 
 
-@pytest.mark.parametrize(("words", "remedy"), PULLS)
-def test_a_pull_that_failed_names_image_registry_reason_and_remedy(words, remedy):
-    told = str(pull_failure("r.example.org/x:y", words))
-    assert told.startswith(f"image r.example.org/x:y cannot be pulled from r.example.org: {words}; {remedy}")
+def test_a_failed_pull_names_image_registry_reason_and_remedy():
+    wording.check([pull_failure("r.example.org/x:y", message) for message in PULLS])
 
 
 def test_progress_adds_up_layers_and_never_runs_backwards():
     progress = PullProgress()
-    assert str(progress) == "no progress reported yet"
+    wording.check(progress)
     progress.add({"status": "Downloading", "id": "a", "progressDetail": {"current": 1, "total": 99}})
-    assert str(progress) == "less than 1 MB downloaded"
+    wording.check(progress)
     for layer, had in (("a", 1_000_000), ("b", 5_000_000), ("a", 3_000_000)):
         progress.add(
             {"status": "Downloading", "id": layer, "progressDetail": {"current": had, "total": 8_000_000}}
         )
-    assert str(progress) == "8 of 16 MB downloaded"
+    assert progress.downloaded_bytes == 8_000_000
+    wording.check(progress)
     progress.add({"status": "Download complete", "id": "a"})
-    assert str(progress) == "13 of 16 MB downloaded"
+    assert progress.downloaded_bytes == 13_000_000
     progress.add({"status": "Extracting", "id": "b", "progressDetail": {"current": 1, "total": 8_000_000}})
-    assert str(progress) == "16 of 16 MB downloaded"
+    assert progress.downloaded_bytes == 16_000_000
     progress.add({"error": "out of luck"})
     assert progress.failure == "out of luck"
 
@@ -131,28 +103,29 @@ def settings():
 
 
 async def test_an_engine_that_answers_is_well_and_one_that_is_not_there_is_named(settings, tmp_path):
-    assert await why_no_engine(settings) == ""
+    assert await find_engine_problem(settings) is None
     away = DockerSettings(socket=f"unix://{tmp_path}/none.sock")
-    assert f"the engine's socket {tmp_path}/none.sock does not exist" in await why_no_engine(away)
+    assert f"{tmp_path}/none.sock" in (await find_engine_problem(away)).text
 
 
 async def test_images_that_are_here_or_at_their_registry_can_be_had(settings):
     images = ["docker://here:1", "docker://there:1", "docker://podman:1"]
-    assert await missing_images(settings, images) == {}
+    assert await find_missing_images(settings, images) == {}
 
 
 async def test_of_others_the_registrys_words_are_told_with_what_to_do(settings):
-    missing = await missing_images(settings, ["docker://private:1", "docker://nowhere:1", "docker://here:1"])
+    missing = await find_missing_images(
+        settings, ["docker://private:1", "docker://nowhere:1", "docker://here:1"]
+    )
     assert set(missing) == {"docker://private:1", "docker://nowhere:1"}
-    assert "auth_file" in missing["docker://private:1"]
-    assert "name and tag in root_image" in missing["docker://nowhere:1"]
+    wording.check(list(missing.values()))
 
 
 async def test_what_is_never_pulled_has_to_be_here(settings):
     never = DockerSettings(socket=settings.socket, pull_policy=PullPolicy.NEVER)
-    missing = await missing_images(never, ["docker://here:1", "docker://there:1"])
+    missing = await find_missing_images(never, ["docker://here:1", "docker://there:1"])
     assert set(missing) == {"docker://there:1"}
-    assert missing["docker://there:1"].endswith('pull the image by hand, or set pull_policy to "missing"')
+    wording.check(missing["docker://there:1"])
 
 
 async def test_a_registry_that_falls_silent_is_not_taken_for_the_engine(monkeypatch):
@@ -161,10 +134,10 @@ async def test_a_registry_that_falls_silent_is_not_taken_for_the_engine(monkeypa
     with toy_docker({"POST /images/create": lambda _asked: (200, str(over.wait()))}) as engine:
         client = Client(engine.socket_address)
         pulls = Pulls(client, DockerSettings())
-        with pytest.raises(UnavailableError, match=r"pulled from .*: the engine reported no progress"):
+        with wording.raises(UnavailableError, "image.pull-stalled"):
             await pulls.ensure("r.example.org/x:1")
         over.set()
-        pulls.close()
+        await pulls.close()
         client.close()
 
 
@@ -183,14 +156,14 @@ async def test_while_its_registry_is_away_the_copy_of_an_image_will_do(pulled):
         for _ in range(2):
             await pulls.refresh("here:1")
         assert [asked.what for asked in engine.asked].count("POST /images/create") == 1
-        with pytest.raises(UnavailableError, match="image gone:1 cannot be pulled"):
+        with codes.raises(UnavailableError, "image.pull-failed", "gone:1"):
             await pulls.refresh("gone:1")
         withdrawn = {"error": "manifest for here:1 not found: manifest unknown"}
         engine.answers["POST /images/create"] = (200, json.dumps(withdrawn))
         pulls._next_refresh.clear()
-        with pytest.raises(UnavailableError, match="manifest unknown; check the name and tag"):
+        with codes.raises(UnavailableError, "image.withdrawn"):
             await pulls.refresh("here:1")
-        pulls.close()
+        await pulls.close()
         client.close()
 
 
@@ -255,38 +228,21 @@ def test_a_file_that_windows_saved_holds_the_same(file, encoding):
 
 
 FAULTS = [
-    ("{oops", HERE, "auth.json in [runtimes.docker] is not valid JSON"),
-    ("[]", HERE, "does not contain a JSON object"),
-    (
-        '{"auths": {"r.example.org": {"auth": "aHVudGVyMg=="}}}',
-        HERE,
-        "does not contain a user name and password; expected the output of `printf",
-    ),
-    (
-        '{"auths": {"r.example.org": {"auth": "%"}}}',
-        HERE,
-        "does not contain a user name and password; expected the output of `printf",
-    ),
-    (
-        '{"credsStore": "gone"}',
-        HERE,
-        "docker-credential-gone, which is not in the factory's PATH; install it",
-    ),
-    (
-        '{"credsStore": "toy"}',
-        "sick.example.org",
-        "did not provide credentials for sick.example.org: the keyring is locked",
-    ),
-    ('{"credsStore": "toy"}', "odd.example.org", "its output lacks Username or Secret"),
+    ("{oops", HERE, "auth-file.not-json"),
+    ("[]", HERE, "auth-file.not-object"),
+    ('{"auths": {"r.example.org": {"auth": "aHVudGVyMg=="}}}', HERE, "auth-file.bad-entry"),
+    ('{"auths": {"r.example.org": {"auth": "%"}}}', HERE, "auth-file.bad-entry"),
+    ('{"credsStore": "gone"}', HERE, "auth-file.no-helper"),
+    ('{"credsStore": "toy"}', "sick.example.org", "auth-file.helper-failed"),
+    ('{"credsStore": "toy"}', "odd.example.org", "auth-file.helper-failed"),
 ]
 
 
-@pytest.mark.parametrize(("text", "registry", "words"), FAULTS)
-def test_a_fault_is_told_as_that_of_the_file_and_without_its_secrets(file, text, registry, words):
+@pytest.mark.parametrize(("text", "registry", "code"), FAULTS)
+def test_an_error_names_the_file_but_not_its_secrets(file, text, registry, code):
     file.write_text(text)
-    with pytest.raises(UnavailableError) as told:
+    with wording.raises(UnavailableError, code) as told:
         credentials_for(registry, str(file))
-    assert words in str(told.value)
     assert "hunter" not in str(told.value)
 
 
@@ -300,7 +256,7 @@ def test_without_a_file_there_is_nothing_and_the_users_own_is_read_where_it_is(f
 def test_a_pull_sends_them_and_without_good_ones_asks_the_engine_nothing(file):
     with toy_docker({"POST /images/create": (200, {"status": "done"})}) as engine:
         file.write_text("{oops")
-        with pytest.raises(UnavailableError, match="is not valid JSON"):
+        with codes.raises(UnavailableError, "auth-file.not-json"):
             asyncio.run(_pull(engine, file))
         assert engine.asked == []
         for kept in ({}, {"auths": {HERE: {"auth": AUTH}}}):
@@ -316,7 +272,7 @@ async def _pull(engine, file):
     try:
         await pulls.ensure(f"{HERE}/x:1")
     finally:
-        pulls.close()
+        await pulls.close()
         client.close()
 
 

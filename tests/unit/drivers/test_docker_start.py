@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from tests import codes, wording
 from tests.unit.drivers.docker_samples import spec_in
 from tests.unit.drivers.toy_docker import toy_docker
 from vacnet.config.sections import DockerSettings
@@ -34,31 +35,29 @@ def starter(engine):
 
 
 async def test_a_name_that_the_engine_holds_for_nothing_it_shows_is_waited_for(starter, tmp_path):
-    with pytest.raises(NameTakenError, match=r"is still reserved for a container that no longer exists"):
+    with wording.raises(NameTakenError, "name.reserved"):
         await starter.start(spec_in(tmp_path))
 
 
 @pytest.mark.parametrize(
-    ("labels", "words"),
+    ("labels", "code"),
     [
-        ({}, r"by container cccccccccccc, which does not belong to vacnet; rename"),
-        ({"vacnet.factory": "wn02"}, "which belongs to factory wn02; change machine_name"),
-        (
-            {"vacnet.factory": "wn01.example.org"},
-            "still in use by an earlier machine's container .* being removed",
-        ),
+        ({}, "name.foreign"),
+        ({"vacnet.factory": "wn01.example.org", "vacnet.machine": "../x"}, "name.foreign"),
+        ({"vacnet.factory": "wn02"}, "name.other-factory"),
+        ({"vacnet.factory": "wn01.example.org", "vacnet.machine": "99_t_00"}, "name.earlier-machine"),
     ],
 )
-async def test_who_has_a_name_keeps_it_and_is_told(engine, starter, tmp_path, labels, words):
+async def test_a_container_keeps_its_name_and_its_owner_is_named(engine, starter, tmp_path, labels, code):
     shown = {"Id": "c" * 64, "Config": {"Labels": labels}}
     engine.answers["GET /containers/wn01-00.example.org/json"] = (200, shown)
-    with pytest.raises(NameTakenError, match=words):
+    with wording.raises(NameTakenError, code):
         await starter.start(spec_in(tmp_path))
 
 
 async def test_no_container_is_made_where_podman_would_give_it_no_gpus(engine, starter, tmp_path):
     engine.components = [{"Name": "Podman Engine", "Version": "4.3.1"}]
-    with pytest.raises(UnavailableError, match=r"Podman 4\.3\.1 ignores GPU requests"):
+    with wording.raises(UnavailableError, "gpus.old-podman"):
         await starter.start(spec_in(tmp_path, gpus=1))
     assert not any("create" in one.what for one in engine.asked)
 
@@ -71,7 +70,7 @@ async def test_a_cvmfs_that_hangs_does_not_keep_the_engine_from_being_asked(engi
     starter = Starter(client, Pulls(client, DockerSettings()), Path("/cvmfs"), GpuAllocator())
     try:
         for number in range(THREADS):
-            with pytest.raises(UnavailableError, match=r"could not be read within .*cvmfs_config probe"):
+            with codes.raises(UnavailableError, "files.hung", "`cvmfs_config probe`"):
                 await starter.start(spec_in(tmp_path / str(number), cvmfs_repositories=("a.cern.ch",)))
         await client.ask(lambda api: api.ping(), 5.0)
     finally:

@@ -8,8 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.unit.drivers.docker_samples import MIB, ended
+from vacnet.drivers.base import machine_of
 from vacnet.drivers.docker.client import parse_event
 from vacnet.drivers.docker.status import (
+    ENGINE_RESTARTED,
     Container,
     Evidence,
     describe,
@@ -18,8 +20,9 @@ from vacnet.drivers.docker.status import (
     parse_container,
     unix_seconds,
 )
-from vacnet.drivers.engine import machine_of
+from vacnet.drivers.engine import ENDED_FROM_OUTSIDE
 from vacnet.machines.driver import Usage
+from vacnet.machines.machine import NEVER_STARTED, REBOOTED
 
 SHOWN: dict[str, Any] = {
     "Id": "abc",
@@ -122,7 +125,7 @@ def test_events_of_others_tell_nothing():
     assert parse_event({"Actor": {"Attributes": None}}, "f") is None
 
 
-RESTARTED, FOREIGN = "engine restarted", "ended from outside vacnet"
+RESTARTED, FOREIGN = ENGINE_RESTARTED, ENDED_FROM_OUTSIDE
 
 LOST: list[tuple[str, dict[str, Any], dict[str, Any], str]] = [
     ("it ended by itself", {}, {"engine_started_wall": 500.0}, ""),
@@ -142,13 +145,13 @@ LOST: list[tuple[str, dict[str, Any], dict[str, Any], str]] = [
         {"foreign_signal_wall": 1999.0, "engine_started_wall": 2005.0},
         RESTARTED,
     ),
-    ("of an earlier boot", {"exit_code": 255}, {"boot_wall": 1500.0}, "host rebooted"),
-    ("never started", {"status": "created"}, {}, "factory restarted before the machine started"),
+    ("of an earlier boot", {"exit_code": 255}, {"boot_wall": 1500.0}, REBOOTED),
+    ("never started", {"status": "created"}, {}, NEVER_STARTED),
     (
         "never started, and being removed",
         {"status": "removing", "started_wall": None, "ended_wall": None},
         {"engine_started_wall": 500.0},
-        "factory restarted before the machine started",
+        NEVER_STARTED,
     ),
     ("for its memory", {"exit_code": 137, "oom_killed": True}, {"engine_started_wall": 2001.0}, ""),
     ("for its disk", {"exit_code": 137}, {"over_disk": True, "foreign_signal_wall": 1999.0}, ""),

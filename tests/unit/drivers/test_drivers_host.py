@@ -1,13 +1,13 @@
 """What a host has for machines: mounts, GPUs, and KVM, where there is any."""
 
 import os
-import re
 import threading
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from tests import codes, wording
 from vacnet.drivers import host
 from vacnet.drivers.host import find_mount, parse_mounts
 from vacnet.drivers.process.limits import mounts_of
@@ -56,16 +56,11 @@ def test_gpus_are_given_to_one_machine_each():
     assert host.choose_gpus(2, 4, []) == ("0", "1")
     assert host.choose_gpus(2, 4, ["0", "2"]) == ("1", "3")
     assert host.choose_gpus(1, 4, ["0,1", "2"]) == ("3",)
-    with pytest.raises(
-        UnavailableError, match=r"needs 2 GPUs per machine, but this host has 1 free GPU \(4 in total\); wait"
-    ):
+    with wording.raises(UnavailableError, "gpus.in-use"):
         host.choose_gpus(2, 4, ["0,1", "3"])
-    words = "needs 8 GPUs per machine, but this host has only 4; leave the target"
-    with pytest.raises(UnavailableError, match=words):
+    with wording.raises(UnavailableError, "gpus.too-few"):
         host.choose_gpus(8, 4, [])
-    with pytest.raises(
-        UnavailableError, match=r"needs 1 GPU per machine, but this host has none with the NVIDIA driver"
-    ):
+    with wording.raises(UnavailableError, "gpus.none"):
         host.choose_gpus(1, 0, [])
 
 
@@ -74,7 +69,7 @@ async def test_engines_share_the_gpus_of_a_host():
 
     async def look(engine):
         if shown[engine] is None:
-            raise UnavailableError(f"{engine} does not answer")
+            raise UnavailableError("toy.away", engine)
         return shown[engine]
 
     gpus = host.GpuAllocator()
@@ -95,9 +90,7 @@ def test_docker_and_a_new_podman_give_gpus(engine):
 
 @pytest.mark.parametrize("podman", ["4.3.1", "4.9.4-rhel", "5.3.2"])
 def test_a_podman_that_would_give_none_and_say_nothing_is_not_asked(podman):
-    with pytest.raises(
-        UnavailableError, match=f"Podman {podman} ignores GPU requests; use Podman 5.4 or later"
-    ):
+    with codes.raises(UnavailableError, "gpus.old-podman", podman):
         host.check_podman_gpus(podman)
 
 
@@ -136,26 +129,27 @@ def inspect(tmp_path, cpuinfo, mode, uid=64055):
 @pytest.mark.parametrize("cpuinfo", [INTEL, AMD])
 def test_a_processor_with_virtualisation_and_an_open_device_give_kvm(tmp_path, cpuinfo):
     found = inspect(tmp_path, cpuinfo, 0o660)
-    assert found.kvm_problem == found.device_problem == ""
+    assert (found.kvm_problem, found.closed_device) == (None, None)
     assert found.domain_type("auto") == "kvm"
 
 
 @pytest.mark.parametrize(
-    ("cpuinfo", "mode", "words"),
+    ("cpuinfo", "mode", "code"),
     [
-        (NONE, 0o666, "the processor reports neither vmx nor svm"),
-        (INTEL, None, "/dev/kvm does not exist"),
-        (INTEL, 0o600, r"QEMU's user \(libvirt-qemu\) cannot open /dev/kvm.*chmod 660"),
+        (NONE, 0o666, "kvm.no-virtualization"),
+        (INTEL, None, "kvm.no-device"),
+        (INTEL, 0o600, "kvm.permission"),
     ],
 )
-def test_without_kvm_machines_are_emulated_and_why_is_told(tmp_path, cpuinfo, mode, words):
+def test_without_kvm_machines_are_emulated_and_why_is_told(tmp_path, cpuinfo, mode, code):
     found = inspect(tmp_path, cpuinfo, mode)
-    assert re.search(words, found.kvm_problem)
+    assert found.kvm_problem.code == code
+    wording.check(found.kvm_problem)
     assert found.domain_type("auto") == "qemu"
 
 
 def test_a_device_that_qemus_user_may_not_open_is_told_even_where_there_is_no_kvm(tmp_path):
-    assert "takes almost a minute to start" in inspect(tmp_path, NONE, 0o600).device_problem
+    assert inspect(tmp_path, NONE, 0o600).closed_device.code == "kvm.permission"
 
 
 def test_the_settings_word_stands(tmp_path):
@@ -193,6 +187,7 @@ async def test_a_repository_that_hangs_holds_up_no_other(tmp_path, monkeypatch):
     monkeypatch.setattr(
         host, "find_repository_problem", lambda path: answer.wait() if path.name == "hangs" else look(path)
     )
-    found = await host.look_at_repositories([tmp_path / "hangs", tmp_path, tmp_path / "none"], 0.5)
+    found = await host.find_repository_problems([tmp_path / "hangs", tmp_path, tmp_path / "none"], 0.5)
     answer.set()
-    assert ["could not be read" in found[0], found[1], "No such file" in found[2]] == [True, "", True]
+    assert [problem and problem.code for problem in found] == ["files.hung", None, "cvmfs.unavailable"]
+    wording.check(found)

@@ -7,6 +7,7 @@ from types import MappingProxyType
 import pytest
 from structlog.testing import capture_logs
 
+from tests import codes, wording
 from tests.unit.drivers.docker_samples import spec_in
 from vacnet.drivers import engine
 from vacnet.drivers.base import AwayError, RefusalError
@@ -132,21 +133,17 @@ async def test_that_it_was_used_is_written_down_before_anything_is_made(spec, tm
 
 
 @pytest.mark.parametrize(
-    ("error", "told", "words"),
+    ("error", "kind", "code"),
     [
-        (
-            RefusalError(1, "no room here"),
-            UnavailableError,
-            "the toy cannot start the machine: no room here; make room",
-        ),
-        (RefusalError(1, "never heard of"), StartFailedError, "never heard of"),
-        (StartFailedError("broken"), StartFailedError, "broken"),
-        (UnavailableError("no image"), UnavailableError, "no image"),
+        (RefusalError(1, "no room here"), UnavailableError, "engine.cannot-start"),
+        (RefusalError(1, "never heard of"), StartFailedError, "engine.start-failed"),
+        (StartFailedError("toy.broken", "broken"), StartFailedError, "toy.broken"),
+        (UnavailableError("toy.no-image", "no image"), UnavailableError, "toy.no-image"),
     ],
 )
-async def test_nothing_is_left_of_a_start_that_failed(driver, spec, error, told, words):
+async def test_nothing_is_left_of_a_start_that_failed(driver, spec, error, kind, code):
     driver.fails["create"] = error
-    with pytest.raises(told, match=words):
+    with wording.raises(kind, code):
         await driver.start(spec)
     assert (driver.things, driver.cleaned) == ({}, [spec.id])
 
@@ -154,16 +151,16 @@ async def test_nothing_is_left_of_a_start_that_failed(driver, spec, error, told,
 async def test_a_start_that_selinux_denied_says_so(driver, spec, label):
     spec.directory.mkdir(parents=True, exist_ok=True)
     driver.fails["create"] = RefusalError(1, "console.log: Permission denied")
-    with pytest.raises(StartFailedError, match=r"denied$"):
+    with codes.raises(StartFailedError, "engine.start-failed"):
         await driver.start(spec)
     label(spec.directory, "var_lib_t")
     with pytest.raises(UnavailableError) as told:
         await driver.start(spec)
-    assert str(told.value).endswith(f"run `chcon --type container_file_t {spec.directory.parent}`")
+    assert f"`chcon --type container_file_t {spec.directory.parent}`" in told.value.problem.remedy
 
 
 async def test_what_an_engine_made_after_it_had_not_answered_is_never_shown_and_removed(driver, spec):
-    driver.fails = {"create": AwayError("away"), "snapshot": AwayError("away")}
+    driver.fails = {"create": AwayError("toy.away", "away"), "snapshot": AwayError("toy.away", "away")}
     with capture_logs() as logs, pytest.raises(AwayError):
         await driver.start(spec)
     assert [line["event"] for line in logs] == ["toy.abandoned"]
@@ -202,18 +199,18 @@ async def test_what_cannot_be_killed_or_removed_is_told(driver, spec, monkeypatc
     monkeypatch.setattr(engine, "KILL_SECONDS", 0.01)
     await driver.start(spec)
     monkeypatch.setattr(driver, "end", lambda _thing: None)
-    with pytest.raises(UnavailableError, match=r"thing 1 is still running 0\.01 s after it was killed"):
+    with wording.raises(UnavailableError, "engine.kill-failed"):
         await driver.stop(spec.id, 0.0)
     driver.things[spec.id] = replace(driver.things[spec.id], running=False)
     driver.fails["delete"] = RefusalError(1, "busy")
-    with pytest.raises(UnavailableError, match="thing 1 cannot be removed: busy"):
+    with wording.raises(UnavailableError, "engine.cannot-remove"):
         await driver.remove(spec.id)
 
 
 async def test_an_engine_that_refuses_to_show_its_objects_has_shown_nothing(driver):
-    driver.fails = {"snapshot": RefusalError(1, "sick"), "check": UnavailableError("start it")}
+    driver.fails = {"snapshot": RefusalError(1, "sick"), "check": UnavailableError("toy.away", "start it")}
     assert await driver.probe() == "start it"
-    with pytest.raises(UnavailableError, match="the toy cannot list its things: sick"):
+    with wording.raises(UnavailableError, "engine.cannot-list"):
         await driver.list_machines()
 
 
@@ -229,7 +226,7 @@ async def test_a_look_that_had_begun_is_not_the_answer_to_who_comes_later(driver
     early = asyncio.create_task(driver._look())
     await asyncio.sleep(0)  # it has begun
     driver.things = {"1": Thing(id="1", machine_id="1")}
-    driver.fails = {"snapshot": UnavailableError("away")}
+    driver.fails = {"snapshot": UnavailableError("toy.away", "away")}
     late = [asyncio.create_task(driver._look()) for _ in range(3)]
     assert await early == {}
     assert [str(one) for one in await asyncio.gather(*late, return_exceptions=True)] == ["away"] * 3

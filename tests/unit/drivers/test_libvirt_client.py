@@ -3,6 +3,7 @@
 import asyncio
 import builtins
 import gc
+import re
 import sys
 import threading
 import time
@@ -10,6 +11,7 @@ from types import ModuleType
 
 import pytest
 
+from tests import codes, wording
 from vacnet.drivers.base import RefusalError, start_failure
 from vacnet.drivers.libvirt import client as libvirt_client
 from vacnet.drivers.libvirt.client import (
@@ -23,46 +25,22 @@ from vacnet.drivers.libvirt.client import (
 )
 from vacnet.machines.driver import StartFailedError, UnavailableError
 
-NOT_NOW = {
-    "full disk": (
-        "internal error: unable to write /var/lib/libvirt/qemu/x: No space left on device",
-        "free some space on the disks",
-    ),
-    "too much memory": (
-        "qemu-system-x86_64: cannot set up guest memory 'pc.ram': Cannot allocate memory",
-        "lower memory_per_processor",
-    ),
-    "no kvm": (
-        "qemu-system-x86_64: Could not access KVM kernel module: No such file or directory",
-        'domain_type = "qemu"',
-    ),
-    "unreadable directory": (
-        "Cannot access storage file '/var/lib/vacnet/root.qcow2' (as uid:64055, gid:109): Permission denied",
-        "chmod o+x",
-    ),
-    "read-only directory": (
-        "unsupported configuration: virtiofs does not yet support read-only mode",
-        "remove `:ro` from mounts",
-    ),
-    "no filters": (
-        "Network filter not found: no nwfilter with matching name 'clean-traffic'",
-        "libvirt-daemon-config-nwfilter",
-    ),
-    "no virtlogd": (
-        "Failed to connect socket to '/run/libvirt/virtlogd-sock': Connection refused",
-        "systemctl start virtlogd.socket",
-    ),
-    "busy": ("Timed out during operation: cannot acquire state change lock", "libvirt is busy"),
-}
+NOT_NOW = [
+    "internal error: unable to write /var/lib/libvirt/qemu/x: No space left on device",
+    "qemu-system-x86_64: cannot set up guest memory 'pc.ram': Cannot allocate memory",
+    "qemu-system-x86_64: Could not access KVM kernel module: No such file or directory",
+    "Cannot access storage file '/var/lib/vacnet/root.qcow2' (as uid:64055, gid:109): Permission denied",
+    "unsupported configuration: virtiofs does not yet support read-only mode",
+    "Network filter not found: no nwfilter with matching name 'clean-traffic'",
+    "Failed to connect socket to '/run/libvirt/virtlogd-sock': Connection refused",
+    "Timed out during operation: cannot acquire state change lock",
+]
 
 
-@pytest.mark.parametrize("name", NOT_NOW)
-def test_what_another_try_or_a_hand_mends_is_no_outcome(name):
-    words, remedy = NOT_NOW[name]
-    found = start_failure("libvirt", RefusalError(1, words), START_REMEDIES)
-    assert isinstance(found, UnavailableError)
-    assert remedy in str(found)
-    assert words in str(found)
+def test_what_a_retry_or_an_admin_can_fix_is_no_outcome():
+    errors = [start_failure("libvirt", RefusalError(1, message), START_REMEDIES) for message in NOT_NOW]
+    assert {type(error) for error in errors} == {UnavailableError}
+    wording.check(errors)
 
 
 def test_anything_else_is_a_start_that_failed_in_qemus_words():
@@ -122,8 +100,9 @@ async def test_without_its_library_the_probe_says_what_to_install(monkeypatch, p
         libvirt_client, "is_installed", lambda *names: any(name in programs for name in names)
     )
     libvirt = Client("qemu:///system")
-    with pytest.raises(UnavailableError, match=f"cannot be imported .*; run `{command}"):
+    with codes.raises(UnavailableError, "libvirt.no-library") as caught:
         await libvirt.ask(lambda connection: connection)
+    assert re.search(f"`{command}", caught.value.problem.remedy)
     libvirt.close()
 
 
@@ -138,26 +117,27 @@ class _Silent(ModuleType):
 
 
 @pytest.mark.parametrize(
-    ("why", "remedy"),
+    "why",
     [
-        ("'/run/none': No such file or directory", "run `systemctl start libvirtd`"),
-        ("'/run/virtqemud-sock': No such file or directory", "run `systemctl start virtqemud.socket"),
-        ("'/run/virtqemud-sock': Permission denied", "if the factory does not run as root, add its user to"),
+        "'/run/none': No such file or directory",
+        "'/run/virtqemud-sock': No such file or directory",
+        "'/run/virtqemud-sock': Permission denied",
     ],
 )
-async def test_a_libvirt_that_is_not_there_is_told_with_what_to_do(monkeypatch, tmp_path, why, remedy):
+async def test_an_unreachable_libvirt_has_a_remedy(monkeypatch, tmp_path, why):
+    monkeypatch.setattr(libvirt_client, "is_installed", lambda *_: True)
     library = _Silent("libvirt")
     library.why = why
     monkeypatch.setattr(libvirt_client, "load", lambda: library)
     client = Client(f"qemu+unix:///system?socket={tmp_path}/none")
-    with pytest.raises(UnavailableError, match=f"no answer from libvirt .*; {remedy}"):
+    with wording.raises(UnavailableError, "libvirt.no-answer"):
         await client.ask(lambda connection: connection)
     client.close()
 
 
 def test_who_may_not_ask_libvirt_is_told_how_to_get_there():
     refusal = RefusalError(45, "authentication unavailable: no polkit agent available")
-    assert "add its user to the libvirt group" in explain_refusal("qemu:///system", refusal)
+    wording.check(explain_refusal("qemu:///system", refusal))
 
 
 class Connection:

@@ -84,24 +84,22 @@ def test_a_full_disk_is_told_and_leaves_nothing(tmp_path):
     ignored = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     resource.setrlimit(resource.RLIMIT_FSIZE, (4096, limits[1]))
     try:
-        with pytest.raises(
-            UnavailableError,
-            match=r"the machine's disk cannot be created in .*: File too large; raise the factory's limit",
-        ):
+        with pytest.raises(UnavailableError) as caught:
             disks.make_disks(tmp_path, made)
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
         signal.signal(signal.SIGXFSZ, ignored)
+    assert caught.value.problem.code == "disk.not-written"
+    wording.check(caught.value)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_an_image_that_qemus_user_may_not_read_is_told(tmp_path):
     path = tmp_path / "image"
     path.touch(0o600)
-    told = disks.why_unreadable(path, "libvirt-qemu")
-    assert told == f"QEMU's user (libvirt-qemu) cannot read image {path}; run `chmod o+r {path}`"
+    wording.check(disks.find_unreadable(path, "libvirt-qemu"))
     path.chmod(0o644)
-    assert disks.why_unreadable(path, "libvirt-qemu") == ""
+    assert disks.find_unreadable(path, "libvirt-qemu") is None
 
 
 def header(**fields):
@@ -148,9 +146,9 @@ def test_an_overlay_is_of_the_size_that_was_asked_and_says_what_is_beneath(secto
 
 
 def test_an_overlay_has_bounds():
-    with pytest.raises(ValueError, match="longer than 1023"):
+    with wording.raises(UnavailableError, "disk.long-path", hide=["i" * 1023]):
         overlay(Path("/" + "i" * 1023), "raw", 512)
-    with pytest.raises(ValueError, match="a disk can be at most"):
+    with wording.raises(UnavailableError, "disk.too-large"):
         overlay(Path("/i"), "raw", SIZE_MAX + 512)
 
 

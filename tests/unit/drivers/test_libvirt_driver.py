@@ -12,6 +12,7 @@ import pytest
 import structlog
 from msgspec.structs import replace
 
+from tests import codes
 from tests.guest.sector import disk
 from tests.unit.drivers.libvirt_samples import spec_of
 from tests.unit.drivers.site_settings import settings_of
@@ -155,7 +156,7 @@ async def test_a_start_that_is_refused_leaves_nothing(stand):
         f"<domain type='test'><name>{spec.name}</name><memory>1</memory><os><type>hvm</type></os></domain>"
     )
     stand.connection.defineXML(taken)
-    with pytest.raises(NameTakenError, match="which does not belong to vacnet; shut that domain down"):
+    with codes.raises(NameTakenError, "name.foreign", "`virsh domrename"):
         await stand.driver().start(spec)
     assert (stand.supplies.held, stand.supplies.served) == (set(), {})
 
@@ -163,7 +164,7 @@ async def test_a_start_that_is_refused_leaves_nothing(stand):
 async def test_an_image_that_does_not_boot_is_named_by_its_target(stand):
     stand.supplies.image.write_bytes(bytes(1024))
     spec = stand.spec()
-    with pytest.raises(UnavailableError, match=f"^{spec.target.name}'s image is not bootable"):
+    with codes.raises(UnavailableError, "image.no-boot-sector", f"{spec.target.name}'s image"):
         await stand.driver().start(spec)
 
 
@@ -213,22 +214,21 @@ async def test_a_cernvm_that_would_not_find_its_user_data_is_not_made(stand):
     """What is told is what keeps it from the factory's own network, and not what would lead back here."""
     driver, spec = stand.driver(), stand.spec(Model.CERNVM4)
     starter = driver._starter  # the test driver cannot take the address of a host
-    holder = "the interface br0 already has the address"
 
     async def taken(*, in_use):
-        raise AddressTakenError(holder)
+        raise AddressTakenError("network.address-taken", "br0 has it", "free br0")
 
     starter._network.ensure = taken
-    for as_root, network, expected in (
-        (False, "auto", "run the factory as root"),
-        (False, "own", 'run the factory as root.*, or set network to "user"'),
-        (True, "user", 'remove network = "user"'),
-        (True, "auto", holder),
-        (True, "own", holder),
+    for as_root, network, code, *named in (
+        (False, "auto", "network.needed-by-cernvm", "qemu:///session"),
+        (False, "own", "network.needs-root", "qemu:///session", '"user"'),
+        (True, "user", "network.needed-by-cernvm", 'network = "user"'),
+        (True, "auto", "network.needed-by-cernvm", "br0"),
+        (True, "own", "network.address-taken", "br0"),
     ):
         starter._as_root = as_root
         starter.settings = LibvirtSettings(uri=URI, domain_type="test", network=network)
-        with pytest.raises(UnavailableError, match=expected):
+        with codes.raises(UnavailableError, code, *named):
             await driver.start(spec)
         assert (stand.supplies.held, stand.supplies.served) == (set(), {})
 

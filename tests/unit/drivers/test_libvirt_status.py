@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from tests import wording
 from tests.unit.drivers.libvirt_samples import BOOT, off
-from vacnet.drivers.engine import STUCK_FILE, Stuck, read_stuck, write_stuck
+from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, STUCK_FILE, Stuck, read_stuck, write_stuck
 from vacnet.drivers.libvirt import domain as libvirt_domain
 from vacnet.drivers.libvirt.disks import touched_wall
 from vacnet.drivers.libvirt.status import (
@@ -19,6 +20,7 @@ from vacnet.drivers.libvirt.status import (
     describe,
     find_stuck,
 )
+from vacnet.machines.machine import NEVER_STARTED, REBOOTED
 
 RESTORED = 3
 """libvirt's reason of a domain that runs on from a saved state."""
@@ -36,32 +38,34 @@ def test_a_guest_that_switched_itself_off_was_not_lost_and_did_not_fail():
 
 
 def test_a_domain_of_an_earlier_boot_ended_with_the_host():
-    assert ending(Off.CRASHED, boot_id="another") == ("host rebooted", "")
+    assert ending(Off.CRASHED, boot_id="another") == (REBOOTED, "")
 
 
 def test_a_domain_without_a_console_never_ran():
-    assert ending(Off.UNKNOWN, has_console=False) == ("factory restarted before the machine started", "")
+    assert ending(Off.UNKNOWN, has_console=False) == (NEVER_STARTED, "")
     assert ending(Off.UNKNOWN) == ("", "")
     assert not describe(off(Off.UNKNOWN), Evidence(boot_id=BOOT, has_console=False)).began
     assert describe(off(Off.UNKNOWN), Evidence(boot_id=BOOT)).began
 
 
 def test_one_whose_start_failed_with_nobody_there_to_be_told_never_ran():
-    assert ending(Off.FAILED) == ("factory restarted before the machine started", "")
+    assert ending(Off.FAILED) == (NEVER_STARTED, "")
 
 
 @pytest.mark.parametrize("reason", [Off.DESTROYED, Off.FROM_SNAPSHOT, Off.MIGRATED])
 def test_what_others_ended_is_no_fault_of_its_own(reason):
-    assert ending(reason) == ("ended from outside vacnet", "")
+    assert ending(reason) == (ENDED_FROM_OUTSIDE, "")
 
 
 def test_one_that_somebody_shut_down_is_no_fault_of_its_own():
-    assert ending(Off.SHUT_DOWN, shutdown_requested=True) == ("ended from outside vacnet", "")
-    assert ending(Off.SHUT_DOWN, shutdown_requested=True, boot_id="another") == ("host rebooted", "")
+    assert ending(Off.SHUT_DOWN, shutdown_requested=True) == (ENDED_FROM_OUTSIDE, "")
+    assert ending(Off.SHUT_DOWN, shutdown_requested=True, boot_id="another") == (REBOOTED, "")
 
 
 def test_one_that_a_new_libvirt_ended_because_its_start_was_cut_off_is_not_to_blame():
-    assert ending(Off.DAEMON) == ("libvirt restarted", "")
+    lost, failed = ending(Off.DAEMON)
+    assert not failed
+    wording.check(lost)
 
 
 def test_a_crash_tells_where_to_look():
@@ -91,29 +95,27 @@ def test_files_that_are_being_removed_tell_no_time(tmp_path, monkeypatch):
 
 def test_what_was_written_down_before_it_was_ended_stands(tmp_path):
     assert read_stuck(tmp_path) is None
-    write_stuck(tmp_path, Stuck(failed="its kernel panicked"))
-    assert ending(Off.DESTROYED, stuck=read_stuck(tmp_path)) == ("", "its kernel panicked")
+    write_stuck(tmp_path, Stuck(failed="oops"))
+    assert ending(Off.DESTROYED, stuck=read_stuck(tmp_path)) == ("", "oops")
     (tmp_path / STUCK_FILE).write_text("{")
     assert read_stuck(tmp_path) is None
 
 
 @pytest.mark.parametrize(
-    ("state", "reason", "failed", "lost"),
+    ("state", "reason", "failed"),
     [
-        (State.CRASHED, 1, "panicked", ""),
-        (State.PAUSED, Paused.IO_ERROR, "host's disk full", ""),
-        (State.PAUSED, 10, "paused by libvirt or QEMU (crashed)", ""),
-        (State.PAUSED, 99, "paused by libvirt or QEMU (reason 99)", ""),
-        (State.PAUSED, Paused.USER, "", "paused for too long by something other than vacnet"),
-        (State.SUSPENDED, 0, "", "sleep"),
+        (State.CRASHED, 1, True),
+        (State.PAUSED, Paused.IO_ERROR, True),
+        (State.PAUSED, 10, True),
+        (State.PAUSED, 99, True),
+        (State.PAUSED, Paused.USER, False),
+        (State.SUSPENDED, 0, False),
     ],
 )
-def test_who_cannot_go_on_is_told(state, reason, failed, lost):
+def test_a_machine_that_cannot_continue_has_a_reason(state, reason, failed):
     found = find_stuck(off(reason, state=state), BOOT)
-    assert found is not None
-    assert failed in found.failed
-    assert lost in found.lost
-    assert bool(found.failed) != bool(found.lost)
+    assert (bool(found.failed), bool(found.lost)) == (failed, not failed)
+    wording.check(found.failed or found.lost)
 
 
 @pytest.mark.parametrize("reason", ["MIGRATION", "SAVE", "DUMP", "SHUTTING_DOWN", "SNAPSHOT", "STARTING_UP"])
@@ -123,7 +125,7 @@ def test_a_pause_that_libvirt_ends_itself_passes(reason):
 
 
 def test_one_that_was_started_again_after_a_reboot_is_over_and_one_that_was_restored_goes_on():
-    assert find_stuck(off(BOOTED, state=State.RUNNING), "another") == Stuck(lost="host rebooted")
+    assert find_stuck(off(BOOTED, state=State.RUNNING), "another") == Stuck(lost=REBOOTED)
     assert find_stuck(off(RESTORED, state=State.RUNNING), "another") is None
 
 

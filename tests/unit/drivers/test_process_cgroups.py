@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import wording
 from vacnet.drivers.process import limits, prepare, processes
 from vacnet.machines.driver import StartFailedError
 from vacnet.machines.user_data import interpreter_of
@@ -160,20 +161,18 @@ def test_any_first_bytes_are_either_run_or_refused_in_words(start):
 @pytest.mark.parametrize("start", [b"", b"echo\n", b"#!/bin/\0sh\n"])
 def test_a_program_without_an_interpreter_is_refused_in_words(tmp_path, start):
     (tmp_path / "user_data").write_bytes(start)
-    with pytest.raises(StartFailedError, match="does not begin with #! and the absolute path"):
+    with wording.raises(StartFailedError, "program.no-interpreter"):
         prepare.find_program("/user_data", tmp_path / "user_data")
 
 
 def test_the_copy_of_user_data_that_a_machine_has_is_not_named_as_what_to_correct(tmp_path):
     (tmp_path / "user_data").write_text("#!/no/such/python\n")
-    with pytest.raises(StartFailedError, match=r"^user_data names the interpreter /no/such/python, which"):
+    with wording.raises(StartFailedError, "program.interpreter-missing"):
         prepare.find_program("/user_data", tmp_path / "user_data")
 
 
 def test_what_cannot_be_read_is_named(tmp_path):
-    with pytest.raises(
-        StartFailedError, match=f"user_data {tmp_path}/user_data cannot be read: No such file"
-    ):
+    with wording.raises(StartFailedError, "program.unreadable"):
         prepare.find_program("/user_data", tmp_path / "user_data")
 
 

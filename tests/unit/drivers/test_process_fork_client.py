@@ -4,6 +4,7 @@ import signal
 
 import pytest
 
+from tests import wording
 from vacnet.drivers.process import fork_client
 from vacnet.drivers.process.fork_client import ForkServer
 from vacnet.machines.driver import UnavailableError
@@ -33,6 +34,6 @@ async def test_one_that_hangs_costs_one_start_and_no_later_one(started, tmp_path
     started._process.send_signal(signal.SIGSTOP)
     with monkeypatch.context() as impatient:
         impatient.setattr(fork_client, "ANSWER_SECONDS", 0.01)
-        with pytest.raises(UnavailableError, match="could not start a supervisor process"):
+        with wording.raises(UnavailableError, "supervisor.no-answer"):
             await started.ask(tmp_path)
     assert await started.ask(tmp_path) == NOTHING_TO_KEEP

@@ -7,9 +7,11 @@ import subprocess
 import pytest
 from msgspec.structs import replace
 
+from tests import wording
 from vacnet.config.model import Model, Target
 from vacnet.drivers.process import limits, prepare, sandbox, status
 from vacnet.drivers.process.prepare import Capabilities
+from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Spec
 
 SOMEBODY = {"uid": 4242, "gid": 4243, "groups": [4243, 4244]}
@@ -176,3 +178,19 @@ def test_the_line_gives_up_what_the_supervisor_gives_up(tmp_path, groups, word):
         f'M={tmp_path}; install -d -o 4242 -g 4243 "$M"/scratch "$M"/tmp && cd "$M"/scratch && '
     )
     assert f"setpriv --reuid=4242 --regid=4243 {word} --no-new-privs env -i " in told
+
+
+@pytest.mark.parametrize(
+    ("name", "code"),
+    [("", "process-user.not-set"), ("root", "process-user.root"), ("no-such-user", "process-user.unknown")],
+)
+def test_a_root_factory_needs_an_unprivileged_user(monkeypatch, name, code):
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    with wording.raises(UnavailableError, code):
+        prepare.choose_user(name)
+
+
+def test_missing_cgroups_and_sandbox_are_problems(tmp_path):
+    found = Capabilities(None, (), "", "there is no bwrap", tmp_path)
+    assert [problem.code for problem in found.problems] == ["cgroup.missing", "sandbox.missing"]
+    wording.check(found.describe())

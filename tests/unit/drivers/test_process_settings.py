@@ -9,9 +9,9 @@ async def test_processes_are_run_as_the_settings_say_now(tmp_path):
     driver = ProcessDriver(settings_of(f'{user}sandbox = "none"').process, tmp_path, "wn01.example.org")
     try:
         assert await driver.probe() == ""
-        assert any("sandbox is 'none'" in words for words in driver.details)
+        assert "'none'" in str(driver.details[-1])
         driver.use(settings_of(user))
         assert await driver.probe() == ""
-        assert not any("sandbox is 'none'" in words for words in driver.details)
+        assert "'none'" not in str(driver.details[-1])
     finally:
         await driver.close()

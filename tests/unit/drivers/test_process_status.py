@@ -8,6 +8,7 @@ import pytest
 from vacnet.config.sections import ProcessSettings
 from vacnet.drivers.process import processes, status
 from vacnet.drivers.process.driver import ProcessDriver
+from vacnet.machines.machine import REBOOTED
 
 PLAN = {
     "machine": "m1",
@@ -82,7 +83,7 @@ def test_a_machine_of_another_boot_is_lost_to_it_and_stays_so(tmp_path):
     folder = _folder(tmp_path, plan=PLAN, keeper=KEEPER)
     settled = status.settle(folder)
     assert settled is not None
-    assert (status.describe(settled).lost, settled.finished) == ("host rebooted", True)
+    assert (status.describe(settled).lost, settled.finished) == (REBOOTED, True)
     assert status.read_folder(folder) == settled
 
 

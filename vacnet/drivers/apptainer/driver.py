@@ -21,7 +21,6 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from msgspec import structs
 from msgspec.structs import replace
 
 from vacnet.config.model import Model, Settings
@@ -33,8 +32,8 @@ from vacnet.drivers.host import CVMFS, FUSE, GpuAllocator, gpu_options, host_dir
 from vacnet.drivers.process import processes
 from vacnet.drivers.process.driver import GUARD_SECONDS, ProcessDriver
 from vacnet.drivers.process.limits import SCRATCH, TMP, UNPACKED
-from vacnet.drivers.process.prepare import Capabilities, Command, User, marker, marker_inside, try_command
-from vacnet.drivers.process.status import EngineFolder
+from vacnet.drivers.process.plan import EngineFolder, User
+from vacnet.drivers.process.prepare import Capabilities, Command, marker, marker_inside, try_command
 from vacnet.machines.driver import MachineStatus, UnavailableError
 from vacnet.machines.spec import (
     CONSOLE,
@@ -47,6 +46,7 @@ from vacnet.machines.spec import (
     token_path,
     token_variables,
 )
+from vacnet.problems import Problem
 
 PROGRAMS = ("apptainer", "singularity")
 HOME = "/home/payload"
@@ -102,9 +102,9 @@ class ApptainerDriver(ProcessDriver):
         return capabilities
 
     @property
-    def details(self) -> tuple[str, ...]:
-        """Descriptions of how machines run on this host; empty until the first successful probe."""
-        return tuple(words for words in super().details if "sandbox" not in words)
+    def details(self) -> tuple[str | Problem, ...]:
+        """User and cgroups, without the sandbox, which containers do not need."""
+        return super().details[:2]
 
     async def _command(self, spec: Spec) -> Command:
         if repositories := spec.target.cvmfs_repositories:
@@ -137,7 +137,7 @@ class ApptainerDriver(ProcessDriver):
 
 def _without_sandbox(process: ProcessSettings) -> ProcessSettings:
     """Return process settings without a sandbox, because a container is already one."""
-    return structs.replace(process, sandbox="none")
+    return replace(process, sandbox="none")
 
 
 async def find_program(user: User | None) -> str:
@@ -148,14 +148,11 @@ async def find_program(user: User | None) -> str:
     """
     program = next(filter(None, map(shutil.which, PROGRAMS)), None)
     if program is None:
-        raise UnavailableError(
-            "Apptainer is not installed on this host; install it, or leave Apptainer targets to other hosts"
-        )
+        remedy = "install it, or leave Apptainer targets to other hosts"
+        raise UnavailableError("apptainer.not-installed", "Apptainer is not installed on this host", remedy)
     if why := await _why_no_namespaces(program, user):
-        raise UnavailableError(
-            f"Apptainer needs user namespaces, but this host does not allow them ({why}); "
-            f"{_namespace_remedy()}"
-        )
+        text = f"Apptainer needs user namespaces, but this host does not allow them ({why})"
+        raise UnavailableError("apptainer.no-namespaces", text, _namespace_remedy())
     return program
 
 
@@ -170,10 +167,10 @@ async def _why_no_namespaces(program: str, user: User | None) -> str:
     with tempfile.TemporaryDirectory() as name:  # the image, which is read only after that
         Path(name).chmod(0o755)  # noqa: ASYNC240 (a moment, and once in a factory's life)
         variables = ["-i", f"PATH={SYSTEM_PATH}", f"HOME={name}"]
-        why = await try_command(
+        stderr = await try_command(
             ["env", *variables, program, "exec", "--userns", "--containall", name, "true"], user
         )
-    return "" if _HAS_NAMESPACES in why else shorten(why)
+    return "" if _HAS_NAMESPACES in stderr else shorten(stderr)
 
 
 _NAMESPACE_SETTINGS = (
@@ -234,16 +231,16 @@ def command_of(spec: Spec, program: str, image: Path, gpus: str = "") -> Command
         "VACNET_MACHINE": spec.id,
         "VACNET_UUID": spec.uuid,
     }
-    gpu_words = []
+    gpu_arguments = []
     if gpus:
         option, variable, _ = gpu_options()
-        gpu_words = [option, "--env", f"{variable}={gpus}"]
+        gpu_arguments = [option, "--env", f"{variable}={gpus}"]
     return Command(
         engine=ApptainerDriver.name,
         arguments=[
             program,
             *("--quiet", "exec", "--userns", "--containall", "--cleanenv", "--hostname", spec.host_name),
-            *gpu_words,
+            *gpu_arguments,
             *("--home", f"{scratch}:{HOME}", "--pwd", "/tmp"),  # noqa: S108 (inside the container)
             *(word for name, value in variables.items() for word in ("--env", f"{name}={value}")),
             *(word for bind in binds for word in ("--mount", _mount(*bind))),
@@ -286,5 +283,5 @@ def _why_not_started(folder: EngineFolder) -> str:
             last = file.read(_END_BYTES).strip().split(b"\n")[-1]
     except OSError:
         return ""
-    words = " ".join(last.decode(errors="replace").split())
-    return words.removeprefix(_FATAL).strip() if words.startswith(_FATAL) else ""
+    line = " ".join(last.decode(errors="replace").split())
+    return line.removeprefix(_FATAL).strip() if line.startswith(_FATAL) else ""

@@ -29,17 +29,17 @@ import structlog
 
 from vacnet.config.model import Target
 from vacnet.config.sections import ApptainerSettings
-from vacnet.drivers.base import HangSafeReader, find_remedy, shorten
-from vacnet.drivers.docker.client import PULL_REMEDIES
-from vacnet.drivers.docker.pull import registry_of
+from vacnet.drivers.base import HangSafeReader, file_error, find_remedy, shorten
+from vacnet.drivers.docker.pull import UNTRUSTED, pull_remedies, registry_of
 from vacnet.drivers.host import CVMFS, find_repository_problem
 from vacnet.drivers.process.limits import disk_bytes
 from vacnet.machines.driver import UnavailableError
-from vacnet.record.disk_full import file_remedy
+from vacnet.problems import Problem
+from vacnet.tasks import StillRunningError, Tasks
 
 WAIT_SECONDS = 20.0
 """How long a start waits for a pull. If it waited longer, it would keep its ticket from other hosts."""
-TELL_SECONDS = 15.0
+LOG_PROGRESS_SECONDS = 15.0
 STALL_SECONDS = 600.0
 """How long a pull may write nothing. Packing an image of many gigabytes can cause a pause of minutes."""
 MB = 1_000_000
@@ -71,7 +71,7 @@ class Images:
         self.settings = settings
         self._find_file = find_file
         self._directory = directory
-        self._pulls: dict[str, asyncio.Task[None]] = {}
+        self._pulls = Tasks[str, None](_log_failure)
 
     async def path_of(self, target: Target, program: str, files: HangSafeReader) -> Path:
         """Return the file or directory of a target's image, after pulling it with `program` if necessary.
@@ -90,28 +90,18 @@ class Images:
     async def _pulled(self, image: str, program: str) -> Path:
         path = self._directory / f"{hashlib.blake2b(image.encode(), digest_size=16).hexdigest()}.sif"
         with suppress(FileNotFoundError):  # another factory or an admin may remove the file
-            if _is_whole(path):
+            if _is_complete(path):
                 os.utime(path)
                 return path
             path.unlink()
             log.info("apptainer.image-removed", file=str(path))
-        if image not in self._pulls:
-            pull = self._pull(image, path, program)
-            task = self._pulls[image] = asyncio.create_task(pull, name=f"pull {image}")
-            task.add_done_callback(lambda done: self._finish(image, done))
-        task = self._pulls[image]
-        done, _ = await asyncio.wait([task], timeout=WAIT_SECONDS)
-        if not done:
+        try:
+            await self._pulls.run(image, lambda: self._pull(image, path, program), WAIT_SECONDS)
+        except StillRunningError:
             size = await asyncio.to_thread(disk_bytes, [_part(path)])
-            raise UnavailableError(f"image {image} is being pulled: {size // MB} MB on disk so far")
-        task.result()
+            text = f"image {image} is being pulled: {size // MB} MB on disk so far"
+            raise UnavailableError("image.pulling", text) from None
         return path
-
-    def _finish(self, image: str, task: asyncio.Task[None]) -> None:
-        del self._pulls[image]
-        if not task.cancelled() and (failure := task.exception()):
-            # Waiting starts get the error, but there may be none left.
-            log.warning("apptainer.pull-failed", image=image, why=str(failure))
 
     async def _pull(self, image: str, path: Path, program: str) -> None:
         began, part = time.monotonic(), _part(path)
@@ -125,11 +115,9 @@ class Images:
             await asyncio.to_thread(_sync, made)  # otherwise a power failure could leave an empty file
             made.replace(path)
         except OSError as error:
-            words = (
-                f"image {image} cannot be pulled, because {error.filename or self._directory} cannot be used "
-                f"({error.strerror}); {file_remedy(error)}"
-            )
-            raise UnavailableError(words) from error
+            file = error.filename or self._directory
+            text = f"image {image} cannot be pulled, because {file} cannot be used"
+            raise file_error("image.pull-file-error", text, error) from error
         finally:
             await asyncio.to_thread(shutil.rmtree, part, ignore_errors=True)
         size = (await asyncio.to_thread(path.stat)).st_size
@@ -138,15 +126,15 @@ class Images:
 
     async def _run(self, image: str, part: Path, program: str) -> None:
         """Run the program that pulls the image, and log its progress now and then."""
-        words = ["pull", "--disable-cache"]
+        arguments = ["pull", "--disable-cache"]
         if registry_of(image.partition("://")[2]).startswith(_LOOPBACK):
-            words.append("--no-https")
+            arguments.append("--no-https")
         if self.settings.auth_file:
-            words += ["--authfile", self.settings.auth_file]
-        by_hand = shlex.join([program, *words, image])
+            arguments += ["--authfile", self.settings.auth_file]
+        by_hand = shlex.join([program, *arguments, image])
         pulling = await asyncio.create_subprocess_exec(
             program,
-            *words,
+            *arguments,
             str(part / "image.sif"),
             image,
             stdin=asyncio.subprocess.DEVNULL,
@@ -155,31 +143,31 @@ class Images:
             env={**os.environ, variable(program, "CACHEDIR"): str(part / "cache"), **tmpdir(program, part)},
             start_new_session=True,
         )
-        said = asyncio.create_task(_last_lines(pulling))
+        output = asyncio.create_task(_last_lines(pulling))
         try:
-            await self._follow(said, image, part)
+            await self._follow(output, image, part)
         finally:
             if pulling.returncode is None:
                 with suppress(ProcessLookupError):
                     os.killpg(pulling.pid, signal.SIGKILL)
             await pulling.wait()
         if pulling.returncode:
-            message = shorten(said.result())
-            raise UnavailableError(f"image {image} cannot be pulled: {message}; {_remedy(message, by_hand)}")
+            message = shorten(output.result())
+            remedy = find_remedy(message, _REMEDIES) or f"run `{by_hand}` to see the full error"
+            raise UnavailableError("image.pull-failed", f"image {image} cannot be pulled: {message}", remedy)
 
-    async def _follow(self, said: asyncio.Task[str], image: str, part: Path) -> None:
+    async def _follow(self, output: asyncio.Task[str], image: str, part: Path) -> None:
         size, changed = 0, time.monotonic()
-        while not (await asyncio.wait([said], timeout=TELL_SECONDS))[0]:
+        while not (await asyncio.wait([output], timeout=LOG_PROGRESS_SECONDS))[0]:
             now = await asyncio.to_thread(disk_bytes, [part])
             if now != size:
                 size, changed = now, time.monotonic()
                 log.info("apptainer.pulling", image=image, progress=f"{size // MB} MB on disk so far")
             elif time.monotonic() - changed > STALL_SECONDS:
-                words = (
-                    f"image {image} cannot be pulled: no data arrived for {STALL_SECONDS:.0f} s; check that "
-                    "this host can reach the registry"
+                text = f"image {image} cannot be pulled: no data arrived for {STALL_SECONDS:.0f} s"
+                raise UnavailableError(
+                    "image.pull-stalled", text, "check that this host can reach the registry"
                 )
-                raise UnavailableError(words)
 
     def _make_room(self, newest: Path) -> None:
         """Remove the least recently used images until the others are within the size limit."""
@@ -194,23 +182,24 @@ class Images:
 
     async def close(self) -> None:
         """Cancel all pulls. Incomplete images are removed."""
-        tasks = list(self._pulls.values())
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await self._pulls.close()
 
 
-def _why_unreadable(path: Path) -> str:
-    """Return why an image's file or directory cannot be read and what to do, or an empty string if it can."""
+def _log_failure(image: str, error: BaseException) -> None:
+    log.warning("apptainer.pull-failed", image=image, why=str(error))
+
+
+def _why_unreadable(path: Path) -> Problem | None:
     try:
         path.stat()
     except OSError as error:
         if CVMFS in path.parents and CVMFS.is_dir():
             problem = find_repository_problem(CVMFS / path.relative_to(CVMFS).parts[0])
             if problem is not None:
-                return f"{problem.text}; {problem.remedy}"
-        return f"root_image {path} cannot be read ({error.strerror}); check its path and permissions"
-    return ""
+                return problem
+        text = f"root_image {path} cannot be read ({error.strerror})"
+        return Problem("image.unreadable", text, "check its path and permissions")
+    return None
 
 
 _HEADER = struct.Struct("<32x10s70xqq")
@@ -218,7 +207,7 @@ _HEADER = struct.Struct("<32x10s70xqq")
 _MAGIC = b"SIF_MAGIC\0"
 
 
-def _is_whole(path: Path) -> bool:
+def _is_complete(path: Path) -> bool:
     """Return False if a SIF file is cut off. Every container would fail with such an image."""
     with path.open("rb") as file:
         header, size = file.read(_HEADER.size), os.fstat(file.fileno()).st_size
@@ -238,7 +227,7 @@ def _part(path: Path) -> Path:
     return path.with_suffix(".part")
 
 
-LINES_KEPT = 4096
+KEPT_BYTES = 4096
 """How many bytes to keep from the end of the program's output."""
 
 
@@ -247,7 +236,7 @@ _TRUST_REGISTRY = (
     "/usr/local/share/ca-certificates/NAME.crt and run `update-ca-certificates`; on Enterprise Linux, copy "
     "it to /etc/pki/ca-trust/source/anchors and run `update-ca-trust`"
 )
-_REMEDIES = {
+_OWN_REMEDIES = {
     "unknown authority": _TRUST_REGISTRY,
     "no space left on device|disk quota exceeded": "free some space on the state directory's disk",
     "server gave http response": (
@@ -257,29 +246,20 @@ _REMEDIES = {
     "executable file not found": "install the program named in this message",
 }
 """Remedies for Apptainer where those for Docker do not help."""
-_OWN_WORDS = {
-    "[runtimes.docker]": "[runtimes.apptainer]",
-    "~/.docker/config.json": "~/.apptainer/docker-config.json",
-    "the engine's proxy": "the factory's proxy",
-    PULL_REMEDIES["x509|certificate"]: _TRUST_REGISTRY,
+_REMEDIES = {
+    **_OWN_REMEDIES,  # first, so that they are tried first
+    **pull_remedies("[runtimes.apptainer]", "~/.apptainer/docker-config.json", "factory"),
+    **_OWN_REMEDIES,  # and again, to replace Docker's remedies for the same patterns
+    UNTRUSTED: _TRUST_REGISTRY,
 }
-"""Replacements that turn a remedy for Docker into one for Apptainer."""
-
-
-def _remedy(message: str, by_hand: str) -> str:
-    remedy = find_remedy(message, _REMEDIES) or find_remedy(message, PULL_REMEDIES)
-    remedy = remedy or f"run `{by_hand}` to see the full error"
-    for dockers, own in _OWN_WORDS.items():
-        remedy = remedy.replace(dockers, own)
-    return remedy
 
 
 async def _last_lines(process: asyncio.subprocess.Process) -> str:
     """Read the output of a program until it ends, and return the last line that explains the error."""
     assert process.stderr is not None  # noqa: S101 (it is a pipe)
     kept = b""
-    while said := await process.stderr.read(LINES_KEPT):
-        kept = (kept + said)[-LINES_KEPT:]
+    while chunk := await process.stderr.read(KEPT_BYTES):
+        kept = (kept + chunk)[-KEPT_BYTES:]
     lines = [line for line in kept.decode(errors="replace").splitlines() if line.strip()]
     fatal = [line.partition("FATAL:")[2] for line in lines if "FATAL:" in line]
     return " ".join((fatal or lines or ["apptainer gave no reason"])[-1].split())

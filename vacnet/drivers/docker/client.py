@@ -6,9 +6,9 @@ returned an error, and `AwayError` if it did not answer, so that the result is u
 The event stream reports the end of a container within milliseconds. If the engine stops, the stream ends, and
 events are lost until it is open again. So both the loss and the new connection are reported as events too.
 
-Sources of the messages in `START_REMEDIES` and `PULL_REMEDIES`: Docker 20.10 to 29; containerd, whose image
-store newer versions use; the "Errors" of registries (OCI distribution specification). Source for events:
-Docker Engine API, "Monitor events".
+Sources of the messages in `START_REMEDIES` and `pull.pull_remedies`: Docker 20.10 to 29; containerd, whose
+image store newer versions use; the "Errors" of registries (OCI distribution specification). Source for
+events: Docker Engine API, "Monitor events".
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from vacnet.drivers.base import AwayError, RefusalError, ThreadPool, find_remedy, is_installed
-from vacnet.drivers.engine import FACTORY_LABEL, machine_of
+from vacnet.drivers.base import FACTORY_LABEL, AwayError, RefusalError, ThreadPool, is_installed, machine_of
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -93,8 +93,8 @@ class Client:
             async with asyncio.timeout(seconds):
                 return await threads.run(lambda: self._put(question))
         except TimeoutError:
-            words = f"the engine at {self.path} did not answer within {seconds:g} s; {_see_log(self.path)}"
-            raise AwayError(words) from None
+            text = f"the engine at {self.path} did not answer within {seconds:g} s"
+            raise AwayError("docker.timeout", text, _see_log(self.path)) from None
 
     async def probe(self, question: Callable[[Api], T]) -> T:
         """Send a request to an engine that may not be running.
@@ -105,9 +105,8 @@ class Client:
         try:
             return await self.ask(question, self.timeouts.probe_seconds)
         except RefusalError as refusal:
-            raise UnavailableError(
-                f"the engine at {self.path} refused the request: {refusal.message}; {_see_log(self.path)}"
-            ) from refusal
+            text = f"the engine at {self.path} refused the request: {refusal.message}"
+            raise UnavailableError("docker.refused", text, _see_log(self.path)) from refusal
 
     def _put(self, question: Callable[[Api], T]) -> T:
         try:
@@ -124,10 +123,10 @@ class Client:
 
         return Api(self.address, pause_seconds)
 
-    def translate(self, error: Exception, silent: str = "") -> Exception:
+    def translate(self, error: Exception, silent: Problem | None = None) -> Exception:
         """Convert an error of the library to one of our two. Return any other error unchanged.
 
-        `silent` is the message if the engine stops answering, for requests where something else may be the
+        `silent` is the problem if the engine stops answering, for requests where something else may be the
         reason.
         """
         from docker.errors import APIError, DockerException  # late: see `open`
@@ -137,13 +136,12 @@ class Client:
         if isinstance(error, APIError) and error.status_code is not None:
             return RefusalError(error.status_code, str(error.explanation or error))
         if any(isinstance(cause, ReadTimeout | ReadTimeoutError) for cause in _causes(error)):
-            return AwayError(silent or f"the engine at {self.path} stopped answering; {_see_log(self.path)}")
+            text = f"the engine at {self.path} stopped answering"
+            return AwayError(silent or Problem("docker.silent", text, _see_log(self.path)))
         if isinstance(error, DockerException | RequestException | HTTPError | OSError):
             numbers = (cause.errno for cause in _causes(error) if isinstance(cause, OSError) and cause.errno)
-            number = next(numbers, 0)
-            words = _explain_error(number, self.path)
-            away = AwayError(words.format(error=_first_words(error)[:200], **_commands(self.path)))
-            away.not_installed = words is _NOT_INSTALLED
+            away = AwayError(_explain_error(next(numbers, 0), self.path, _root_message(error)[:200]))
+            away.not_installed = away.problem.code == "docker.not-installed"
             return away
         return error
 
@@ -156,43 +154,55 @@ class Client:
 
 
 RESTART = "restart the engine (restarting Docker stops its containers unless live-restore is set)"
-_INVALID = "the engine at {path} gave no valid answer ({error}); see the engine's log ({log})"
-_NOT_INSTALLED = (
-    "the engine's socket {path} does not exist, and neither Docker nor Podman was found on this host; "
-    "install one of them, or leave container targets to other hosts"
-)
-_USE_PODMAN = "run {enable_podman}, set socket in [runtimes.docker] to {podman}, and restart the factory"
-_ONLY_PODMAN = f"Docker's socket {{path}} does not exist, because this host has Podman instead; {_USE_PODMAN}"
-_NOT_IN_GROUP = (
-    "user {user} lacks permission to use {path}; if the factory runs as this user, add the user to the "
-    "group that owns the socket (`usermod -aG docker {user}`), and restart the factory"
-)
-_NOT_OWN_PODMAN = (
-    "user {user} lacks permission to use {path}; a factory run by {user} needs {user}'s own Podman: "
-    f"{_USE_PODMAN}"
-)
-_UNREACHED = {
-    errno.ENOENT: (
-        "the engine's socket {path} does not exist; start the engine with {start}, or correct the "
-        "socket setting in [runtimes.docker] and restart the factory"
-    ),
-    errno.ECONNREFUSED: "no engine is listening on {path}; start the engine with {start}",
-}
+RESTART_IF_PERSISTS = f"if this persists, {RESTART}"
 
 
-def _explain_error(number: int, path: str) -> str:
-    """Return the message for an error number. For a missing socket, it depends on what is installed."""
+def _explain_error(number: int, path: str, message: str) -> Problem:
+    """Explain the error number of a failed request. For a missing socket, check what is installed."""
     if number in {errno.EACCES, errno.EPERM}:
-        return _NOT_OWN_PODMAN if _is_podman(path) else _NOT_IN_GROUP
+        return _no_permission(path)
     if number == errno.ENOENT and not is_installed("dockerd"):
         if not is_installed("podman"):
-            return _NOT_INSTALLED
+            return Problem(
+                "docker.not-installed",
+                f"the engine's socket {path} does not exist, and neither Docker nor Podman was found on "
+                "this host",
+                "install one of them, or leave container targets to other hosts",
+            )
         if not _is_podman(path):
-            return _ONLY_PODMAN
-    return _UNREACHED.get(number, _INVALID)
+            text = f"Docker's socket {path} does not exist, because this host has Podman instead"
+            return Problem("docker.only-podman", text, _use_own_podman())
+    arguments = _ENABLE_PODMAN if _is_podman(path) else "start docker"
+    start = f"start the engine with {_command('systemctl', arguments, _socket_owner(path))}"
+    if number == errno.ENOENT:
+        remedy = f"{start}, or correct the socket setting in [runtimes.docker] and restart the factory"
+        return Problem("docker.no-socket", f"the engine's socket {path} does not exist", remedy)
+    if number == errno.ECONNREFUSED:
+        return Problem("docker.not-listening", f"no engine is listening on {path}", start)
+    text = f"the engine at {path} gave no valid answer ({message})"
+    return Problem("docker.invalid-answer", text, _see_log(path))
 
 
-_OF_USER = re.compile(r"/run/user/(\d+)/")
+def _no_permission(path: str) -> Problem:
+    user = _user_name(os.geteuid())
+    remedy = (
+        "if the factory runs as this user, add the user to the group that owns the socket "
+        f"(`usermod -aG docker {user}`), and restart the factory"
+    )
+    if _is_podman(path):
+        remedy = f"a factory run by {user} needs {user}'s own Podman: {_use_own_podman()}"
+    return Problem("docker.permission", f"user {user} lacks permission to use {path}", remedy)
+
+
+def _use_own_podman() -> str:
+    uid = os.geteuid()
+    socket = f"unix:///run/user/{uid}/podman/podman.sock" if uid else "unix:///run/podman/podman.sock"
+    enable = _command("systemctl", _ENABLE_PODMAN, uid)
+    return f"run {enable}, set socket in [runtimes.docker] to {socket}, and restart the factory"
+
+
+_ENABLE_PODMAN = "enable --now podman.socket"
+_USER_SOCKET = re.compile(r"/run/user/(\d+)/")
 
 
 def _is_podman(path: str) -> bool:
@@ -200,24 +210,15 @@ def _is_podman(path: str) -> bool:
     return "podman" in os.path.realpath(path)
 
 
-def _commands(path: str) -> dict[str, str]:
-    """Return commands for the engine at a socket. Its path shows which engine it is, and of which user."""
-    found = _OF_USER.match(path)
-    owner, uid = int(found[1]) if found else 0, os.geteuid()
-    start, unit = ("enable --now podman.socket", "podman") if _is_podman(path) else ("start docker", "docker")
-    return {
-        "path": path,
-        "user": _user_name(uid),
-        "start": _command("systemctl", start, owner),
-        "log": _command("journalctl", f"-u {unit}", owner),
-        "podman": f"unix:///run/user/{uid}/podman/podman.sock" if uid else "unix:///run/podman/podman.sock",
-        "enable_podman": _command("systemctl", "enable --now podman.socket", uid),
-    }
+def _socket_owner(path: str) -> int:
+    """Return the uid of the user whose engine listens at a socket; 0 for the host's own."""
+    found = _USER_SOCKET.match(path)
+    return int(found[1]) if found else 0
 
 
-def _command(program: str, words: str, uid: int) -> str:
+def _command(program: str, arguments: str, uid: int) -> str:
     """Return a command for a service of the host (`uid` 0), or of a user, who has to run it."""
-    return f"`{program} --user {words}` as user {_user_name(uid)}" if uid else f"`{program} {words}`"
+    return f"`{program} --user {arguments}` as user {_user_name(uid)}" if uid else f"`{program} {arguments}`"
 
 
 def _user_name(uid: int) -> str:
@@ -228,7 +229,8 @@ def _user_name(uid: int) -> str:
 
 
 def _see_log(path: str) -> str:
-    return f"see the engine's log ({_commands(path)['log']})"
+    unit = "podman" if _is_podman(path) else "docker"
+    return f"see the engine's log ({_command('journalctl', f'-u {unit}', _socket_owner(path))})"
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
@@ -243,7 +245,7 @@ def _causes(error: BaseException) -> Iterator[BaseException]:
             waiting += [cause.__cause__, cause.__context__, *cause.args]
 
 
-def _first_words(error: BaseException) -> str:
+def _root_message(error: BaseException) -> str:
     """Return the message of the original error. Errors that wrap others show them as Python code."""
     for cause in _causes(error):
         if not any(isinstance(part, BaseException) for part in cause.args):
@@ -256,6 +258,14 @@ def name_is_taken(refusal: RefusalError) -> bool:
     return refusal.code == CONFLICT or "is already in use" in refusal.message
 
 
+def rate_limit_remedy(section: str) -> str:
+    return (
+        f"wait until the registry's rate limit allows more requests, or set auth_file in {section} to a file "
+        "with credentials for this registry"
+    )
+
+
+RATE_LIMITED = "toomanyrequests|too many requests|rate limit"
 START_REMEDIES = {
     "no space left on device|disk quota exceeded": (
         "free some space on the engine's disk (`docker system df` or `podman system df` shows disk usage)"
@@ -283,66 +293,8 @@ START_REMEDIES = {
         "`podman system prune` on this host, add `--filter label!=vacnet.factory` to spare "
         "vacnet's containers"
     ),
-    "toomanyrequests|too many requests|rate limit": (
-        "wait until the registry's rate limit allows more requests, or set auth_file in [runtimes.docker] to "
-        "a file with credentials for this registry"
-    ),
+    RATE_LIMITED: rate_limit_remedy("[runtimes.docker]"),
 }
-
-_WRONG_LOGIN = "(incorrect|invalid|wrong) (username|user name|password|credentials)|authentication failed"
-_DENIED = "unauthorized|authentication required|access denied|denied:|no basic auth|forbidden"
-_UNKNOWN = "manifest.* unknown|not found|no such image|does not exist"
-
-PULL_REMEDIES = {
-    **START_REMEDIES,
-    "no matching manifest|does not match the specified platform": (
-        "the image was built for another processor architecture; set a different root_image, or leave the "
-        "target to other hosts"
-    ),
-    _WRONG_LOGIN: (
-        "correct the credentials for this registry in the auth_file set in [runtimes.docker] or, if none is "
-        "set, in the factory user's ~/.docker/config.json"
-    ),
-    _DENIED: (
-        "check the image name; if the image is not public, set auth_file in [runtimes.docker] to a "
-        "file with credentials for this registry"
-    ),
-    "schema version 1|prettyjws": (
-        "the image is in a format that engines no longer support; rebuild and push it with a current version "
-        "of Docker or Podman, or ask its publisher to do so"
-    ),
-    r"5\d\d (internal server error|bad gateway|service unavailable|gateway time)": (
-        "the registry is failing; if this persists, tell its admins"
-    ),
-    _UNKNOWN: "check the name and tag in root_image",
-    "server gave http response": (
-        "let the engine use plain HTTP for this registry: add it to insecure-registries in "
-        "/etc/docker/daemon.json and run `systemctl reload docker`, or set `insecure = true` for it in "
-        "Podman's registries.conf"
-    ),
-    "certificate has expired": (
-        "check this host's clock with `timedatectl`; if it is right, tell the registry's admins"
-    ),
-    "certificate is (not )?valid for|contain any ip sans": (
-        "the registry's certificate is for another name; in root_image, use a name that the certificate "
-        "covers"
-    ),
-    "x509|certificate": (
-        "make the engine trust the registry (put the registry's CA certificate in "
-        "/etc/docker/certs.d/REGISTRY/ca.crt)"
-    ),
-    "no such host|timeout|connection refused|no route|unreachable|dial tcp|request canceled|eof": (
-        "check that this host can reach the registry (network, DNS and the engine's proxy settings)"
-    ),
-}
-
-
-def is_withdrawn(message: str) -> bool:
-    """Return True if a pull failed because the registry does not have the image, or refuses it to us."""
-    return find_remedy(message, PULL_REMEDIES) in {
-        PULL_REMEDIES[pattern] for pattern in (_WRONG_LOGIN, _DENIED, _UNKNOWN)
-    }
-
 
 SILENCE_SECONDS = 300.0
 """After how long without events to reopen the stream, since a frozen engine looks like an idle one."""

@@ -11,7 +11,7 @@ import os
 import shutil
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -54,6 +54,7 @@ from vacnet.drivers.host import CVMFS, GpuAllocator
 from vacnet.machines.driver import MachineStatus, UnavailableError, Usage
 from vacnet.machines.lifecycle import PAUSE_SECONDS
 from vacnet.machines.spec import Spec
+from vacnet.problems import Problem
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -179,9 +180,8 @@ class DockerDriver(EngineDriver[Container]):
             except RefusalError as refusal:
                 # A container that has ended needs no signal. A paused one gets it when it is resumed.
                 if refusal.code not in {NO_SUCH, CONFLICT}:
-                    raise UnavailableError(
-                        f"cannot send {signal} to {container}: {refusal.message}"
-                    ) from refusal
+                    text = f"cannot send {signal} to {container}: {refusal.message}"
+                    raise UnavailableError("container.cannot-signal", text) from refusal
                 with suppress(RefusalError):
                     await self._client.ask(lambda api: api.unpause(container.id))
             else:
@@ -194,8 +194,8 @@ class DockerDriver(EngineDriver[Container]):
             UnavailableError: it does not.
         """
         if container.id in self._containers.unresponsive:
-            words = f"the engine is not answering requests for {container}, so {UNRESPONSIVE}"
-            raise UnavailableError(words)
+            text = f"the engine is not answering requests for {container}, so {UNRESPONSIVE.text}"
+            raise UnavailableError(UNRESPONSIVE.code, text, UNRESPONSIVE.remedy)
         self._containers.invalidate(container.id)  # if it hangs now, the next look finds that out
 
     async def _is_running(self, container: Container) -> bool:
@@ -385,7 +385,7 @@ class DockerDriver(EngineDriver[Container]):
         """Close threads and connections. Containers keep running."""
         await super().close()
         self._events.close()
-        self._pulls.close()
+        await self._pulls.close()
         self._client.close()
 
 
@@ -397,18 +397,20 @@ def describe_engine(info: Mapping[str, Any]) -> str:
     """Describe an engine, and the limits that it cannot enforce."""
     version, driver = info.get("ServerVersion", "?"), info.get("Driver", "?")
     missing = [_LIMITS[key] for key in _LIMITS if info.get(key) is False]
-    words = f"; the kernel does not enforce limits on {', '.join(missing)}" if missing else ""
+    unenforced = f"; the kernel does not enforce limits on {', '.join(missing)}" if missing else ""
     cgroup = f"cgroup v{info.get('CgroupVersion', '1')} ({info.get('CgroupDriver', '?')} driver)"
-    return f"version {version}, storage driver {driver}, {cgroup}{words}"
+    return f"version {version}, storage driver {driver}, {cgroup}{unenforced}"
+
+
+async def find_engine_problem(settings: DockerSettings) -> Problem | None:
+    """Return why the engine does not answer, or None if it does."""
+    with closing(Client(settings.socket)) as client:
+        try:
+            await client.probe(lambda api: api.ping())
+        except UnavailableError as error:
+            return error.problem
+    return None
 
 
 async def why_no_engine(settings: DockerSettings) -> str:
-    """Return why the engine does not answer and what to do, or an empty string if it does."""
-    client = Client(settings.socket)
-    try:
-        await client.probe(lambda api: api.ping())
-    except UnavailableError as error:
-        return str(error)
-    finally:
-        client.close()
-    return ""
+    return str(await find_engine_problem(settings) or "")

@@ -28,7 +28,8 @@ import msgspec
 from vacnet.drivers.docker.status import Container
 from vacnet.machines import directory
 from vacnet.machines.spec import CONSOLE
-from vacnet.record.disk_full import explain
+from vacnet.problems import ProblemError
+from vacnet.record.disk_full import file_remedy
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -49,7 +50,7 @@ _FULL_BYTES = directory.LOG_BYTES_MAX - 2 * PIECE_BYTES
 """Leaves room for a piece, which is less than twice `PIECE_BYTES`, because an entry has at most 16 KiB."""
 
 
-class CopyError(Exception):
+class CopyError(ProblemError):
     """The copy cannot be written. The reason is on this host, not in the engine."""
 
 
@@ -109,7 +110,9 @@ class ConsoleLogs:
                     try:
                         _append(home / CONSOLE, piece, position.at)
                     except OSError as error:
-                        raise CopyError(explain(error)) from error
+                        raise CopyError(
+                            "console.not-written", str(error.strerror), file_remedy(error)
+                        ) from error
 
     def drop(self, machine_id: str) -> None:
         """Forget a machine."""

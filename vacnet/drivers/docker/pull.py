@@ -23,6 +23,7 @@ import subprocess
 import time
 from base64 import b64decode
 from collections.abc import Collection, Mapping
+from contextlib import closing
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -32,20 +33,22 @@ import structlog
 
 from vacnet.config.sections import DockerSettings, PullPolicy
 from vacnet.config.text import decode_text
-from vacnet.drivers.base import RefusalError, ThreadPool, find_remedy, shorten
-from vacnet.drivers.docker.client import PULL_REMEDIES, Client, is_withdrawn
+from vacnet.drivers.base import RefusalError, ThreadPool, find_pattern, shorten
+from vacnet.drivers.docker.client import RATE_LIMITED, START_REMEDIES, Client, rate_limit_remedy
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
+from vacnet.tasks import StillRunningError, Tasks
 
 MB = 1_000_000
 REFRESH_SECONDS = 60.0
 """How long to wait after a registry did not answer, because each new attempt may delay a start by 20 s."""
 STALL_SECONDS = 180.0
 """How long a pull may report nothing. Extracting a large layer on a slow disk can take a minute or two."""
-TELL_SECONDS = 15.0
+LOG_PROGRESS_SECONDS = 15.0
 THREADS = 2
 """How many images to pull at once. Engines already download three layers of each image in parallel."""
 REGISTRY_SECONDS = 15.0
-"""How long `missing_images` waits for a registry, which usually takes a second or two."""
+"""How long `find_missing_images` waits for a registry, which usually takes a second or two."""
 _DOWNLOADED = frozenset({"Download complete", "Pull complete", "Verifying Checksum", "Extracting"})
 
 log = structlog.get_logger(__name__)
@@ -60,7 +63,7 @@ class PullProgress(msgspec.Struct):
 
     failure: str = ""
     """The engine's error message if the pull failed."""
-    _here: dict[str, int] = msgspec.field(default_factory=dict)
+    _downloaded: dict[str, int] = msgspec.field(default_factory=dict)
     _sizes: dict[str, int] = msgspec.field(default_factory=dict)
 
     def add(self, line: Mapping[str, Any]) -> None:
@@ -70,32 +73,87 @@ class PullProgress(msgspec.Struct):
         layer, detail, status = str(line.get("id")), line.get("progressDetail"), str(line.get("status"))
         if status == "Downloading" and isinstance(detail, Mapping):
             current, total = detail.get("current"), detail.get("total")
-            self._here[layer] = current if isinstance(current, int) else 0
-            self._sizes[layer] = max(total if isinstance(total, int) else 0, self._here[layer])
+            self._downloaded[layer] = current if isinstance(current, int) else 0
+            self._sizes[layer] = max(total if isinstance(total, int) else 0, self._downloaded[layer])
         elif status in _DOWNLOADED and layer in self._sizes:
-            self._here[layer] = self._sizes[layer]
+            self._downloaded[layer] = self._sizes[layer]
 
     @property
-    def bytes_here(self) -> int:
+    def downloaded_bytes(self) -> int:
         """The number of bytes downloaded so far."""
-        return sum(self._here.values())
+        return sum(self._downloaded.values())
 
     def __str__(self) -> str:
         """Describe the progress."""
         if not self._sizes:
             return "no progress reported yet"
         total = sum(self._sizes.values()) // MB
-        return f"{self.bytes_here // MB} of {total} MB downloaded" if total else "less than 1 MB downloaded"
+        return (
+            f"{self.downloaded_bytes // MB} of {total} MB downloaded"
+            if total
+            else "less than 1 MB downloaded"
+        )
 
 
-_NEVER_PULLED = (
-    'image {image} is not on this host, and pull_policy in [runtimes.docker] is "never"; pull the image by '
-    'hand, or set pull_policy to "missing"'
-)
+_WRONG_LOGIN = "(incorrect|invalid|wrong) (username|user name|password|credentials)|authentication failed"
+_DENIED = "unauthorized|authentication required|access denied|denied:|no basic auth|forbidden"
+_UNKNOWN = "manifest.* unknown|not found|no such image|does not exist"
+UNTRUSTED = "x509|certificate"
 
 
-class WithdrawnError(UnavailableError):
-    """The registry answered, but it does not have the image or refuses it to us."""
+def pull_remedies(section: str, own_file: str, puller: str) -> dict[str, str]:
+    """Return remedies for failed pulls, by a pattern that matches the message.
+
+    `section` has the setting `auth_file`, `own_file` is its default, and `puller` contacts the registry.
+    """
+    return {
+        **START_REMEDIES,
+        RATE_LIMITED: rate_limit_remedy(section),
+        "no matching manifest|does not match the specified platform": (
+            "the image was built for another processor architecture; set a different root_image, or leave "
+            "the target to other hosts"
+        ),
+        _WRONG_LOGIN: (
+            f"correct the credentials for this registry in the auth_file set in {section} or, if none is "
+            f"set, in the factory user's {own_file}"
+        ),
+        _DENIED: (
+            f"check the image name; if the image is not public, set auth_file in {section} to a "
+            "file with credentials for this registry"
+        ),
+        "schema version 1|prettyjws": (
+            "the image is in a format that engines no longer support; rebuild and push it with a current "
+            "version of Docker or Podman, or ask its publisher to do so"
+        ),
+        r"5\d\d (internal server error|bad gateway|service unavailable|gateway time)": (
+            "the registry is failing; if this persists, tell its admins"
+        ),
+        _UNKNOWN: "check the name and tag in root_image",
+        "server gave http response": (
+            "let the engine use plain HTTP for this registry: add it to insecure-registries in "
+            "/etc/docker/daemon.json and run `systemctl reload docker`, or set `insecure = true` for it in "
+            "Podman's registries.conf"
+        ),
+        "certificate has expired": (
+            "check this host's clock with `timedatectl`; if it is right, tell the registry's admins"
+        ),
+        "certificate is (not )?valid for|contain any ip sans": (
+            "the registry's certificate is for another name; in root_image, use a name that the certificate "
+            "covers"
+        ),
+        UNTRUSTED: (
+            "make the engine trust the registry (put the registry's CA certificate in "
+            "/etc/docker/certs.d/REGISTRY/ca.crt)"
+        ),
+        "no such host|timeout|connection refused|no route|unreachable|dial tcp|request canceled|eof": (
+            f"check that this host can reach the registry (network, DNS and the {puller}'s proxy settings)"
+        ),
+    }
+
+
+_REMEDIES = pull_remedies("[runtimes.docker]", "~/.docker/config.json", "engine")
+_WITHDRAWN = "image.withdrawn"
+"""The code if the registry answered, but does not have the image or refuses it to us."""
 
 
 class Pulls:
@@ -106,7 +164,7 @@ class Pulls:
         self.settings = settings
         self._client = client
         self._threads = ThreadPool("docker-pull", THREADS)
-        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._tasks = Tasks[str, None](_log_failure)
         self._progress: dict[str, PullProgress] = {}
         self._next_refresh = dict[str, float]()
         """By image, when to look for a newer version again after its registry did not answer (monotonic)."""
@@ -121,10 +179,10 @@ class Pulls:
             return
         try:
             await self.ensure(image)
-        except WithdrawnError:
-            raise
-        except UnavailableError:
-            is_arriving = image in self._progress and self._progress[image].bytes_here > 0
+        except UnavailableError as error:
+            if error.problem.code == _WITHDRAWN:
+                raise
+            is_arriving = image in self._progress and self._progress[image].downloaded_bytes > 0
             if is_arriving or await self._client.ask(lambda api: api.image(image)) is None:
                 raise
             self._next_refresh[image] = time.monotonic() + REFRESH_SECONDS
@@ -136,25 +194,15 @@ class Pulls:
             UnavailableError: the image cannot be pulled, or is not here yet. The message says why.
         """
         if self.settings.pull_policy is PullPolicy.NEVER:
-            raise UnavailableError(_NEVER_PULLED.format(image=image))
+            raise UnavailableError(_never_pulled(image))
         if is_digest(image) and await self._client.ask(lambda api: api.images(image, quiet=True)):
             return
-        if image not in self._tasks:
-            task = self._tasks[image] = asyncio.create_task(self._pull(image), name=f"pull {image}")
-            task.add_done_callback(lambda done: self._finish(image, done))
-        task = self._tasks[image]
-        done, _ = await asyncio.wait([task], timeout=self._client.timeouts.pull_seconds)
-        if not done:
+        try:
+            await self._tasks.run(image, lambda: self._pull(image), self._client.timeouts.pull_seconds)
+        except StillRunningError:
             progress = self._progress.get(image, PullProgress())
-            raise UnavailableError(f"image {image} is being pulled from {registry_of(image)}: {progress}")
-        task.result()
-
-    def _finish(self, image: str, task: asyncio.Task[None]) -> None:
-        del self._tasks[image]
-        self._progress.pop(image, None)
-        if not task.cancelled() and (failure := task.exception()):
-            # Waiting starts get the error, but there may be none left.
-            log.warning("docker.pull-failed", image=image, why=str(failure))
+            text = f"image {image} is being pulled from {registry_of(image)}: {progress}"
+            raise UnavailableError("image.pulling", text) from None
 
     async def _pull(self, image: str) -> None:
         began = time.monotonic()
@@ -163,11 +211,13 @@ class Pulls:
         try:
             await self._threads.run(lambda: self._follow(image, progress))
         except RefusalError as refusal:
-            raise pull_failure(image, refusal.message) from refusal
+            raise UnavailableError(pull_failure(image, refusal.message)) from refusal
+        finally:
+            del self._progress[image]
         if progress.failure:
-            raise pull_failure(image, progress.failure)
+            raise UnavailableError(pull_failure(image, progress.failure))
         seconds = round(time.monotonic() - began, 1)
-        log.info("docker.pulled", image=image, seconds=seconds, bytes=progress.bytes_here)
+        log.info("docker.pulled", image=image, seconds=seconds, bytes=progress.downloaded_bytes)
 
     def _follow(self, image: str, progress: PullProgress) -> None:
         """Pull an image in this thread, and log the progress now and then."""
@@ -177,50 +227,62 @@ class Pulls:
         try:
             for line in self._client.open(STALL_SECONDS).pull_lines(image, credentials):
                 progress.add(line)
-                if time.monotonic() - logged >= TELL_SECONDS:
+                if time.monotonic() - logged >= LOG_PROGRESS_SECONDS:
                     logged = time.monotonic()
                     log.info("docker.pulling", image=image, progress=str(progress))
         except Exception as error:
-            silent = (
+            silent = Problem(
+                "image.pull-stalled",
                 f"image {image} cannot be pulled from {registry}: the engine reported no progress for "
-                f"{STALL_SECONDS:g} s; check that this host can reach the registry, and see the engine's log"
+                f"{STALL_SECONDS:g} s",
+                "check that this host can reach the registry, and see the engine's log",
             )
             raise self._client.translate(error, silent) from error
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """Stop waiting for pulls. The engine cancels a pull when its client disconnects."""
-        for task in self._tasks.values():
-            task.cancel()
+        await self._tasks.close()
         self._threads.close()
 
 
-def pull_failure(image: str, message: str) -> UnavailableError:
-    """Return the error for an image that cannot be pulled, including what to do."""
+def _log_failure(image: str, error: BaseException) -> None:
+    log.warning("docker.pull-failed", image=image, why=str(error))
+
+
+def _never_pulled(image: str) -> Problem:
+    text = f'image {image} is not on this host, and pull_policy in [runtimes.docker] is "never"'
+    return Problem("image.never-pulled", text, 'pull the image by hand, or set pull_policy to "missing"')
+
+
+def pull_failure(image: str, message: str) -> Problem:
+    """Explain the engine's message about an image that cannot be pulled."""
     message = shorten(message)
-    remedy = find_remedy(message, PULL_REMEDIES) or "see the engine's log"
-    error = WithdrawnError if is_withdrawn(message) else UnavailableError
-    return error(f"image {image} cannot be pulled from {registry_of(image)}: {message}; {remedy}")
+    pattern = find_pattern(message, _REMEDIES)
+    return Problem(
+        _WITHDRAWN if pattern in {_WRONG_LOGIN, _DENIED, _UNKNOWN} else "image.pull-failed",
+        f"image {image} cannot be pulled from {registry_of(image)}: {message}",
+        _REMEDIES.get(pattern, "see the engine's log"),
+    )
 
 
-async def missing_images(settings: DockerSettings, root_images: Collection[str]) -> Mapping[str, str]:
+async def find_missing_images(
+    settings: DockerSettings, root_images: Collection[str]
+) -> Mapping[str, Problem]:
     """Return the images that machines could not get now, each with the reason. Nothing is pulled."""
-    client = Client(settings.socket)
-    try:
+    with closing(Client(settings.socket)) as client:
         reasons = await asyncio.gather(*(_why_missing(client, settings, image) for image in root_images))
-    finally:
-        client.close()
     return {image: reason for image, reason in zip(root_images, reasons, strict=True) if reason}
 
 
-async def _why_missing(client: Client, settings: DockerSettings, root_image: str) -> str:
+async def _why_missing(client: Client, settings: DockerSettings, root_image: str) -> Problem | None:
     image = reference_of(root_image)
     registry = registry_of(image)
     try:
         here = await client.ask(lambda api: api.image(image)) is not None
         if here and settings.pull_policy is not PullPolicy.ALWAYS:
-            return ""
+            return None
         if settings.pull_policy is PullPolicy.NEVER:
-            return _NEVER_PULLED.format(image=image)
+            return _never_pulled(image)
         # The engine asks the registry: "Get image information from the registry" of its API.
         await client.ask(
             lambda api: api.inspect_distribution(
@@ -229,11 +291,11 @@ async def _why_missing(client: Client, settings: DockerSettings, root_image: str
             REGISTRY_SECONDS,
         )
     except UnavailableError as error:
-        return str(error)
+        return error.problem
     except RefusalError as refusal:
         # Podman does not support this request, which does not mean that the image is missing.
-        return "" if "page not found" in refusal.message else str(pull_failure(image, refusal.message))
-    return ""
+        return None if "page not found" in refusal.message else pull_failure(image, refusal.message)
+    return None
 
 
 DEFAULT_REGISTRY = "docker.io"
@@ -292,12 +354,13 @@ def _read(file: str, source: str) -> Mapping[str, object]:
         with open(file, "rb") as opened:  # noqa: PTH123 (a setting is a string)
             config = json.loads(decode_text(opened.read(FILE_BYTES_MAX)).strip() or "{}")
     except OSError as error:
-        raise UnavailableError(f"{source} cannot be read ({error.strerror}): {expected}") from error
+        text = f"{source} cannot be read ({error.strerror})"
+        raise UnavailableError("auth-file.unreadable", text, expected) from error
     except ValueError as error:
         where = f" (line {error.lineno})" if isinstance(error, json.JSONDecodeError) else ""
-        raise UnavailableError(f"{source} is not valid JSON{where}: {expected}") from None
+        raise UnavailableError("auth-file.not-json", f"{source} is not valid JSON{where}", expected) from None
     if not isinstance(config, dict):
-        raise UnavailableError(f"{source} does not contain a JSON object: {expected}")
+        raise UnavailableError("auth-file.not-object", f"{source} does not contain a JSON object", expected)
     return config
 
 
@@ -315,8 +378,9 @@ def _from_file(config: Mapping[str, object], registry: str, source: str) -> Cred
         user, colon, password = "", "", ""
     if not colon:
         raise UnavailableError(
-            f"the `auth` entry for {registry} in {source} does not contain a user name and password; "
-            "expected the output of `printf %s 'USER:PASSWORD' | base64 -w0`"
+            "auth-file.bad-entry",
+            f"the `auth` entry for {registry} in {source} does not contain a user name and password",
+            "expected the output of `printf %s 'USER:PASSWORD' | base64 -w0`",
         )
     return {"username": user, "password": password, "serveraddress": registry}
 
@@ -325,9 +389,10 @@ def _from_helper(helper: str, key: str, source: str) -> Credentials:
     program = shutil.which(HELPER + helper)
     if program is None:
         raise UnavailableError(
+            "auth-file.no-helper",
             f"{source} says to get the credentials for {key} from {HELPER}{helper}, which is not in the "
-            "factory's PATH; install it, or set auth_file in [runtimes.docker] to a file that contains the "
-            "credentials"
+            "factory's PATH",
+            "install it, or set auth_file in [runtimes.docker] to a file that contains the credentials",
         )
     try:
         ran = subprocess.run(  # noqa: S603 (an admin's own program)
@@ -354,7 +419,8 @@ def _from_helper(helper: str, key: str, source: str) -> Credentials:
 
 def _no_credentials(program: str, key: str, why: str) -> UnavailableError:
     remedy = f"run `echo {key} | {quote(program)} get` as the factory's user to see what is wrong"
-    return UnavailableError(f"{program} did not provide credentials for {key}: {why}; {remedy}")
+    text = f"{program} did not provide credentials for {key}: {why}"
+    return UnavailableError("auth-file.helper-failed", text, remedy)
 
 
 def _host(address: str) -> str:
@@ -366,3 +432,7 @@ def _host(address: str) -> str:
 def _table(values: Mapping[str, object], key: str) -> Mapping[str, object]:
     found = values.get(key)
     return found if isinstance(found, dict) else {}
+
+
+async def missing_images(settings: DockerSettings, root_images: Collection[str]) -> Mapping[str, str]:
+    return {image: str(why) for image, why in (await find_missing_images(settings, root_images)).items()}

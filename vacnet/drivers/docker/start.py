@@ -22,17 +22,22 @@ import structlog
 
 from vacnet.config.sections import PullPolicy
 from vacnet.drivers import host
-from vacnet.drivers.base import AwayError, HangSafeReader, RefusalError
+from vacnet.drivers.base import (
+    AwayError,
+    HangSafeReader,
+    RefusalError,
+    file_error,
+    machine_of,
+    name_taken_error,
+)
 from vacnet.drivers.docker import create
-from vacnet.drivers.docker.client import NO_SUCH, RESTART, Client, name_is_taken
+from vacnet.drivers.docker.client import NO_SUCH, RESTART_IF_PERSISTS, Client, name_is_taken
 from vacnet.drivers.docker.create import GPUS_LABEL, Plan
 from vacnet.drivers.docker.pull import Pulls, reference_of
 from vacnet.drivers.docker.status import INSPECT_SECONDS, Container, is_copy, parse_container
-from vacnet.drivers.engine import FACTORY_LABEL, machine_of, name_taken_error
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import NameTakenError, UnavailableError
 from vacnet.machines.spec import Spec
-from vacnet.record.disk_full import file_remedy
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -77,9 +82,8 @@ class Starter:
         try:
             await asyncio.to_thread(create.prepare, spec)
         except OSError as error:
-            raise UnavailableError(
-                f"{error.filename} cannot be created or changed ({error.strerror}); {file_remedy(error)}"
-            ) from error
+            text = f"{error.filename} cannot be created or changed"
+            raise file_error("container.cannot-prepare", text, error) from error
         await host.check_directories(spec.target, self.files)
         if spec.target.cvmfs_repositories:
             await host.look_at_cvmfs(self._cvmfs, spec.target.cvmfs_repositories, self.files)
@@ -125,8 +129,9 @@ class Starter:
             self._gpus.release(spec.id)
         image = spec.target.root_image
         raise UnavailableError(
-            f"image {image} keeps disappearing from this host after it is pulled; look for a job that "
-            "removes images, such as `docker image prune --all`"
+            "image.keeps-disappearing",
+            f"image {image} keeps disappearing from this host after it is pulled",
+            "look for a job that removes images, such as `docker image prune --all`",
         )
 
     async def _close_token(self, spec: Spec) -> None:
@@ -165,19 +170,18 @@ class Starter:
             shown = await self._client.ask(lambda api: api.inspect(spec.name, INSPECT_SECONDS))
         except AwayError as error:
             raise NameTakenError(
+                "name.unresponsive",
                 f"the name {spec.name} is in use by a container, but the engine is not answering requests "
-                f"about it; if this persists, {RESTART}"
+                "about it",
+                RESTART_IF_PERSISTS,
             ) from error
         if shown is None:
-            raise NameTakenError(
-                f"the name {spec.name} is still reserved for a container that no longer exists; "
-                f"if this persists, {RESTART}"
-            )
+            text = f"the name {spec.name} is still reserved for a container that no longer exists"
+            raise NameTakenError("name.reserved", text, RESTART_IF_PERSISTS)
         labels = (shown.get("Config") or {}).get("Labels") or {}
         if machine_of(labels, spec.owner) == spec.id:
             return parse_container(shown, spec.id)
-        container, owner = f"container {shown['Id'][:12]}", labels.get(FACTORY_LABEL, "")
-        raise name_taken_error(spec, container, owner, "rename that container")
+        raise name_taken_error(spec, f"container {shown['Id'][:12]}", labels, "rename that container")
 
     async def _reserve_gpus(self, spec: Spec, podman: str) -> tuple[str, ...]:
         """Reserve free GPUs and return their numbers. `podman` is the engine's version if it is Podman."""

@@ -42,12 +42,14 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import structlog
 
-from vacnet.drivers.docker.client import RESTART
+from vacnet.drivers.base import FACTORY_LABEL, machine_of
+from vacnet.drivers.docker.client import RESTART_IF_PERSISTS
 from vacnet.drivers.docker.create import DISK_LABEL
-from vacnet.drivers.engine import FACTORY_LABEL, EngineObject, Stuck, machine_of
+from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, EngineObject, Stuck
 from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.machine import NEVER_STARTED, REBOOTED
 from vacnet.machines.spec import LABEL_PREFIX
+from vacnet.problems import Problem
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -58,7 +60,9 @@ INSPECT_SECONDS = 3.0
 """How long to wait for an inspection. It takes milliseconds, but a hundred times that during many starts."""
 RETRY_SECONDS = 10.0
 """How often to retry an unresponsive container."""
-UNRESPONSIVE = f"vacnet cannot stop or remove the container; if this persists, {RESTART}"
+UNRESPONSIVE = Problem(
+    "container.unresponsive", "vacnet cannot stop or remove the container", RESTART_IF_PERSISTS
+)
 DEFAULT_NETWORK = "bridge"
 _RUNNING = frozenset({"running", "paused", "restarting", "stopping"})
 """Only Podman has `stopping`."""
@@ -267,7 +271,7 @@ class ContainerList:
                 api.inspect(container, INSPECT_SECONDS)
             except _read_timeout():
                 if not is_logged:
-                    log.warning("docker.unresponsive", container=container[:12], what=UNRESPONSIVE)
+                    log.warning("docker.unresponsive", container=container[:12], what=str(UNRESPONSIVE))
                 self.unresponsive[container] = True  # moves it to the end, so that the others get their turn
                 self._retry_at = time.monotonic() + RETRY_SECONDS
 
@@ -320,7 +324,6 @@ def engine_started(api: Api) -> float | None:
     return unix_seconds(created[0]) if created else None
 
 
-ENDED_FROM_OUTSIDE = "ended from outside vacnet"
 ENGINE_RESTARTED = "engine restarted"
 
 ENDED_BY_ENGINE = frozenset({137, 143, 255})

@@ -31,8 +31,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from vacnet.drivers.base import AwayError, RefusalError, ThreadPool, find_remedy, is_installed, shorten
+from vacnet.drivers.base import AwayError, RefusalError, ThreadPool, find_remedy, is_installed
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
 
 DAEMONS = ("libvirtd", "virtqemud")
 MAKING_THREADS = 8
@@ -73,9 +74,8 @@ def load() -> ModuleType:
     try:
         import libvirt  # late: only a factory that makes virtual machines needs it
     except ImportError as error:
-        unavailable = UnavailableError(
-            f"libvirt's Python library cannot be imported ({error}); run `{_install_command()}`"
-        )
+        text = f"libvirt's Python library cannot be imported ({error})"
+        unavailable = UnavailableError("libvirt.no-library", text, f"run `{_install_command()}`")
         unavailable.not_installed = not is_installed(*DAEMONS)
         raise unavailable from error
     library: ModuleType = libvirt
@@ -135,8 +135,8 @@ class ConnectionPool:
                 connection = self._own.connection = self._connect(library)
             return question(connection)
         except library.libvirtError as error:
-            code, message = getattr(error, "get_error_code", lambda: 0)(), shorten(str(error))
-            raise AwayError(message) if is_away(message) else RefusalError(code or 0, message) from error
+            code = getattr(error, "get_error_code", lambda: 0)()
+            raise RefusalError(code or 0, str(error)) from error
 
     def _disconnect(self) -> None:
         with suppress(Exception):  # the connection is not needed any more
@@ -206,14 +206,17 @@ class Client:
             async with asyncio.timeout(seconds):
                 return await pool.ask(question)
         except TimeoutError:
-            words = f"libvirt at {self.uri} did not answer within {seconds:g} s; {_SEE_LOG}"
-            raise AwayError(words) from None
-        except AwayError as error:
-            not_installed = "No such file" in str(error) and not is_installed(*DAEMONS)
+            text = f"libvirt at {self.uri} did not answer within {seconds:g} s"
+            raise AwayError("libvirt.timeout", text, _SEE_LOG) from None
+        except RefusalError as error:
+            if not is_away(error.message):
+                raise
+            not_installed = "No such file" in error.message and not is_installed(*DAEMONS)
             remedy = "install libvirt and QEMU, or leave virtual machines to other hosts"
             if not not_installed:
-                remedy = find_remedy(str(error), _AWAY_REMEDIES) or _SEE_LOG
-            away = AwayError(f"no answer from libvirt at {self.uri} ({error}); {remedy}")
+                remedy = find_remedy(error.message, _AWAY_REMEDIES) or _SEE_LOG
+            text = f"no answer from libvirt at {self.uri} ({error.message})"
+            away = AwayError("libvirt.no-answer", text, remedy)
             away.not_installed = not_installed
             raise away from error
 
@@ -340,10 +343,9 @@ _AWAY_REMEDIES = {
 _REFUSAL_REMEDIES = {"polkit|authentication (failed|unavailable)|access denied": _JOIN_GROUP}
 
 
-def explain_refusal(uri: str, refusal: RefusalError) -> str:
-    """Return the message for admins if libvirt refuses a request, including what to do."""
+def explain_refusal(uri: str, refusal: RefusalError) -> Problem:
     remedy = find_remedy(refusal.message, _REFUSAL_REMEDIES) or _SEE_LOG
-    return f"libvirt at {uri} refused the request: {refusal.message}; {remedy}"
+    return Problem("libvirt.refused", f"libvirt at {uri} refused the request: {refusal.message}", remedy)
 
 
 AS_ROOT = 'run the factory as root (uri in [runtimes.libvirt] must not be "qemu:///session")'

@@ -36,6 +36,7 @@ import msgspec
 from vacnet.config.model import Model
 from vacnet.machines.driver import DiskImage, ImageFormat, UnavailableError
 from vacnet.machines.spec import CONSOLE, Spec
+from vacnet.problems import Problem
 from vacnet.quantities import size
 from vacnet.record.disk_full import file_remedy
 
@@ -160,10 +161,14 @@ def make_disks(directory: Path, disks: Iterable[Disk]) -> None:
         for disk in disks:
             if disk.own:
                 _make_disk(disk)
-    except (OSError, ValueError) as error:
+    except (OSError, UnavailableError) as error:
         remove_disks(directory)
-        why = f"{error.strerror}; {file_remedy(error)}" if isinstance(error, OSError) else str(error)
-        raise UnavailableError(f"the machine's disk cannot be created in {directory}: {why}") from error
+        why = error.problem if isinstance(error, UnavailableError) else _not_written(error)
+        raise UnavailableError(why.about(f"the machine's disk cannot be created in {directory}")) from error
+
+
+def _not_written(error: OSError) -> Problem:
+    return Problem("disk.not-written", str(error.strerror), file_remedy(error))
 
 
 def _make_disk(disk: Disk) -> None:
@@ -198,23 +203,26 @@ def touched_wall(directory: Path) -> float | None:
     return max(touched, default=None)
 
 
-def why_unreadable(path: Path, user: str = "") -> str:
-    """Return why QEMU's user cannot read an image and what to do, or an empty string if it can."""
-    whose = f"QEMU's user ({user})" if user else "QEMU's user"
-    readable = path.stat().st_mode & stat.S_IROTH
-    return "" if readable else f"{whose} cannot read image {path}; run `chmod o+r {quote(str(path))}`"
+def find_unreadable(path: Path, user: str = "") -> Problem | None:
+    """Return why QEMU's user cannot read an image, or None if it can."""
+    if path.stat().st_mode & stat.S_IROTH:
+        return None
+    who = f"QEMU's user ({user})" if user else "QEMU's user"
+    return Problem(
+        "image.not-readable-by-qemu", f"{who} cannot read image {path}", f"run `chmod o+r {quote(str(path))}`"
+    )
 
 
-def why_unreachable(path: Path) -> str:
-    """Return why QEMU's user cannot reach a file and what to do, or an empty string if every user can.
+def find_unreachable(path: Path) -> Problem | None:
+    """Return why QEMU's user cannot reach a file, or None if every user can.
 
     An access control list (ACL) may still allow it, so this should only be a warning.
     """
-    closed = (folder for folder in reversed(path.parents) if not folder.stat().st_mode & stat.S_IXOTH)
-    folder = next(closed, None)
-    if folder is None:
-        return ""
-    return f"QEMU's user cannot reach {path}, unless an ACL allows it; run `chmod o+x {quote(str(folder))}`"
+    for folder in reversed(path.parents):
+        if not folder.stat().st_mode & stat.S_IXOTH:
+            text = f"QEMU's user cannot reach {path}, unless an ACL allows it"
+            return Problem("image.not-reachable-by-qemu", text, f"run `chmod o+x {quote(str(folder))}`")
+    return None
 
 
 SECTOR = 512
@@ -224,6 +232,7 @@ _FIELDS_OF_VERSION_2 = struct.Struct(">4sIQIIQI")
 _MAGIC = b"QFI\xfb"
 _INCOMPATIBLE_AT = 72
 _EXTERNAL_DATA = 1 << 2
+_PATH_BYTES_MAX = 1023
 _BACKING_FORMAT = 0xE2792ACA
 
 CLUSTER_BITS = 16
@@ -319,18 +328,20 @@ def overlay(base: Path, base_format: str, size_bytes: int) -> bytes:
         size_bytes: the size of the disk as the guest sees it, a multiple of 512.
 
     Raises:
-        ValueError: the path is too long or the disk too large.
+        UnavailableError: the path is too long or the disk too large.
     """
-    path, name = str(base).encode(), base_format.encode()
+    path, name = os.fsencode(base), base_format.encode()
     extensions = struct.pack(">II", _BACKING_FORMAT, len(name)) + name.ljust(8, b"\0") + bytes(8)
     path_at = HEADER_BYTES + len(extensions)
-    if len(path) > 1023 or size_bytes > SIZE_MAX:  # noqa: PLR2004 (the format's own bound)
-        if size_bytes > SIZE_MAX:
-            raise ValueError(
-                f"a disk can be at most {size(SIZE_MAX)}, but this one would be {size(size_bytes)}; lower "
-                "disk_gb_per_processor, or use an image with a smaller disk"
-            )
-        raise ValueError(f"the path {base} is longer than 1023 bytes; move the image to a shorter path")
+    if size_bytes > SIZE_MAX:
+        raise UnavailableError(
+            "disk.too-large",
+            f"a disk can be at most {size(SIZE_MAX)}, but this one would be {size(size_bytes)}",
+            "lower disk_gb_per_processor, or use an image with a smaller disk",
+        )
+    if len(path) > _PATH_BYTES_MAX:
+        text = f"the path {base} is longer than {_PATH_BYTES_MAX} bytes"
+        raise UnavailableError("disk.long-path", text, "move the image to a shorter path")
     header = _HEADER.pack(
         *(_MAGIC, 3, path_at, len(path), CLUSTER_BITS, size_bytes, 0),
         *(-(-size_bytes // _BYTES_OF_L1_ENTRY), 3 * CLUSTER),  # the disk's first table
@@ -341,3 +352,11 @@ def overlay(base: Path, base_format: str, size_bytes: int) -> bytes:
     table = struct.pack(">Q", 2 * CLUSTER).ljust(CLUSTER, b"\0")
     block = struct.pack(f">{_CLUSTERS}H", *[1] * _CLUSTERS).ljust(CLUSTER, b"\0")
     return first + table + block + bytes(CLUSTER)
+
+
+def why_unreadable(path: Path) -> str:
+    return str(find_unreadable(path) or "")
+
+
+def why_unreachable(path: Path) -> str:
+    return str(find_unreachable(path) or "")

@@ -25,7 +25,7 @@ from xml.etree import ElementTree as ET
 
 import msgspec
 
-from vacnet.drivers import engine
+from vacnet.drivers import base
 from vacnet.drivers.host import HostDirectory, host_directories
 from vacnet.drivers.libvirt.disks import Disk, format_of
 from vacnet.drivers.libvirt.network import BLOCK, METADATA_ADDRESS, PREFIX_LENGTH, Card
@@ -85,7 +85,7 @@ def label_number(labels: Mapping[str, str], name: str, largest: int = 10**15) ->
 
 def machine_of(labels: Mapping[str, str], factory: str, uuid: str) -> str:
     """Return the machine id of domain `uuid`, or an empty string if it does not belong to this factory."""
-    return engine.machine_of(labels, factory) if labels.get(UUID) == uuid else ""
+    return base.machine_of(labels, factory) if labels.get(UUID) == uuid else ""
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
@@ -201,10 +201,10 @@ def _add_disk(devices: ET.Element, disk: Disk, *, changes_owners: bool) -> None:
     if not disk.cd:
         driver.set("discard", "unmap")
     if disk.base is not None:
-        base = _add(element, "backingStore", type="file")
-        _add(base, "format", type=format_of(disk.base))
-        shared.append(_add(base, "source", file=str(disk.base.path)))
-        _add(base, "backingStore")
+        backing = _add(element, "backingStore", type="file")
+        _add(backing, "format", type=format_of(disk.base))
+        shared.append(_add(backing, "source", file=str(disk.base.path)))
+        _add(backing, "backingStore")
     _add(element, "target", dev=disk.device, bus=disk.bus)
     if disk.cd:
         _add(element, "readonly")

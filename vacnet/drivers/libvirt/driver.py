@@ -22,6 +22,7 @@ from functools import partial
 from pathlib import Path
 
 import structlog
+from msgspec.structs import replace
 
 from vacnet.config.model import Settings
 from vacnet.config.sections import LibvirtSettings
@@ -39,13 +40,13 @@ from vacnet.drivers.libvirt.client import (
     Handle,
     Timeouts,
 )
-from vacnet.drivers.libvirt.lost import find_qemu, kill_qemu
 from vacnet.drivers.libvirt.network import OwnNetwork, addresses_for, names_of
 from vacnet.drivers.libvirt.start import MetadataClients, Starter
 from vacnet.drivers.libvirt.status import SESSION_LOGS, SYSTEM_LOGS, Domain, DomainList, Evidence, State
 from vacnet.machines.driver import Images, MachineStatus, MetadataService, UnavailableError, Usage
 from vacnet.machines.lifecycle import FIRST_REQUEST_SECONDS, PAUSE_SECONDS
 from vacnet.machines.spec import CONSOLE, NEVER_ASKED, Spec
+from vacnet.problems import Problem
 
 STUCK_SECONDS = 30.0
 """How long QEMU may pause a machine before the driver ends it."""
@@ -130,11 +131,11 @@ class LibvirtDriver(EngineDriver[Domain]):
         found = await self._starter.host(self._client.timeouts.probe_seconds)
         if found != self._host:
             self._host = found
-            processors = found.kvm_problem or "KVM"
+            processors = str(found.kvm_problem or "KVM")
             log.info("libvirt.means", uri=self._client.uri, version=found.version, processors=processors)
-            if found.device_problem:
-                log.warning("libvirt.kvm-unreadable", why=found.device_problem)
-        await self._network.keep_served()
+            if found.closed_device:
+                log.warning("libvirt.kvm-unreadable", why=str(found.closed_device))
+        await self._network.keep_dnsmasq_running()
         on_network = (one.card for one in self._objects.values() if one.uses_own_network)
         await self._network.keep_connected(filter(None, on_network))
 
@@ -198,11 +199,12 @@ class LibvirtDriver(EngineDriver[Domain]):
         except RefusalError as refusal:
             if refusal.code == NO_DOMAIN:
                 return False
-            raise UnavailableError(f"the state of {domain} cannot be read: {refusal.message}") from refusal
+            text = f"the state of {domain} cannot be read: {refusal.message}"
+            raise UnavailableError("domain.cannot-read", text) from refusal
         return state not in {State.NONE, State.OFF}
 
     async def _delete(self, domain: Domain) -> None:
-        if domain.may_be_lost and await asyncio.to_thread(kill_qemu, domain.id):
+        if domain.may_be_lost and await asyncio.to_thread(status.kill_qemu, domain.id):
             log.warning("libvirt.lost-qemu-ended", id=domain.machine_id)
         try:
             await self._client.make(lambda connection: _delete(connection, domain))
@@ -245,7 +247,7 @@ class LibvirtDriver(EngineDriver[Domain]):
             has_console=(home / CONSOLE).exists() or not home.exists(),
             stuck=read_stuck(home),
             shutdown_requested=domain.id in self._shutdown_requested_at,
-            has_qemu=domain.may_be_lost and find_qemu(domain.id) is not None,
+            has_qemu=domain.may_be_lost and status.find_qemu(domain.id) is not None,
             logs=SESSION_LOGS if "session" in self._client.uri else SYSTEM_LOGS,
             ended_wall=disks.touched_wall(home),
             usage=usage,
@@ -335,7 +337,8 @@ def _unless_ended(domain: Domain) -> Iterator[None]:
         yield
     except RefusalError as refusal:
         if refusal.code not in {NO_DOMAIN, OPERATION_INVALID}:
-            raise UnavailableError(f"{domain} cannot be ended: {refusal.message}") from refusal
+            text = f"{domain} cannot be ended: {refusal.message}"
+            raise UnavailableError("domain.cannot-end", text) from refusal
 
 
 def _find(connection: Connection, domain: Domain) -> Handle:
@@ -363,21 +366,26 @@ def _delete(connection: Connection, domain: Domain) -> None:
     )
 
 
-async def why_no_engine(settings: LibvirtSettings) -> str:
-    """Return why virtual machines cannot run, or only slowly, and what to do; empty if all is well."""
+async def find_engine_problem(settings: LibvirtSettings) -> Problem | None:
+    """Return why virtual machines cannot run, or only slowly; None if all is well."""
     libvirt = Client(uri_of(settings))
     try:
         found = await libvirt.ask(inspect_virtualization, libvirt.timeouts.probe_seconds)
     except UnavailableError as error:
-        return str(error)
+        return error.problem
     except RefusalError as refusal:
         return client.explain_refusal(libvirt.uri, refusal)
     finally:
         libvirt.close()
     if settings.domain_type == QEMU:
-        return found.device_problem
+        return found.closed_device
     slower = (
         'without KVM, virtual machines are much slower, and do not start at all if domain_type is "kvm"; if '
         'slow machines are acceptable, set domain_type = "qemu" in [runtimes.libvirt]'
     )
-    return f"{found.kvm_problem}; {slower}" if found.kvm_problem else ""
+    problem = found.kvm_problem
+    return problem and replace(problem, remedy=f"{problem.remedy}; {slower}")
+
+
+async def why_no_engine(settings: LibvirtSettings) -> str:
+    return str(await find_engine_problem(settings) or "")

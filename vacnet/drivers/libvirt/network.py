@@ -52,13 +52,13 @@ NETMASK = "255.255.0.0"
 MACHINES_MIN = 250
 """A network has addresses for at least this many machines."""
 
-_HEARD = " FEA9FEA9:0050 00000000:0000 0A "
+_METADATA_LISTENER = " FEA9FEA9:0050 00000000:0000 0A "
 """Appears in `/proc/net/tcp` if a factory listens on `METADATA_ADDRESS`."""
 _PREFIX = "vacnet-"
 """The start of a network's name."""
 _BRIDGE = re.compile("vn([0-9a-f]{10})")
 """Matches the names of factories' bridges; see `names_of`."""
-_SERVED = " FDA9FEA9:0035 "
+_DNSMASQ_LISTENER = " FDA9FEA9:0035 "
 """Appears in `/proc/net/udp` if dnsmasq is running: it is also the name server on `FEATURES_ADDRESS`."""
 
 _IN_A_ROW = 250
@@ -155,7 +155,7 @@ def addresses_for(processors: int) -> int:
 def left_network(bridge: str) -> str:
     """Return the name of a bridge's network if a factory has left it behind, else an empty string. Blocks."""
     ours = _BRIDGE.fullmatch(bridge)
-    if not ours or _HEARD in processes.text("/proc/net/tcp"):
+    if not ours or _METADATA_LISTENER in processes.text("/proc/net/tcp"):
         return ""
     ask = ["ip", "-oneline", "link", "show", "master", bridge]
     machines = subprocess.run(ask, capture_output=True, check=False)  # noqa: S603 (a fixed command of the system)
@@ -191,10 +191,12 @@ class OwnNetwork:
         """
         for name, addresses in psutil.net_if_addrs().items():
             is_taken = name != self.names.bridge and any(one.address == METADATA_ADDRESS for one in addresses)
-            if is_taken and not await self._remove_left(name):
+            if is_taken and not await self._remove_abandoned(name):
                 raise AddressTakenError(
+                    "network.address-taken",
                     f"the interface {name} already has the address {METADATA_ADDRESS}, which the factory's "
-                    f"network needs; remove the address from {name} if nothing else needs it"
+                    "network needs",
+                    f"remove the address from {name} if nothing else needs it",
                 )
         try:
             async with self._lock:
@@ -202,15 +204,17 @@ class OwnNetwork:
         except RefusalError as refusal:
             if "already in use" in refusal.message:
                 raise AddressTakenError(
+                    "network.address-taken",
                     f"libvirt cannot create the factory's network {BLOCK}/{PREFIX_LENGTH} "
-                    f"({refusal.message}); remove the conflicting address or route if nothing else needs it"
+                    f"({refusal.message})",
+                    "remove the conflicting address or route if nothing else needs it",
                 ) from refusal
-            words = f"the network {self.names.network} cannot be created: {refusal.message}"
-            raise UnavailableError(words) from refusal
+            text = f"the network {self.names.network} cannot be created: {refusal.message}"
+            raise UnavailableError("network.cannot-create", text) from refusal
         if done:
             log.info("libvirt.network", network=self.names.network, bridge=self.names.bridge, done=done)
 
-    async def _remove_left(self, bridge: str) -> bool:
+    async def _remove_abandoned(self, bridge: str) -> bool:
         """Remove a bridge's network if a factory has left it behind, and return True if it was removed."""
         if not (network := await asyncio.to_thread(left_network, bridge)):
             return False
@@ -222,22 +226,23 @@ class OwnNetwork:
         log.warning("libvirt.network", network=network, done="removed: its factory left it behind")
         return True
 
-    async def keep_served(self) -> None:
+    async def keep_dnsmasq_running(self) -> None:
         """Restart the network's dnsmasq if it has ended.
 
         Raises:
             UnavailableError: libvirt cannot start it.
         """
         is_made = self.names.bridge in psutil.net_if_addrs() and not self._lock.locked()
-        if not is_made or _SERVED in processes.text("/proc/net/udp"):
+        if not is_made or _DNSMASQ_LISTENER in processes.text("/proc/net/udp"):
             return
         try:
-            await self._client.ask(self._serve)
+            await self._client.ask(self._start_dnsmasq)
         except RefusalError as refusal:
             raise UnavailableError(
+                "network.no-dnsmasq",
                 f"virtual machines cannot get IP addresses, because dnsmasq for network {self.names.network} "
-                f"is down and libvirt cannot restart it: {refusal.message}; see the libvirt log "
-                "(`journalctl -u libvirtd -u virtnetworkd`)"
+                f"is down and libvirt cannot restart it: {refusal.message}",
+                "see the libvirt log (`journalctl -u libvirtd -u virtnetworkd`)",
             ) from refusal
         log.warning("libvirt.network", network=self.names.network, done="dnsmasq started again")
 
@@ -269,20 +274,21 @@ class OwnNetwork:
         card = Path("/sys/class/net", tap)
         if (card / "master").exists():
             return False
-        for words in (
+        for command in (
             ("ip", "link", "set", "dev", tap, "master", self.names.bridge),
             ("bridge", "link", "set", "dev", tap, "isolated", "on"),  # as libvirt does
         ):
-            done = subprocess.run(words, capture_output=True, encoding="utf-8", check=False)  # noqa: S603 (fixed commands of the system)
+            done = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)  # noqa: S603 (fixed commands of the system)
             if done.returncode and card.exists():  # otherwise the machine has just ended
                 why = done.stderr.strip()
                 raise UnavailableError(
+                    "network.cannot-connect",
                     f"a virtual machine has no network, because its interface {tap} cannot be connected to "
-                    f"the bridge {self.names.bridge}: {why}"
+                    f"the bridge {self.names.bridge}: {why}",
                 )
         return True
 
-    def _serve(self, connection: Connection) -> None:
+    def _start_dnsmasq(self, connection: Connection) -> None:
         """Set the first machine's address to the same value, which makes libvirt start a missing dnsmasq."""
         library = load()
         modify, hosts = library.VIR_NETWORK_UPDATE_COMMAND_MODIFY, library.VIR_NETWORK_SECTION_IP_DHCP_HOST
@@ -300,14 +306,16 @@ class OwnNetwork:
         if found.isActive():
             bridge = psutil.net_if_addrs().get(self.names.bridge)
             addresses = {one.address for one in bridge or ()}
-            well = {METADATA_ADDRESS, FEATURES_ADDRESS} <= addresses
-            if well and (missing := missing_hosts(self._xml, found.XMLDesc(0))) is not None:
+            has_addresses = {METADATA_ADDRESS, FEATURES_ADDRESS} <= addresses
+            if has_addresses and (missing := missing_hosts(self._xml, found.XMLDesc(0))) is not None:
                 _add_hosts(found, missing)
                 return f"addresses for {len(missing)} more machines added" if missing else ""
             if in_use and bridge is not None:
                 raise UnavailableError(
-                    f"the bridge {self.names.bridge} is misconfigured; no new virtual machines will start "
-                    "until the machines that use it have ended and vacnet has recreated it"
+                    "network.misconfigured",
+                    f"the bridge {self.names.bridge} is misconfigured",
+                    "no new virtual machines will start until the machines that use it have ended and vacnet "
+                    "has recreated it",
                 )
             found.destroy()
             done = "made again"

@@ -21,11 +21,11 @@ from contextlib import suppress
 from pathlib import Path
 
 import structlog
+from msgspec.structs import replace
 
 from vacnet.config.model import Network
 from vacnet.config.sections import LibvirtSettings
-from vacnet.drivers.base import HangSafeReader, RefusalError
-from vacnet.drivers.engine import FACTORY_LABEL, name_taken_error
+from vacnet.drivers.base import HangSafeReader, RefusalError, name_taken_error
 from vacnet.drivers.host import Virtualization, check_directories, inspect_virtualization
 from vacnet.drivers.libvirt import disks, status
 from vacnet.drivers.libvirt.client import AS_ROOT, Client, Connection, explain_refusal
@@ -52,6 +52,8 @@ from vacnet.machines.driver import (
 )
 from vacnet.machines.metadata_pages import nocloud_serial
 from vacnet.machines.spec import SPEC, Spec
+from vacnet.problems import Problem
+from vacnet.throttle import Throttle
 
 log = structlog.get_logger(__name__)
 
@@ -80,7 +82,7 @@ class Starter:
         self._as_root = as_root
         self.files = HangSafeReader()
         self._host: Virtualization | None = None
-        self._no_network = ""
+        self._no_network: Problem | None = None
         """The last logged reason for using user-mode networking."""
 
     def forget_libvirt(self) -> None:
@@ -125,11 +127,11 @@ class Starter:
         found, card = await self.host(), self._card(spec)
         await check_directories(spec.target, self.files)
         image = await self._images.hold(spec.target, spec.directory)
-        if self._as_root and (why := await asyncio.to_thread(disks.why_unreadable, image.path, found.user)):
+        if self._as_root and (why := await asyncio.to_thread(disks.find_unreadable, image.path, found.user)):
             raise UnavailableError(why)
         network = await self._ensure_network(in_use=in_use) if card else ""
         if card and not network and LAYOUTS[spec.target.machine_model].from_cd:
-            raise UnavailableError(f"CernVM images need the factory's own network{self._why_user_mode()}")
+            raise self._no_cernvm_error()
         port = await self._metadata.add(spec, card, own_network=bool(network)) if card else 0
         url = loopback_url(port, spec) if port else f"http://{METADATA_ADDRESS}"
         seeded = spec.target.seeded or not network
@@ -162,8 +164,10 @@ class Starter:
             return None
         if spec.number >= self._network.machines:
             raise UnavailableError(
+                "network.no-address",
                 f"there is no IP address for machine number {spec.number}, because the factory's network has "
-                f"only {self._network.machines} addresses; wait for a machine to end"
+                f"only {self._network.machines} addresses",
+                "wait for a machine to end",
             )
         return card_of(spec.number)
 
@@ -175,32 +179,34 @@ class Starter:
         """
         if self.settings.network == "own" and not self._as_root:
             raise UnavailableError(
-                'network is "own" in [runtimes.libvirt], but this factory cannot have a network of its own; '
-                f'{AS_ROOT}, or set network to "user"'
+                "network.needs-root",
+                'network is "own" in [runtimes.libvirt], but this factory cannot have a network of its own',
+                f'{AS_ROOT}, or set network to "user"',
             )
         if self.settings.network == "user" or not self._as_root:
             return ""
         try:
             await self._network.ensure(in_use=in_use)
         except AddressTakenError as taken:
-            why = str(taken)
             if self.settings.network == "own":
+                other = 'set network = "user" in [runtimes.libvirt] (not possible with CernVM images)'
                 raise AddressTakenError(
-                    f'{why}, or set network = "user" in [runtimes.libvirt] (not possible with CernVM images)'
+                    replace(taken.problem, remedy=f"{taken.problem.remedy}, or {other}")
                 ) from taken
-            if why != self._no_network:
-                self._no_network = why
-                log.warning("libvirt.user-network", why=why)
+            if taken.problem != self._no_network:
+                self._no_network = taken.problem
+                log.warning("libvirt.user-network", why=str(taken))
             return ""
         return self._network.names.network
 
-    def _why_user_mode(self) -> str:
-        """Return the end of a message: why we use user-mode networking, and how to change that."""
-        if not self._as_root:
-            return f"; {AS_ROOT}"
-        if self.settings.network == "user":
-            return '; remove network = "user" from [runtimes.libvirt]'
-        return f", but {self._no_network}"
+    def _no_cernvm_error(self) -> UnavailableError:
+        """Return the error for a CernVM under user-mode networking, with how to get the other kind."""
+        text, remedy = "CernVM images need the factory's own network", AS_ROOT
+        if self._as_root and self.settings.network == "user":
+            remedy = 'remove network = "user" from [runtimes.libvirt]'
+        elif self._no_network:
+            text, remedy = f"{text}, but {self._no_network.text}", self._no_network.remedy
+        return UnavailableError("network.needed-by-cernvm", text, remedy)
 
 
 def _check_name(connection: Connection, spec: Spec) -> None:
@@ -210,17 +216,19 @@ def _check_name(connection: Connection, spec: Spec) -> None:
         NameTakenError: another domain has the name.
     """
     handle = connection.lookupByName(spec.name)
-    uuid, owner = handle.UUIDString(), status.labels_on(handle).get(FACTORY_LABEL, "")
+    uuid, labels = handle.UUIDString(), status.labels_on(handle)
     if uuid == spec.uuid:
         return
     rename = f"shut that domain down and rename it with `virsh domrename {spec.name} NAME`"
-    raise name_taken_error(spec, f"domain {uuid}", owner, rename)
+    raise name_taken_error(spec, f"domain {uuid}", labels, rename)
 
 
-_NO_SPEC = (
-    "{file} is missing or damaged, so the machine continues without metadata; if the machine needs metadata, "
-    "stop it with `vacnet stop {id} --reason TEXT`"
-)
+def _no_spec(home: Path) -> Problem:
+    return Problem(
+        "metadata.no-spec",
+        f"{home / SPEC} is missing or damaged, so the machine continues without metadata",
+        f"if the machine needs metadata, stop it with `vacnet stop {home.name} --reason TEXT`",
+    )
 
 
 class MetadataClients:
@@ -231,8 +239,7 @@ class MetadataClients:
         self._service = service
         self._machines = machines
         self._known: set[str] = set()
-        self._problems: dict[str, str] = {}
-        """The last logged reason why a machine could not be registered. Each look tries again."""
+        self._throttle = Throttle()
         self._lock = asyncio.Lock()
 
     async def add(self, spec: Spec, card: Card, *, own_network: bool, port: int = 0) -> int:
@@ -271,7 +278,7 @@ class MetadataClients:
                         found.append((domain, domain.card, spec))
                     else:
                         self._known.add(domain.machine_id)
-                        self._log_problem(domain, _NO_SPEC.format(file=home / SPEC, id=domain.machine_id))
+                        self._log_problem(domain, _no_spec(home))
             # Add all machines before the service listens, because it refuses requests of unknown machines.
             for domain, card, spec in found:
                 if not domain.has_own_port:
@@ -281,16 +288,15 @@ class MetadataClients:
                 try:
                     await self.add(spec, card, own_network=own_network, port=port)
                 except UnavailableError as error:
-                    self._log_problem(domain, str(error))
+                    self._log_problem(domain, error.problem)
         return [spec.id for _, _, spec in found]
 
-    def _log_problem(self, domain: Domain, why: str) -> None:
-        if self._problems.get(domain.machine_id) != why:
-            self._problems[domain.machine_id] = why
-            log.warning("libvirt.unserved", id=domain.machine_id, why=why)
+    def _log_problem(self, domain: Domain, why: Problem) -> None:
+        if self._throttle.is_due(domain.machine_id, why):
+            log.warning("libvirt.unserved", id=domain.machine_id, why=str(why))
 
     async def remove(self, machine_id: str) -> None:
         """Remove a machine from the service."""
         self._known.discard(machine_id)
-        self._problems.pop(machine_id, None)
+        self._throttle.forget(machine_id)
         await self._service.remove_client(machine_id)

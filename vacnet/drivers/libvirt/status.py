@@ -14,7 +14,7 @@ libvirt reports why a domain ended, but forgets this when it restarts. So:
 - If QEMU crashed or was killed, the machine *failed*, but only if both libvirt and the factory were running.
   After its own restart, libvirt reports every QEMU that it cannot find as crashed, even if the guest had shut
   down normally. So an end that nobody saw does not count against the machine.
-- If a domain is off but its QEMU is running, libvirt has lost track of it (see `lost`).
+- If a domain is off but its QEMU is running, libvirt has lost track of it (see `kill_qemu`).
 - If we ended a domain because it could not continue, the reason was saved before (`Stuck`).
 - libvirt does not report when a domain ended. If we did not see it, we use the last change of its files.
 
@@ -25,13 +25,14 @@ Source: libvirt, enums virDomainState, virDomainPausedReason, virDomainShutoffRe
 from __future__ import annotations
 
 import enum
+import signal
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
 import msgspec
 
-from vacnet.drivers.engine import PAUSED, EngineObject, Stuck
+from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, PAUSED, EngineObject, Stuck
 from vacnet.drivers.libvirt import client
 from vacnet.drivers.libvirt.client import ACCESS_DENIED, NO_DOMAIN, NO_METADATA, Connection, Handle
 from vacnet.drivers.libvirt.domain import (
@@ -47,6 +48,8 @@ from vacnet.drivers.libvirt.domain import (
     read_labels,
 )
 from vacnet.drivers.libvirt.network import Card
+from vacnet.drivers.process import processes
+from vacnet.drivers.process.processes import Process
 from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.machine import NEVER_STARTED, REBOOTED
 
@@ -239,7 +242,7 @@ def _state_of(handle: Handle) -> tuple[int, int] | None:
     return state, reason
 
 
-ENDED_FROM_OUTSIDE = "ended from outside vacnet"
+PANICKED = "its kernel panicked: see its console log"
 LOST_BY_LIBVIRT = "libvirt restarted and lost track of the machine"
 _ENDED_BY_OTHERS: Mapping[int, str] = MappingProxyType(
     {
@@ -316,7 +319,7 @@ def _never_ran(domain: Domain, evidence: Evidence) -> bool:
 def find_stuck(domain: Domain, boot_id: str) -> Stuck | None:
     """Return why a running machine cannot continue, or None if it can or soon will."""
     if domain.state == State.CRASHED:
-        return Stuck(failed="its kernel panicked: see its console log")
+        return Stuck(failed=PANICKED)
     if domain.state == State.SUSPENDED:
         return Stuck(lost="its operating system went to sleep")
     if domain.state == State.PAUSED and domain.reason not in PASSING:
@@ -350,3 +353,25 @@ def usages(connection: Connection) -> Mapping[str, Usage]:
         handle.UUIDString(): Usage(stats.get("cpu.time", 0) / 10**9, stats.get("balloon.rss", 0) * KIB)
         for handle, stats in rows
     }
+
+
+def find_qemu(uuid: str) -> Process | None:
+    """Return the QEMU process of a domain, or None if there is none. This reads all of /proc and blocks."""
+    option = b"\0-uuid\0%s\0" % uuid.encode()
+    for pid, process in processes.table().items():
+        if process.alive and option in (processes.read(f"/proc/{pid}/cmdline") or b""):
+            return process
+    return None
+
+
+def kill_qemu(uuid: str) -> bool:
+    """Kill the QEMU of a domain that libvirt has lost track of. Return False if there was none.
+
+    libvirt remembers running domains in `/run/libvirt/qemu`. If a file there is missing or unreadable when it
+    starts, it assumes that the domain is off and does not look for its QEMU. That process would keep its
+    memory until the next boot. It would not even exit with its guest, because then it waits for libvirt.
+    """
+    process = find_qemu(uuid)
+    if process is not None:
+        processes.send(process, signal.SIGKILL)
+    return process is not None

@@ -24,15 +24,17 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Model, Settings
 from vacnet.config.sections import ProcessSettings
-from vacnet.drivers.base import FailureLog, HangSafeReader, Locks
+from vacnet.drivers.base import FACTORY_LABEL, FailureLog, HangSafeReader, Locks, file_error
 from vacnet.drivers.host import check_directories
 from vacnet.drivers.process import limits, prepare, processes, status, supervisor
 from vacnet.drivers.process.fork_client import ForkServer
-from vacnet.drivers.process.prepare import Capabilities, Command, Plan
-from vacnet.drivers.process.status import EngineFolder
+from vacnet.drivers.process.plan import EngineFolder, Plan
+from vacnet.drivers.process.prepare import Capabilities, Command
 from vacnet.machines.driver import MachineStatus, StartFailedError, UnavailableError, Usage
-from vacnet.machines.spec import LABEL_PREFIX, Spec
+from vacnet.machines.spec import Spec
+from vacnet.problems import Problem
 from vacnet.record.disk_full import file_remedy
+from vacnet.tasks import Tasks
 
 LOCK_PAUSE_SECONDS = 0.002
 """How often to check whether another process has finished starting the same machine."""
@@ -81,7 +83,7 @@ class ProcessDriver:
         self._locks = Locks()
         self._failures = FailureLog(self.name)
         self._guard_seconds = guard_seconds
-        self._guarding: asyncio.Task[None] | None = None
+        self._tasks = Tasks[str, None]()
 
     # --- what this host offers ----------------------------------------------------------------
 
@@ -102,13 +104,13 @@ class ProcessDriver:
         if self._capabilities is None or self._found_for != settings:
             self._capabilities = await prepare.find_capabilities(settings, self._state)
             self._found_for = settings
-            log.info("process.means", details=list(self.details))
+            log.info("process.means", details=list(map(str, self.details)))
         return self._capabilities
 
     @property
-    def details(self) -> tuple[str, ...]:
+    def details(self) -> tuple[str | Problem, ...]:
         """Descriptions of how machines run on this host; empty until the first successful probe."""
-        return self._capabilities.words() if self._capabilities else ()
+        return self._capabilities.describe() if self._capabilities else ()
 
     # --- start --------------------------------------------------------------------------------
 
@@ -137,10 +139,8 @@ class ProcessDriver:
             plan = await asyncio.to_thread(prepare.prepare, spec, capabilities, command)
         except OSError as error:
             self._clear(spec)
-            path = error.filename or spec.directory
-            raise StartFailedError(
-                f"{path} cannot be used ({error.strerror}); {file_remedy(error)}"
-            ) from error
+            text = f"{error.filename or spec.directory} cannot be used ({error.strerror})"
+            raise StartFailedError("process.cannot-prepare", text, file_remedy(error)) from error
         except (StartFailedError, UnavailableError):
             self._clear(spec)
             raise
@@ -162,9 +162,8 @@ class ProcessDriver:
             folder = await _settle(spec.directory)
         if answer == "failed" or folder is None:
             self._clear(spec)
-            raise StartFailedError(
-                reason or f"{spec.directory} was removed while {spec.id} was being started"
-            )
+            text = reason or f"{spec.directory} was removed while {spec.id} was being started"
+            raise StartFailedError("process.start-failed", text)
         return folder
 
     def _clear(self, spec: Spec) -> None:
@@ -178,8 +177,7 @@ class ProcessDriver:
     def _watch(self, folder: EngineFolder) -> None:
         """Watch for the end of a machine, and start checking limits."""
         self._exits.watch(folder)
-        if self._guarding is None:
-            self._guarding = asyncio.create_task(self._guard(), name="process guard")
+        self._tasks.start("guard", self._guard)
 
     # --- stop and remove ----------------------------------------------------------------------
 
@@ -204,8 +202,10 @@ class ProcessDriver:
         await asyncio.to_thread(status.end_processes, folder.directory, folder.plan["cgroups"], folder)
         if not await _happens_within(gone, RECORD_SECONDS):
             raise UnavailableError(
+                "supervisor.not-exited",
                 f"supervisor process {folder.reference.partition(':')[0]} has ended machine "
-                f"{folder.plan['machine']} but has not exited; check that it can write to {folder.directory}"
+                f"{folder.plan['machine']} but has not exited",
+                f"check that it can write to {folder.directory}",
             )
 
     async def remove(self, machine_id: str) -> None:
@@ -290,7 +290,7 @@ class ProcessDriver:
 
     def _is_ours(self, plan: Plan) -> bool:
         """Return True if a machine belongs to this factory and this driver."""
-        factory = plan["labels"].get(LABEL_PREFIX + "factory")
+        factory = plan["labels"].get(FACTORY_LABEL)
         return (factory, plan.get("engine", ProcessDriver.name)) == (self._factory, self.name)
 
     def events(self) -> AsyncIterator[str]:
@@ -323,14 +323,12 @@ class ProcessDriver:
             values = await asyncio.to_thread(limits.excess, folder)
             if values is not None:
                 log.warning("process.over-limit", machine=machine, **values)
-                await asyncio.to_thread(limits.record_excess, folder, values)
+                await asyncio.to_thread(folder.write, processes.OVER, values)
                 await self.stop(machine, GRACE_SECONDS)
 
     async def close(self) -> None:
         """Stop the fork server and all watching. Machines and their supervisors keep running."""
-        if self._guarding is not None:
-            self._guarding.cancel()
-            await asyncio.wait([self._guarding])
+        await self._tasks.close()
         self._exits.close()
         self._fork_server.close()
 
@@ -339,8 +337,6 @@ class Watched(msgspec.Struct, frozen=True):
     """A running supervisor."""
 
     machine: MachineStatus
-    handle: int
-    """The pidfd of the supervisor."""
     ended: asyncio.Event
 
 
@@ -368,10 +364,8 @@ class Exits:
             return event
         if not self._watched:
             asyncio.get_running_loop().add_reader(self._poll, self.notice)
-        self._watched[machine], self._handles[handle] = (
-            Watched(self._describe(folder), handle, event),
-            machine,
-        )
+        self._watched[machine] = Watched(self._describe(folder), event)
+        self._handles[handle] = machine
         self._poll.register(handle, select.EPOLLIN)
         return event
 
@@ -419,10 +413,8 @@ async def _run_in_thread(directory: Path, job: Callable[[Path], T]) -> T:
     try:
         return await asyncio.to_thread(job, directory)
     except OSError as error:
-        raise UnavailableError(
-            f"the state of the machine in {directory} cannot be read or written ({error.strerror}); "
-            f"{file_remedy(error)}"
-        ) from error
+        text = f"the state of the machine in {directory} cannot be read or written"
+        raise file_error("process.state-unusable", text, error) from error
 
 
 @contextlib.asynccontextmanager
@@ -431,9 +423,8 @@ async def _locked(directory: Path) -> AsyncIterator[None]:
     try:
         handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     except OSError as error:
-        raise StartFailedError(
-            f"the machine's directory {directory} cannot be opened: {error.strerror}"
-        ) from error
+        text = f"the machine's directory {directory} cannot be opened: {error.strerror}"
+        raise StartFailedError("process.no-directory", text) from error
     try:
         while not processes.try_lock(handle):  # noqa: ASYNC110 (another process has it: there is no event to await)
             await asyncio.sleep(LOCK_PAUSE_SECONDS)

@@ -47,21 +47,20 @@ class ForkServer:
         Raises:
             UnavailableError: no supervisor answered.
         """
+        text = f"could not start a supervisor process for the machine in {directory}"
         try:
             for _ in range(SERVERS_MAX):
                 with contextlib.suppress(BrokenPipeError, ConnectionResetError):
                     return await self._ask_once(str(directory))
-        except (OSError, TimeoutError) as error:
+        except OSError as error:  # including TimeoutError
             if not self._waiting:
                 self.close()  # it may hang; it has no state, so the next start can use a new one
-            why = error.strerror or f"no answer within {ANSWER_SECONDS:g} s; check this host's load and disk"
-            raise UnavailableError(
-                f"could not start a supervisor process for the machine in {directory}: {why}"
-            ) from error
-        raise UnavailableError(
-            f"could not start a supervisor process for the machine in {directory}, because the process "
-            "that starts supervisors keeps dying; see the factory's log"
-        )
+            if error.strerror:
+                raise UnavailableError("supervisor.cannot-start", f"{text}: {error.strerror}") from error
+            text += f": no answer within {ANSWER_SECONDS:g} s"
+            raise UnavailableError("supervisor.no-answer", text, "check this host's load and disk") from error
+        text += ", because the process that starts supervisors keeps dying"
+        raise UnavailableError("supervisor.server-dies", text, "see the factory's log")
 
     async def _ask_once(self, directory: str) -> str:
         if self._socket is None:
@@ -99,7 +98,7 @@ class ForkServer:
         root = str(Path(vacnet.__file__).parent.parent)
         flags = ("-I", "-S", "-B", "-X", "no_debug_ranges")
         with theirs:
-            self._process = subprocess.Popen(  # noqa: S603 (all words are ours)
+            self._process = subprocess.Popen(  # noqa: S603 (all arguments are ours)
                 [sys.executable, *flags, "-c", _PROGRAM, str(theirs.fileno()), root],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
@@ -121,7 +120,7 @@ class ForkServer:
         if not packet:
             self.close()
             return
-        directory, _, words = packet.decode(errors="replace").partition("\0")
+        directory, _, text = packet.decode(errors="replace").partition("\0")
         answer = self._waiting.get(directory)
         if answer is not None and not answer.done():
-            answer.set_result(words)
+            answer.set_result(text)

@@ -23,19 +23,15 @@ import os
 import stat
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
 
 from vacnet.drivers.host import MOUNTINFO, Mount, find_mount, parse_mounts
 from vacnet.drivers.process import processes
-from vacnet.drivers.process.processes import Values
-from vacnet.drivers.process.supervisor import SIGNAL_BASE
+from vacnet.drivers.process.plan import EngineFolder
+from vacnet.drivers.process.processes import SIGNAL_BASE, Values
 from vacnet.machines.spec import JOBOUTPUTS
-
-if TYPE_CHECKING:
-    from vacnet.drivers.process.status import EngineFolder
 
 PERIOD_MICROSECONDS = 100_000
 """The kernel's default cfs period."""
@@ -254,19 +250,6 @@ def with_final_disk(folder: EngineFolder) -> EngineFolder:
     return replace(folder, over={"disk_used_bytes": used}) if used >= folder.plan["disk_bytes"] else folder
 
 
-def record_excess(folder: EngineFolder, values: Values) -> None:
-    """Save which limit a machine exceeded, before it is stopped for that.
-
-    Raises:
-        OSError: the disk is full, or the folder was removed.
-    """
-    handle = processes.open_folder(str(folder.directory))
-    try:
-        processes.write(handle, processes.OVER, values)
-    finally:
-        os.close(handle)
-
-
 def _memory_excess(folder: EngineFolder) -> Values | None:
     limit = folder.plan["memory_bytes"]
     if any(Path(path, name).exists() for path in folder.plan["cgroups"] for name in MEMORY_FILES):
@@ -276,11 +259,11 @@ def _memory_excess(folder: EngineFolder) -> Values | None:
         return None
     # The plain sum counts shared pages several times. smaps_rollup (proc(5)) is exact but slow, so it is read
     # only if the plain sum exceeds the limit.
-    used = sum(_shared_out_bytes(child.pid) for child in below)
+    used = sum(_pss_bytes(child.pid) for child in below)
     return {"memory_used_bytes": used, "memory_limit_bytes": limit} if used > limit else None
 
 
-def _shared_out_bytes(pid: int) -> int:
+def _pss_bytes(pid: int) -> int:
     """Return a process's memory with its share of shared pages (PSS)."""
     for line in processes.text(f"/proc/{pid}/smaps_rollup").splitlines():
         if line.startswith("Pss:"):

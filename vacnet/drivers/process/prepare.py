@@ -18,7 +18,6 @@ import shlex
 import shutil
 import stat
 from pathlib import Path
-from typing import NotRequired, TypedDict
 
 import msgspec
 from msgspec.structs import replace
@@ -28,6 +27,7 @@ from vacnet.config.sections import ProcessSettings
 from vacnet.drivers.base import SYSTEM_PATH
 from vacnet.drivers.process import limits, processes
 from vacnet.drivers.process.limits import SCRATCH, TMP, UNPACKED, WRITABLE
+from vacnet.drivers.process.plan import Plan, User
 from vacnet.drivers.process.sandbox import NAME_SPACES, check_mounts, sandbox_arguments
 from vacnet.machines.directory import remove
 from vacnet.machines.driver import StartFailedError, UnavailableError
@@ -42,42 +42,7 @@ from vacnet.machines.spec import (
     token_variables,
 )
 from vacnet.machines.user_data import PROGRAM_START_BYTES, USER_DATA_COMMAND, interpreter_of
-
-
-class User(TypedDict):
-    """The user that a payload runs as, by its numeric ids."""
-
-    uid: int
-    gid: int
-    groups: list[int]
-
-
-class Plan(TypedDict):
-    """Everything that a supervisor needs to know, as saved in `plan.json`. Paths are absolute."""
-
-    machine: str
-    engine: NotRequired[str]
-    """The name of the driver. Plans of older versions do not have it; there it is `process`."""
-    labels: dict[str, str]
-    directory: str
-    arguments: list[str]
-    """The program and its arguments. No shell is involved."""
-    environment: dict[str, str]
-    scratch: str
-    """The payload's working directory."""
-    console: str
-    user: User | None
-    """None means the factory's own user."""
-    cgroups: list[str]
-    sandboxed: bool
-    """True if `arguments` start bwrap, and the payload runs in its name space."""
-    forwards: NotRequired[bool]
-    """True if `arguments` start a program that forwards SIGTERM to the payload."""
-    disk_bytes: int
-    """The limit for the machine's directory, and also for each file (RLIMIT_FSIZE); 0 means no limit."""
-    memory_bytes: int
-    niceness: int
-
+from vacnet.problems import Problem
 
 # --- what this host offers ------------------------------------------------------------------------
 
@@ -100,19 +65,35 @@ class Capabilities(msgspec.Struct, frozen=True):
         """The cgroup controllers that we can use."""
         return frozenset[str]().union(*(tree.controllers for tree in self.trees))
 
-    def words(self) -> tuple[str, ...]:
-        """Describe for an admin how machines run on this host."""
-        held = ", ".join(sorted(self.controllers & set(limits.CONTROLLERS)))
+    @property
+    def limited(self) -> list[str]:
+        """The controllers with which cgroups limit machines."""
+        return sorted(self.controllers & set(limits.CONTROLLERS))
+
+    def describe(self) -> tuple[str | Problem, str | Problem, str | Problem]:
+        """Describe user, cgroups and sandbox for an admin. What is missing is a problem."""
+        no_cgroup = Problem(
+            "cgroup.missing",
+            "no cgroup is writable, so machines can exceed their share of the processors (at low priority), "
+            "and memory limits rely on periodic checks",
+        )
+        no_sandbox = Problem("sandbox.missing", f"no sandbox: {self.no_sandbox_reason}")
         return (
             f"user: {pwd.getpwuid(self.user['uid']).pw_name}" if self.user else "user: the factory's own",
-            f"limited by cgroups: {held}"
-            if held
-            else (
-                "no cgroup is writable, so machines can exceed their share of the processors (at low "
-                "priority), and memory limits rely on periodic checks"
-            ),
-            f"sandbox: {self.bwrap}" if self.bwrap else f"no sandbox: {self.no_sandbox_reason}",
+            f"limited by cgroups: {', '.join(self.limited)}" if self.limited else no_cgroup,
+            f"sandbox: {self.bwrap}" if self.bwrap else no_sandbox,
         )
+
+    @property
+    def features(self) -> tuple[str, ...]:
+        return tuple(line for line in self.describe() if isinstance(line, str))
+
+    @property
+    def problems(self) -> tuple[Problem, ...]:
+        return tuple(line for line in self.describe() if isinstance(line, Problem))
+
+    def words(self) -> tuple[str, ...]:
+        return tuple(map(str, self.describe()))
 
 
 async def find_capabilities(settings: ProcessSettings, state_directory: Path) -> Capabilities:
@@ -126,10 +107,8 @@ async def find_capabilities(settings: ProcessSettings, state_directory: Path) ->
     if settings.sandbox != "none":
         reason = await _try_sandbox(user)
     if reason and settings.sandbox == "bwrap":
-        raise UnavailableError(
-            f"[runtimes.process] sandbox is 'bwrap', but {reason}; fix this, or set sandbox to 'auto' or "
-            "'none'"
-        )
+        text = f"[runtimes.process] sandbox is 'bwrap', but {reason}"
+        raise UnavailableError("sandbox.required", text, "fix this, or set sandbox to 'auto' or 'none'")
     bwrap = "" if reason else shutil.which("bwrap") or ""
     return Capabilities(user, await asyncio.to_thread(limits.cgroup_trees), bwrap, reason, state_directory)
 
@@ -144,22 +123,32 @@ def choose_user(process_user: str) -> User | None:
         return None
     if not process_user:
         raise UnavailableError(
+            "process-user.not-set",
             f"{_SETTING} is not set, but this factory runs as root and must run processes and "
-            "Apptainer containers as another user; set process_user to an unprivileged user on this host "
-            "(`useradd --system vacnet-process` creates one)"
+            "Apptainer containers as another user",
+            "set process_user to an unprivileged user on this host (`useradd --system vacnet-process` "
+            "creates one)",
         )
+    return find_user(process_user)
+
+
+def find_user(process_user: str) -> User:
+    """Look up the user for payloads.
+
+    Raises:
+        UnavailableError: there is no such user, or it is root.
+    """
     try:
         entry = pwd.getpwnam(process_user)
     except KeyError:
         raise UnavailableError(
-            f"{_SETTING} is {process_user!r}, but this host has no such user; create the user with `useradd "
-            f"--system {process_user}`, or choose another"
+            "process-user.unknown",
+            f"{_SETTING} is {process_user!r}, but this host has no such user",
+            f"create the user with `useradd --system {process_user}`, or choose another",
         ) from None
     if entry.pw_uid == 0:
-        raise UnavailableError(
-            f"{_SETTING} is {process_user!r}, but machines must not run as root (uid 0); choose an "
-            "unprivileged user"
-        )
+        text = f"{_SETTING} is {process_user!r}, but machines must not run as root (uid 0)"
+        raise UnavailableError("process-user.root", text, "choose an unprivileged user")
     groups = [group for group in os.getgrouplist(process_user, entry.pw_gid) if group != 0]
     return {"uid": entry.pw_uid, "gid": entry.pw_gid, "groups": groups}
 
@@ -176,8 +165,9 @@ def check_reach(user: User | None, directory: Path) -> None:
         if not _can_enter(folder.stat(), user):
             name = pwd.getpwuid(user["uid"]).pw_name
             raise UnavailableError(
-                f"the user {name} ({_SETTING}) cannot enter {folder}, which is on the path to "
-                f"{directory}; run `chmod a+x {shlex.quote(str(folder))}`"
+                "process-user.cannot-enter",
+                f"the user {name} ({_SETTING}) cannot enter {folder}, which is on the path to {directory}",
+                f"run `chmod a+x {shlex.quote(str(folder))}`",
             )
 
 
@@ -211,13 +201,13 @@ async def try_command(command: list[str], user: User | None) -> str:
     )
     try:
         async with asyncio.timeout(PROBE_SECONDS):
-            _, said = await running.communicate()
+            _, stderr = await running.communicate()
     except TimeoutError:
         running.kill()
         await running.wait()
         return f"{command[0]} took more than {PROBE_SECONDS:.0f} s; the host may be overloaded"
     # Programs start their error messages with their own name, so we do not add it.
-    why = said.decode(errors="replace").strip() or f"{command[0]} ended with exit code {running.returncode}"
+    why = stderr.decode(errors="replace").strip() or f"{command[0]} ended with exit code {running.returncode}"
     return "" if running.returncode == 0 else why
 
 
@@ -288,32 +278,37 @@ def find_program(container_command: str, user_data: Path) -> Path:
     if container_command != USER_DATA_COMMAND:
         option, path = "container_command", Path(container_command)
         if not path.is_absolute():
+            text = f"container_command is {container_command!r}"
             raise StartFailedError(
-                f"container_command is {container_command!r}: expected {USER_DATA_COMMAND} or an "
-                "absolute path"
+                "program.relative", text, f"expected {USER_DATA_COMMAND} or an absolute path"
             )
     try:
         with path.open("rb") as file:
             start = file.read(PROGRAM_START_BYTES)
     except OSError as error:
-        raise StartFailedError(f"{option} {path} cannot be read: {error.strerror}") from None
+        text = f"{option} {path} cannot be read: {error.strerror}"
+        raise StartFailedError("program.unreadable", text) from None
     # Leave out the path of user_data: an admin has to correct the target's file, not this machine's copy.
     shown = f"{option} {path}" if option == "container_command" else option
     if not start.startswith(b"\x7fELF"):
         interpreter = os.fsdecode(interpreter_of(start))
         if not interpreter or "\0" in interpreter:
             raise StartFailedError(
-                f"{shown} does not begin with #! and the absolute path of an interpreter: "
-                "expected a first line such as #!/bin/sh"
+                "program.no-interpreter",
+                f"{shown} does not begin with #! and the absolute path of an interpreter",
+                "expected a first line such as #!/bin/sh",
             )
         if not os.access(interpreter, os.X_OK) or not Path(interpreter).is_file():
             raise StartFailedError(
-                f"{shown} names the interpreter {interpreter}, which is not an executable file on "
-                "this host: install it or use another in the #! line"
+                "program.interpreter-missing",
+                f"{shown} names the interpreter {interpreter}, which is not an executable file on this host",
+                "install it or use another in the #! line",
             )
     if option == "container_command" and not os.access(path, os.X_OK):
         remedy = f"run `chmod a+x {shlex.quote(str(path))}`"
-        raise StartFailedError(f"container_command {path} is not executable; {remedy}")
+        raise StartFailedError(
+            "program.not-executable", f"container_command {path} is not executable", remedy
+        )
     return path
 
 

@@ -102,6 +102,8 @@ def set_name(name: str) -> None:
 
 # --- processes ------------------------------------------------------------------------------------
 
+SIGNAL_BASE = 128
+"""A payload that signal N ended gets exit code 128 + N, as in a shell."""
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 

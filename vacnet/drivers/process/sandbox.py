@@ -28,14 +28,17 @@ def check_mounts(target: Target, no_sandbox_reason: str) -> None:
         is_elsewhere = str(mount.source) != mount.inside
         if no_sandbox_reason and (is_elsewhere or mount.read_only):
             raise UnavailableError(
+                "mounts.needs-sandbox",
                 f"mounting {mount.source} {'at another path' if is_elsewhere else 'read-only'} needs a "
-                f"sandbox, but {no_sandbox_reason}; fix this, or change mounts so that {mount.source} keeps "
-                "its path and is read-write"
+                f"sandbox, but {no_sandbox_reason}",
+                f"fix this, or change mounts so that {mount.source} keeps its path and is read-write",
             )
         if not Path(mount.inside).is_dir():
             raise UnavailableError(
+                "mounts.no-mount-point",
                 f"{mount.source} cannot be mounted at {mount.inside}, because this host has no such "
-                f"directory; run `mkdir -p {shlex.quote(mount.inside)}`"
+                "directory",
+                f"run `mkdir -p {shlex.quote(mount.inside)}`",
             )
 
 
@@ -47,23 +50,23 @@ def sandbox_arguments(bwrap: str, spec: Spec, state_directory: Path) -> list[str
     with its parent, the supervisor. The order of the arguments matters: later mounts cover earlier ones.
     """
     directory = spec.directory
-    words = [bwrap, *NAME_SPACES, "--hostname", spec.host_name, "--die-with-parent", "--new-session"]
-    words += ["--ro-bind", "/", "/", "--dev", "/dev", "--proc", "/proc"]
+    command = [bwrap, *NAME_SPACES, "--hostname", spec.host_name, "--die-with-parent", "--new-session"]
+    command += ["--ro-bind", "/", "/", "--dev", "/dev", "--proc", "/proc"]
     if spec.target.allow_containers and FUSE.exists():
-        words += ["--dev-bind", str(FUSE), str(FUSE)]
+        command += ["--dev-bind", str(FUSE), str(FUSE)]
     # /tmp is a folder of the machine, so that it counts as the machine's disk and not as the host's memory.
-    words += ["--bind", str((directory / TMP).resolve()), "/tmp"]  # noqa: S108 (the sandbox's own)
+    command += ["--bind", str((directory / TMP).resolve()), "/tmp"]  # noqa: S108 (the sandbox's own)
     # Resolved, because bwrap cannot mount over a symbolic link.
     present = (Path(path).resolve() for path in (*HIDDEN, state_directory) if Path(path).is_dir())
     hidden = sorted({str(path) for path in present})
     for path in hidden:
-        words += ["--tmpfs", path]
+        command += ["--tmpfs", path]
     for name in (*READABLE, *WRITABLE):
         if name in WRITABLE or (directory / name).exists():
             path = str((directory / name).resolve())
-            words += ["--bind" if name in WRITABLE else "--ro-bind", path, path]
+            command += ["--bind" if name in WRITABLE else "--ro-bind", path, path]
     for mount in host_directories(spec.target):
-        words += ["--ro-bind" if mount.read_only else "--bind", str(mount.source), mount.inside]
+        command += ["--ro-bind" if mount.read_only else "--bind", str(mount.source), mount.inside]
     for path in hidden:
-        words += ["--remount-ro", path]
-    return [*words, "--"]
+        command += ["--remount-ro", path]
+    return [*command, "--"]

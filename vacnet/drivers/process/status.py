@@ -26,49 +26,16 @@ import time
 from pathlib import Path
 from typing import cast
 
-import msgspec
-
 from vacnet.drivers.process import limits, prepare, processes
-from vacnet.drivers.process.prepare import Plan
-from vacnet.drivers.process.processes import Process, Values
-from vacnet.drivers.process.supervisor import SIGNAL_BASE
+from vacnet.drivers.process.plan import EngineFolder, Plan
+from vacnet.drivers.process.processes import SIGNAL_BASE, Process, Values
 from vacnet.machines.driver import MachineStatus, UnavailableError, Usage
+from vacnet.machines.machine import REBOOTED
 
 FILE_TOO_LARGE = SIGNAL_BASE + signal.SIGXFSZ
 """Exit code of a payload that wrote a single file larger than its disk limit (RLIMIT_FSIZE)."""
 _LIMITS = frozenset({"memory_limit_bytes", "disk_limit_bytes"})
 """The keys in `over.json` that show that we ended the machine for exceeding a limit."""
-
-
-class EngineFolder(msgspec.Struct, frozen=True):
-    """The content of a machine's engine folder."""
-
-    directory: Path
-    plan: Plan
-    supervisor: Values
-    ended: Values | None
-    over: Values
-    held: bool
-    """A supervisor holds the lock, so it is running."""
-
-    @property
-    def reference(self) -> str:
-        """PID and start time of the supervisor."""
-        return f"{self.supervisor['pid']}:{self.supervisor['start']}" if self.supervisor else ""
-
-    @property
-    def running(self) -> bool:
-        """True from when the supervisor has written `keeper.json` until it writes `ended.json`."""
-        return self.held and bool(self.supervisor) and self.ended is None
-
-    @property
-    def finished(self) -> bool:
-        """True if the machine ran, has ended, and its end is recorded."""
-        return self.ended is not None and "failed" not in self.ended
-
-    def number(self, key: str) -> int:
-        """Return a number from `keeper.json`, or 0 if it is missing."""
-        return cast("int", self.supervisor.get(key, 0))
 
 
 def find_folders(machines: Path) -> list[Path]:
@@ -182,7 +149,6 @@ def usage_of(folder: EngineFolder) -> Usage:
     return Usage(cpu, memory)
 
 
-REBOOTED = "host rebooted"
 SUPERVISOR_LOST = "its supervisor process was killed"
 END_SECONDS = 10.0
 """After how long a kill has failed; the same as Docker's."""
@@ -210,8 +176,10 @@ def settle(directory: Path) -> EngineFolder | None:
             _record_loss(folder)
             return read_folder(directory)
     raise UnavailableError(
+        "supervisor.hung",
         f"the supervisor of {directory.name} did not start the machine within "
-        f"{BEGINNING_TRIES * BEGINNING_SECONDS:.0f} s; check whether the disk holding {directory} is hung"
+        f"{BEGINNING_TRIES * BEGINNING_SECONDS:.0f} s",
+        f"check whether the disk holding {directory} is hung",
     )
 
 
@@ -241,23 +209,23 @@ def remove_folder(directory: Path) -> None:
 
 
 def _record_loss(folder: EngineFolder) -> None:
-    lost = SUPERVISOR_LOST if _is_of_this_boot(folder) else REBOOTED
-    handle = processes.open_folder(str(folder.directory))
-    try:
-        processes.write(handle, processes.ENDED, {"lost": lost, "ended_wall": time.time()})
-    finally:
-        os.close(handle)
+    lost = SUPERVISOR_LOST if _started_in_this_boot(folder) else REBOOTED
+    folder.write(processes.ENDED, {"lost": lost, "ended_wall": time.time()})
 
 
 def signal_supervisor(folder: EngineFolder, number: signal.Signals) -> None:
     """Send a signal to a machine's supervisor if it is running, and resume it in case it was stopped."""
     supervisor = processes.find_process(folder.number("pid"))
-    if supervisor is not None and supervisor.start == folder.number("start") and _is_of_this_boot(folder):
+    if (
+        supervisor is not None
+        and supervisor.start == folder.number("start")
+        and _started_in_this_boot(folder)
+    ):
         processes.send(supervisor, number)
         processes.send(supervisor, signal.SIGCONT)
 
 
-def _is_of_this_boot(folder: EngineFolder) -> bool:
+def _started_in_this_boot(folder: EngineFolder) -> bool:
     return folder.supervisor.get("boot_id") == processes.boot_id()
 
 
@@ -285,10 +253,11 @@ def end_processes(directory: Path, groups: list[str], folder: EngineFolder | Non
 
     left = processes.end_all(find, groups, seconds=END_SECONDS)
     if left:
-        numbers = ", ".join(map(str, sorted(left)))
+        numbers, pids = (comma.join(map(str, sorted(left))) for comma in (", ", ","))
         raise UnavailableError(
+            "process.kill-failed",
             f"killing PID {numbers} of {directory.name} had no effect, probably because a file system is "
-            f"hung (`ps -o pid,wchan,cmd -p {numbers.replace(' ', '')}` shows what the kernel is waiting for)"
+            f"hung (`ps -o pid,wchan,cmd -p {pids}` shows what the kernel is waiting for)",
         )
 
 
@@ -300,4 +269,4 @@ def _session(folder: EngineFolder, table: dict[int, Process]) -> int:
     session = folder.number("payload_pid")
     leader = table.get(session)
     reused = leader is not None and leader.start != folder.number("payload_start")
-    return 0 if reused or not _is_of_this_boot(folder) else session
+    return 0 if reused or not _started_in_this_boot(folder) else session

@@ -22,6 +22,7 @@ here, so this file imports nothing large.
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import errno
 import gc
 import os
@@ -32,12 +33,11 @@ import sys
 import time
 
 from vacnet.drivers.process import processes
-from vacnet.drivers.process.fork_into import enter, fork_into, put
 
 TYPE_CHECKING = False
 
 if TYPE_CHECKING:
-    from vacnet.drivers.process.prepare import Plan
+    from vacnet.drivers.process.plan import Plan
 
 ASK = signal.SIGUSR1
 KILL = signal.SIGUSR2
@@ -53,8 +53,6 @@ FOLDER_CHECK_SECONDS = 10.0
 RECORD_RETRY_SECONDS = 1.0
 """How often to retry writing the exit code if the disk is full."""
 LOCK_PAUSE_SECONDS = 0.001
-SIGNAL_BASE = 128
-"""A payload that signal N ended gets exit code 128 + N, as in a shell."""
 
 
 def run(directory: str, factory: int) -> None:
@@ -108,9 +106,9 @@ def _take_over(directory: str) -> Supervisor | str:
     return Supervisor(folder, plan)  # type: ignore[arg-type]  # our own file, written from a Plan
 
 
-def _answer(factory: int, directory: str, words: str) -> None:
+def _answer(factory: int, directory: str, answer: str) -> None:
     try:
-        os.write(factory, f"{directory}\0{words}".encode())
+        os.write(factory, f"{directory}\0{answer}".encode())
     except OSError:
         return  # the factory has ended; the next one reads our folder
     finally:
@@ -138,13 +136,13 @@ class Supervisor:
         """
         try:
             go_read, go_write = os.pipe2(os.O_CLOEXEC)
-            words_read, words_write = os.pipe2(os.O_CLOEXEC)
+            error_read, error_write = os.pipe2(os.O_CLOEXEC)
             own = os.getpid()
             self.payload_pid = fork_into(self.plan["cgroups"])
             if self.payload_pid == 0:
                 os.close(go_write)
-                _run_payload(self.plan, self.payload_output, go_read, words_write, own)
-            for handle in (go_read, words_write, self.payload_output):
+                _run_payload(self.plan, self.payload_output, go_read, error_write, own)
+            for handle in (go_read, error_write, self.payload_output):
                 os.close(handle)
             processes.write(self.folder, processes.SUPERVISOR, self._identify())
         except OSError as error:
@@ -153,9 +151,9 @@ class Supervisor:
         with contextlib.suppress(BrokenPipeError):  # it has already failed, and the other pipe says why
             os.write(go_write, b"g")
         os.close(go_write)
-        words = os.read(words_read, _WORDS_BYTES_MAX)  # a successful execve closes the pipe
-        os.close(words_read)
-        return words.decode(errors="replace")
+        reason = os.read(error_read, _ERROR_BYTES_MAX)  # a successful execve closes the pipe
+        os.close(error_read)
+        return reason.decode(errors="replace")
 
     def _identify(self) -> processes.Values:
         own, payload = processes.find_process(os.getpid()), processes.find_process(self.payload_pid)
@@ -179,13 +177,13 @@ class Supervisor:
             if self.console.source in ready and not self.console.copy():
                 poll.unregister(self.console.source)
             if self.wake in ready:
-                self._obey(os.read(self.wake, 4096))
+                self._handle_signals(os.read(self.wake, 4096))
             if time.monotonic() >= check_at:
                 check_at = time.monotonic() + FOLDER_CHECK_SECONDS
                 if processes.load(self.folder, processes.PLAN) is None:
                     self.end_tree()
 
-    def _obey(self, signals: bytes) -> None:
+    def _handle_signals(self, signals: bytes) -> None:
         self.reap()
         if KILL in signals:
             self.end_tree()
@@ -215,7 +213,7 @@ class Supervisor:
         code = os.waitstatus_to_exitcode(self.status or 0)
         used = resource.getrusage(resource.RUSAGE_CHILDREN)
         ended: processes.Values = {
-            "exit_code": code if code >= 0 else SIGNAL_BASE - code,
+            "exit_code": code if code >= 0 else processes.SIGNAL_BASE - code,
             "ended_wall": time.time(),
             "cpu_seconds": used.ru_utime + used.ru_stime,
             **processes.counters(self.plan["cgroups"]),
@@ -230,6 +228,71 @@ class Supervisor:
             time.sleep(RECORD_RETRY_SECONDS)
 
 
+# --- forking directly into cgroups ----------------------------------------------------------------
+# Moving a process through `cgroup.procs` takes 5 ms on an idle host and 25 ms on a busy one, because the
+# kernel waits for every processor (kernel/cgroup/cgroup.c, `cgroup_procs_write_start`). Two ways avoid this:
+# clone3(2) creates the child in a version 2 cgroup, and a single-threaded process can move itself into a
+# version 1 cgroup through `tasks`. If the kernel or a seccomp filter refuses clone3, we fork normally.
+
+_CLONE3 = 435
+"""The number of the system call, the same on every architecture."""
+_CLONE_INTO_CGROUP = 0x200000000
+
+
+class _Arguments(ctypes.Structure):
+    """`struct clone_args` of linux/sched.h. The fields that we do not use are 0."""
+
+    _fields_ = (
+        ("flags", ctypes.c_uint64),
+        ("between", ctypes.c_uint64 * 3),
+        ("exit_signal", ctypes.c_uint64),
+        ("between_too", ctypes.c_uint64 * 5),
+        ("cgroup", ctypes.c_uint64),
+    )
+
+
+# PyDLL keeps the interpreter lock during the call, as os.fork does, so that the child holds it too.
+_syscall = ctypes.PyDLL(None).syscall
+
+
+def fork_into(cgroups: list[str]) -> int:
+    """Fork a single-threaded process, like os.fork. The child still has to call `enter` for each cgroup."""
+    for cgroup in cgroups:
+        if not _is_v1(cgroup):
+            handle = os.open(cgroup, os.O_RDONLY | os.O_DIRECTORY)
+            arguments = _Arguments(flags=_CLONE_INTO_CGROUP, exit_signal=signal.SIGCHLD, cgroup=handle)
+            pid = int(_syscall(_CLONE3, ctypes.byref(arguments), ctypes.sizeof(arguments)))
+            os.close(handle)
+            if pid >= 0:
+                return pid
+    return os.fork()
+
+
+def enter(cgroup: str) -> None:
+    """Move this single-threaded process into a cgroup, unless it is already there.
+
+    Raises:
+        OSError: the kernel refuses the move.
+    """
+    if _is_v1(cgroup):
+        put(f"{cgroup}/tasks", b"0")
+    elif os.getpid() not in processes.members([cgroup]):
+        put(f"{cgroup}/cgroup.procs", b"0")
+
+
+def _is_v1(cgroup: str) -> bool:
+    return os.access(f"{cgroup}/tasks", os.F_OK)
+
+
+def put(path: str, value: bytes) -> None:
+    """Write to a control file, and raise an error if the kernel refuses the value."""
+    handle = os.open(path, os.O_WRONLY)
+    try:
+        os.write(handle, value)
+    finally:
+        os.close(handle)
+
+
 # --- the payload's process, from the fork to execve(2) --------------------------------------------
 
 OUT_OF_MEMORY_SCORE = 500
@@ -237,26 +300,26 @@ OUT_OF_MEMORY_SCORE = 500
 BUSY_SECONDS = 0.01
 BUSY_TRIES = 100
 """How often to retry if another fork of the factory still has user_data open for writing (ETXTBSY)."""
-_WORDS_BYTES_MAX = 4096
+_ERROR_BYTES_MAX = 4096
 
 
-def _run_payload(plan: Plan, output: int, go: int, words: int, supervisor: int) -> None:
-    """Prepare this process, wait for a byte from `go`, and become the payload. Errors go to `words`."""
+def _run_payload(plan: Plan, output: int, go: int, errors: int, supervisor: int) -> None:
+    """Prepare this process, wait for a byte from `go`, and become the payload. Errors go to `errors`."""
     try:
-        _get_ready(plan, output, supervisor)
+        _set_up_process(plan, output, supervisor)
         if os.read(go, 1):
             _execute(plan)
     except BaseException as error:  # noqa: BLE001 (this process must never return into the supervisor's code)
         reason = os.strerror(error.errno) if isinstance(error, OSError) and error.errno else str(error)
         where = getattr(error, "filename", None)
         place = f" ({os.fsdecode(where)})" if where else ""
-        said = f"cannot run {plan['arguments'][0]}: {reason}{place}"
-        os.write(words, said[:_WORDS_BYTES_MAX].encode(errors="replace"))
+        text = f"cannot run {plan['arguments'][0]}: {reason}{place}"
+        os.write(errors, text[:_ERROR_BYTES_MAX].encode(errors="replace"))
     finally:
         os._exit(127)
 
 
-def _get_ready(plan: Plan, output: int, supervisor: int) -> None:
+def _set_up_process(plan: Plan, output: int, supervisor: int) -> None:
     """Set up the process: what needs our privileges, then the user, then what a change of user resets."""
     os.setsid()
     for number in RESET:  # execve keeps ignored signals ignored
@@ -329,26 +392,26 @@ class Console:
     def copy(self) -> bool:
         """Copy the output that is in the pipe. Return False if all writers have closed it."""
         try:
-            said = os.read(self.source, CHUNK_BYTES)
+            output = os.read(self.source, CHUNK_BYTES)
         except BlockingIOError:
             return True
-        if said:
-            self._append(said)
-        return bool(said)
+        if output:
+            self._append(output)
+        return bool(output)
 
     def drain(self) -> None:
         """Copy the rest of the output after the payload has ended, and close pipe and file."""
         with contextlib.suppress(BlockingIOError):
-            while said := os.read(self.source, CHUNK_BYTES):
-                self._append(said)
+            while output := os.read(self.source, CHUNK_BYTES):
+                self._append(output)
         os.close(self.source)
         os.close(self.file)
 
-    def _append(self, said: bytes) -> None:
-        if self.size + len(said) > BYTES_MAX:
+    def _append(self, output: bytes) -> None:
+        if self.size + len(output) > BYTES_MAX:
             self._make_room()
         with contextlib.suppress(OSError):  # a full disk loses output but does not stop the payload
-            self.size += os.pwrite(self.file, said, self.size)
+            self.size += os.pwrite(self.file, output, self.size)
 
     def _make_room(self) -> None:
         """Move the newest output to just after the head. If that fails, drop it too."""
