@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Iterator, Mapping
 
-from vacnet.accounting.benchmark import benchmarks
+from vacnet.accounting.sums import benchmarks
 from vacnet.view.types import AccountedMachine, AccountingOwner
 
 V03, V04 = "v0.3", "v0.4"

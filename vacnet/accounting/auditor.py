@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from vacnet.accounting.benchmark import benchmarks
+from vacnet.accounting.sums import benchmarks
 from vacnet.view.types import AccountedMachine, AccountingOwner
 
 MIB = 1 << 20

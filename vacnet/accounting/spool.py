@@ -18,7 +18,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from vacnet.accounting import apel, auditor
+from vacnet.config.model import Settings
 from vacnet.config.sections import AccountingFormat
+from vacnet.problems import Problem
 from vacnet.view.types import AccountedMachine, AccountingOwner
 
 FILE_MACHINES_MAX = 1000
@@ -30,12 +32,12 @@ class FileFormat(NamedTuple):
     """How the files of an `AccountingFormat` are written and named."""
 
     service: str
-    """Who gets the files. All versions for a service share it, so changing the version repeats no records."""
+    """The recipient. All format versions of a service share this name, so switching resends no records."""
     encode: Callable[[Iterable[AccountedMachine], AccountingOwner], str]
     path: Callable[[str], str]
     """Returns the path in the spool directory for a file's name."""
     sync: bool = False
-    """Whether the service is told how many records it should have."""
+    """Whether the service gets sync records, which say how many records it should have."""
 
 
 def _dirq(name: str) -> str:
@@ -49,6 +51,17 @@ FILE_FORMATS: Mapping[AccountingFormat, FileFormat] = {
     ),
     AccountingFormat.AUDITOR: FileFormat("auditor", auditor.records, "vacnet-{}.json".format),
 }
+
+
+def check_benchmark(settings: Settings) -> Problem | None:
+    """Return a warning if accounting files are written without a real score."""
+    if not settings.accounting.spool or settings.factory.benchmark_name:
+        return None
+    return Problem(
+        "accounting.no-benchmark",
+        "accounting files count each processor as 1 HEPscore23, because no benchmark is set",
+        "set it in [factory], such as benchmark = { HEPscore23 = 17.2 }",
+    )
 
 
 def new_name() -> str:
@@ -67,7 +80,7 @@ def write(directory: Path, name: str, text: str) -> None:
         file.write(text)
         file.flush()
         os.fsync(file.fileno())
-    _sync(directory)
+    sync_directory(directory)
 
 
 def publish(waiting: Path, place: Path) -> None:
@@ -79,11 +92,11 @@ def publish(waiting: Path, place: Path) -> None:
         place.parent.mkdir(exist_ok=True)
         with suppress(FileNotFoundError):
             waiting.rename(place)
-            _sync(place.parent)
-            _sync(waiting.parent.parent)  # the spool directory, in which that directory may be new
+            sync_directory(place.parent)
+            sync_directory(waiting.parent.parent)  # the spool directory, in which that directory may be new
 
 
-def _sync(directory: Path) -> None:
+def sync_directory(directory: Path) -> None:
     """Make sure that the changes to a directory are on disk."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:

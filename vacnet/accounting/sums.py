@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
-from vacnet.view.types import AccountedMachine
+from vacnet.view.types import AccountedMachine, AccountingOwner
 
 
 def _local_time(wall: float) -> str:
@@ -25,8 +25,23 @@ KEYS: Mapping[str, Callable[[AccountedMachine], str]] = {
 }
 """What machines can be grouped by. Months are in UTC, like in accounting services."""
 
-FORMULA = ("=", "+", "-", "@", "\t", "\r")
+FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r")
 """Spreadsheets treat text that starts with one of these as a formula."""
+
+DEFAULT_SCORES: Mapping[str, float] = {"HEPscore23": 1.0}
+
+
+def benchmarks(machine: AccountedMachine, owner: AccountingOwner) -> Mapping[str, float]:
+    """Return the scores of one processor by benchmark: the machine's own, then the factory's current one.
+
+    Every record needs a score: APEL rejects a whole file if a record has none, and AUDITOR's plugin for APEL
+    then stops reporting for the whole site. So without any, each processor counts as 1, like in Vac.
+    """
+    scores: dict[str, float] = {}
+    for source in (machine, owner):
+        if source.benchmark_name:
+            scores.setdefault(source.benchmark_name, source.benchmark_per_processor)
+    return scores or DEFAULT_SCORES
 
 
 class Sum(msgspec.Struct, kw_only=True):
@@ -43,7 +58,6 @@ class Sum(msgspec.Struct, kw_only=True):
     """Processor time times the benchmark score of a processor; 0 if `benchmark` is not set."""
 
     def add(self, machine: AccountedMachine) -> None:
-        """Add what one machine used."""
         processor_seconds = machine.wall_seconds * machine.processors
         self.machines += 1
         self.wall_seconds += machine.wall_seconds
@@ -52,7 +66,6 @@ class Sum(msgspec.Struct, kw_only=True):
         self.score_seconds += processor_seconds * machine.benchmark_per_processor
 
     def join(self, other: Sum) -> None:
-        """Add another total."""
         for field in self.__struct_fields__[1:]:
             setattr(self, field, getattr(self, field) + getattr(other, field))
 
@@ -73,9 +86,9 @@ def as_csv(rows: Sequence[msgspec.Struct], kind: type[msgspec.Struct]) -> str:
     file = io.StringIO()
     writer = csv.writer(file, lineterminator="\n")
     writer.writerow(kind.__struct_fields__)
-    writer.writerows([_plain(getattr(row, name)) for name in kind.__struct_fields__] for row in rows)
+    writer.writerows([_escape_formula(getattr(row, name)) for name in kind.__struct_fields__] for row in rows)
     return file.getvalue()
 
 
-def _plain(value: object) -> object:
-    return f"'{value}" if isinstance(value, str) and value.startswith(FORMULA) else value
+def _escape_formula(value: object) -> object:
+    return f"'{value}" if isinstance(value, str) and value.startswith(FORMULA_PREFIXES) else value

@@ -36,10 +36,9 @@ from vacnet.factory.settings import Options, Places
 from vacnet.factory.systemd import tell_reloading, tell_systemd
 from vacnet.factory.udp import Endpoint, ListenError
 from vacnet.record.disk_full import file_remedy
-from vacnet.record.lock import is_locked
 from vacnet.record.rows import NameMismatchError, RecordError
 from vacnet.record.state import name_mismatch
-from vacnet.record.store import DATABASE, LOCK, Record
+from vacnet.record.store import DATABASE, LOCK, Record, is_locked
 
 EXIT_OK = 0
 EXIT_CONFLICT = 1
@@ -137,8 +136,8 @@ def startup_obstacles(settings: Settings) -> Iterator[Problem]:
     """
     state = Path(settings.state_directory)
     runs = is_locked(state / LOCK)
-    if words := name_mismatch(state / DATABASE, settings.factory.name):
-        yield _problem(settings, "factory.name", words, fatal=True)
+    if mismatch := name_mismatch(state / DATABASE, settings.factory.name):
+        yield _problem(settings, "factory.name", str(mismatch), fatal=True)
     there = next(path for path in (state, *state.parents) if path.exists())
     if not there.is_dir():
         yield _problem(settings, "state_directory", f"{there} is not a directory; choose another path")

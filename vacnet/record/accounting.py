@@ -34,8 +34,8 @@ _SELECT = """
 """
 _WHERE = "WHERE rowid > :after AND ended_wall >= :since AND ended_wall < :until ORDER BY rowid LIMIT :limit"
 
-EVER = float(1 << 40)
-"""A time (Unix seconds) after any machine's end; negative, it is before any."""
+FAR_FUTURE = float(1 << 40)
+"""A time (Unix seconds) after the end of any machine."""
 
 
 class SpoolState(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,7 +59,11 @@ def account(connection: sqlite3.Connection, ended: Mapping[str, Column]) -> None
 
 
 def accounted_after(
-    connection: sqlite3.Connection, after: int, limit: int, since: float = -EVER, until: float = EVER
+    connection: sqlite3.Connection,
+    after: int,
+    limit: int,
+    since: float = -FAR_FUTURE,
+    until: float = FAR_FUTURE,
 ) -> list[AccountedMachine]:
     """Return machines with a serial above `after` that ended from `since` until `until` (Unix seconds)."""
     bounds = {"after": after, "since": since, "until": until, "limit": limit}
@@ -77,10 +81,9 @@ def count_accounted(connection: sqlite3.Connection, last: int, since: float, unt
 
 def spool_state(connection: sqlite3.Connection, service: str) -> SpoolState:
     """Return how much a service has received; a new one has received nothing."""
-    kept = text(connection, f"spool {service}")
-    return msgspec.json.decode(kept, type=SpoolState) if kept else SpoolState()
+    saved = text(connection, f"spool {service}")
+    return msgspec.json.decode(saved, type=SpoolState) if saved else SpoolState()
 
 
 def keep_spool_state(connection: sqlite3.Connection, service: str, state: SpoolState) -> None:
-    """Save how much a service has received."""
     keep_text(connection, f"spool {service}", msgspec.json.encode(state).decode())

@@ -14,13 +14,14 @@ import os
 import sqlite3
 from pathlib import Path
 
+from vacnet.problems import Problem
 from vacnet.record.disk_full import (
     CHECKPOINT_PAGES,
     DAMAGED,
     PAGE_BYTES,
-    ROOM_BYTES,
+    RESERVE_PAGES_BYTES,
     ReserveFile,
-    explain,
+    disk_problem,
     primary_code,
 )
 from vacnet.record.rows import RecordError
@@ -36,7 +37,7 @@ _PRAGMAS = (
     "journal_mode = WAL",
     "synchronous = FULL",
     f"wal_autocheckpoint = {CHECKPOINT_PAGES}",
-    f"journal_size_limit = {4 * ROOM_BYTES}",
+    f"journal_size_limit = {4 * RESERVE_PAGES_BYTES}",
     "cache_size = -1024",  # in KiB; small, because the host's memory is for machines
     "temp_store = MEMORY",
 )
@@ -46,7 +47,7 @@ class _UnusableError(Exception):
     """The file itself is at fault, not the disk."""
 
 
-def open_database(path: Path, reserve: ReserveFile, wall: float) -> tuple[sqlite3.Connection, str]:
+def open_database(path: Path, reserve: ReserveFile, wall: float) -> tuple[sqlite3.Connection, Problem | None]:
     """Open the database, or create it.
 
     Args:
@@ -55,7 +56,7 @@ def open_database(path: Path, reserve: ReserveFile, wall: float) -> tuple[sqlite
         wall: the time in Unix seconds, for the name of a file that is set aside.
 
     Returns:
-        The connection, and why an unusable database was set aside; empty if it was not.
+        The connection, and why an unusable database was set aside; None if it was not.
 
     Raises:
         RecordError: the disk is at fault, or a later version of vacnet wrote the file.
@@ -65,20 +66,20 @@ def open_database(path: Path, reserve: ReserveFile, wall: float) -> tuple[sqlite
     except RecordError:
         if not reserve.exists():
             raise
-        reserve.free()
+        reserve.delete()
         return _open_or_rebuild(path, wall)
 
 
-def _open_or_rebuild(path: Path, wall: float) -> tuple[sqlite3.Connection, str]:
+def _open_or_rebuild(path: Path, wall: float) -> tuple[sqlite3.Connection, Problem | None]:
     try:
-        return _open(path), ""
+        return _open(path), None
     except _UnusableError as error:
         aside = _set_aside(path, wall)
-        words = (
+        return _open(path), Problem(
+            "record.rebuilt",
             f"the record {path} could not be used ({error}), so it was moved to {aside} and a new record was "
-            "created; running machines are recovered, but the history is lost"
+            "created; running machines are recovered, but the history is lost",
         )
-        return _open(path), words
 
 
 def _open(path: Path) -> sqlite3.Connection:
@@ -94,12 +95,12 @@ def _open(path: Path) -> sqlite3.Connection:
             path, timeout=BUSY_SECONDS, isolation_level=None, check_same_thread=False
         )
     except (OSError, sqlite3.Error) as error:
-        raise _explain_failure(path, error) from error
+        raise _classify_failure(path, error) from error
     try:
         _prepare(connection, path)
     except sqlite3.Error as error:
         connection.close()
-        raise _explain_failure(path, error) from error
+        raise _classify_failure(path, error) from error
     except BaseException:
         connection.close()
         raise
@@ -126,7 +127,7 @@ def _make_private(path: Path) -> None:
         os.close(descriptor)
 
 
-def _explain_failure(path: Path, error: Exception) -> Exception:
+def _classify_failure(path: Path, error: sqlite3.Error | OSError) -> Exception:
     """Return an `_UnusableError` if the file itself is at fault, or a `RecordError` if the disk is."""
     if primary_code(error) in DAMAGED:
         return _UnusableError(str(error))
@@ -137,11 +138,10 @@ def _explain_failure(path: Path, error: Exception) -> Exception:
     except FileNotFoundError:
         pass
     except PermissionError as denied:  # the file may be fine
-        return RecordError(f"{path} cannot be opened: {explain(denied)}")
+        error = denied
     except OSError as unreadable:
         return _UnusableError(f"it cannot be read: {unreadable.strerror}")
-    words = explain(error) if isinstance(error, sqlite3.Error | OSError) else str(error)
-    return RecordError(f"{path} cannot be opened: {words}")
+    return RecordError(disk_problem(error).about(f"{path} cannot be opened"))
 
 
 def _set_aside(path: Path, wall: float) -> Path:
@@ -158,7 +158,7 @@ def _set_aside(path: Path, wall: float) -> Path:
     return aside
 
 
-def file_of(path: Path) -> tuple[int, int] | None:
+def file_identity(path: Path) -> tuple[int, int] | None:
     """Return device and inode of the file at a path; None if there is none."""
     try:
         status = path.stat()
@@ -196,7 +196,7 @@ def restore_file(connection: sqlite3.Connection, path: Path, wall: float) -> sql
 # tables that do not grow with the history are checked. Damage in the others is noticed when they are used; a
 # marker file next to the database then makes the next start check everything.
 
-WHOLE_PAGES_MAX = 8192
+FULL_CHECK_PAGES_MAX = 8192
 """32 MiB, the machines of a week on most hosts. Checking them takes a tenth of a second."""
 _SMALL_TABLES = (
     "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT IN ('machines', 'accounting')"
@@ -206,13 +206,13 @@ _SMALL_TABLES = (
 def _find_damage(connection: sqlite3.Connection, path: Path) -> str:
     """Return SQLite's description of the damage to a database; empty if none was found."""
     (pages,) = connection.execute("PRAGMA page_count").fetchone()
-    is_whole = pages <= WHOLE_PAGES_MAX or _damage_mark(path).exists()
-    parts = ["1"] if is_whole else [name for (name,) in connection.execute(_SMALL_TABLES)]
+    check_all = pages <= FULL_CHECK_PAGES_MAX or _damage_marker(path).exists()
+    parts = ["1"] if check_all else [name for (name,) in connection.execute(_SMALL_TABLES)]
     for part in parts:
         (found,) = connection.execute(f"PRAGMA quick_check({part})").fetchone()
         if found != "ok":
             return str(found)
-    _damage_mark(path).unlink(missing_ok=True)
+    _damage_marker(path).unlink(missing_ok=True)
     return ""
 
 
@@ -220,8 +220,8 @@ def mark_if_damaged(path: Path, error: BaseException) -> None:
     """If this error means damage, make the next start check the whole database."""
     if primary_code(error) in DAMAGED:
         with contextlib.suppress(OSError):  # the writer reports a disk that cannot be written
-            _damage_mark(path).touch(mode=0o600)
+            _damage_marker(path).touch(mode=0o600)
 
 
-def _damage_mark(path: Path) -> Path:
+def _damage_marker(path: Path) -> Path:
     return path.with_name(f"{path.name}.damaged")

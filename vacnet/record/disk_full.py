@@ -23,10 +23,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from types import MappingProxyType
 
-_DAMAGED_WORDS = (
+from vacnet.problems import Problem
+
+_DAMAGED_REMEDY = (
     "restart the factory to create a new record (running machines are recovered, but the history is lost)"
 )
-_LOCKED_WORDS = (
+_LOCKED_REMEDY = (
     "stop the other program using the file (`fuser -v vacnet.db` in the state directory lists that program "
     "and the factory)"
 )
@@ -43,17 +45,17 @@ REMEDIES: Mapping[int, str] = MappingProxyType(
         sqlite3.SQLITE_CANTOPEN: (
             "check the free space on the disk, and the owner and mode of the file and its directory"
         ),
-        sqlite3.SQLITE_CORRUPT: _DAMAGED_WORDS,
-        sqlite3.SQLITE_NOTADB: _DAMAGED_WORDS,
-        sqlite3.SQLITE_BUSY: _LOCKED_WORDS,
-        sqlite3.SQLITE_LOCKED: _LOCKED_WORDS,
+        sqlite3.SQLITE_CORRUPT: _DAMAGED_REMEDY,
+        sqlite3.SQLITE_NOTADB: _DAMAGED_REMEDY,
+        sqlite3.SQLITE_BUSY: _LOCKED_REMEDY,
+        sqlite3.SQLITE_LOCKED: _LOCKED_REMEDY,
         sqlite3.SQLITE_NOMEM: "free some memory on this host",
     }
 )
 """What to do about errors of the disk, by SQLite's primary result code (https://www.sqlite.org/rescode.html).
 After these, a write is worth another try. Any other code means that the statement is at fault."""
 
-NEEDS_ROOM = frozenset({sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR})
+NEEDS_SPACE = frozenset({sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR})
 """Errors that more space may fix. An exceeded quota is reported as an I/O error."""
 
 DAMAGED = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
@@ -86,21 +88,42 @@ def file_remedy(error: OSError) -> str:
     return _FILE_REMEDIES.get(error.errno or 0, "check this path and the host's disk")
 
 
-def explain(error: sqlite3.Error | OSError) -> str:
-    """Return what went wrong and what to do."""
+def disk_problem(error: sqlite3.Error | OSError) -> Problem:
+    """Describe an error from reading or writing a file or database, with its remedy."""
     if isinstance(error, OSError):
-        return f"{error.strerror}; {file_remedy(error)}"
-    remedy = REMEDIES.get(primary_code(error), "please report this as a bug in vacnet")
-    return f"{error}; {remedy}"
+        code = "disk.full" if error.errno == errno.ENOSPC else "disk.error"
+        return Problem(code, str(error.strerror), file_remedy(error))
+    result = primary_code(error)
+    code = (
+        "record.damaged"
+        if result in DAMAGED
+        else "disk.full"
+        if result == sqlite3.SQLITE_FULL
+        else "disk.error"
+    )
+    return Problem(code, str(error), REMEDIES.get(result, "please report this as a bug in vacnet"))
+
+
+def explain(error: sqlite3.Error | OSError) -> str:
+    return str(disk_problem(error))
+
+
+def free_bytes(directory: Path) -> int:
+    """Return the space that this process can still use on a directory's disk; 0 if it is unknown."""
+    try:
+        status = os.statvfs(directory)
+    except OSError:
+        return 0
+    return status.f_bavail * status.f_frsize
 
 
 # --- the reserve file -------------------------------------------------------------------------------
 
-SIZE_BYTES = 4 << 20
+RESERVE_FILE_BYTES = 4 << 20
 """Several times what SQLite's log has between checkpoints: room for the ends of thousands of machines."""
-ROOM_FACTOR = 4
-"""The file is only created again if so many times its size is free, or it would be deleted again soon."""
-NEARLY_FULL = "the disk is nearly full; free some space on it"
+FREE_SPACE_FACTOR = 4
+"""A reserve is only restored if this many times its size is free; otherwise it would not last."""
+NEARLY_FULL = Problem("disk.nearly-full", "the disk is nearly full", "free some space on it")
 
 
 class ReserveFile:
@@ -109,40 +132,31 @@ class ReserveFile:
     def __init__(self, path: Path) -> None:
         self.path = path
 
-    def free_bytes(self) -> int:
-        """Return the free space on the file system for this process; 0 if it is unknown."""
-        try:
-            status = os.statvfs(self.path.parent)
-        except OSError:
-            return 0
-        return status.f_bavail * status.f_frsize
-
     def exists(self) -> bool:
         """Return whether the file exists with its full size."""
         try:
-            return self.path.stat().st_size >= SIZE_BYTES
+            return self.path.stat().st_size >= RESERVE_FILE_BYTES
         except OSError:
             return False
 
-    def make(self) -> str:
-        """Create the file if it does not exist; return why that failed, or an empty text."""
+    def create(self) -> Problem | None:
+        """Create the file if it does not exist; return the problem if that fails."""
         if self.exists():
-            return ""
-        if self.free_bytes() < ROOM_FACTOR * SIZE_BYTES:
+            return None
+        if free_bytes(self.path.parent) < FREE_SPACE_FACTOR * RESERVE_FILE_BYTES:
             return NEARLY_FULL
         try:
             descriptor = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
             try:
-                os.posix_fallocate(descriptor, 0, SIZE_BYTES)  # real blocks, not a hole
+                os.posix_fallocate(descriptor, 0, RESERVE_FILE_BYTES)  # real blocks, not a hole
             finally:
                 os.close(descriptor)
         except OSError as error:
-            self.free()
-            return f"the reserve file {self.path} cannot be created: {explain(error)}"
-        return ""
+            self.delete()
+            return disk_problem(error).about(f"the reserve file {self.path} cannot be created")
+        return None
 
-    def free(self) -> None:
-        """Delete the file to free its space."""
+    def delete(self) -> None:
         with contextlib.suppress(OSError):  # the disk may be read-only
             self.path.unlink()
 
@@ -151,9 +165,9 @@ class ReserveFile:
 
 PAGE_BYTES = 4096
 CHECKPOINT_PAGES = 256
-"""After so many pages, SQLite copies the log to the database file, so the log stays near 1 MiB."""
+"""After this many pages, SQLite copies the log to the database file, so the log stays near 1 MiB."""
 
-ROOM_BYTES = (CHECKPOINT_PAGES + 64) * PAGE_BYTES
+RESERVE_PAGES_BYTES = (CHECKPOINT_PAGES + 64) * PAGE_BYTES
 """Size of the reserve: more than the log has between two checkpoints."""
 
 LOW_PAGES = 128
@@ -167,7 +181,9 @@ def is_low(connection: sqlite3.Connection) -> bool:
 
 def fill_pages(connection: sqlite3.Connection) -> None:
     """Write a row with the size of the reserve, which also makes the log that long."""
-    connection.execute("INSERT OR REPLACE INTO reserve (id, room) VALUES (1, zeroblob(?))", (ROOM_BYTES,))
+    connection.execute(
+        "INSERT OR REPLACE INTO reserve (id, room) VALUES (1, zeroblob(?))", (RESERVE_PAGES_BYTES,)
+    )
 
 
 def checkpoint(connection: sqlite3.Connection) -> None:

@@ -26,7 +26,7 @@ LAST_OF_WINDOW = 256
 """As many ends without work as a factory remembers for a target."""
 
 _FIELDS = MachineRecord.__struct_fields__
-_UNCHANGEABLE = frozenset({"id", "uuid"})
+_IMMUTABLE = frozenset({"id", "uuid"})
 
 # All names inserted into these statements are fields of our own structs.
 _SELECT = f"SELECT {', '.join(_FIELDS)} FROM machines"  # noqa: S608
@@ -57,7 +57,8 @@ def create(connection: sqlite3.Connection, row: MachineRecord) -> None:
         if connection.execute(same, (row.id, row.uuid)).fetchone() is not None:
             return
         raise RecordError(
-            f"machine {row.id} (uuid {row.uuid}) cannot be created: its id or uuid is already in the record"
+            "record.duplicate-machine",
+            f"machine {row.id} (uuid {row.uuid}) cannot be created: its id or uuid is already in the record",
         ) from error
 
 
@@ -67,9 +68,9 @@ def check_columns(columns: Mapping[str, Column]) -> None:
     Raises:
         ValueError: a column does not exist, is a key, or would end the machine.
     """
-    wrong = sorted(name for name in columns if name not in _FIELDS or name in _UNCHANGEABLE)
-    if wrong:
-        raise ValueError(f"these machine columns do not exist or cannot be changed: {', '.join(wrong)}")
+    invalid = sorted(name for name in columns if name not in _FIELDS or name in _IMMUTABLE)
+    if invalid:
+        raise ValueError(f"these machine columns do not exist or cannot be changed: {', '.join(invalid)}")
     if not columns:
         raise ValueError("no column to change was given")
     if columns.get("state") == ENDED:
@@ -82,9 +83,9 @@ def change(connection: sqlite3.Connection, machine_id: str, columns: Mapping[str
     """Set columns of a machine that has not ended; return False if there is none with this id."""
     if columns.get("started_wall") is not None:
         _count_start(connection, machine_id, columns["started_wall"])
-    settings = ", ".join(f"{name} = :{name}" for name in columns)
+    assignments = ", ".join(f"{name} = :{name}" for name in columns)
     cursor = connection.execute(
-        f"UPDATE machines SET {settings} WHERE id = :id AND state <> '{ENDED}'",  # noqa: S608 (checked names)
+        f"UPDATE machines SET {assignments} WHERE id = :id AND state <> '{ENDED}'",  # noqa: S608 (checked names)
         {**columns, "id": machine_id},
     )
     return cursor.rowcount > 0
@@ -183,7 +184,7 @@ def accounted(connection: sqlite3.Connection, machine_id: str) -> bool:
 
 
 # --- counts since the record began ------------------------------------------------------------------
-# A count is raised in the same transaction as the start or end that it counts, and never falls.
+# A count is incremented in the same transaction as the start or end that it counts, and never decreases.
 
 STARTED = "started"
 COUNTED_AS_ENDED = "ended"
@@ -263,14 +264,14 @@ _ENDS = f"""
 """  # noqa: S608 (a constant)
 # `words` is from the newest end: SQLite guarantees this for a bare column next to max()
 # (https://www.sqlite.org/lang_select.html#bareagg).
-_COUNTED = f"""
+_HOURLY_TOTALS = f"""
     SELECT CAST(ended / 3600 AS INTEGER) * 3600 AS hour, target, kind, outcome, code,
         count(*) AS ended, count(lived) AS ran, total(lived) AS lived_seconds, max(ended) AS last, words
     FROM ({_ENDS}) GROUP BY hour, target, kind, outcome, code
 """  # noqa: S608 (constants of this file)
 _TALLIES = f"""
     SELECT hour, target, kind, outcome, code, ended, ran, lived_seconds, last, words
-    FROM (SELECT * FROM ({_COUNTED}) UNION ALL SELECT * FROM tallies WHERE hour >= :until)
+    FROM (SELECT * FROM ({_HOURLY_TOTALS}) UNION ALL SELECT * FROM tallies WHERE hour >= :until)
     ORDER BY hour, target, code
 """  # noqa: S608 (constants of this file)
 _NEWEST_BEFORE = f"""
@@ -308,7 +309,7 @@ def count_hour(connection: sqlite3.Connection) -> None:
         return
     hour = int(last // HOUR_SECONDS) * HOUR_SECONDS
     connection.execute("DELETE FROM tallies WHERE hour = ?", (hour,))
-    connection.execute(f"INSERT INTO tallies {_COUNTED}", {"since": hour, "until": hour + HOUR_SECONDS})
+    connection.execute(f"INSERT INTO tallies {_HOURLY_TOTALS}", {"since": hour, "until": hour + HOUR_SECONDS})
     keep_text(connection, TALLIED, str(hour))
 
 

@@ -12,6 +12,8 @@ from typing import TypeVar
 
 import msgspec
 
+from vacnet.problems import ProblemError
+
 T = TypeVar("T")
 
 
@@ -21,20 +23,12 @@ def rows_as(kind: type[T], rows: sqlite3.Cursor) -> list[T]:
     return [msgspec.convert(dict(zip(names, row, strict=True)), kind, strict=False) for row in rows]
 
 
-class RecordError(Exception):
-    """A request to the record failed. The text says why and what to do."""
+class RecordError(ProblemError):
+    """A request to the record failed."""
 
 
 class NameMismatchError(RecordError):
     """The state directory belongs to a factory with another name."""
-
-
-class InUseError(RecordError):
-    """Another process is using the state directory. The text names its pid if it is known."""
-
-
-class TooNewError(RecordError):
-    """The database was written by a later version of vacnet."""
 
 
 class NotWrittenError(RecordError):
@@ -122,7 +116,7 @@ class Finish(msgspec.Struct, frozen=True, kw_only=True):
     memory_peak_bytes: int = 0
     exit_code: int | None = None
     started_wall: float | None = None
-    """When it started, if it ran. Only used if a kill has kept the start from being written."""
+    """When it started, if it ran. Only used if the factory was killed before it recorded the start."""
     started_boot: float | None = None
     """The same on CLOCK_BOOTTIME of the boot in which it was created."""
     ended_boot: float | None = None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sqlite3
 
-from vacnet.record.rows import TooNewError
+from vacnet.record.rows import RecordError
 
 APPLICATION_ID = 0x7661636E
 """`vacn` in ASCII."""
@@ -86,7 +86,7 @@ MIGRATIONS: tuple[tuple[str, ...], ...] = (_FIRST, _SECOND, _THIRD, _FOURTH)
 TALLIED = "tallied"
 """Key of a text: all ends since this hour (Unix seconds) are in `tallies`. Without it, all ends are."""
 
-_TALLY_OF = "CAST(new.ended_wall / 3600 AS INTEGER) * 3600, new.target"
+_HOUR_AND_TARGET = "CAST(new.ended_wall / 3600 AS INTEGER) * 3600, new.target"
 ADDITIVE_SCHEMA: tuple[str, ...] = (
     """CREATE TABLE IF NOT EXISTS tallies (
         hour INTEGER NOT NULL, target TEXT NOT NULL, kind TEXT NOT NULL, outcome TEXT NOT NULL,
@@ -95,7 +95,7 @@ ADDITIVE_SCHEMA: tuple[str, ...] = (
         PRIMARY KEY (hour, target, kind, outcome, code)) WITHOUT ROWID""",
     f"""CREATE TRIGGER IF NOT EXISTS tally_end AFTER UPDATE OF state ON machines
         WHEN new.state = 'ended' AND old.state <> 'ended' BEGIN
-        INSERT INTO tallies VALUES ({_TALLY_OF}, new.kind, new.outcome_kind, new.message_code,
+        INSERT INTO tallies VALUES ({_HOUR_AND_TARGET}, new.kind, new.outcome_kind, new.message_code,
             1, 0, 0.0, new.ended_wall, new.message_text)
         ON CONFLICT (hour, target, kind, outcome, code) DO UPDATE SET ended = ended + 1,
             words = CASE WHEN excluded.last >= last THEN excluded.words ELSE words END,
@@ -103,7 +103,7 @@ ADDITIVE_SCHEMA: tuple[str, ...] = (
         END""",  # noqa: S608 (a constant)
     f"""CREATE TRIGGER IF NOT EXISTS tally_life AFTER INSERT ON accounting BEGIN
         UPDATE tallies SET ran = ran + 1, lived_seconds = lived_seconds + new.wall_seconds
-        WHERE (hour, target, outcome, code) = ({_TALLY_OF}, new.outcome_kind, new.message_code)
+        WHERE (hour, target, outcome, code) = ({_HOUR_AND_TARGET}, new.outcome_kind, new.message_code)
             AND kind = (SELECT kind FROM machines WHERE id = new.id);
         END""",  # noqa: S608 (a constant)
     # There may be many older ends, so `machines.count_hour` counts them later, one hour at a time.
@@ -112,7 +112,7 @@ ADDITIVE_SCHEMA: tuple[str, ...] = (
         UNION ALL SELECT * FROM (SELECT ended_wall FROM accounting ORDER BY 1 DESC LIMIT 1))
         HAVING max(last) IS NOT NULL""",  # noqa: S608 (a constant)
 )
-"""A table and triggers that older versions of vacnet ignore, so they are no migration. The triggers also
+"""A table and triggers that older versions of vacnet ignore, so they need no new version. The triggers also
 count the ends that an older version writes."""
 
 
@@ -120,19 +120,21 @@ def migrate(connection: sqlite3.Connection, migrations: tuple[tuple[str, ...], .
     """Migrate a database to the latest version, with one transaction for each version.
 
     Raises:
-        TooNewError: a later version of vacnet wrote the database.
+        RecordError: a later version of vacnet wrote the database.
         sqlite3.Error: a migration cannot be written; the database stays at the version before it.
     """
     (found,) = connection.execute("PRAGMA user_version").fetchone()
     if found > len(migrations):
         path = connection.execute("PRAGMA database_list").fetchone()[2]
-        raise TooNewError(
-            f"a newer version of vacnet wrote the record {path}; reinstall that version, or move this file "
-            "aside to start a new record: running machines are recovered, but the history is lost"
+        raise RecordError(
+            "record.too-new",
+            f"a newer version of vacnet wrote the record {path}",
+            "reinstall that version, or move this file aside to start a new record: running machines are "
+            "recovered, but the history is lost",
         )
     for version, statements in enumerate(migrations[found:], start=found + 1):
-        marks = (f"PRAGMA application_id = {APPLICATION_ID}", f"PRAGMA user_version = {version}")
-        _transact(connection, (*statements, *marks))
+        pragmas = (f"PRAGMA application_id = {APPLICATION_ID}", f"PRAGMA user_version = {version}")
+        _transact(connection, (*statements, *pragmas))
     if connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'tallies'").fetchone() is None:
         _transact(connection, ADDITIVE_SCHEMA)
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from vacnet.record.database_file import file_of
+from vacnet.record.database_file import file_identity
 
 BYTES_MAX = 128 << 20
 """For three factories and three targets, a snapshot has 4 kB. One every 10 s for three days makes 104 MB."""
@@ -69,10 +69,9 @@ class SnapshotLog:
 
     def _open(self) -> None:
         self._connection, self._bytes = _open(self._path)
-        self._file = file_of(self._path)
+        self._file = file_identity(self._path)
 
     def close(self) -> None:
-        """Close the file."""
         with self._lock:
             self._connection.close()
 
@@ -84,7 +83,7 @@ class SnapshotLog:
         """
         oldest = "SELECT serial, length(body) FROM pictures ORDER BY serial LIMIT 1"
         with self._lock:
-            if file_of(self._path) != self._file:  # it was removed, but SQLite would keep using it
+            if file_identity(self._path) != self._file:  # it was removed, but SQLite would keep using it
                 self._connection.close()
                 self._open()
             with self._connection as connection:
@@ -100,7 +99,7 @@ class SnapshotLog:
 
         Args:
             at: Unix seconds.
-            step: go so many snapshots forward or, if negative, back; at most to the last or first one.
+            step: move this many snapshots forward or, if negative, back; at most to the last or first one.
         """
         with self._lock:
             row = self._connection.execute(_AT, (at,)).fetchone()

@@ -1,4 +1,4 @@
-"""The small tables: texts, epoch, members, settings, windows and suspicions.
+"""The small tables: texts, members, settings, windows, suspicions, events and decisions.
 
 Each function is a step of the writer's transaction.
 
@@ -11,17 +11,19 @@ suspicion longer.
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from urllib.parse import quote
 
 import msgspec
 
-from vacnet.agent.events import MetMember
+from vacnet.agent.events import Decision, MetMember
 from vacnet.config.text import is_named
 from vacnet.decide.host_failures import Suspicion
 from vacnet.gossip.rows import BackoffWindow
+from vacnet.problems import Problem
+from vacnet.view.types import EventState
 
 NAME = "factory"
 FIRST_NAME = "first name"
@@ -143,10 +145,73 @@ def suspicions(connection: sqlite3.Connection, clocks: Clocks) -> dict[str, Susp
     return kept
 
 
+# --- events and decisions ---------------------------------------------------------------------------
+# Both tables are ring buffers, limited by the number and age of their rows. Serials are never reused.
+
+EVENTS_MAX = 20_000
+EVENT_SECONDS_MAX = 30 * 86_400.0
+DECISIONS_MAX = 4_000
+DECISION_SECONDS_MAX = 7 * 86_400.0
+PRUNE_EVERY = 64
+"""Old rows are deleted after this many new ones, so a table may exceed its limit by this number."""
+
+_json = msgspec.json.Encoder(enc_hook=str)
+"""Values that JSON does not support are converted to text, so that no event is lost because of them."""
+
+
+def add_event(
+    connection: sqlite3.Connection, time: float, name: str, fields: Mapping[str, object], *, warning: bool
+) -> None:
+    """Add an event that happened at `time` (Unix seconds)."""
+    row = (time, name, _json.encode(dict(fields)).decode(), warning)
+    added = connection.execute("INSERT INTO events (time, name, fields, warning) VALUES (?, ?, ?, ?)", row)
+    _prune(connection, "events", added.lastrowid or 0, EVENTS_MAX, time - EVENT_SECONDS_MAX)
+
+
+def add_decision(connection: sqlite3.Connection, time: float, decision: Decision) -> None:
+    """Add a decision made at `time` (Unix seconds)."""
+    row = (time, decision.chosen, _json.encode(decision).decode())
+    added = connection.execute("INSERT INTO decisions (time, chosen, body) VALUES (?, ?, ?)", row)
+    _prune(connection, "decisions", added.lastrowid or 0, DECISIONS_MAX, time - DECISION_SECONDS_MAX)
+
+
+def events(connection: sqlite3.Connection, after: int | None, limit: int) -> list[EventState]:
+    """Return up to `limit` events after a serial, oldest first; with None, the newest `limit`."""
+    order = "DESC" if after is None else "ASC"
+    select = "SELECT serial, time, name, fields, warning FROM events WHERE serial > ? ORDER BY serial"
+    rows = connection.execute(f"{select} {order} LIMIT ?", (after or 0, limit)).fetchall()
+    return [
+        EventState(
+            serial=serial, time=time, name=name, fields=msgspec.json.decode(fields), warning=bool(warning)
+        )
+        for serial, time, name, fields, warning in (rows[::-1] if after is None else rows)
+    ]
+
+
+def dropped(connection: sqlite3.Connection, since: float) -> int:
+    """Return how many datagrams the kernel has dropped since a time (Unix seconds), also in earlier runs."""
+    total = "SELECT total(json_extract(fields, '$.datagrams')) FROM events"
+    where = "WHERE name = 'gossip.dropped' AND time >= ?"
+    return int(connection.execute(f"{total} {where}", (since,)).fetchone()[0])
+
+
+def decision_at(connection: sqlite3.Connection, time: float) -> tuple[float, Decision] | None:
+    """Return the last decision made until `time`, with its own time (Unix seconds); None if there is none."""
+    row = connection.execute(
+        "SELECT time, body FROM decisions WHERE time <= ? ORDER BY serial DESC LIMIT 1", (time,)
+    ).fetchone()
+    return (row[0], msgspec.json.decode(row[1], type=Decision)) if row else None
+
+
+def _prune(connection: sqlite3.Connection, table: str, serial: int, rows_max: int, oldest: float) -> None:
+    if serial % PRUNE_EVERY == 0:
+        connection.execute(f"DELETE FROM {table} WHERE serial <= ? OR time < ?", (serial - rows_max, oldest))  # noqa: S608 (our own)
+
+
 # --- targets that are gone --------------------------------------------------------------------------
 
 FORGET_SECONDS = 30 * 86_400.0
-"""Targets are kept for so long after they were last used, because a pipe may leave one out for a while."""
+"""Targets are kept this long after they were last used, because a pipe may leave one out for a while."""
 _LAST_SEEN = """
     SELECT target FROM (
         SELECT target, opened_wall AS seen FROM windows
@@ -165,7 +230,7 @@ def forget_targets(connection: sqlite3.Connection, offered: Collection[str], wal
         connection.executemany(f"DELETE FROM {table} WHERE target = ?", gone)  # noqa: S608 (our own)
 
 
-# --- whose state directory it is --------------------------------------------------------------------
+# --- the factory's name -----------------------------------------------------------------------------
 
 
 def claim_name(connection: sqlite3.Connection, name: str) -> None:
@@ -178,14 +243,6 @@ def claim_name(connection: sqlite3.Connection, name: str) -> None:
 def owner(connection: sqlite3.Connection) -> str:
     """Return the name by which engines know the factory's machines; empty if it has none yet."""
     return text(connection, FIRST_NAME) or text(connection, NAME)
-
-
-def can_claim_name(kept: str, factory: str) -> bool:
-    """Return whether a state directory with the name `kept` can be used by `factory`.
-
-    It can if the names are equal, or if `kept` is no real name.
-    """
-    return kept == factory or not (kept and is_named(kept))
 
 
 def kept_name(path: Path) -> str:
@@ -202,17 +259,23 @@ def kept_name(path: Path) -> str:
         return ""
 
 
-def name_mismatch(path: Path, factory: str) -> str:
-    """Return why a factory with this name cannot use the database at `path`; empty if it can."""
-    kept = kept_name(path)
-    return "" if can_claim_name(kept, factory) else explain_mismatch(kept, factory, path)
+def name_problem(kept: str, factory: str, path: Path) -> Problem | None:
+    """Check whether `factory` can use the database at `path`, which has the name `kept`.
 
-
-def explain_mismatch(kept: str, factory: str, path: Path) -> str:
-    """Explain that the state directory belongs to the factory `kept`, and what to do."""
-    return (
+    It can if the names are equal, or if `kept` is empty or a placeholder such as `localhost`.
+    """
+    if kept == factory or not (kept and is_named(kept)):
+        return None
+    return Problem(
+        "record.name-mismatch",
         f"the state directory {path.parent} belongs to the factory {kept!r}, but this factory is named "
-        f"{factory!r} (the host's name, unless [factory] name is set). To continue as {kept!r}, with its "
-        f'machines and its place in the space, set name = "{kept}" in [factory]. To start as {factory!r} '
-        f"instead, move the directory aside, but only once {kept!r} has no machines running on this host"
+        f"{factory!r} (the host's name, unless [factory] name is set)",
+        f'to continue as {kept!r}, with its machines and its place in the space, set name = "{kept}" in '
+        f"[factory]. To start as {factory!r} instead, move the directory aside, but only once {kept!r} has "
+        "no machines running on this host",
     )
+
+
+def name_mismatch(path: Path, factory: str) -> Problem | None:
+    """Check whether `factory` can use the database at `path`, without opening the record."""
+    return name_problem(kept_name(path), factory, path)

@@ -5,17 +5,19 @@ methods queue their writes, which follow in order within `writer.LINGER_SECONDS`
 undo the write.
 
 If the disk is full, new machines are refused with `NotWrittenError`, but the ends of machines are kept in
-memory until they can be written. `trouble` says what is wrong.
+memory until they can be written. `problem` says what is wrong.
 """
 
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
 from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial, update_wrapper
 from pathlib import Path
+from shlex import quote
 from sqlite3 import Connection
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
@@ -24,12 +26,12 @@ import structlog
 from vacnet.agent.events import Decision, MetMember
 from vacnet.decide.host_failures import Suspicion
 from vacnet.gossip.rows import BackoffWindow
-from vacnet.record import events_and_decisions, state
+from vacnet.problems import Problem
 from vacnet.record import machines as machine_rows
+from vacnet.record import state
 from vacnet.record.accounting import accounted_after
 from vacnet.record.database_file import STATE_DIRECTORY_MODE, open_database
 from vacnet.record.disk_full import ReserveFile, file_remedy
-from vacnet.record.lock import lock_directory
 from vacnet.record.rows import Column, NameMismatchError, NotWrittenError, RecordError
 from vacnet.record.state import Clocks
 from vacnet.record.writer import Step, WritePriority, Writer
@@ -62,10 +64,17 @@ class Record:
     """The open database. Create it with `Record.open`, which also locks, checks and migrates the file."""
 
     def __init__(
-        self, writer: Writer, lock: int, *, rebuilt: str, wall: Clock, boottime: Clock, boot_id: str
+        self,
+        writer: Writer,
+        lock: int,
+        *,
+        rebuilt: Problem | None,
+        wall: Clock,
+        boottime: Clock,
+        boot_id: str,
     ) -> None:
-        self.rebuilt = rebuilt
-        """If an unusable database was set aside at this start, why and where; otherwise empty."""
+        self.rebuilt = rebuilt or ""
+        """If an unusable database was set aside at this start, why and where."""
         self.owner = ""
         """The factory's first name. Engines know its machines by it, even after the factory is renamed."""
         self._writer = writer
@@ -86,16 +95,15 @@ class Record:
             boot_id: the kernel's id of this boot.
 
         Raises:
-            InUseError: another process is using the state directory.
             NameMismatchError: the state directory belongs to another factory.
-            RecordError: the disk is at fault, or a later version of vacnet wrote the file.
+            RecordError: the directory is locked, the disk is at fault, or a later version wrote the file.
         """
         lock = _lock_state_directory(path)
         try:
             reserve = ReserveFile(path.with_name("ballast"))
             connection, rebuilt = await asyncio.to_thread(open_database, path, reserve, wall())
             if rebuilt:
-                _log.error("the record was rebuilt", why=rebuilt)
+                _log.error("the record was rebuilt", why=str(rebuilt))
             writer = await asyncio.to_thread(Writer, connection, reserve, path)
             record = cls(writer, lock, rebuilt=rebuilt, wall=wall, boottime=boottime, boot_id=boot_id)
             if factory:
@@ -108,9 +116,9 @@ class Record:
 
     async def _check_name(self, factory: str, path: Path) -> None:
         kept = await self.run(partial(state.text, key=state.NAME), WritePriority.READ)
-        if not state.can_claim_name(kept, factory):
+        if problem := state.name_problem(kept, factory, path):
             await asyncio.to_thread(self._writer.close)
-            raise NameMismatchError(state.explain_mismatch(kept, factory, path))
+            raise NameMismatchError(problem)
         if kept != factory:
             await self.run(partial(state.claim_name, name=factory), WritePriority.NOW)
 
@@ -122,9 +130,14 @@ class Record:
             os.close(lock)
 
     @property
+    def problem(self) -> Problem | None:
+        """Why the record cannot be written now; None if it can."""
+        return self._writer.problem
+
+    @property
     def trouble(self) -> str:
-        """Why the record cannot be written now, and what to do; empty if it can."""
-        return self._writer.trouble
+        """`problem` as text; empty if there is none."""
+        return str(self.problem or "")
 
     async def run(self, step: Step[T], priority: WritePriority) -> T:
         """Run a step in the writer's thread, and return once its writes are on disk.
@@ -165,7 +178,7 @@ class Record:
         return await self.run(_change(machine_id, columns), WritePriority.MUST)
 
     def note_machine(self, machine_id: str, **columns: Column) -> None:
-        """Do the same without waiting for the disk, for values that a restart would find out again."""
+        """Like `change_machine`, but without waiting for the disk: for values that a restart can recover."""
         self._writer.submit(_change(machine_id, columns), WritePriority.UNAWAITED)
 
     async def tallies(self, since: float) -> list[TallyState]:
@@ -242,20 +255,18 @@ class Record:
 
     # --- events and decisions -----------------------------------------------------------------
 
-    events = _method(events_and_decisions.events)
-    dropped = _method(events_and_decisions.dropped)
-    decision_at = _method(events_and_decisions.decision_at)
+    events = _method(state.events)
+    dropped = _method(state.dropped)
+    decision_at = _method(state.decision_at)
 
     def add_event(self, name: str, fields: Mapping[str, object], *, warning: bool = False) -> None:
         """Add an event that happened now. Its fields must not contain secrets."""
-        event = partial(
-            events_and_decisions.add_event, time=self._wall(), name=name, fields=dict(fields), warning=warning
-        )
+        event = partial(state.add_event, time=self._wall(), name=name, fields=dict(fields), warning=warning)
         self._writer.submit(event, WritePriority.OPTIONAL)
 
     def add_decision(self, decision: Decision) -> None:
         """Add a decision made now."""
-        step = partial(events_and_decisions.add_decision, time=self._wall(), decision=decision)
+        step = partial(state.add_decision, time=self._wall(), decision=decision)
         self._writer.submit(step, WritePriority.OPTIONAL)
 
 
@@ -264,15 +275,82 @@ def _change(machine_id: str, columns: Mapping[str, Column]) -> Step[bool]:
     return partial(machine_rows.change, machine_id=machine_id, columns=columns)
 
 
+# --- the lock: only one factory may use a state directory at a time ---------------------------------
+
+
 def _lock_state_directory(path: Path) -> int:
     try:
         path.parent.mkdir(mode=STATE_DIRECTORY_MODE, parents=True, exist_ok=True)
-        return lock_directory(path.with_name(LOCK))
+        return _lock(path.with_name(LOCK))
     except OSError as error:
-        is_place = isinstance(error, PermissionError | FileExistsError | NotADirectoryError)
+        is_wrong_path = isinstance(error, PermissionError | FileExistsError | NotADirectoryError)
         owned = "make it a directory owned by the user running vacnet (`chown -R`)"
-        remedy = owned if is_place else file_remedy(error)
+        remedy = owned if is_wrong_path else file_remedy(error)
         raise RecordError(
-            f"the state directory {path.parent} cannot be used ({error.strerror}); {remedy}, or set another "
-            "state_directory"
+            "record.bad-directory",
+            f"the state directory {path.parent} cannot be used ({error.strerror})",
+            f"{remedy}, or set another state_directory",
         ) from error
+
+
+def _lock(path: Path) -> int:
+    """Lock a state directory by its lock file, until the returned descriptor is closed or the process ends.
+
+    Only flock(2) counts. The pid in the file is for people, so the file of a killed daemon blocks nobody.
+    Other users get no access to the file, because anybody who can read a file can lock it.
+
+    Raises:
+        RecordError: another process, or another `Record` in this one, has the lock.
+        OSError: the directory cannot be written.
+    """
+    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        os.fchmod(descriptor, 0o600)
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:
+        os.close(descriptor)
+        if isinstance(error, BlockingIOError):
+            raise RecordError(_lock_problem(path)) from error
+        raise
+    with suppress(OSError):  # on a full disk, the lock works without the pid
+        os.ftruncate(descriptor, 0)
+        os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
+    return descriptor
+
+
+def _lock_problem(path: Path) -> Problem:
+    if holder := _lock_holder(path):
+        return Problem(
+            "record.in-use",
+            f"a factory is already using the state directory {path.parent}",
+            f"to replace that factory, first run `kill {holder}`; to run a second factory, give it its own "
+            "state_directory, its own name in [factory] and its own listen address in [space]",
+        )
+    return Problem(
+        "record.locked",
+        f"another process has locked {path}, so no factory can use this state directory",
+        f"stop the process listed by `fuser -v {quote(str(path))}`",
+    )
+
+
+def _lock_holder(path: Path) -> int | None:
+    """Return the pid of the factory that holds a lock; 0 if there is none, None if this user cannot tell.
+
+    The pid in the file may have been reused, so the process must also have the file open.
+    """
+    try:
+        pid, lock = int(path.read_bytes()), path.stat()
+        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+            with suppress(FileNotFoundError):  # closed in the meantime
+                if os.path.samestat(descriptor.stat(), lock):
+                    return pid
+    except PermissionError:
+        return None
+    except (OSError, ValueError):
+        pass
+    return 0
+
+
+def is_locked(path: Path) -> bool:
+    """Return whether a factory holds a lock, without trying to take it; True if this user cannot tell."""
+    return _lock_holder(path) != 0

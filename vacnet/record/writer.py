@@ -7,7 +7,7 @@ touch its connection.
 
 If the disk cannot be written, `WRITE_POLICIES` says what happens to each kind of write. The reserves (see
 `disk_full`) are then used to record the ends of machines, and nothing new is created until both are restored.
-A test write is queued with those that failed, so that the trouble only ends once something has really been
+A test write is queued with those that failed, so that the problem only ends once something has really been
 written.
 """
 
@@ -26,9 +26,10 @@ from typing import Any, Generic, NamedTuple, TypeVar
 import msgspec
 import structlog
 
+from vacnet.problems import Problem
 from vacnet.record import disk_full
-from vacnet.record.database_file import file_of, mark_if_damaged, restore_file
-from vacnet.record.disk_full import NEEDS_ROOM, REMEDIES, ReserveFile, explain, primary_code
+from vacnet.record.database_file import file_identity, mark_if_damaged, restore_file
+from vacnet.record.disk_full import NEEDS_SPACE, REMEDIES, ReserveFile, disk_problem, free_bytes, primary_code
 from vacnet.record.rows import NotWrittenError, RecordError
 from vacnet.record.state import keep_text
 
@@ -39,9 +40,10 @@ BATCH_MAX = 512
 LINGER_SECONDS = 0.5
 RETRY_SECONDS = 1.0
 WAITING_MAX = 20_000
-"""If the disk hangs, so many writes may wait in memory before optional ones are dropped."""
+"""If the disk hangs, this many writes may wait in memory before optional ones are dropped."""
 
-CLOSED = "the record is closed, because the factory is stopping"
+CLOSED = Problem("record.closed", "the record is closed, because the factory is stopping")
+TOO_SLOW = Problem("disk.too-slow", "the disk is too slow")
 
 _log = structlog.get_logger("vacnet.record")
 
@@ -57,7 +59,7 @@ class WritePriority(enum.Enum):
     MUST = "must"
     """Records something that has happened, so it is kept until it is written."""
     UNAWAITED = "unawaited"
-    """The same, but nobody waits for it, because a restart would find it out again."""
+    """The same, but nobody waits for it, because a restart can recover the value."""
     OPTIONAL = "optional"
     """Is dropped if the disk cannot be written."""
 
@@ -65,8 +67,8 @@ class WritePriority(enum.Enum):
 class WritePolicy(NamedTuple):
     """What happens to a write if the disk cannot be written."""
 
-    in_trouble: bool
-    """Whether it is tried while there is trouble."""
+    tried_during_fault: bool
+    """Whether it is attempted although earlier writes have failed."""
     retried: bool
     """Whether it is kept until it succeeds."""
     lingers: bool
@@ -74,12 +76,12 @@ class WritePolicy(NamedTuple):
 
 
 WRITE_POLICIES: dict[WritePriority, WritePolicy] = {
-    WritePriority.READ: WritePolicy(in_trouble=True, retried=False, lingers=False),
-    WritePriority.CREATE: WritePolicy(in_trouble=False, retried=False, lingers=False),
-    WritePriority.NOW: WritePolicy(in_trouble=True, retried=False, lingers=False),
-    WritePriority.MUST: WritePolicy(in_trouble=True, retried=True, lingers=False),
-    WritePriority.UNAWAITED: WritePolicy(in_trouble=True, retried=True, lingers=False),
-    WritePriority.OPTIONAL: WritePolicy(in_trouble=False, retried=False, lingers=True),
+    WritePriority.READ: WritePolicy(tried_during_fault=True, retried=False, lingers=False),
+    WritePriority.CREATE: WritePolicy(tried_during_fault=False, retried=False, lingers=False),
+    WritePriority.NOW: WritePolicy(tried_during_fault=True, retried=False, lingers=False),
+    WritePriority.MUST: WritePolicy(tried_during_fault=True, retried=True, lingers=False),
+    WritePriority.UNAWAITED: WritePolicy(tried_during_fault=True, retried=True, lingers=False),
+    WritePriority.OPTIONAL: WritePolicy(tried_during_fault=False, retried=False, lingers=True),
 }
 
 
@@ -110,7 +112,7 @@ def newest_of_each_key(jobs: Iterable[Job[Any]]) -> list[Job[Any]]:
     for job in jobs:
         older = kept.pop(job.key or job, None)
         if older is not None:
-            older.fail(NotWrittenError("a newer value will be written instead"))
+            older.fail(NotWrittenError("record.superseded", "a newer value will be written instead"))
         kept[job.key or job] = job
     return list(kept.values())
 
@@ -122,12 +124,12 @@ class Writer:
     """
 
     def __init__(self, connection: sqlite3.Connection, reserve: ReserveFile, path: Path) -> None:
-        self.trouble = ""
-        """Why the record cannot be written now, and what to do; empty if it can."""
+        self.problem: Problem | None = None
+        """Why the record cannot be written now; None if it can."""
         self._connection = connection
         self._reserve = reserve
         self._path = path
-        self._file = file_of(path)
+        self._file = file_identity(path)
         self._queue: queue.SimpleQueue[Job[Any] | None] = queue.SimpleQueue()
         self._backlog: list[Job[Any]] = []
         self._dropped = 0
@@ -141,7 +143,7 @@ class Writer:
         """Queue a step; the returned future has its result once its writes are on disk."""
         job = Job(step, priority, key)
         if self._closed:
-            job.fail(NotWrittenError(self.trouble or CLOSED))
+            job.fail(NotWrittenError(self.problem or CLOSED))
         elif priority is WritePriority.OPTIONAL and self._queue.qsize() > WAITING_MAX:
             self._drop(job)
         else:
@@ -161,24 +163,22 @@ class Writer:
         try:
             while not self._ending:
                 batch = self._next_batch()
-                self._work(batch)
+                self._process(batch)
         except Exception as error:  # noqa: BLE001 (whatever it is, callers must not wait forever)
             _log.exception("the record's writer failed")
-            self._report(
-                f"an internal error occurred ({error!r}); restart the factory, and please report this as a "
-                "bug in vacnet"
-            )
+            remedy = "restart the factory, and please report this as a bug in vacnet"
+            self._report(Problem("record.bug", f"an internal error occurred ({error!r})", remedy))
         self._closed = True
         waiting = [*self._backlog, *batch, *self._take(timeout=0)]
         while waiting:
             for job in waiting:
                 if not job.future.done():
-                    job.fail(NotWrittenError(self.trouble or CLOSED))
+                    job.fail(NotWrittenError(self.problem or CLOSED))
             waiting = self._take(timeout=0)
         self._connection.close()
 
     def _next_batch(self) -> list[Job[Any]]:
-        batch = self._take(RETRY_SECONDS if self.trouble else None)
+        batch = self._take(RETRY_SECONDS if self.problem else None)
         until = time.monotonic() + LINGER_SECONDS
         while not self._ending and batch and all(WRITE_POLICIES[job.priority].lingers for job in batch):
             left = until - time.monotonic()
@@ -202,7 +202,7 @@ class Writer:
             pass
         return jobs
 
-    def _work(self, batch: Sequence[Job[Any]]) -> None:
+    def _process(self, batch: Sequence[Job[Any]]) -> None:
         reads = [job for job in batch if job.priority is WritePriority.READ]
         writes = [job for job in batch if job.priority is not WritePriority.READ and self._admit(job)]
         writes, self._backlog = self._backlog + writes, []
@@ -211,27 +211,27 @@ class Writer:
         error = self._commit(writes)
         if error is not None:
             self._handle_disk_fault(writes, error)
-        elif self.trouble or self._is_low():
+        elif self.problem or self._is_low():
             self._restore_reserves()
         for job in reads:
             self._read(job)
 
     def _admit(self, job: Job[Any]) -> bool:
-        if not self.trouble or WRITE_POLICIES[job.priority].in_trouble:
+        if not self.problem or WRITE_POLICIES[job.priority].tried_during_fault:
             return True
         self._drop(job)
         return False
 
     def _drop(self, job: Job[Any]) -> None:
         self._dropped += 1
-        job.fail(NotWrittenError(self.trouble or "the disk is too slow"))
+        job.fail(NotWrittenError(self.problem or TOO_SLOW))
 
     def _read(self, job: Job[Any]) -> None:
         try:
             job.future.set_result(job.step(self._connection))
         except sqlite3.Error as error:
             mark_if_damaged(self._path, error)
-            job.fail(RecordError(f"the record {self._path} cannot be read: {explain(error)}"))
+            job.fail(RecordError(disk_problem(error).about(f"the record {self._path} cannot be read")))
         except Exception as error:  # noqa: BLE001 (the caller gets the error)
             job.fail(error)
 
@@ -275,24 +275,24 @@ class Writer:
         except sqlite3.Error as error:
             _log.warning("a transaction could not be rolled back", error=str(error))
 
-    # --- trouble ------------------------------------------------------------------------------
+    # --- disk faults --------------------------------------------------------------------------
 
     def _handle_disk_fault(self, jobs: Sequence[Job[Any]], error: sqlite3.Error) -> None:
         """Delete the reserve file and retry the writes that may use its space; keep or refuse the others."""
-        if primary_code(error) in NEEDS_ROOM:
-            self._reserve.free()
+        if primary_code(error) in NEEDS_SPACE:
+            self._reserve.delete()
         mark_if_damaged(self._path, error)
-        self._report(explain(error))
+        self._report(disk_problem(error))
         urgent = [job for job in jobs if self._admit(job)]
         again = self._commit(urgent)
         if again is None:
             return
-        self._report(explain(again))
+        problem = self._report(disk_problem(again))
         # Try each alone, so that a small write does not fail because of a larger one.
         left = [job for job in urgent if self._commit([job]) is not None]
         for job in left:
             if not WRITE_POLICIES[job.priority].retried:
-                job.fail(NotWrittenError(self.trouble))
+                job.fail(NotWrittenError(problem))
         waiting = [job for job in left if WRITE_POLICIES[job.priority].retried]
         self._backlog = newest_of_each_key([*waiting, Job(_probe, WritePriority.MUST, "probe")])
 
@@ -308,32 +308,33 @@ class Writer:
         SQLite would keep writing to the deleted file, and a restart would not find it.
         """
         try:
-            if file_of(self._path) == self._file:
+            if file_identity(self._path) == self._file:
                 return True
             self._connection = restore_file(self._connection, self._path, time.time())
         except (OSError, sqlite3.Error) as error:
-            self._report(f"the database file was removed and cannot be restored: {explain(error)}")
+            self._report(disk_problem(error).about("the database file was removed and cannot be restored"))
             return False
-        self._file = file_of(self._path)
+        self._file = file_identity(self._path)
         _log.error("the record's file was removed or replaced, and has been restored", path=str(self._path))
         return True
 
     def _restore_reserves(self) -> None:
-        """Restore both reserves. This ends any trouble; if there is no space for them, there is trouble."""
+        """Restore both reserves. This clears `problem` if it succeeds, and sets it if it fails."""
         if not self._restore_file():
             return
-        why = self._reserve.make()
-        if not why and self._reserve.free_bytes() <= disk_full.ROOM_FACTOR * disk_full.ROOM_BYTES:
-            why = disk_full.NEARLY_FULL
-        if not why and (error := self._restock_pages()) is not None:
-            why = explain(error)
-        if why:
-            self._report(why)
-        elif self.trouble:
+        problem = self._reserve.create()
+        needed_bytes = disk_full.FREE_SPACE_FACTOR * disk_full.RESERVE_PAGES_BYTES
+        if not problem and free_bytes(self._path.parent) <= needed_bytes:
+            problem = disk_full.NEARLY_FULL
+        if not problem and (error := self._restore_pages()) is not None:
+            problem = disk_problem(error)
+        if problem:
+            self._report(problem)
+        elif self.problem:
             _log.warning("the record is writable again", dropped=self._dropped)
-            self.trouble, self._dropped = "", 0
+            self.problem, self._dropped = None, 0
 
-    def _restock_pages(self) -> sqlite3.Error | None:
+    def _restore_pages(self) -> sqlite3.Error | None:
         error = self._commit([Job(disk_full.fill_pages, WritePriority.NOW)])
         if error is not None:
             return error
@@ -343,14 +344,18 @@ class Writer:
             return full
         return self._commit([Job(disk_full.free_pages, WritePriority.NOW)])
 
-    def _report(self, why: str) -> None:
-        if not self.trouble:
-            _log.error("the record cannot be written", why=why)
-        free = self._reserve.free_bytes() >> 20
-        self.trouble = (
-            f"the record {self._path} (on a disk with {free} MiB free) cannot be written: {why}. Running "
-            "machines carry on and their outcomes are kept, but nothing can start until this is fixed"
+    def _report(self, cause: Problem) -> Problem:
+        """Set `problem`, which has the code of its cause, and return it."""
+        if not self.problem:
+            _log.error("the record cannot be written", why=str(cause))
+        free = free_bytes(self._path.parent) >> 20
+        self.problem = Problem(
+            cause.code,
+            f"the record {self._path} (on a disk with {free} MiB free) cannot be written: {cause.text}",
+            f"{cause.remedy}. Running machines carry on and their outcomes are kept, but nothing can start "
+            "until this is fixed",
         )
+        return self.problem
 
 
 def _probe(connection: sqlite3.Connection) -> None:

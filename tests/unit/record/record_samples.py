@@ -1,5 +1,6 @@
 """Clocks set by hand, machines and ends to put into a record, and what it keeps for accounting."""
 
+import re
 from types import SimpleNamespace
 
 from vacnet.record.rows import Finish, MachineRecord
@@ -76,3 +77,8 @@ async def accounting_rows(record, ended_from=0.0):
         return [SimpleNamespace(**dict(zip(names, row, strict=True))) for row in rows]
 
     return await record.run(read, WritePriority.READ)
+
+
+def without_free_space(problem):
+    """Return a problem as text, without the free space of this host's disk."""
+    return re.sub(r"\d+ MiB", "... MiB", f"[{problem.code}] {problem}")

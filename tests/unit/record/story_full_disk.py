@@ -36,13 +36,13 @@ def _fill(directory):
 
 
 async def _refused(record, number):
-    with pytest.raises(NotWrittenError, match="nothing can start until"):
+    with pytest.raises(NotWrittenError):
         await record.create_machine(machine(number))
 
 
 async def _recovered(record, directory, number):
     async with asyncio.timeout(DEADLINE_SECONDS):
-        while record.trouble:
+        while record.problem:
             await record.flush()
     assert (directory / "ballast").exists()
     await record.create_machine(machine(number))
@@ -55,12 +55,12 @@ async def tmpfs(directory):
         await record.create_machine(machine(number, started_wall=1_800_000_000.0))
     _fill(directory)
     await _refused_at_some_time(record)
-    assert "free some space on" in record.trouble
+    assert record.problem.code in {"disk.full", "disk.nearly-full"}
     for number in range(1, 21):
         assert await record.finish_machine(machine(number).id, finish=finish())
     await _refused(record, 1000)
     waiting = await _larger_than_all_room(record, directory)
-    assert "database or disk is full" in record.trouble
+    assert record.problem.code == "disk.full"
     assert not (directory / "ballast").exists()
     (directory / "filler").unlink()
     assert await asyncio.wait_for(waiting, DEADLINE_SECONDS)
@@ -73,7 +73,7 @@ async def tmpfs(directory):
 
 async def _refused_at_some_time(record):
     """Create until the disk says no: the log may still have a few blocks of its own."""
-    with pytest.raises(NotWrittenError, match="nothing can start until"):
+    with pytest.raises(NotWrittenError):
         await _create_many(record)
 
 
@@ -148,7 +148,7 @@ async def limit(directory, more=contextlib.nullcontext):
     record = await Clocks().open(directory / "vacnet.db")
     await record.create_machine(machine(1))
     with more(), _no_growth():
-        with pytest.raises(NotWrittenError, match="nothing can start until"):
+        with pytest.raises(NotWrittenError):
             await record.create_machine(machine(2))
         with pytest.raises(NotWrittenError):
             await record.next_epoch()
@@ -171,7 +171,7 @@ async def start(directory):
     await record.close()
     _fill(directory)
     record = await Clocks().open(directory / "vacnet.db")
-    assert record.rebuilt == ""
+    assert not record.rebuilt
     assert await record.next_epoch() > 0
     assert await record.finish_machine(machine(1).id, finish=finish())
     await _refused(record, 2)

@@ -4,8 +4,8 @@ import sqlite3
 from pathlib import Path
 
 from vacnet.agent.events import Decision, Reason
-from vacnet.record import events_and_decisions, schema
-from vacnet.record.events_and_decisions import DAY_SECONDS, EVENTS
+from vacnet.record import schema, state
+from vacnet.record.state import EVENT_SECONDS_MAX, EVENTS_MAX
 
 
 async def test_events_page_by_serial_and_none_means_the_newest(record):
@@ -68,22 +68,20 @@ def _connection():
 def test_a_ring_is_bounded_by_count_and_keeps_the_newest():
     connection = _connection()
     connection.execute("BEGIN")
-    added = EVENTS.rows_max + 3 * events_and_decisions.CUT_EVERY
+    added = EVENTS_MAX + 3 * state.PRUNE_EVERY
     for number in range(added):
-        events_and_decisions.add_event(connection, 1e9, "n", {"number": number}, warning=False)
+        state.add_event(connection, 1e9, "n", {"number": number}, warning=False)
     (count,) = connection.execute("SELECT count(*) FROM events").fetchone()
-    assert EVENTS.rows_max <= count < EVENTS.rows_max + events_and_decisions.CUT_EVERY
-    assert events_and_decisions.events(connection, None, 1)[0].fields == {"number": added - 1}
+    assert EVENTS_MAX <= count < EVENTS_MAX + state.PRUNE_EVERY
+    assert state.events(connection, None, 1)[0].fields == {"number": added - 1}
 
 
 def test_a_ring_is_bounded_by_age_and_never_uses_a_serial_twice():
     connection = _connection()
-    for _ in range(events_and_decisions.CUT_EVERY - 1):
-        events_and_decisions.add_event(connection, 0.0, "old", {}, warning=False)
-    events_and_decisions.add_event(connection, 31 * DAY_SECONDS, "new", {}, warning=False)
-    assert [event.name for event in events_and_decisions.events(connection, 0, 1000)] == ["new"]
+    for _ in range(state.PRUNE_EVERY - 1):
+        state.add_event(connection, 0.0, "old", {}, warning=False)
+    state.add_event(connection, EVENT_SECONDS_MAX + 1, "new", {}, warning=False)
+    assert [event.name for event in state.events(connection, 0, 1000)] == ["new"]
     connection.execute("DELETE FROM events")
-    events_and_decisions.add_event(connection, 31 * DAY_SECONDS, "newer", {}, warning=False)
-    assert [event.serial for event in events_and_decisions.events(connection, 0, 10)] == [
-        events_and_decisions.CUT_EVERY + 1
-    ]
+    state.add_event(connection, EVENT_SECONDS_MAX + 1, "newer", {}, warning=False)
+    assert [event.serial for event in state.events(connection, 0, 10)] == [state.PRUNE_EVERY + 1]

@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 
+from tests import wording
 from tests.unit.record.record_samples import finish, machine
 from vacnet.record import database_file, machines
 from vacnet.record.disk_full import PAGE_BYTES
@@ -60,7 +61,7 @@ def _reads_all(plan):
 
 async def test_damage_in_a_large_record_is_met_and_then_set_aside(clocks, path, monkeypatch):
     """No start reads the machines of a large record; the one after their damage was met does."""
-    monkeypatch.setattr(database_file, "WHOLE_PAGES_MAX", 1)
+    monkeypatch.setattr(database_file, "FULL_CHECK_PAGES_MAX", 1)
     record = await clocks.open(path)
     await record.create_machine(machine(1))
     await record.close()
@@ -70,12 +71,11 @@ async def test_damage_in_a_large_record_is_met_and_then_set_aside(clocks, path, 
         file.seek((root - 1) * PAGE_BYTES)
         file.write(b"\xff" * PAGE_BYTES)
     record = await clocks.open(path)
-    assert record.rebuilt == ""
-    with pytest.raises(RecordError, match="restart the factory to create a new record"):
+    assert not record.rebuilt
+    with wording.raises(RecordError, "record.damaged"):
         await record.machine(KEY)
     await record.close()
-    for words in ("was moved to", ""):
+    for is_rebuilt in (True, False):
         record = await clocks.open(path)
-        assert words in record.rebuilt
-        assert bool(words) == bool(record.rebuilt)
+        assert bool(record.rebuilt) == is_rebuilt
         await record.close()

@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.record.record_samples import Clocks
-from vacnet.record.disk_full import explain
+from tests import wording
+from tests.unit.record.record_samples import Clocks, without_free_space
+from vacnet.record.disk_full import disk_problem
 
 ROOT = Path(__file__).parents[3]
 STORY = "tests.unit.record.story_full_disk"
@@ -43,30 +44,20 @@ def test_with_a_limit_on_the_size_of_files(tmp_path):
     assert told(command) == "done"
 
 
-@pytest.mark.parametrize(
-    ("number", "words"),
-    [
-        (errno.ENOSPC, "No space left on device; free some space on the host's disk"),
-        (errno.EDQUOT, "Disk quota exceeded; raise the disk quota, or delete files that count towards it"),
-        (errno.EACCES, "Permission denied; check the owner and mode of this path and its parent directories"),
-        (
-            errno.EROFS,
-            "Read-only file system; look for disk errors in `dmesg`, then mount the disk read-write",
-        ),
-        (errno.ENOTDIR, "Not a directory; check this path and the host's disk"),
-    ],
-)
-def test_a_file_that_fails_is_told_with_what_helps_against_that(number, words):
-    assert explain(OSError(number, os.strerror(number), "/some/path")) == words
+def test_each_error_of_a_file_has_its_own_remedy():
+    numbers = errno.ENOSPC, errno.EDQUOT, errno.EACCES, errno.EROFS, errno.ENOTDIR
+    problems = [disk_problem(OSError(number, os.strerror(number), "/some/path")) for number in numbers]
+    assert len({problem.remedy for problem in problems}) == len(numbers)
+    wording.check(problems)
 
 
 async def test_a_reserve_file_that_cannot_be_made_is_told_with_the_real_reason(tmp_path):
     reserve = tmp_path / "ballast"
     reserve.mkdir()
     record = await Clocks().open(tmp_path / "vacnet.db")
-    assert f"the reserve file {reserve} cannot be created: Is a directory; " in record.trouble
+    wording.check(without_free_space(record.problem))
     reserve.rmdir()
-    while record.trouble:
+    while record.problem:
         await record.flush()
     assert reserve.is_file()
     await record.close()

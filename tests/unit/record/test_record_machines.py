@@ -6,6 +6,7 @@ import sqlite3
 import msgspec
 import pytest
 
+from tests import wording
 from tests.unit.record.record_samples import accounting_rows, finish, machine
 from vacnet.record.accounting import ACCOUNTED
 from vacnet.record.rows import Finish, MachineRecord, NotWrittenError, RecordError
@@ -37,9 +38,9 @@ async def test_a_machine_is_created_once(record):
     await record.create_machine(machine(1))
     await record.create_machine(machine(1))
     assert len(await record.machines(unfinished=True)) == 1
-    with pytest.raises(RecordError, match=r"1800000000_mandelbrot_01 .* is already in the record"):
+    with wording.raises(RecordError, "record.duplicate-machine"):
         await record.create_machine(machine(1, uuid="another"))
-    with pytest.raises(RecordError, match="already"):
+    with wording.raises(RecordError, "record.duplicate-machine"):
         await record.create_machine(machine(1, id="another"))
 
 
@@ -73,17 +74,17 @@ async def test_a_change_of_a_machine_that_is_not_there_says_so(record):
 
 
 @pytest.mark.parametrize(
-    ("columns", "words"),
+    ("columns", "named"),
     [
-        ({"colour": "red"}, "cannot be changed: colour"),
-        ({"uuid": "x", "id": "y"}, "cannot be changed: id, uuid"),
-        ({"state": "ended"}, "only finish_machine can set the state"),
-        ({}, "no column to change was given"),
+        ({"colour": "red"}, "colour"),
+        ({"uuid": "x", "id": "y"}, "id, uuid"),
+        ({"state": "ended"}, "finish_machine"),
+        ({}, None),
     ],
 )
-async def test_a_change_that_may_not_be_is_refused(record, columns, words):
+async def test_a_change_that_may_not_be_is_refused(record, columns, named):
     await record.create_machine(machine(1))
-    with pytest.raises(ValueError, match=words):
+    with pytest.raises(ValueError, match=named):
         await record.change_machine(machine(1).id, **columns)
     assert await record.machine(machine(1).id) == machine(1)
 
@@ -223,5 +224,5 @@ async def test_who_stops_waiting_for_a_write_does_not_undo_it(record):
 async def test_a_closed_record_answers_that_nothing_is_kept(clocks, path):
     record = await clocks.open(path)
     await record.close()
-    with pytest.raises(NotWrittenError, match="the record is closed"):
+    with wording.raises(NotWrittenError, "record.closed"):
         await record.create_machine(machine(1))

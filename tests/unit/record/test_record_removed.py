@@ -4,7 +4,8 @@ import shutil
 
 import pytest
 
-from tests.unit.record.record_samples import finish, machine
+from tests import wording
+from tests.unit.record.record_samples import finish, machine, without_free_space
 
 
 def _remove_file(path):
@@ -34,13 +35,14 @@ async def test_a_record_whose_file_goes_while_it_is_open_loses_nothing(clocks, t
     lose(path)
     await record.finish_machine(machine(1).id, finish=finish())
     await record.create_machine(machine(2))
-    assert record.trouble == ""
+    assert record.problem is None
     await record.close()
 
     record = await clocks.open(path)
     rows = await record.machines(unfinished=False)
     await record.close()
-    assert (record.rebuilt, [(row.number, row.state) for row in rows]) == ("", [(1, "ended"), (2, "created")])
+    assert not record.rebuilt
+    assert [(row.number, row.state) for row in rows] == [(1, "ended"), (2, "created")]
 
 
 async def test_a_record_that_cannot_be_restored_says_so_and_is_when_it_can(clocks, tmp_path):
@@ -50,10 +52,10 @@ async def test_a_record_that_cannot_be_restored_says_so_and_is_when_it_can(clock
     path.parent.touch()  # a file where the directory was
     record.keep_text("drain", "new disk")
     await record.flush()
-    assert "the database file was removed" in record.trouble
+    wording.check(without_free_space(record.problem))
     path.parent.unlink()
     await record.flush()
-    assert record.trouble == ""
+    assert record.problem is None
     await record.close()
 
     record = await clocks.open(path)

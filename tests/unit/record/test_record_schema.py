@@ -1,5 +1,6 @@
 """Opening: damage is set aside, good databases never are, and a directory has one daemon."""
 
+import errno
 import fcntl
 import os
 import signal
@@ -11,14 +12,14 @@ from pathlib import Path
 
 import pytest
 
+from tests import wording
 from tests.unit.record.record_samples import finish, machine
 from vacnet.record.database_file import open_database
 from vacnet.record.disk_full import ReserveFile
-from vacnet.record.lock import is_locked
-from vacnet.record.rows import InUseError, NameMismatchError, RecordError, TooNewError
+from vacnet.record.rows import NameMismatchError, RecordError
 from vacnet.record.schema import MIGRATIONS, migrate
 from vacnet.record.state import kept_name, name_mismatch
-from vacnet.record.store import LOCK
+from vacnet.record.store import LOCK, is_locked
 
 ROOT = Path(__file__).parents[3]
 NOBODY = 65534
@@ -69,8 +70,8 @@ async def test_an_unusable_database_is_set_aside_and_a_new_one_begun(clocks, pat
     record = await clocks.open(path)
     aside = path.with_name("vacnet.db.corrupt-1800000000")
     assert aside.exists()
-    assert str(aside) in record.rebuilt
-    assert "running machines are recovered" in record.rebuilt
+    assert record.rebuilt.code == "record.rebuilt"
+    assert str(aside) in record.rebuilt.text
     await record.create_machine(machine(1))
     await record.close()
     assert (await _reopened(clocks, path)) == ("", [1])
@@ -104,10 +105,8 @@ async def test_the_database_is_for_its_owner_only(clocks, path):
 
 async def test_a_factory_of_another_name_is_refused_with_what_to_do(clocks, path):
     await (await clocks.open(path, factory="old.example.org")).close()
-    with pytest.raises(NameMismatchError) as refused:
+    with wording.raises(NameMismatchError, "record.name-mismatch"):
         await clocks.open(path, factory="new.example.org")
-    for words in ("'old.example.org'", "'new.example.org'", 'set name = "old.example.org"', str(path.parent)):
-        assert words in str(refused.value)
     await (await clocks.open(path, factory="old.example.org")).close()
 
 
@@ -132,7 +131,7 @@ async def test_a_factory_that_was_begun_without_a_name_takes_its_first_real_one(
         owners.append(record.owner)
         await record.close()
     assert owners == ["localhost"] * 5  # it is on the labels of machines that run
-    assert (kept_name(path), name_mismatch(path, "new.example.org")) == ("new.example.org", "")
+    assert (kept_name(path), name_mismatch(path, "new.example.org")) == ("new.example.org", None)
     with pytest.raises(NameMismatchError):
         await clocks.open(path, factory="other.example.org")
 
@@ -142,7 +141,7 @@ async def test_a_database_of_a_later_vacnet_is_refused_and_left_as_it_is(clocks,
     connection = sqlite3.connect(path)
     connection.execute("PRAGMA user_version = 99")
     connection.close()
-    with pytest.raises(TooNewError, match="reinstall that version"):
+    with wording.raises(RecordError, "record.too-new"):
         await clocks.open(path)
     assert list(path.parent.glob("*corrupt*")) == []
 
@@ -161,10 +160,10 @@ def test_a_migration_that_fails_leaves_the_version_before_it_whole():
 
 async def test_a_second_opening_is_refused_and_leaves_the_first_at_work(clocks, path):
     first = await clocks.open(path)
-    with pytest.raises(InUseError, match=f"kill {os.getpid()}`"):
+    with wording.raises(RecordError, "record.in-use", hide=[f"`kill {os.getpid()}`"]):
         await clocks.open(path)
     (path.parent / LOCK).write_text("")  # on a full disk the pid is missing
-    with pytest.raises(InUseError, match=f"stop the process listed by `fuser -v {path.parent}"):
+    with wording.raises(RecordError, "record.locked"):
         await clocks.open(path)
     await first.create_machine(machine(1))
     await first.close()
@@ -184,7 +183,7 @@ def _another_daemon(path):
 
 async def test_a_daemon_of_another_process_is_named_and_its_death_frees_the_directory(clocks, path):
     holder = _another_daemon(path)
-    with pytest.raises(InUseError, match=f"kill {holder.pid}`"):
+    with pytest.raises(RecordError, match=f"kill {holder.pid}`"):
         await clocks.open(path)
     holder.send_signal(signal.SIGKILL)
     holder.wait()
@@ -203,14 +202,13 @@ async def test_a_number_that_is_another_processs_by_now_is_not_named(clocks, pat
     assert not is_locked(lock)
     with lock.open() as held:
         fcntl.flock(held, fcntl.LOCK_SH)  # as a backup program does
-        with pytest.raises(InUseError, match=f"stop the process listed by `fuser -v {path.parent}") as told:
+        with wording.raises(RecordError, "record.locked"):
             await clocks.open(path)
-    assert "kill" not in str(told.value)
 
 
 async def test_a_state_directory_that_cannot_be_made_is_told(clocks, tmp_path):
     (tmp_path / "file").write_text("")
-    with pytest.raises(RecordError, match=r"state directory .* cannot be used"):
+    with wording.raises(RecordError, "record.bad-directory"):
         await clocks.open(tmp_path / "file" / "vacnet.db")
 
 
@@ -222,7 +220,7 @@ async def test_an_admins_reading_of_the_database_does_not_disturb(clocks, path):
     await record.create_machine(machine(1))
     assert await record.finish_machine(machine(1).id, finish=finish())
     reader.close()
-    assert record.trouble == ""
+    assert record.problem is None
     await record.close()
 
 
@@ -248,7 +246,7 @@ def _open_as_nobody(path):
     try:
         open_database(path, ReserveFile(path.with_name("reserve")), 0.0)
     except RecordError as error:
-        return 0 if "Permission denied" in str(error) else 2
+        return 0 if os.strerror(errno.EACCES) in str(error) else 2
     except BaseException:  # noqa: BLE001 (a forked child leaves by its exit code alone)
         return 3
     return 1

@@ -42,7 +42,7 @@ async def test_nothing_that_was_awaited_is_lost_by_kill_9(clocks, path):
             else:
                 claimed[value] = RANK[what]
         record = await clocks.open(path)
-        assert record.rebuilt == ""
+        assert not record.rebuilt
         kept = {row.id: RANK[row.state] for row in await record.machines(unfinished=False)}
         counts = {one.what: one.count for one in await record.counts()}
         ran = sum(row.started_wall is not None for row in await record.machines(unfinished=False))
