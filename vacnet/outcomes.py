@@ -1,18 +1,18 @@
-"""How a machine ended: from its `shutdown_message` and the circumstances to an `Outcome`.
+"""Determines a machine's `Outcome` from its `shutdown_message` and the circumstances of its end.
 
-The first row of `RULES` that applies decides. Message codes are those of HSF-TN-2016-04 section 4.1, of
-which only the first digit has a meaning; what is ok, nowork, error or neutral is vacnet's own division.
+Message codes are those of HSF-TN-2016-04 section 4.1, where only the first digit has a meaning. The division
+into ok, nowork, error and neutral is vacnet's own.
 
-A machine that is being ended says what its shutdown handler makes of the signal ("700 got SIGTERM"), which
-tells nothing of its host or queue. So of an end from outside only a 2xx counts; whatever else it wrote is
-kept behind vacnet's own words.
+A machine that is being stopped writes what its shutdown handler makes of the signal ("700 got SIGTERM"),
+which says nothing about its host or queue. So its message counts only if it blames nobody. Any other is
+appended to vacnet's own message.
 
-Memory and disk are the target's fault if its definition sets the limit, because it fails alike on every
-host. They are this host's fault if the limit is the host's own, or if the machine was killed far below it:
-then the host had no memory left.
+Running out of memory or disk is the target's fault if its definition sets the limit, because it then fails on
+every host. It is this host's fault if the host sets the limit, or if the machine was killed far below the
+limit because the host had no memory left.
 
-Unlike in Vac 3 there are neutral ends, a local fault blames the factory and not the target, and a machine
-that ended young without a message is an error of the factory.
+Unlike in Vac 3, there are neutral ends, a local fault counts against the factory and not the target, and a
+machine that ends early without a message is an error of the factory.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from __future__ import annotations
 import enum
 import re
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from json import detect_encoding
 
 import msgspec
@@ -28,18 +28,18 @@ import msgspec
 from vacnet.quantities import plural, size
 
 MESSAGE_BYTES_MAX = 1024
-"""Longer first lines say nothing that the code does not."""
+"""Only this much of a message is read and kept."""
 
 _MESSAGE = re.compile(r"([1-9][0-9][0-9])(?![0-9]):?(.*)", re.DOTALL)
 
 _LINE_END = re.compile(r"[\r\n]+")
 
-_WROTE = "; it wrote "
 _UNREADABLE = "; its shutdown_message is "
+"""Part of the record's format: an invalid message is stored only as this marker in the text."""
 
 
 class Kind(enum.StrEnum):
-    """What an end says of the target's work."""
+    """What a machine's end shows about its target's work."""
 
     OK = "ok"
     NOWORK = "nowork"
@@ -62,20 +62,20 @@ class Message(msgspec.Struct, frozen=True):
     text: str = ""
 
     def __str__(self) -> str:
-        """Return the message as in the file."""
+        """Format the message as it is written in the file."""
         return f"{self.code} {self.text}".rstrip()
 
 
 class Ending(msgspec.Struct, frozen=True):
-    """What is known when a machine has ended; empty means that it did not happen."""
+    """What is known when a machine has ended; an empty field does not apply."""
 
     lived_seconds: float
     message: bytes | None = None
     """The bytes of `shutdown_message`, None without such a file."""
     start_failure: str = ""
-    """The engine's words when it could not start the machine."""
+    """The engine's error if it could not start the machine."""
     no_program: str = ""
-    """Why what it should run is no program, on any host."""
+    """Why no host could start it: what it should run is not a program."""
     stopped: str = ""
     """Why it was ended from outside: by vacnet, an admin, a reboot or anybody else."""
     memory_used_bytes: int = 0
@@ -83,30 +83,30 @@ class Ending(msgspec.Struct, frozen=True):
     """Set if the machine was killed for its memory."""
     over_disk: bool = False
     over_limit: bool = False
-    """vacnet ended it for its memory or disk."""
+    """vacnet ended it because it exceeded its memory or disk limit."""
     heartbeat: str = ""
-    """`not created` or `not updated` if it was ended for its heartbeat file."""
+    """What was wrong with its heartbeat file, if it was ended for that."""
     exit_code: int | None = None
     failed: str = ""
-    """Why it failed, as its engine says."""
+    """The engine's reason if it crashed or hung."""
 
     @property
-    def heard(self) -> frozenset[Kind]:
-        """Return of which kinds its own message counts: a machine that is being ended blames nobody."""
+    def accepted_kinds(self) -> frozenset[Kind]:
+        """The kinds that its own message may report: a machine that is being stopped blames nobody."""
         if self.heartbeat or self.over_limit:
             return frozenset({Kind.OK})
         return frozenset({Kind.OK, Kind.NEUTRAL} if self.stopped else Kind)
 
 
 class Policy(msgspec.Struct, frozen=True):
-    """What the rules need of a target's definition."""
+    """The settings of a target that affect outcomes."""
 
     fizzle_seconds: float
     exit_codes: Mapping[int, int] = msgspec.field(default_factory=dict)
-    """Exit code of the machine's process to message code."""
+    """Maps exit codes of the machine's process to message codes."""
     host_gives_memory: bool = False
     host_gives_disk: bool = False
-    """The limit is the host's own: the target's definition sets none."""
+    """The host sets the limit, because the target's definition does not."""
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -116,33 +116,33 @@ class Outcome(msgspec.Struct, frozen=True):
     blame: Blame
     message: Message
     by_vacnet: bool
-    """The machine wrote no valid message; the words are vacnet's."""
+    """The message is vacnet's, because the machine wrote none that counts."""
     stopped: bool = False
     """It was ended from outside."""
 
     @property
     def proves(self) -> bool:
-        """Tell whether this end alone proves that the machine found work."""
+        """Whether this end alone proves that the machine found work."""
         return self.kind is Kind.OK
 
     @property
     def unreadable(self) -> bool:
-        """Tell whether the machine left a message that nobody can read; the record has only the words."""
+        """Whether the machine left a message that is empty or invalid."""
         return self.by_vacnet and not self.stopped and _UNREADABLE in self.message.text
 
     @property
     def told_code(self) -> int:
-        """Return the code that other factories are told: one that means this kind by itself."""
+        """The code for other factories, which must be able to derive the kind from it."""
         return self.message.code if means(self.message.code, self.kind) else _FIRST_CODE[self.kind]
 
     @property
     def transient(self) -> bool:
-        """Tell whether the fault is transient (700 to 999)."""
+        """Whether the fault is transient (700 to 999)."""
         return self.kind is Kind.ERROR and self.message.code >= 700  # noqa: PLR2004 (the code's class)
 
 
 def parse_message(raw: bytes | None) -> Message | None:
-    """Read a shutdown message; None when it is none.
+    """Parse a shutdown message; None if it is missing or invalid.
 
     The code is the first three digits of the first line that is not empty; no further digit may follow.
     Source: HSF-TN-2016-04 section 4.1; Vac took the first three characters, and payloads rely on that.
@@ -153,26 +153,20 @@ def parse_message(raw: bytes | None) -> Message | None:
 
 
 def _text(raw: bytes) -> str:
-    """Return bytes from outside as text; PowerShell writes UTF-16."""
+    """Decode what a machine wrote; PowerShell writes UTF-16."""
     raw = raw[:MESSAGE_BYTES_MAX]
     return raw.decode(detect_encoding(raw), "backslashreplace")
 
 
 def _visible(text: str) -> str:
-    """Return a text from its first visible character on."""
+    """Remove invisible characters from the beginning of a text."""
     start = next((at for at, c in enumerate(text) if c.isprintable() and not c.isspace()), len(text))
     return text[start:]
 
 
 def _printable(text: str) -> str:
-    """Return a text from outside with everything else as an escape."""
+    """Escape all unprintable characters."""
     return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
-
-
-# --- the table ------------------------------------------------------------------------------------
-
-_Words = Callable[[Ending, Policy], Message]
-_Code = Callable[[Ending, Policy], int]
 
 
 class CodeClass(msgspec.Struct, frozen=True):
@@ -184,7 +178,7 @@ class CodeClass(msgspec.Struct, frozen=True):
     blame: Blame
 
     def __contains__(self, code: int) -> bool:
-        """Tell whether a code is of this class."""
+        """Whether a code is in this range."""
         return self.low <= code <= self.high
 
 
@@ -197,190 +191,76 @@ CODE_CLASSES: tuple[CodeClass, ...] = (
     CodeClass(600, 699, Kind.ERROR, Blame.TARGET),
     CodeClass(700, 999, Kind.ERROR, Blame.FACTORY),
 )
-
-
-def means(code: int, kind: str) -> bool:
-    """Tell whether a code means this kind by itself; vacnet also writes 200 when nobody knows."""
-    return any(code in found and found.kind == kind for found in CODE_CLASSES)
-
-
 _FIRST_CODE: Mapping[Kind, int] = {found.kind: found.low for found in reversed(CODE_CLASSES)}
 
 
-class Rule(msgspec.Struct, frozen=True):
-    """When it applies, what follows, and the message."""
-
-    what: str
-    applies: Callable[[Ending, Policy], bool]
-    kind: Kind
-    blame: Blame
-    words: _Words
-    own: bool = False
-    """The message is the machine's own."""
+def _class_of(code: int) -> CodeClass | None:
+    return next((found for found in CODE_CLASSES if code in found), None)
 
 
-def _own_code(ending: Ending, _policy: Policy) -> int:
-    """Return the code of the machine's own message, 0 for none that counts."""
-    code = message.code if (message := parse_message(ending.message)) else 0
-    return code if any(code in found and found.kind in ending.heard for found in CODE_CLASSES) else 0
+def means(code: int, kind: str) -> bool:
+    """Whether a code by itself means this kind. vacnet also writes 200 if it is unknown how things went."""
+    return any(code in found and found.kind == kind for found in CODE_CLASSES)
 
 
-def _own_words(ending: Ending, _policy: Policy) -> Message:
-    return parse_message(ending.message) or Message(0)
+def judge(ending: Ending, policy: Policy) -> Outcome:
+    """Return the outcome of an end. Never raises."""
+    own, stopped = parse_message(ending.message), bool(ending.stopped)
+    never_ran = ending.start_failure or ending.no_program
+    if own and not never_ran and (found := _class_of(own.code)) and found.kind in ending.accepted_kinds:
+        return Outcome(found.kind, found.blame, own, by_vacnet=False, stopped=stopped)
+    cause = _cause(ending, policy)
+    found = cause and _class_of(cause.code)
+    kind, blame = (found.kind, found.blame) if found else (Kind.NEUTRAL, Blame.NOBODY)
+    cause = cause or Message(200, _describe_silent_end("ended", ending))
+    text = _printable(cause.text[:MESSAGE_BYTES_MAX]) + _quote(ending.message)
+    return Outcome(kind, blame, Message(cause.code, text), by_vacnet=True, stopped=stopped)
 
 
-def _exit_code(ending: Ending, policy: Policy) -> int:
-    return 0 if ending.exit_code is None else policy.exit_codes.get(ending.exit_code, 0)
-
-
-def _exit_words(ending: Ending, policy: Policy) -> Message:
-    return Message(_exit_code(ending, policy), exit_words(ending.exit_code or 0))
+def _cause(ending: Ending, policy: Policy) -> Message | None:
+    """Return vacnet's message for the first cause that applies. Its code determines kind and blame."""
+    exit_means = 0 if ending.exit_code is None else policy.exit_codes.get(ending.exit_code, 0)
+    host_ran_out = ending.memory_used_bytes < _REACHED * ending.memory_limit_bytes
+    who = "the host ran out of memory; the machine" if host_ran_out else "out of memory:"
+    memory = f"{who} used {size(ending.memory_used_bytes)} of {size(ending.memory_limit_bytes)}"
+    causes = (  # whether it applies, code, text
+        (ending.start_failure, 500, ending.start_failure),
+        (ending.no_program, 600, ending.no_program),
+        (ending.stopped, 100, ending.stopped),
+        (ending.memory_limit_bytes > 0, 500 if policy.host_gives_memory or host_ran_out else 600, memory),
+        (ending.over_disk, 500 if policy.host_gives_disk else 600, "exceeded its disk limit"),
+        (ending.failed, 700, ending.failed),
+        (ending.heartbeat, 700, ending.heartbeat),
+        (_class_of(exit_means), exit_means, _describe_exit(ending.exit_code or 0)),
+        (ending.lived_seconds < policy.fizzle_seconds, 700, _describe_silent_end("fizzled", ending)),
+    )
+    return next((Message(code, text) for applies, code, text in causes if applies), None)
 
 
 _REACHED = 0.9
-"""Part of a limit at which it counts as reached: the kernel charges memory in batches."""
+"""The part of a limit at which it counts as reached: the kernel charges memory in batches."""
 
 SIGNALS_FROM = 128
-"""Exit codes above mean signals, as shells and engines use them."""
+"""Shells and engines report a signal as this exit code plus the signal's number."""
+_SIGNAL_NAMES = {number.value: number.name for number in signal.Signals}
 
 
-def exit_words(code: int) -> str:
-    """Return an exit code with the name of the signal that it commonly means."""
+def _describe_exit(code: int) -> str:
     name = _SIGNAL_NAMES.get(code - SIGNALS_FROM)
     return f"exit code {code} ({name})" if name else f"exit code {code}"
 
 
-_SIGNAL_NAMES = {number.value: number.name for number in signal.Signals}
+def _describe_silent_end(verb: str, ending: Ending) -> str:
+    """Describe when and with which exit code a machine ended without a valid message."""
+    how = "" if ending.exit_code is None else f", {_describe_exit(ending.exit_code)}"
+    silent = " without a message" if ending.message is None else ""  # otherwise `_quote` explains it
+    return f"{verb} after {plural(round(ending.lived_seconds), 'second')}{silent}{how}"
 
 
-def _out_of_memory(ending: Ending) -> str:
-    what = "the host ran out of memory; the machine" if _host_ran_out(ending) else "out of memory:"
-    return f"{what} used {size(ending.memory_used_bytes)} of {size(ending.memory_limit_bytes)}"
-
-
-def _host_ran_out(ending: Ending) -> bool:
-    """Tell whether a machine was killed far below its limit: the host itself was short of memory."""
-    return ending.memory_used_bytes < _REACHED * ending.memory_limit_bytes
-
-
-def _wordless(what: str, ending: Ending) -> str:
-    """Return after how long a machine ended without a valid message, and its exit code."""
-    how = "" if ending.exit_code is None else f", {exit_words(ending.exit_code)}"
-    silent = " without a message" if ending.message is None else ""  # else what is wrong with it follows
-    return f"{what} after {plural(round(ending.lived_seconds), 'second')}{silent}{how}"
-
-
-def _by_class(what: str, code: _Code, words: _Words, *, own: bool) -> tuple[Rule, ...]:
-    """Return a rule for each class of codes; `code` says which code an end has, 0 for none."""
-    return tuple(
-        Rule(f"{what} {found.low}-{found.high}", _is_in(found, code), found.kind, found.blame, words, own)
-        for found in CODE_CLASSES
-    )
-
-
-def _is_in(found: CodeClass, code: _Code) -> Callable[[Ending, Policy], bool]:
-    return lambda ending, policy: code(ending, policy) in found
-
-
-RULES: tuple[Rule, ...] = (
-    Rule(
-        "the engine could not start the machine",
-        lambda e, _: bool(e.start_failure),
-        Kind.ERROR,
-        Blame.FACTORY,
-        lambda e, _: Message(500, e.start_failure),
-    ),
-    Rule(
-        "the machine's user_data is not a program",
-        lambda e, _: bool(e.no_program),
-        Kind.ERROR,
-        Blame.TARGET,
-        lambda e, _: Message(600, e.no_program),
-    ),
-    *_by_class("its own message", _own_code, _own_words, own=True),
-    Rule(
-        "stopped externally",
-        lambda e, _: bool(e.stopped),
-        Kind.NEUTRAL,
-        Blame.NOBODY,
-        lambda e, _: Message(100, e.stopped),
-    ),
-    Rule(
-        "killed for exceeding this host's memory limit",
-        lambda e, p: e.memory_limit_bytes > 0 and (p.host_gives_memory or _host_ran_out(e)),
-        Kind.ERROR,
-        Blame.FACTORY,
-        lambda e, _: Message(500, _out_of_memory(e)),
-    ),
-    Rule(
-        "killed for exceeding its target's memory limit",
-        lambda e, _: e.memory_limit_bytes > 0,
-        Kind.ERROR,
-        Blame.TARGET,
-        lambda e, _: Message(600, _out_of_memory(e)),
-    ),
-    Rule(
-        "over this host's disk limit",
-        lambda e, p: e.over_disk and p.host_gives_disk,
-        Kind.ERROR,
-        Blame.FACTORY,
-        lambda _e, _p: Message(500, "exceeded its disk limit"),
-    ),
-    Rule(
-        "over its target's disk limit",
-        lambda e, _: e.over_disk,
-        Kind.ERROR,
-        Blame.TARGET,
-        lambda _e, _p: Message(600, "exceeded its disk limit"),
-    ),
-    Rule(
-        "crashed or got stuck",
-        lambda e, _: bool(e.failed),
-        Kind.ERROR,
-        Blame.FACTORY,
-        lambda e, _: Message(700, e.failed),
-    ),
-    Rule(
-        "heartbeat missed",
-        lambda e, _: bool(e.heartbeat),
-        Kind.ERROR,
-        Blame.FACTORY,
-        lambda e, _: Message(700, f"heartbeat file {e.heartbeat}"),
-    ),
-    *_by_class("its exit code means", _exit_code, _exit_words, own=False),
-    Rule(
-        "ended before fizzle_seconds",
-        lambda e, p: e.lived_seconds < p.fizzle_seconds,
-        Kind.ERROR,
-        Blame.FACTORY,
-        lambda e, _: Message(700, _wordless("fizzled", e)),
-    ),
-    Rule(
-        "else",
-        lambda _e, _p: True,
-        Kind.NEUTRAL,
-        Blame.NOBODY,
-        lambda e, _: Message(200, _wordless("ended", e)),
-    ),
-)
-
-
-def judge(ending: Ending, policy: Policy) -> Outcome:
-    """Return the outcome of an end: the first row of `RULES` that applies. Never raises."""
-    rule = next(rule for rule in RULES if rule.applies(ending, policy))
-    words = rule.words(ending, policy)
-    message = words if rule.own else _as_written_by_vacnet(words, ending)
-    return Outcome(rule.kind, rule.blame, message, by_vacnet=not rule.own, stopped=bool(ending.stopped))
-
-
-def _as_written_by_vacnet(words: Message, ending: Ending) -> Message:
-    """Return vacnet's words as printable text, and behind them what the machine wrote."""
-    return Message(words.code, _printable(words.text[:MESSAGE_BYTES_MAX]) + _as_written_by_it(ending.message))
-
-
-def _as_written_by_it(raw: bytes | None) -> str:
+def _quote(raw: bytes | None) -> str:
+    """Return what the machine wrote, to be appended to vacnet's message."""
     if raw is None:
         return ""
     if own := parse_message(raw):
-        return f"{_WROTE}{own}"
+        return f"; it wrote {own}"
     return f"{_UNREADABLE}not valid: {_printable(_text(raw))}" if raw else f"{_UNREADABLE}empty or unreadable"

@@ -1,4 +1,4 @@
-"""How a machine ended: every code, every malformed message, and the order of the table."""
+"""How a machine ended: every code, every malformed message, and the order of causes."""
 
 import itertools
 
@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import wording
 from vacnet.outcomes import (
     CODE_CLASSES,
     MESSAGE_BYTES_MAX,
-    RULES,
     Blame,
     Ending,
     Kind,
@@ -34,7 +34,7 @@ EXPECTED = {
     8: (Kind.ERROR, Blame.FACTORY),
     9: (Kind.ERROR, Blame.FACTORY),
 }
-"""Section 5 of the design, by the code's first digit."""
+"""By the code's first digit."""
 
 endings = st.builds(
     Ending,
@@ -51,9 +51,9 @@ endings = st.builds(
 )
 
 
-def _judged(**known: object) -> tuple[Kind, Blame, str]:
+def _judged(**known: object) -> tuple[Kind, Blame, Message]:
     outcome = judge(Ending(**{"lived_seconds": OLD, **known}), POLICY)  # type: ignore[arg-type]
-    return outcome.kind, outcome.blame, str(outcome.message)
+    return outcome.kind, outcome.blame, outcome.message
 
 
 def test_every_valid_code_has_the_outcome_of_its_class_in_the_machines_own_words() -> None:
@@ -91,7 +91,7 @@ def test_what_is_no_message_counts_as_none_and_is_kept_escaped(raw: bytes) -> No
     assert parse_message(raw) is None
     outcome = judge(Ending(lived_seconds=OLD, message=raw), POLICY)
     assert (outcome.kind, outcome.by_vacnet, outcome.unreadable) == (Kind.NEUTRAL, True, True)
-    assert ("its shutdown_message is not valid" in outcome.message.text) == bool(raw)
+    assert outcome.message.text.isprintable()
     assert not judge(Ending(lived_seconds=OLD, message=raw, stopped="drain"), POLICY).unreadable
     assert not judge(Ending(lived_seconds=OLD), POLICY).unreadable
 
@@ -151,13 +151,6 @@ def test_every_end_has_an_outcome_in_one_printable_line_and_no_error_blames_nobo
 
 
 @given(endings)
-def test_the_first_row_that_applies_decides(ending: Ending) -> None:
-    outcome = judge(ending, POLICY)
-    first = next(rule for rule in RULES if rule.applies(ending, POLICY))
-    assert (outcome.kind, outcome.blame, outcome.by_vacnet) == (first.kind, first.blame, not first.own)
-
-
-@given(endings)
 def test_only_a_start_that_failed_or_our_hand_outweighs_the_machines_own_message(ending: Ending) -> None:
     own = parse_message(ending.message)
     if own is None or ending.start_failure or ending.no_program:
@@ -168,60 +161,67 @@ def test_only_a_start_that_failed_or_our_hand_outweighs_the_machines_own_message
     elif own.code // 100 == 1 and not ending.heartbeat:
         assert (outcome.kind, outcome.message) == (Kind.NEUTRAL, own)
     else:
-        assert outcome.message.text.endswith(f"; it wrote {own}")
+        assert outcome.message.text.endswith(str(own))
+        assert outcome.by_vacnet
 
 
 @pytest.mark.parametrize("code", [300, 400, 500, 600, 700, 999])
 @pytest.mark.parametrize(
-    ("known", "expected"),
-    [
-        ({"stopped": "drain"}, (Kind.NEUTRAL, Blame.NOBODY, "100 drain")),
-        ({"heartbeat": "not updated"}, (Kind.ERROR, Blame.FACTORY, "700 heartbeat file not updated")),
-        ({"over_disk": True, "over_limit": True}, (Kind.ERROR, Blame.TARGET, "600 exceeded its disk limit")),
-    ],
+    "known", [{"stopped": "drain"}, {"heartbeat": "no heartbeat"}, {"over_disk": True, "over_limit": True}]
 )
-def test_what_a_machine_says_of_being_ended_blames_nobody_and_is_shown(
-    code: int, known: dict[str, object], expected: tuple[Kind, Blame, str]
-) -> None:
-    kind, blame, words = expected
-    told = _judged(**known, message=f"{code} got SIGTERM".encode())
-    assert told == (kind, blame, f"{words}; it wrote {code} got SIGTERM")
+def test_what_a_machine_writes_when_it_is_stopped_changes_nothing_and_is_appended(code, known):
+    kind, blame, message = _judged(**known, message=f"{code} got SIGTERM".encode())
+    silent = _judged(**known)
+    assert (kind, blame) == silent[:2]
+    assert str(message).startswith(str(silent[2]))
+    assert message.text.endswith(f"{code} got SIGTERM")
 
 
-def test_that_it_was_asked_to_end_stands_for_our_words_but_excuses_no_missed_heartbeat() -> None:
-    asked = b"100 asked to end"
-    assert _judged(stopped="drain", message=asked) == (Kind.NEUTRAL, Blame.NOBODY, "100 asked to end")
-    assert _judged(heartbeat="not updated", message=asked)[:2] == (Kind.ERROR, Blame.FACTORY)
+def test_its_own_code_100_counts_when_it_is_stopped_but_excuses_no_missed_heartbeat() -> None:
+    asked = Message(100, "asked to end")
+    assert _judged(stopped="drain", message=str(asked).encode()) == (Kind.NEUTRAL, Blame.NOBODY, asked)
+    assert _judged(heartbeat="no heartbeat", message=str(asked).encode())[:2] == (Kind.ERROR, Blame.FACTORY)
 
 
-IN_ORDER: list[tuple[dict[str, object], tuple[Kind, Blame, str]]] = [
-    ({"start_failure": "no such image"}, (Kind.ERROR, Blame.FACTORY, "500 no such image")),
-    ({"no_program": "user_data is empty"}, (Kind.ERROR, Blame.TARGET, "600 user_data is empty")),
-    ({"message": b"200 all done"}, (Kind.OK, Blame.NOBODY, "200 all done")),
-    ({"stopped": "drain"}, (Kind.NEUTRAL, Blame.NOBODY, "100 drain")),
-    (
-        {"memory_used_bytes": 9, "memory_limit_bytes": 8},
-        (Kind.ERROR, Blame.TARGET, "600 out of memory: used 9 B of 8 B"),
-    ),
-    ({"over_disk": True}, (Kind.ERROR, Blame.TARGET, "600 exceeded its disk limit")),
-    ({"heartbeat": "not updated"}, (Kind.ERROR, Blame.FACTORY, "700 heartbeat file not updated")),
-    ({"exit_code": 3}, (Kind.NOWORK, Blame.TARGET, "300 exit code 3")),
-    ({"lived_seconds": YOUNG}, (Kind.ERROR, Blame.FACTORY, "700 fizzled after 5 seconds without a message")),
-    ({}, (Kind.NEUTRAL, Blame.NOBODY, "200 ended after 3600 seconds without a message")),
+IN_ORDER = [
+    ({"start_failure": "no such image"}, (Kind.ERROR, Blame.FACTORY, 500)),
+    ({"no_program": "user_data is empty"}, (Kind.ERROR, Blame.TARGET, 600)),
+    ({"message": b"200 all done"}, (Kind.OK, Blame.NOBODY, 200)),
+    ({"stopped": "drain"}, (Kind.NEUTRAL, Blame.NOBODY, 100)),
+    ({"memory_used_bytes": 9, "memory_limit_bytes": 8}, (Kind.ERROR, Blame.TARGET, 600)),
+    ({"over_disk": True}, (Kind.ERROR, Blame.TARGET, 600)),
+    ({"failed": "kernel panic"}, (Kind.ERROR, Blame.FACTORY, 700)),
+    ({"heartbeat": "no heartbeat"}, (Kind.ERROR, Blame.FACTORY, 700)),
+    ({"exit_code": 3}, (Kind.NOWORK, Blame.TARGET, 300)),
+    ({"lived_seconds": YOUNG}, (Kind.ERROR, Blame.FACTORY, 700)),
+    ({}, (Kind.NEUTRAL, Blame.NOBODY, 200)),
 ]
-"""What happened, one thing each, in the order of the design's table."""
+"""Each cause alone, in the order of precedence."""
 
 
 @pytest.mark.parametrize(("known", "expected"), IN_ORDER)
-def test_each_thing_alone_has_its_row(known: dict[str, object], expected: tuple[Kind, Blame, str]) -> None:
-    assert _judged(**known) == expected
+def test_each_cause_has_its_outcome(known, expected):
+    kind, blame, message = _judged(**known)
+    assert (kind, blame, message.code) == expected
 
 
 @pytest.mark.parametrize(("first", "second"), list(itertools.combinations(range(len(IN_ORDER)), 2)))
-def test_of_two_things_that_happened_the_earlier_row_wins(first: int, second: int) -> None:
-    known = {**IN_ORDER[second][0], **IN_ORDER[first][0]}
-    kind, blame, words = _judged(**known)
-    assert (kind, blame, words.partition("; it wrote ")[0]) == IN_ORDER[first][1]
+def test_of_two_causes_the_earlier_wins(first, second):
+    alone, both = _judged(**IN_ORDER[first][0]), _judged(**IN_ORDER[second][0], **IN_ORDER[first][0])
+    assert both[:2] == alone[:2]
+    assert str(both[2]).startswith(str(alone[2]))
+
+
+def test_the_wording_of_each_cause():
+    others = [
+        {"memory_used_bytes": 50, "memory_limit_bytes": 100},
+        {"stopped": "drain", "message": b"700 got SIGTERM"},
+        {"lived_seconds": 1.2},
+        {"lived_seconds": YOUNG, "exit_code": 139},
+        *({"exit_code": code} for code in (1, 137, 255)),
+        *({"message": raw} for raw in (b"", b"done\x1b")),
+    ]
+    wording.check([_judged(**known)[2] for known in [*(known for known, _ in IN_ORDER), *others]])
 
 
 HOST_GIVES = Policy(fizzle_seconds=600, host_gives_memory=True, host_gives_disk=True)
@@ -244,36 +244,20 @@ def test_a_limit_blames_whoever_set_it_and_want_of_memory_the_host(
     assert (outcome.kind, outcome.blame, outcome.message.code) == (Kind.ERROR, blame, code)
 
 
-def test_a_machine_killed_far_below_its_limit_says_that_the_host_ran_out() -> None:
-    words = _judged(memory_used_bytes=50, memory_limit_bytes=100)[2]
-    assert words == "500 the host ran out of memory; the machine used 50 B of 100 B"
-
-
 def test_an_exit_code_that_the_target_does_not_name_says_nothing() -> None:
     assert _judged(exit_code=1)[:2] == (Kind.NEUTRAL, Blame.NOBODY)
 
 
-@pytest.mark.parametrize(
-    ("code", "words"),
-    [
-        (None, ""),
-        (2, ", exit code 2"),
-        (1, ", exit code 1"),
-        (137, ", exit code 137 (SIGKILL)"),
-        (139, ", exit code 139 (SIGSEGV)"),
-        (255, ", exit code 255"),
-    ],
-)
-def test_who_ended_without_a_message_is_told_with_its_exit_code(code: int | None, words: str) -> None:
-    assert _judged(exit_code=code)[2] == f"200 ended after 3600 seconds without a message{words}"
-    told = _judged(exit_code=code, lived_seconds=YOUNG)[2]
-    assert told == f"700 fizzled after 5 seconds without a message{words}"
+@pytest.mark.parametrize("lived", [OLD, YOUNG])
+@pytest.mark.parametrize(("code", "shown"), [(2, " 2"), (137, " 137 (SIGKILL)"), (255, " 255")])
+def test_an_end_without_a_message_shows_the_exit_code(lived, code, shown):
+    assert _judged(exit_code=code, lived_seconds=lived)[2].text.endswith(shown)
 
 
-def test_one_second_and_a_message_that_is_not_valid_are_told_so() -> None:
-    assert _judged(lived_seconds=1.2)[2] == "700 fizzled after 1 second without a message"
-    told = _judged(message=b"done")[2]
-    assert told == "200 ended after 3600 seconds; its shutdown_message is not valid: done"
+def test_an_invalid_message_is_recognised_in_an_existing_record():
+    stored = Message(200, "ended after 3600 seconds; its shutdown_message is not valid: done")
+    outcome = Outcome(Kind.NEUTRAL, Blame.NOBODY, stored, by_vacnet=True)
+    assert outcome.unreadable
 
 
 def test_a_life_of_exactly_fizzle_seconds_has_not_fizzled() -> None:
@@ -287,7 +271,7 @@ def test_an_end_of_our_doing_says_so_whatever_the_machine_wrote() -> None:
 
 
 def test_the_words_of_an_engine_are_made_printable() -> None:
-    assert _judged(start_failure="oops\n\x1b[2J")[2] == r"500 oops\n\x1b[2J"
+    assert _judged(start_failure="oops\n\x1b[2J")[2] == Message(500, r"oops\n\x1b[2J")
 
 
 def test_only_ok_proves_and_only_700_and_above_is_transient() -> None:

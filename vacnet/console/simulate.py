@@ -24,15 +24,15 @@ COLUMNS = (
     Column(key="failed", title="failed", right=True, drop=3),
     Column(key="windows", title="windows", right=True, drop=2),
     Column(key="probes", title="probes", right=True),
-    Column(key="course", title="processors over time", drop=5),
+    Column(key="over_time", title="processors over time", drop=5),
 )
-COURSE_WIDTH = 30
+OVER_TIME_WIDTH = 30
 CHART_COLUMNS = (
-    Column(key="mark", title="BUSY", right=True),
-    Column(key="course", title="processors over time (blank: idle)"),
+    Column(key="label", title="BUSY", right=True),
+    Column(key="over_time", title="processors over time (blank: idle)"),
 )
 CHART_LINES = 6
-HOUR_MARKS = 4
+HOUR_LABELS = 4
 LEGEND = (
     "asked: the share set by target_share",
     "got, procs: share and processors used in the second half of the run",
@@ -43,7 +43,6 @@ LEGEND = (
 
 
 def simulate_view(result: Result) -> View:
-    """Return the view of the result of a simulation."""
     return View(
         facts=_facts(result),
         warnings=tuple(cell(f"assumed: {text}", Tone.FAINT) for text in result.assumed),
@@ -97,7 +96,7 @@ def _row(target: TargetResult, before: TargetResult | None, longest: float, high
             "failed": cell(target.machines_failed),
             "windows": cell(target.windows),
             "probes": cell(probes),
-            "course": cell(model.area(_averages(target.over_time, COURSE_WIDTH), highest)[0], Tone.BAR),
+            "over_time": cell(model.area(_averages(target.over_time, OVER_TIME_WIDTH), highest)[0], Tone.BAR),
         }
     )
 
@@ -112,15 +111,15 @@ def _chart(result: Result) -> Table:
     """Return a chart of busy processors, with the hours below it."""
     busy = [result.processors - idle for idle in result.idle_over_time]
     lines = model.area(busy, result.processors, CHART_LINES)
-    marks = [f"{result.processors}", *[""] * (CHART_LINES - 2), "0"]
+    labels = [f"{result.processors}", *[""] * (CHART_LINES - 2), "0"]
     axis, end = "", f"{result.hours:g}h"
-    for mark in range(HOUR_MARKS):
-        axis = axis.ljust(mark * len(busy) // HOUR_MARKS) + f"{result.hours * mark / HOUR_MARKS:g}h"
+    for label in range(HOUR_LABELS):
+        axis = axis.ljust(label * len(busy) // HOUR_LABELS) + f"{result.hours * label / HOUR_LABELS:g}h"
     rows = [
-        *((mark, cell(line, Tone.BAR)) for mark, line in zip(marks, lines, strict=True)),
+        *((label, cell(line, Tone.BAR)) for label, line in zip(labels, lines, strict=True)),
         ("", cell(axis.ljust(len(busy) - len(end)) + end, Tone.FAINT)),
     ]
     return Table(
         columns=CHART_COLUMNS,
-        rows=tuple(Row(cells={"mark": cell(mark, Tone.FAINT), "course": course}) for mark, course in rows),
+        rows=tuple(Row(cells={"label": cell(label, Tone.FAINT), "over_time": over_time}) for label, over_time in rows),
     )

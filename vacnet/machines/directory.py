@@ -22,10 +22,12 @@ from pathlib import Path
 
 from vacnet.config.model import Model, Proof
 from vacnet.machines import selinux
-from vacnet.machines.features import CHANGING, features
+from vacnet.machines.lifecycle import GRACE_SECONDS
 from vacnet.machines.spec import (
     CREDENTIALS,
+    JOBFEATURES,
     JOBOUTPUTS,
+    MACHINEFEATURES,
     NEVER_ASKED,
     SPEC,
     TOKEN,
@@ -52,18 +54,18 @@ def prepare(spec: Spec, host: HostIdentity, user_data: bytes | None, token: byte
     Raises:
         OSError: the disk is full or failing.
     """
-    _make(spec.directory.parent, _TRAVERSABLE)
-    _make(spec.directory, _PRIVATE)
+    _make_folder(spec.directory.parent, _TRAVERSABLE)
+    _make_folder(spec.directory, _PRIVATE)
     selinux.relabel_for_engine(spec.directory, spec.target.machine_model)
     write_atomically(spec.directory / SPEC, encode_spec(spec), _SECRET, durable=True)
     for name, values in features(spec, host).items():
-        _make(spec.directory / name, _LISTABLE)
-        _write(spec.directory / name, values, values)
-    _make(spec.directory / JOBOUTPUTS, _LISTABLE)
+        _make_folder(spec.directory / name, _LISTABLE)
+        _write_features(spec.directory / name, values, values)
+    _make_folder(spec.directory / JOBOUTPUTS, _LISTABLE)
     if user_data is not None:
         write_atomically(spec.directory / USER_DATA, user_data, _SECRET)
     if token is not None:
-        _make(spec.directory / CREDENTIALS, _LISTABLE)
+        _make_folder(spec.directory / CREDENTIALS, _LISTABLE)
         write_token(spec, token)
 
 
@@ -79,11 +81,11 @@ def write_token(spec: Spec, token: bytes) -> None:
     folder = spec.directory / CREDENTIALS
     if not folder.is_dir() or read_small(folder, TOKEN, len(token) + 1) == token:
         return
-    file, like = folder / TOKEN, spec.directory / JOBOUTPUTS
+    file, template = folder / TOKEN, spec.directory / JOBOUTPUTS
     mode = READABLE if spec.target.machine_model is Model.DOCKER else _SECRET
     if file.exists():  # its driver has given it to the machine's user
-        like, mode = file, stat.S_IMODE(file.lstat().st_mode)
-    found = like.lstat()
+        template, mode = file, stat.S_IMODE(file.lstat().st_mode)
+    found = template.lstat()
     write_atomically(file, token, mode, owner=(found.st_uid, found.st_gid))
 
 
@@ -104,7 +106,7 @@ def write_deadline(spec: Spec, host: HostIdentity) -> None:
     if spec.directory.is_dir():
         write_atomically(spec.directory / SPEC, encode_spec(spec), _SECRET, durable=True)
         for name, values in features(spec, host).items():
-            _write(spec.directory / name, values, CHANGING[name])
+            _write_features(spec.directory / name, values, CHANGING[name])
 
 
 def has_deadline(spec: Spec, host: HostIdentity) -> bool:
@@ -192,7 +194,7 @@ def write_atomically(
     Raises:
         OSError: the disk is full or failing; the old file is unchanged.
     """
-    descriptor, beside = tempfile.mkstemp(prefix=".", suffix=UNFINISHED, dir=path.parent)
+    descriptor, temporary = tempfile.mkstemp(prefix=".", suffix=UNFINISHED, dir=path.parent)
     try:
         with open(descriptor, "wb") as file:  # noqa: PTH123 (a descriptor, not a path)
             os.fchmod(descriptor, mode)
@@ -202,20 +204,20 @@ def write_atomically(
             file.flush()
             if durable:
                 os.fsync(descriptor)
-        os.replace(beside, path)  # noqa: PTH105 (beside is a name from mkstemp)
+        os.replace(temporary, path)  # noqa: PTH105 (a name from mkstemp)
     except BaseException:
-        Path(beside).unlink(missing_ok=True)
+        Path(temporary).unlink(missing_ok=True)
         raise
 
 
-def _make(directory: Path, mode: int) -> None:
+def _make_folder(directory: Path, mode: int) -> None:
     """Create a directory with this mode, regardless of the umask."""
     directory.mkdir(parents=True, exist_ok=True)
     directory.chmod(mode)
 
 
-def _write(directory: Path, values: Mapping[str, str], keys: Iterable[str]) -> None:
-    """Write features. New files have no readers yet, so they are written directly, which is twice as fast."""
+def _write_features(directory: Path, values: Mapping[str, str], keys: Iterable[str]) -> None:
+    """Write new files directly, which is twice as fast: they have no readers yet."""
     for key in keys:
         path, data = f"{directory}/{key}", values[key].encode()
         try:
@@ -226,6 +228,58 @@ def _write(directory: Path, values: Mapping[str, str], keys: Iterable[str]) -> N
         with open(new, "wb") as file:  # noqa: PTH123 (a descriptor, not a path)
             os.fchmod(new, READABLE)
             file.write(data)
+
+
+# --- Machine/Job Features -------------------------------------------------------------------------
+
+CHANGING = {MACHINEFEATURES: ("shutdowntime",), JOBFEATURES: ("shutdowntime_job",)}
+"""The keys that are rewritten when a deadline changes ("dynamic" in the specification)."""
+
+
+def features(spec: Spec, host: HostIdentity) -> dict[str, dict[str, str]]:
+    """Build `$MACHINEFEATURES` and `$JOBFEATURES`, which give a machine its resources and limits.
+
+    Keys without a known value are left out, and the site's options override the machine features. Sizes are
+    in bytes, times in Unix seconds and durations in seconds. `hs06` holds the site's benchmark even if that
+    is HEPscore23, which was normalised to HS06. What the specification calls the machine is vacnet's
+    machine, not the host, as in Vac.
+
+    Source: HSF-TN-2016-02 (all keys, and Vac's deprecated ones).
+    """
+    benchmark = round(host.benchmark_per_processor * spec.processors, 3) or None
+    wall_seconds = max(0, spec.deadline_wall - spec.created_wall)
+    machine = {
+        "total_cpu": spec.processors,
+        "hs06": benchmark,
+        "shutdowntime": spec.deadline_wall,
+        "grace_secs": GRACE_SECONDS,
+        "phys_cores": spec.processors,
+        "log_cores": spec.processors,
+        "jobslots": 1,
+        **host.machinefeatures_options,
+    }
+    job = {
+        "allocated_cpu": spec.processors,
+        "hs06_job": benchmark,
+        "shutdowntime_job": spec.deadline_wall,
+        "grace_secs_job": GRACE_SECONDS,
+        "jobstart_secs": spec.created_wall,
+        "job_id": spec.uuid,
+        "wall_limit_secs": wall_seconds,
+        "cpu_limit_secs": wall_seconds * spec.processors,
+        "max_rss_bytes": spec.memory_bytes,
+        "max_swap_bytes": 0,
+        "scratch_limit_bytes": spec.disk_bytes or None,
+        "allocated_CPU": spec.processors,
+        "cpufactor_lrms": 1.0,
+        "cpu_limit_secs_lrms": wall_seconds * spec.processors,
+        "wall_limit_secs_lrms": wall_seconds,
+        "mem_limit_MB": spec.memory_bytes // 1_000_000,
+    }
+    return {
+        folder: {key: str(value) for key, value in values.items() if value is not None}
+        for folder, values in ((MACHINEFEATURES, machine), (JOBFEATURES, job))
+    }
 
 
 # --- what a machine wrote -------------------------------------------------------------------------
@@ -300,7 +354,7 @@ LOG_HEAD_BYTES = 1 << 20
 LOG_TAIL_BYTES = 4 << 20
 """Head and tail are well below the limit, so that an endless log is trimmed only once every 5 MiB."""
 
-_GAP = re.compile(rb"\n\[vacnet: ([0-9]{1,18}) bytes left out here, [^\]\n]*\]\n")
+_GAP = re.compile(rb"\n\[vacnet: ([0-9]{1,18}) [^\]\n]*\]\n")
 _GAP_BYTES_MAX = 128
 
 

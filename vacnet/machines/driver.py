@@ -139,26 +139,20 @@ class NoDriver:
     leftovers: frozenset[str] = frozenset()
 
     async def probe(self) -> str:
-        """Explain why there is no engine."""
-        return "this version of vacnet does not support this machine_model"
+        return str(_unsupported("this machine_model"))
 
     async def start(self, spec: Spec) -> str:
-        """Raise `UnavailableError`."""
-        raise UnavailableError(
-            f"this version of vacnet does not support machine_model {spec.target.machine_model}; choose "
-            "another machine_model, or leave the target to other hosts"
-        )
+        remedy = "choose another machine_model, or leave the target to other hosts"
+        raise UnavailableError(_unsupported(f"machine_model {spec.target.machine_model}", remedy))
 
     async def stop(self, machine_id: str, _grace_seconds: float) -> None:
-        """Raise `UnavailableError`."""
-        raise UnavailableError(f"{machine_id} cannot be ended: {await self.probe()}")
+        raise UnavailableError(_unsupported("this machine_model").about(f"{machine_id} cannot be ended"))
 
     async def remove(self, _machine_id: str) -> None:
         """Do nothing, as there is nothing to remove."""
 
     async def list_machines(self) -> Mapping[str, MachineStatus]:
-        """Raise `UnavailableError`."""
-        raise UnavailableError(await self.probe())
+        raise UnavailableError(_unsupported("this machine_model"))
 
     async def events(self) -> AsyncIterator[str]:
         """Yield nothing."""
@@ -167,8 +161,11 @@ class NoDriver:
             yield machine_id
 
     async def usage(self, _machine_id: str) -> Usage:
-        """Return zeros."""
         return Usage()
+
+
+def _unsupported(model: str, remedy: str = "") -> Problem:
+    return Problem("engine.unsupported", f"this version of vacnet does not support {model}", remedy)
 
 
 # --- images of virtual machines -------------------------------------------------------------------
@@ -252,7 +249,7 @@ class MetadataService(Protocol):
     async def listen(self, address: str, port: int = HTTP_PORT) -> int:
         """Serve machines at an address of the host, if that is not done yet, and return the port.
 
-        Machines are told apart by the source address of their requests. With port 0, any free port is used.
+        Machines are identified by the source address of their requests. With port 0, any free port is used.
 
         Raises:
             UnavailableError: the host does not have this address, or something else is listening there.

@@ -35,8 +35,8 @@ NEVER_WALL = 4_102_444_800.0
 """The year 2100 stands for never. File systems without such dates only cause more frequent checks."""
 RECENT_SECONDS = 3600.0
 """Directories of machines that ended this recently are kept even on a full disk, for admins to examine."""
-EARLY_SHARE = 0.25
-"""Share of the directories removed early in one round: some file systems report freed space with a delay."""
+EARLY_PART = 0.25
+"""Part of the directories removed early in one round: some file systems report freed space with a delay."""
 
 
 class Expiry:
@@ -83,15 +83,14 @@ class Expiry:
             return
         context, removed = self._context, 0
         before = context.clock.wall() - RECENT_SECONDS
-        homes = await asyncio.to_thread(
-            _oldest_first, context.machines_directory, frozenset(unfinished), before
-        )
+        found = _find_early(context.machines_directory, frozenset(unfinished), before)
+        homes = [Path(path) for _, path in await asyncio.to_thread(nsmallest, EARLY_MAX, found)]
         for home in homes:
             row = await context.record.machine(home.name)
             if row is None or row.state != ENDED or _expires(0.0, decode_spec(row.spec)) == NEVER_WALL:
                 continue
             removed += await asyncio.to_thread(_remove_all, (home,))
-            if removed >= len(homes) * EARLY_SHARE or not is_disk_low():
+            if removed >= len(homes) * EARLY_PART or not is_disk_low():
                 break
         if removed:
             fields = {"directories": removed, "why": "the disk is nearly full"}
@@ -142,26 +141,21 @@ def _find_due(machines: Path, unfinished: Collection[str], wall: float) -> Itera
                 yield Path(entry.path)
 
 
-def _oldest_first(machines: Path, unfinished: Collection[str], before: float) -> list[Path]:
-    """Return the oldest directories that can be removed early; see `_find_early`."""
-    return [Path(path) for _, path in nsmallest(EARLY_MAX, _find_early(machines, unfinished, before))]
-
-
 def _find_early(machines: Path, unfinished: Collection[str], before: float) -> Iterator[tuple[float, str]]:
     """Yield directories that will expire, of machines that were found ended before a time."""
     with suppress(FileNotFoundError), os.scandir(machines) as entries:
         for entry in entries:
             with suppress(OSError):
-                mark = os.stat(f"{entry.path}/{FINISHED}")  # noqa: PTH116 (a path costs more)
-                if mark.st_mtime < before and mark.st_atime < NEVER_WALL and entry.name not in unfinished:
-                    yield mark.st_mtime, entry.path
+                marker = os.stat(f"{entry.path}/{FINISHED}")  # noqa: PTH116 (a path costs more)
+                if marker.st_mtime < before and marker.st_atime < NEVER_WALL and entry.name not in unfinished:
+                    yield marker.st_mtime, entry.path
 
 
 def _find_expired(due: Iterable[Path], wall: float) -> list[Path]:
     """Return the directories that have expired, and store in the others when they will."""
     expired = []
     for home in due:
-        mark = home / FINISHED
+        marker = home / FINISHED
         ended_wall = modified_ns(home, FINISHED)
         ended = wall if ended_wall is None else ended_wall / 1e9
         expires = _expires(ended, read_spec(home))
@@ -169,8 +163,8 @@ def _find_expired(due: Iterable[Path], wall: float) -> list[Path]:
             expired.append(home)
             continue
         with suppress(OSError):  # if the disk is full, the next round tries again
-            mark.touch(mode=READABLE)
-            os.utime(mark, (expires, ended))
+            marker.touch(mode=READABLE)
+            os.utime(marker, (expires, ended))
     return expired
 
 

@@ -8,7 +8,7 @@ factory can be killed at any point:
   factory would take the stop for a failure of the machine.
 - Before an end is recorded, the machine's files are checked once more for proof that it found work. The proof
   may date from its last second, or from a time when no factory was running.
-- The outcome is recorded before the agent hears of it and before the machine is removed from the engine.
+- The outcome is recorded before it is reported to the agent and before the machine is removed from the engine.
   After a kill before that write, the engine still reports the end, and it is judged again. After the write,
   the record refuses a second outcome.
 - If the engine no longer reports a machine, its leftovers are removed before its end is recorded, because

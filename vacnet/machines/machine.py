@@ -24,10 +24,10 @@ from vacnet.machines.spec import Clock, HostIdentity, Sources, Spec
 from vacnet.outcomes import Ending, Outcome, Policy
 from vacnet.record.store import Record
 
-NOT_CREATED = "not created"
-NOT_UPDATED = "not updated"
-STOP_REASONS = {f"heartbeat file {what}": what for what in (NOT_CREATED, NOT_UPDATED)}
-"""Stop reasons that mean a missed heartbeat, with the value of `outcomes.Ending.heartbeat` for each."""
+NOT_CREATED = "heartbeat file not created"
+NOT_UPDATED = "heartbeat file not updated"
+STOP_REASONS = frozenset({NOT_CREATED, NOT_UPDATED})
+"""Stop reasons that mean a missed heartbeat. They are part of the record's format."""
 
 NEVER_STARTED = "factory restarted before the machine started"
 REBOOTED = "host rebooted"
@@ -36,7 +36,7 @@ REMOVED = "removed from outside vacnet"
 RECENT_SECONDS = 300.0
 """The recent CPU efficiency covers this period, which is long enough to show pauses between jobs."""
 CHECK_GAP_SECONDS_MAX = 5.0
-"""If two checks of a heartbeat file are further apart, only this much counts as silence. Usual is 1 s."""
+"""If two checks of a heartbeat file are further apart, only this much counts as silence. Normally 1 s."""
 
 
 class Meter(msgspec.Struct):
@@ -140,8 +140,8 @@ class MachineEvent(msgspec.Struct, frozen=True, kw_only=True):
     """Serial number of the poll of the engine that reported it."""
     deadline_at: float = 0.0
     """The new deadline (`LOWERED` only)."""
-    of_target: bool = False
-    """No host could start the machine (`REFUSED` only)."""
+    no_program: bool = False
+    """No host could start the machine, so its target is to blame (`REFUSED` only)."""
 
 
 class Machine(msgspec.Struct, kw_only=True):
@@ -170,7 +170,7 @@ class Machine(msgspec.Struct, kw_only=True):
     newly_proved: bool = False
     """The last check found its first proof that it found work."""
     known_to_agent: bool = True
-    """The agent requested it, or was told of it when the factory started."""
+    """The agent requested it, or learned of it when the factory started."""
     stop_reason: str = ""
     reason: str = ""
     """The reason given by the last event."""
@@ -191,7 +191,7 @@ class Machine(msgspec.Struct, kw_only=True):
     ended_at: float | None = None
     outcome: Outcome | None = None
     newly_ended: bool = False
-    """The outcome has just been recorded for the first time, so the agent has to be told."""
+    """The outcome has just been recorded for the first time, so it has to be reported to the agent."""
     deadline_unwritten: bool = False
     """Its files do not show its deadline, because the disk was full or the factory was killed."""
     changed_at_poll: int = 0
@@ -215,7 +215,7 @@ class Machine(msgspec.Struct, kw_only=True):
         """Store what an event says. The worker does this before it carries out the event's steps."""
         self.reason = event.reason
         match event.kind:
-            case Event.REFUSED if event.of_target:
+            case Event.REFUSED if event.no_program:
                 self.no_program = event.reason
             case Event.REFUSED:
                 self.start_failure = event.reason
@@ -274,7 +274,7 @@ class Machine(msgspec.Struct, kw_only=True):
     def ending(self) -> Ending:
         """Gather the facts about its end from which `outcomes.judge` determines the outcome."""
         status = self.final_status or MachineStatus(machine_id=self.spec.id, running=False)
-        heartbeat = STOP_REASONS.get(self.stop_reason, "")
+        heartbeat = self.stop_reason if self.stop_reason in STOP_REASONS else ""
         never_ran = bool(self.start_failure or self.no_program)
         return Ending(
             lived_seconds=self.lived_seconds,
@@ -314,11 +314,11 @@ class Machine(msgspec.Struct, kw_only=True):
 RETRY_SECONDS_MIN = 10.0
 RETRY_SECONDS_MAX = 600.0
 AVOIDED_SECONDS = 3600.0
-"""How long a machine name is avoided that something else uses, such as a forgotten container."""
+"""How long a machine name is avoided after something else, such as a forgotten container, had it."""
 WARNING_REPEAT_SECONDS = 600.0
 """A warning about a problem that persists is repeated after this time."""
 WARNINGS_MAX = 1000
-"""How many warnings are remembered, to repeat none too soon; more than a factory has machines."""
+"""How many warnings are remembered for throttling; more than a factory has machines."""
 
 
 class MachineContext(msgspec.Struct, kw_only=True):
@@ -355,7 +355,6 @@ class MachineContext(msgspec.Struct, kw_only=True):
         return next(self._serials)
 
     def now(self) -> Now:
-        """Read both clocks."""
         return Now(boot=self.clock.boottime(), wall=self.clock.wall())
 
     def count_failure(self, target: str) -> float:
@@ -373,12 +372,11 @@ class MachineContext(msgspec.Struct, kw_only=True):
         self._avoided[number] = self.clock.boottime() + AVOIDED_SECONDS
 
     def avoided_numbers(self) -> set[int]:
-        """Machine numbers that must not be used now."""
         now = self.clock.boottime()
         self._avoided = {number: until for number, until in self._avoided.items() if until > now}
         return set(self._avoided)
 
-    def notify_of(self, name: str, machine: Machine, *, warning: bool = False, **fields: object) -> None:
+    def log_event(self, name: str, machine: Machine, *, warning: bool = False, **fields: object) -> None:
         """Log an event about a machine, with its name, id and target."""
         spec = machine.spec
         known = {"machine": spec.name, "id": spec.id, "target": spec.target.name}
@@ -387,7 +385,7 @@ class MachineContext(msgspec.Struct, kw_only=True):
     def warn_throttled(self, name: str, machine: Machine, **fields: str) -> None:
         """Warn about a problem, but repeat the same warning only every ten minutes."""
         if self.is_warning_due(name, machine.spec.id, fields):
-            self.notify_of(name, machine, warning=True, **fields)
+            self.log_event(name, machine, warning=True, **fields)
 
     def is_warning_due(self, name: str, machine_id: str, fields: dict[str, str]) -> bool:
         """Whether a warning is new, or its last repetition was ten minutes ago. It then counts as given."""

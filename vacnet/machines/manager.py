@@ -32,6 +32,7 @@ from vacnet.machines.rows import (
 from vacnet.machines.spec import CONSOLE, Clock, HostIdentity, Sources, Spec, machine_name
 from vacnet.machines.steps import Steps
 from vacnet.machines.worker import MachineWorker, Workers
+from vacnet.problems import Problem, ProblemError
 from vacnet.record.store import Record
 from vacnet.view.types import MachineState
 
@@ -66,7 +67,7 @@ class MachineManager:
             drivers: its engines. If two support the same model, one of them only has the machines in its
             `leftovers`.
             state_directory: contains the machines' directories, in `machines/`.
-            host: what machines are told about the factory.
+            host: what machines get to know about the factory.
             sources: where user_data comes from.
             send_to_agent: sends an event to the agent; not called before `run`.
             notify: logs an event for admins.
@@ -115,7 +116,7 @@ class MachineManager:
         unfinished = [worker.machine for worker in self._workers if worker.machine.state is not State.ENDED]
         for machine in unfinished:
             machine.known_to_agent = True
-        return (*map(describe_unfinished, unfinished), *await self._ended_under_windows())
+        return (*map(describe_unfinished, unfinished), *await self._ended_in_newest_windows())
 
     async def last_ends(self) -> tuple[PastEnd, ...]:
         """The last machines of each target that ended, so that a restarted factory can show them."""
@@ -146,10 +147,10 @@ class MachineManager:
 
     def start(self, effect: StartMachine) -> None:
         """Start a machine in the background; events report how it goes."""
-        spec, trouble = self._spec(effect)
+        spec, problem = self._new_spec(effect)
         machine = Machine(spec=spec, state=State.ABSENT, created_at=self._context.clock.boottime())
-        kind = Event.NOT_NOW if trouble else Event.WANTED
-        self._add(machine).post(MachineEvent(kind=kind, reason=trouble))
+        kind = Event.NOT_NOW if problem else Event.WANTED
+        self._add(machine).post(MachineEvent(kind=kind, reason=str(problem or "")))
 
     def stop(self, uuid: str, reason: str) -> None:
         """Stop a machine if it still exists. The reason becomes part of its outcome, which is neutral."""
@@ -237,21 +238,20 @@ class MachineManager:
 
     async def refresh_tokens(self) -> None:
         """Give every machine the newest token of its target."""
-        needy = [worker for worker in self._workers if worker.machine.spec.target.has_token]
-        await asyncio.gather(*(worker.steps.refresh_token() for worker in needy))
+        with_token = [worker for worker in self._workers if worker.machine.spec.target.has_token]
+        await asyncio.gather(*(worker.steps.refresh_token() for worker in with_token))
 
     async def _expire(self) -> None:
         may_miss_machines = any(reconciler.may_miss_machines for reconciler in self._needed())
-        await self._expiry.run_once(self._ids, may_miss_machines=may_miss_machines)
+        await self._expiry.run_once(self._unfinished_ids, may_miss_machines=may_miss_machines)
 
     async def _make_room(self) -> None:
-        await self._expiry.make_room(self._ids(), self._is_disk_low)
+        await self._expiry.make_room(self._unfinished_ids(), self._is_disk_low)
 
-    def _ids(self) -> set[str]:
-        """The ids of all unfinished machines."""
+    def _unfinished_ids(self) -> set[str]:
         return {worker.machine.spec.id for worker in self._workers}
 
-    # --- making workers -----------------------------------------------------------------------
+    # --- creating workers -----------------------------------------------------------------------
 
     def _reconciler(self, driver: Driver) -> Reconciler:
         return Reconciler(driver, self._workers, self._context, self._intervals, self._add)
@@ -264,9 +264,9 @@ class MachineManager:
         """Find the engine that has a machine, or otherwise one that supports its model."""
         model = machine.spec.target.machine_model
         engines = [one for one in self._reconcilers if model in one.driver.models]
-        keeping = (one for one in engines if machine.spec.id in one.driver.leftovers)
-        making = (one for one in engines if not one.driver.leftovers)
-        return next(keeping, next(making, self._no_engine))
+        holding = (one for one in engines if machine.spec.id in one.driver.leftovers)
+        current = (one for one in engines if not one.driver.leftovers)
+        return next(holding, next(current, self._no_engine))
 
     def _add(self, machine: Machine, engine: Reconciler | None = None) -> MachineWorker:
         """Create the worker of a machine; `engine` is given if the machine was found on it."""
@@ -276,7 +276,7 @@ class MachineManager:
         self._workers.add(worker)
         return worker
 
-    async def _ended_under_windows(self) -> list[RestoredMachine]:
+    async def _ended_in_newest_windows(self) -> list[RestoredMachine]:
         """Machines that ended in the newest window of their target, for the agent to count."""
         record, now = self._context.record, self._context.now()
         windows, untried = await record.windows(now.boot), initial_window(now.boot)
@@ -288,15 +288,15 @@ class MachineManager:
         machines, host = self._context.machines_directory, self._context.host
         return [describe_ended(row, machines / row.id, host, now) for row in rows]
 
-    def _spec(self, effect: StartMachine) -> tuple[Spec, str]:
-        """Build the spec of a new machine. The second result is an error if its name is invalid."""
+    def _new_spec(self, effect: StartMachine) -> tuple[Spec, Problem | None]:
+        """Build the spec of a new machine. There is a problem if no valid name can be made for it."""
         host, now, target = self._context.host, self._context.now(), effect.target
         machine_id = self._workers.new_id(int(now.wall), target.name)
-        name, trouble = "", ""
+        name, problem = "", None
         try:
             name = machine_name(host.machine_name_pattern, host.host, host.domain, machine_id.number)
-        except ValueError as error:
-            trouble = str(error)
+        except ProblemError as error:
+            problem = error.problem
         spec = Spec(
             id=str(machine_id),
             uuid=effect.uuid,
@@ -317,4 +317,4 @@ class MachineManager:
             window_number=effect.ticket.window_number,
             window_opener=effect.ticket.window_opener,
         )
-        return spec, trouble
+        return spec, problem

@@ -40,6 +40,7 @@ from vacnet.machines.spec import (
     machine_paths,
     token_path,
 )
+from vacnet.problems import Problem
 
 OK = 200
 TEXT = "text/plain"
@@ -64,18 +65,15 @@ class Response(msgspec.Struct, frozen=True):
 
 
 def text(value: str) -> Response:
-    """Build a plain text response."""
     return Response(OK, value.encode())
 
 
 def as_json(value: object) -> Response:
-    """Build a JSON response."""
     return Response(OK, json.dumps(value).encode(), JSON)
 
 
-def not_found(words: str = "there is no such page") -> Response:
-    """Build a response with status 404."""
-    return Response(404, f"{words}\n".encode())
+def not_found(why: str = "there is no such page") -> Response:
+    return Response(404, f"{why}\n".encode())
 
 
 # --- where the values come from -------------------------------------------------------------------
@@ -115,8 +113,12 @@ def _read_site_file(name: str) -> bytes:
 @lru_cache(WARNINGS_MAX)
 def _warn_once(name: str, why: str, _period: int) -> None:
     """Log what is wrong with a file, once per period, although every request reads the file."""
-    words = f"{why}, so virtual machines will not get this file; check it and its path in [metadata]"
-    _log.warning("metadata.site-unreadable", file=name, why=words)
+    problem = Problem(
+        "metadata.site-unreadable",
+        f"{why}, so virtual machines will not get this file",
+        "check it and its path in [metadata]",
+    )
+    _log.warning("metadata.site-unreadable", file=name, why=str(problem))
 
 
 class MachineMetadata(msgspec.Struct, frozen=True):
@@ -439,8 +441,8 @@ def _descriptor(volume: _Volume, label: bytes, sectors: int) -> bytes:
     parts = [
         bytes([volume.kind]) + b"CD001\x01\x00",
         text(32) + text(32, label) + bytes(8),
-        _both32(sectors) + volume.escape.ljust(32, b"\0"),
-        _both16(1) + _both16(1) + _both16(SECTOR_BYTES) + _both32(_PATH_TABLE_BYTES),
+        _both_endian32(sectors) + volume.escape.ljust(32, b"\0"),
+        _both_endian16(1) + _both_endian16(1) + _both_endian16(SECTOR_BYTES) + _both_endian32(_PATH_TABLE_BYTES),
         struct.pack("<II", volume.tables, 0) + struct.pack(">II", volume.tables + 1, 0),
         _record(b"\0", volume.root, SECTOR_BYTES, _DIRECTORY),
         text(128) * 4 + text(37) * 3 + _NO_DATE * 4 + b"\x01",
@@ -461,17 +463,17 @@ def _directory(volume: _Volume, files: Sequence[_File]) -> bytes:
 
 def _record(name: bytes, sector: int, length: int, flags: int) -> bytes:
     no_date = bytes(7)
-    tail = bytes([flags, 0, 0]) + _both16(1) + bytes([len(name)]) + name
-    record = b"\0" + _both32(sector) + _both32(length) + no_date + tail
+    tail = bytes([flags, 0, 0]) + _both_endian16(1) + bytes([len(name)]) + name
+    record = b"\0" + _both_endian32(sector) + _both_endian32(length) + no_date + tail
     padding = b"" if len(record) % 2 else b"\0"
     return bytes([len(record) + len(padding) + 1]) + record + padding
 
 
-def _both16(number: int) -> bytes:
+def _both_endian16(number: int) -> bytes:
     return struct.pack("<H", number) + struct.pack(">H", number)
 
 
-def _both32(number: int) -> bytes:
+def _both_endian32(number: int) -> bytes:
     return struct.pack("<I", number) + struct.pack(">I", number)
 
 

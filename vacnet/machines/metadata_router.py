@@ -14,7 +14,6 @@ invalid token.
 from __future__ import annotations
 
 import base64
-import binascii
 import hashlib
 import hmac
 import re
@@ -23,8 +22,8 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from vacnet.machines import metadata_pages
-from vacnet.machines.metadata_pages import OK, MachineMetadata, Response
+from vacnet.machines import metadata_pages as pages
+from vacnet.machines.metadata_pages import OK, MachineMetadata, Response, text
 from vacnet.machines.spec import CREDENTIALS, JOBFEATURES, MACHINEFEATURES, TOKEN
 
 
@@ -74,7 +73,7 @@ class Tokens:
         """Whether this token was issued to this machine and has not expired."""
         try:
             raw = base64.urlsafe_b64decode(token.encode("ascii"))
-        except (ValueError, binascii.Error):
+        except ValueError:
             return False
         end, signature = raw[: _END.size], raw[_END.size :]
         if len(end) < _END.size or not hmac.compare_digest(signature, self._sign(end, machine_id)):
@@ -104,33 +103,33 @@ def _page(make: Callable[[MachineMetadata], Response]) -> Page:
 
 
 PAGES: tuple[tuple[str, Page], ...] = (
-    (r"/", _fixed(metadata_pages.text("\n".join(metadata_pages.EC2_VERSIONS)))),
-    (rf"/{_VERSION}/?", _fixed(metadata_pages.text("dynamic\nmeta-data\nuser-data"))),
-    (rf"(?:/openstack)?/{_VERSION}/user-data", _page(metadata_pages.ec2_user_data)),
-    (rf"(?:/openstack)?/{_VERSION}/meta-data\.json", _page(metadata_pages.openstack_meta_data)),
+    (r"/", _fixed(text("\n".join(pages.EC2_VERSIONS)))),
+    (rf"/{_VERSION}/?", _fixed(text("dynamic\nmeta-data\nuser-data"))),
+    (rf"(?:/openstack)?/{_VERSION}/user-data", _page(pages.ec2_user_data)),
+    (rf"(?:/openstack)?/{_VERSION}/meta-data\.json", _page(pages.openstack_meta_data)),
     (
         rf"(?:/openstack)?/{_VERSION}/meta-data(?:/([a-z0-9/-]*))?",
-        lambda machine, path: metadata_pages.ec2_meta_data(machine, path[1] or ""),
+        lambda machine, path: pages.ec2_meta_data(machine, path[1] or ""),
     ),
-    (rf"/{_VERSION}/dynamic/?", _fixed(metadata_pages.text("instance-identity/"))),
-    (rf"/{_VERSION}/dynamic/instance-identity/?", _fixed(metadata_pages.text("document"))),
-    (rf"/{_VERSION}/dynamic/instance-identity/document", _page(metadata_pages.ec2_identity)),
-    (r"/openstack/?", _fixed(metadata_pages.text("\n".join(metadata_pages.OPENSTACK_VERSIONS)))),
-    (rf"/openstack/{_VERSION}/?", _fixed(metadata_pages.text("\n".join(metadata_pages.OPENSTACK_FILES)))),
-    (rf"/openstack/{_VERSION}/meta_data\.json", _page(metadata_pages.openstack_meta_data)),
-    (rf"/openstack/{_VERSION}/user_data", _page(metadata_pages.ec2_user_data)),
-    (rf"/openstack/{_VERSION}/vendor_data\.json", _page(metadata_pages.openstack_vendor_data)),
-    (rf"/openstack/{_VERSION}/vendor_data2\.json", _fixed(metadata_pages.as_json({}))),
-    (rf"/openstack/{_VERSION}/network_data\.json", _page(metadata_pages.openstack_network_data)),
+    (rf"/{_VERSION}/dynamic/?", _fixed(text("instance-identity/"))),
+    (rf"/{_VERSION}/dynamic/instance-identity/?", _fixed(text("document"))),
+    (rf"/{_VERSION}/dynamic/instance-identity/document", _page(pages.ec2_identity)),
+    (r"/openstack/?", _fixed(text("\n".join(pages.OPENSTACK_VERSIONS)))),
+    (rf"/openstack/{_VERSION}/?", _fixed(text("\n".join(pages.OPENSTACK_FILES)))),
+    (rf"/openstack/{_VERSION}/meta_data\.json", _page(pages.openstack_meta_data)),
+    (rf"/openstack/{_VERSION}/user_data", _page(pages.ec2_user_data)),
+    (rf"/openstack/{_VERSION}/vendor_data\.json", _page(pages.openstack_vendor_data)),
+    (rf"/openstack/{_VERSION}/vendor_data2\.json", _fixed(pages.as_json({}))),
+    (rf"/openstack/{_VERSION}/network_data\.json", _page(pages.openstack_network_data)),
     (
-        rf"/({'|'.join(metadata_pages.NOCLOUD_FILES)})",
-        lambda machine, path: metadata_pages.NOCLOUD_FILES[path[1]](machine),
+        rf"/({'|'.join(pages.NOCLOUD_FILES)})",
+        lambda machine, path: pages.NOCLOUD_FILES[path[1]](machine),
     ),
-    (f"/{CREDENTIALS}/{TOKEN}", _page(metadata_pages.bearer_token)),
-    (rf"/{_FOLDER}/?", lambda machine, path: metadata_pages.feature_listing(machine, path[1])),
+    (f"/{CREDENTIALS}/{TOKEN}", _page(pages.bearer_token)),
+    (rf"/{_FOLDER}/?", lambda machine, path: pages.feature_listing(machine, path[1])),
     (
         rf"/{_FOLDER}/([A-Za-z0-9_]{{1,64}})",
-        lambda machine, path: metadata_pages.feature_value(machine, *path.groups()),
+        lambda machine, path: pages.feature_value(machine, *path.groups()),
     ),
 )
 """Maps paths to pages; the first match counts. Paths under ``/openstack`` with a ``-`` come from Vac."""
@@ -154,7 +153,7 @@ def respond(request: Request, machine: MachineMetadata, tokens: Tokens, now: flo
     """
     path = _SLASHES.sub("/", _HOST.sub("/", request.path))
     if request.method in {"GET", "HEAD"}:
-        return _read(path, request, machine, tokens, now)
+        return _get(path, request, machine, tokens, now)
     if request.method != "PUT":
         return Response(405, b"only GET, HEAD and PUT are supported\n", headers={"Allow": "GET, HEAD, PUT"})
     if path == _TOKEN:
@@ -167,7 +166,7 @@ def respond(request: Request, machine: MachineMetadata, tokens: Tokens, now: flo
     return Upload(output[1])
 
 
-def _read(path: str, request: Request, machine: MachineMetadata, tokens: Tokens, now: float) -> Response:
+def _get(path: str, request: Request, machine: MachineMetadata, tokens: Tokens, now: float) -> Response:
     token = request.headers.get(TOKEN_HEADER)
     if token is not None and not tokens.is_valid(token, machine.client.spec.id, now):
         return Response(401, b"the token is not valid, or no longer\n")
@@ -175,7 +174,7 @@ def _read(path: str, request: Request, machine: MachineMetadata, tokens: Tokens,
         match = pattern.fullmatch(path)
         if match:
             return page(machine, match)
-    return metadata_pages.not_found()
+    return pages.not_found()
 
 
 def _issue_token(request: Request, machine: MachineMetadata, tokens: Tokens, now: float) -> Response:

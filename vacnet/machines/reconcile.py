@@ -1,4 +1,4 @@
-"""Polls the engines and tells each machine's worker what its engine reports.
+"""Polls the engines and passes what they report to the workers of their machines.
 
 An event from an engine only triggers a poll. The facts always come from the complete list of machines
 (`Driver.list_machines`), so a lost or repeated event does no harm. Nothing is concluded from an engine that
@@ -91,7 +91,7 @@ class Reconciler:
         self._intervals = intervals
         self._add = add
         self._wake = asyncio.Event()
-        self._away = ""
+        self._why_away = ""
         """Why the engine did not respond to the last poll; empty if it did."""
         self._answered_at = context.started_at
         self.may_miss_machines = True
@@ -113,24 +113,24 @@ class Reconciler:
         serial = self._context.next_serial()
         try:
             async with asyncio.timeout(seconds):
-                shown = await self.driver.list_machines()
+                listed = await self.driver.list_machines()
         except Exception as error:  # noqa: BLE001 (whatever the error, nothing is known of the machines)
             default = f"no answer within {seconds:g} s" if seconds else type(error).__name__
             self._report_away(str(error) or default)
             self.may_miss_machines = not getattr(error, "not_installed", False)
-            self._end_those_without_engine()
+            self._end_abandoned_machines()
             return
         self._answered_at = self._context.clock.boottime()
-        self._take_over(shown)
+        self._take_over(listed)
         self._report_away("")
         for worker in self._workers.on(self.driver):
-            worker.post(_event(shown.get(worker.machine.spec.id), serial))
-        unknown = [status for status in shown.values() if self._workers.by_id(status.machine_id) is None]
+            worker.post(_event(listed.get(worker.machine.spec.id), serial))
+        unknown = [status for status in listed.values() if self._workers.by_id(status.machine_id) is None]
         unread = {status.machine_id: await self._adopt(status, serial) for status in unknown}
         self._report_unread(unread)
         self.may_miss_machines = any(unread.values())
 
-    def _end_those_without_engine(self) -> None:
+    def _end_abandoned_machines(self) -> None:
         """End machines that can no longer be running, although their engine does not respond.
 
         Either the host has been rebooted since they started, or their engine has been replaced in the
@@ -143,9 +143,9 @@ class Reconciler:
             if (worker.machine.earlier_boot or reason) and not worker.machine.end_seen:
                 worker.post(MachineEvent(kind=Event.GONE, reason=reason))
 
-    def _take_over(self, shown: Iterable[str]) -> None:
+    def _take_over(self, listed: Iterable[str]) -> None:
         """Take over machines of the previously configured engine: it may be this one under a new address."""
-        for machine_id in shown:
+        for machine_id in listed:
             worker = self._workers.by_id(machine_id)
             if worker is not None and worker.steps.driver.leftovers and not self.driver.leftovers:
                 worker.steps.driver, worker.steps.poll_soon = self.driver, self.poll_soon
@@ -196,11 +196,11 @@ class Reconciler:
         needed = wanted or any(self._workers.on(self.driver))
         if why and not needed:
             return
-        if bool(why) != bool(self._away):
+        if bool(why) != bool(self._why_away):
             fields = {"engine": self.driver.name, "why": why}
             name = "engine.away" if why else "engine.back"
             self._context.notify(Notify(name, fields, warning=bool(why)))
-        self._away = why
+        self._why_away = why
 
 
 def _event(status: MachineStatus | None, poll: int) -> MachineEvent:
@@ -237,7 +237,7 @@ async def machine_of_object(status: MachineStatus, driver: Driver, context: Mach
     if machine is not None:
         machine.set_started(status.began_wall, context.now())
         fields = {"engine": driver.name, "reference": status.reference}
-        context.notify_of("machine.adopted", machine, warning=True, **fields)
+        context.log_event("machine.adopted", machine, warning=True, **fields)
     return machine
 
 
@@ -248,7 +248,7 @@ def _machine_without_record(
     home, now = context.machines_directory / status.machine_id, context.now()
     spec = directory.read_spec(home)
     if spec is None or spec.id != status.machine_id:
-        spec = spec_of_labels(status, driver, home)
+        spec = _spec_from_labels(status, driver, home)
     if spec is None:
         return None
     created_at = min(now.at(spec.created_wall), now.boot)
@@ -264,7 +264,7 @@ def _machine_without_record(
     )
 
 
-def spec_of_labels(status: MachineStatus, driver: Driver, home: Path) -> Spec | None:
+def _spec_from_labels(status: MachineStatus, driver: Driver, home: Path) -> Spec | None:
     """Rebuild a machine's spec, except `deadline_at`, from its labels; None if any is missing or invalid."""
     labels = {key.removeprefix(LABEL_PREFIX): value for key, value in status.labels.items()}
     machine_id, model = parse_machine_id(status.machine_id), min(driver.models, default=None)
@@ -326,12 +326,12 @@ async def find_remaining(
     for driver in drivers:
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
-                shown = await driver.list_machines()
+                listed = await driver.list_machines()
         except Exception as error:  # noqa: BLE001 (whatever the error, nothing is known of the machines)
             if not getattr(error, "not_installed", False):
                 why = str(error) or f"{driver.name} did not answer within {ANSWER_SECONDS:g} s"
                 away |= dict.fromkeys(driver.models, why)
         else:
-            ours = (one for one in shown.values() if one.labels.get(f"{LABEL_PREFIX}factory") == owner)
+            ours = (one for one in listed.values() if one.labels.get(f"{LABEL_PREFIX}factory") == owner)
             left |= {status.machine_id for status in ours if status.running}
     return RemainingMachines(frozenset(left), away)

@@ -23,7 +23,7 @@ from vacnet.record.rows import Column, Finish, LastEnd, MachineRecord
 from vacnet.view.types import MachineState
 
 STOPPED_CODE = 100
-"""The message code of a machine that was ended from outside; see the table in `outcomes`."""
+"""The message code of a machine that was ended from outside; see `outcomes`."""
 
 
 def build_row(machine: Machine, host: HostIdentity) -> MachineRecord:
@@ -85,7 +85,7 @@ def restore_machine(row: MachineRecord, directory: Path, host: HostIdentity, now
     """Rebuild an unfinished machine from its row after a restart of the factory."""
     same_boot, offset = row.boot_id == host.boot_id, _clock_offset(row, host, now)
     deadline_at = row.deadline_boot if same_boot else now.at(row.deadline_wall)
-    spec = decode_spec(row.spec) or _spec_of(row, host)
+    spec = decode_spec(row.spec) or _spec_from_columns(row, host)
     return Machine(
         spec=replace(
             spec, directory=directory, deadline_at=deadline_at, deadline_wall=int(row.deadline_wall)
@@ -189,7 +189,7 @@ def _recorded(machine: Machine, at: float | None) -> float | None:
     return _subtract(at, -machine.clock_offset)
 
 
-def _spec_of(row: MachineRecord, host: HostIdentity) -> Spec:
+def _spec_from_columns(row: MachineRecord, host: HostIdentity) -> Spec:
     """Rebuild a spec from the other columns if the stored spec cannot be read."""
     return Spec(
         **_common_fields(row),
@@ -217,7 +217,7 @@ CLOCK_STEP_SECONDS = 60.0
 """A larger difference means that the wall clock was set, as none drifts that far during a machine's life."""
 
 
-def _shown_start(started: float | None, until: float, lived_seconds: float) -> float | None:
+def _start_for_display(started: float | None, until: float, lived_seconds: float) -> float | None:
     """Return the start time to show. If the wall clock was set since, it is calculated back from `until`."""
     if started is None or abs(until - lived_seconds - started) < CLOCK_STEP_SECONDS:
         return started
@@ -225,7 +225,7 @@ def _shown_start(started: float | None, until: float, lived_seconds: float) -> f
 
 
 def machine_state(machine: Machine, now: Now) -> MachineState:
-    """Describe an unfinished machine for the control API; `message` tells why it is being stopped."""
+    """Describe an unfinished machine for the control API; `message` says why it is being stopped."""
     spec, target = machine.spec, machine.spec.target
     lived = 0.0 if machine.started_at is None else max(0.0, now.boot - machine.started_at)
     return MachineState(
@@ -239,7 +239,7 @@ def machine_state(machine: Machine, now: Now) -> MachineState:
         memory_bytes=spec.memory_bytes,
         kind=KIND_OF_MODEL[target.machine_model],
         created=float(spec.created_wall),
-        started=_shown_start(machine.started_wall, now.wall, lived),
+        started=_start_for_display(machine.started_wall, now.wall, lived),
         hours=lived / HOUR_SECONDS,
         cpu_seconds=machine.meter.cpu_seconds,
         cpu_efficiency=machine.meter.efficiency(machine.started_at, spec.processors),
@@ -268,7 +268,7 @@ def ended_machine_state(row: MachineRecord, factory: str, directory: str) -> Mac
         memory_bytes=row.memory_bytes,
         kind=row.kind,
         created=row.created_wall,
-        started=_shown_start(row.started_wall, row.ended_wall or 0.0, lived),
+        started=_start_for_display(row.started_wall, row.ended_wall or 0.0, lived),
         ended=row.ended_wall,
         hours=lived / HOUR_SECONDS,
         cpu_seconds=row.cpu_seconds,

@@ -18,6 +18,7 @@ from shlex import quote
 
 from vacnet.config.model import KIND_OF_MODEL, Model
 from vacnet.machines.spec import Spec
+from vacnet.problems import Problem
 
 IMAGE_TYPE = "virt_content_t"
 """The type that libvirt gives to shared images. Policies differ in which other types it can replace."""
@@ -30,7 +31,7 @@ _TYPE = 2
 
 def relabel_for_engine(directory: Path, model: Model) -> None:
     """Let the engine of this model write to an empty directory."""
-    if wanted := _TYPES.get(KIND_OF_MODEL[model]):
+    if wanted := _type_for(model):
         set_type(directory, wanted)
 
 
@@ -43,11 +44,9 @@ def set_type(path: Path, wanted: str) -> None:
             os.setxattr(path, _ATTRIBUTE, os.fsencode(":".join(context)))
 
 
-def find_mislabelled(specs: Iterable[Spec]) -> Iterator[tuple[str, str]]:
-    """Yield a problem and its remedy for each machine that SELinux prevents from writing to its directory."""
-    for spec in specs:
-        if words := _why_mislabelled(spec):
-            yield words, f"run `chcon --recursive --type {_wanted(spec)} {quote(str(spec.directory))}`"
+def find_mislabelled(specs: Iterable[Spec]) -> Iterator[Problem]:
+    """Yield a problem for each machine that SELinux prevents from writing to its directory."""
+    return filter(None, (_mislabelled(spec, "chcon --recursive", spec.directory) for spec in specs))
 
 
 def remedies(spec: Spec) -> dict[str, str]:
@@ -55,25 +54,24 @@ def remedies(spec: Spec) -> dict[str, str]:
 
     The directory to relabel is the parent: the machine's own is removed, and the next one inherits its type.
     """
-    if not (words := _why_mislabelled(spec)):
-        return {}
-    above = quote(str(spec.directory.parent))
-    return {"permission denied": f"{words}; run `chcon --type {_wanted(spec)} {above}`"}
+    problem = _mislabelled(spec, "chcon", spec.directory.parent)
+    return {"permission denied": str(problem)} if problem else {}
 
 
-def _wanted(spec: Spec) -> str:
-    """Return the type that a machine's engine can write to; empty if any will do."""
-    return _TYPES.get(KIND_OF_MODEL[spec.target.machine_model], "")
+def _type_for(model: Model) -> str:
+    """Return the type that the engine of a model can write to; empty if any will do."""
+    return _TYPES.get(KIND_OF_MODEL[model], "")
 
 
-def _why_mislabelled(spec: Spec) -> str:
-    """Explain why SELinux prevents a machine from writing to its directory; empty if it does not."""
-    wanted, context = _wanted(spec), _context(spec.directory)
+def _mislabelled(spec: Spec, command: str, to_relabel: Path) -> Problem | None:
+    wanted, context = _type_for(spec.target.machine_model), _context(spec.directory)
     if not wanted or not context or context[_TYPE] == wanted:
-        return ""
-    return (
+        return None
+    return Problem(
+        "selinux.mislabelled",
         f"SELinux prevents {spec.name} from writing to {spec.directory}, because the directory's type is "
-        f"{context[_TYPE]}"
+        f"{context[_TYPE]}",
+        f"run `{command} --type {wanted} {quote(str(to_relabel))}`",
     )
 
 

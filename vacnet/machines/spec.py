@@ -11,7 +11,7 @@ A machine has a name, ``<host>-NN.<domain>``, which a later machine with the sam
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from itertools import count
 from pathlib import Path
 from typing import Protocol
@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from vacnet import __version__
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import EMPTY
+from vacnet.problems import ProblemError
 
 LABEL_PREFIX = "vacnet."
 HOST_NAME_MAX = 64
@@ -159,18 +160,16 @@ def machine_name(pattern: str, host: str, domain: str, number: int) -> str:
     ``{number:02d}``. Other features of format strings are not supported.
 
     Raises:
-        ValueError: the result is not a valid host name, or the pattern does not contain the number.
+        ProblemError: the result is not a valid host name, or the pattern does not contain the number.
     """
-    values: dict[str, Callable[[int], str]] = {
-        "host": lambda _: host,
-        "domain": lambda _: domain,
-        "number": lambda width: f"{number:0{width}d}",
-    }
-    name = _FIELD.sub(lambda match: values[match[1]](int(match[2] or 0)), pattern)
+    texts = {"host": host, "domain": domain}
+    name = _FIELD.sub(lambda field: texts.get(field[1], str(number).zfill(int(field[2] or 0))), pattern)
     if _HOST_NAME.fullmatch(name) is None or "{number" not in pattern:
-        raise ValueError(
+        raise ProblemError(
+            "machine.bad-name",
             f"machine_name_pattern {pattern!r} gives {name!r}, but must give a valid host name containing "
-            "the machine's number; correct the pattern or the factory's name in [factory]"
+            "the machine's number",
+            "correct the pattern or the factory's name in [factory]",
         )
     return name
 
@@ -261,7 +260,7 @@ class Sources(Protocol):
 
 
 class HostIdentity(msgspec.Struct, frozen=True, kw_only=True):
-    """What machines are told about their factory, and what its settings add to their user_data."""
+    """What machines get to know about their factory, and what its settings add to their user_data."""
 
     factory: str
     labelled: str = ""

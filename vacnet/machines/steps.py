@@ -19,7 +19,7 @@ from vacnet.machines.lifecycle import GRACE_SECONDS, State, Step
 from vacnet.machines.machine import Machine, MachineContext
 from vacnet.machines.rows import build_finish, build_row, describe_unfinished, time_columns
 from vacnet.machines.spec import JOBOUTPUTS
-from vacnet.machines.user_data import Context, check_program, substitute
+from vacnet.machines.user_data import TemplateValues, check_program, substitute
 from vacnet.outcomes import judge
 from vacnet.quantities import size
 from vacnet.record.rows import Column
@@ -55,16 +55,15 @@ class Steps:
 
     async def record_started(self) -> None:
         """Record its start and the engine's name for it; not durably, because the engine knows both."""
-        self._note(state=State.RUNNING, reference=self.machine.reference)
+        self._change_lazily(state=State.RUNNING, reference=self.machine.reference)
 
     async def record_proved(self) -> None:
         """Record new proof that it found work; not durably, because the machine's file remains."""
         if self.machine.newly_proved:
             self.machine.set_proved(self.context.now())
-            self._note()
+            self._change_lazily()
 
     async def record_deadline(self) -> None:
-        """Record the new deadline."""
         await self._change()
 
     async def record_stop(self) -> None:
@@ -93,7 +92,7 @@ class Steps:
         changes = {**time_columns(self.machine), **columns}
         await self.context.record.change_machine(self.machine.spec.id, **changes)
 
-    def _note(self, **columns: Column) -> None:
+    def _change_lazily(self, **columns: Column) -> None:
         """Change columns like `_change`, but without waiting for the disk."""
         self.context.record.note_machine(self.machine.spec.id, **{**time_columns(self.machine), **columns})
 
@@ -111,8 +110,8 @@ class Steps:
         self.machine.token = await sources.token(target) if target.has_token else None
         if template is not None:
             options = {**host.user_data_options, **target.user_data_options}
-            context = Context(spec=spec, host=host, template_url=template.url, options=options, files=files)
-            self.machine.user_data = substitute(template.body, context)
+            values = TemplateValues(spec, host, template.url, options, files)
+            self.machine.user_data = substitute(template.body, values)
 
     async def directory_prepare(self) -> None:
         """Create the machine's directory with all files that the machine reads."""
@@ -147,7 +146,7 @@ class Steps:
         """Check that user_data can be executed, if it has to be, and start the machine."""
         machine, context, spec = self.machine, self.context, self.machine.spec
         check_program(spec)
-        context.notify_of(
+        context.log_event(
             "machine.starting",
             machine,
             engine=self.driver.name,
@@ -183,12 +182,10 @@ class Steps:
 
     async def proof_read(self) -> None:
         """Check whether there is a first proof that it found work."""
-        self.machine.newly_proved = self.machine.proved_at is None and directory.shows_proof(
-            self.machine.spec
-        )
+        machine = self.machine
+        machine.newly_proved = machine.proved_at is None and directory.shows_proof(machine.spec)
 
     async def message_read(self) -> None:
-        """Read its `shutdown_message`."""
         self.machine.message = directory.read_message(self.machine.spec.directory / JOBOUTPUTS)
 
     # --- reporting to the agent ---------------------------------------------------------------
@@ -199,16 +196,15 @@ class Steps:
             self.context.send_to_agent(MachineAdopted(describe_unfinished(self.machine)))
 
     async def tell_started(self) -> None:
-        """Report that it is running."""
         self.context.clear_failures(self.machine.spec.target.name)
-        self.context.notify_of("machine.started", self.machine, reference=self.machine.reference)
+        self.context.log_event("machine.started", self.machine, reference=self.machine.reference)
         self.machine.silent = directory.is_silent(self.machine.spec.directory)
         self.context.send_to_agent(MachineStarted(self.machine.spec.uuid, silent=self.machine.silent))
 
     async def tell_proved(self) -> None:
         """Report that it found work, the first time that this is proved."""
         if self.machine.newly_proved:
-            self.context.notify_of("machine.proved", self.machine)
+            self.context.log_event("machine.proved", self.machine)
             self.context.send_to_agent(MachineProved(self.machine.spec.uuid))
 
     async def tell_ended(self) -> None:
@@ -216,7 +212,7 @@ class Steps:
         machine, outcome = self.machine, self.machine.outcome
         if outcome is None or not machine.newly_ended:
             return
-        self.context.notify_of(
+        self.context.log_event(
             "machine.ended",
             machine,
             outcome=outcome.kind,
@@ -230,7 +226,7 @@ class Steps:
         """Report that it was not created, and when to try again."""
         machine, reason = self.machine, self.machine.reason
         seconds = self.context.count_failure(machine.spec.target.name)
-        self.context.notify_of(
+        self.context.log_event(
             "machine.not-made", machine, warning=True, reason=reason, retry_seconds=seconds
         )
         self.context.send_to_agent(MachineNotMade(machine.spec.uuid, reason, seconds))

@@ -23,6 +23,7 @@ from pathlib import Path
 
 from vacnet.machines.directory import JOB_STARTED, SHUTDOWN_MESSAGE
 from vacnet.machines.spec import JOBOUTPUTS, Spec
+from vacnet.problems import ProblemError
 from vacnet.quantities import size
 
 FILE_BYTES_MAX = 256 << 20
@@ -34,22 +35,22 @@ STATUS_FILE_BYTES_MAX = 4 << 10
 PREFIX = ".incoming-"
 
 
-class UploadError(Exception):
-    """An upload is refused. The text explains why."""
+class UploadError(ProblemError):
+    """An upload is refused."""
 
-    def __init__(self, status: int, message: str) -> None:
+    def __init__(self, status: int, code: str, text: str, remedy: str = "") -> None:
         """`status` is the HTTP status code."""
-        super().__init__(message)
+        super().__init__(code, text, remedy)
         self.status = status
 
 
-def refusal(error: OSError) -> UploadError:
-    """Convert a disk error to the HTTP error that the machine gets."""
-    if error.errno in {errno.ENOSPC, errno.EDQUOT}:
-        return UploadError(507, "the host's disk is full")
-    if error.errno in {errno.EISDIR, errno.ENOTDIR, errno.ENOTEMPTY}:
-        return UploadError(403, "a directory already has this name")
-    return UploadError(500, f"the host cannot save this file ({error.strerror})")
+def _disk_full() -> UploadError:
+    return UploadError(507, "upload.disk-full", "the host's disk is full")
+
+
+def _too_large(actual: str) -> UploadError:
+    text = f"a file can be at most {size(FILE_BYTES_MAX)}, but this one is {actual}"
+    return UploadError(413, "upload.too-large", text)
 
 
 @contextmanager
@@ -58,7 +59,11 @@ def _refusing() -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise refusal(error) from None
+        if error.errno in {errno.ENOSPC, errno.EDQUOT}:
+            raise _disk_full() from None
+        if error.errno in {errno.EISDIR, errno.ENOTDIR, errno.ENOTEMPTY}:
+            raise UploadError(403, "upload.is-directory", "a directory already has this name") from None
+        raise UploadError(500, "upload.failed", f"the host cannot save this file ({error.strerror})") from None
 
 
 class Outputs:
@@ -69,7 +74,7 @@ class Outputs:
         self.home = spec.directory
         self._status_files = {SHUTDOWN_MESSAGE, JOB_STARTED, spec.target.heartbeat_file}
         self._lock = threading.Lock()
-        self._under_way = 0
+        self._in_progress = 0
         for left in self.home.glob(f"{PREFIX}*"):
             left.unlink(missing_ok=True)
 
@@ -95,34 +100,34 @@ class Outputs:
         """
         length = length or 0
         if length > FILE_BYTES_MAX:
-            raise UploadError(
-                413, f"a file can be at most {size(FILE_BYTES_MAX)}, but this one is {size(length)}"
-            )
+            raise _too_large(size(length))
         with self._lock:
-            if self._under_way >= UPLOADS_MAX:
-                raise UploadError(429, f"{UPLOADS_MAX} other files are being uploaded; try again later")
+            if self._in_progress >= UPLOADS_MAX:
+                text = f"{UPLOADS_MAX} other files are being uploaded"
+                raise UploadError(429, "upload.busy", text, "try again later")
             return self._begin(name, length)
 
     def _begin(self, name: str, length: int) -> Incoming:
         with _refusing():
             self._check_room(name, length)
             incoming = Incoming(self, name)
-        self._under_way += 1
+        self._in_progress += 1
         return incoming
 
     def _check_room(self, name: str, length: int) -> None:
         """Make sure that a new file of this length does not exceed any limit."""
         if self._is_status_file(name, length):
             return
-        there: dict[str, int] = {}
+        sizes: dict[str, int] = {}
         with os.scandir(self.home / JOBOUTPUTS) as entries:
             for entry in entries:
                 status = entry.stat(follow_symlinks=False)
-                there[entry.name] = status.st_size if stat.S_ISREG(status.st_mode) else 0
-        if len(there.keys() | {name}) > FILES_MAX:
-            raise UploadError(507, f"a machine can store at most {FILES_MAX} files")
-        if sum(there.values()) - there.get(name, 0) + length > TOTAL_BYTES_MAX:
-            raise UploadError(507, f"a machine can store at most {size(TOTAL_BYTES_MAX)} of files")
+                sizes[entry.name] = status.st_size if stat.S_ISREG(status.st_mode) else 0
+        if len(sizes.keys() | {name}) > FILES_MAX:
+            raise UploadError(507, "upload.too-many", f"a machine can store at most {FILES_MAX} files")
+        if sum(sizes.values()) - sizes.get(name, 0) + length > TOTAL_BYTES_MAX:
+            text = f"a machine can store at most {size(TOTAL_BYTES_MAX)} of files"
+            raise UploadError(507, "upload.over-quota", text)
         self.check_disk(name, length)
 
     def check_disk(self, name: str, length: int) -> None:
@@ -136,7 +141,7 @@ class Outputs:
             return
         disk = os.statvfs(self.home)
         if disk.f_bavail * disk.f_frsize - length < DISK_FREE_BYTES_MIN:
-            raise UploadError(507, "the host's disk is full")
+            raise _disk_full()
 
     def _is_status_file(self, name: str, length: int) -> bool:
         """Whether the factory reads this file itself, so that no limit applies to it."""
@@ -161,7 +166,7 @@ class Outputs:
     def ended(self) -> None:
         """Count an upload as ended, whether it succeeded or not."""
         with self._lock:
-            self._under_way -= 1
+            self._in_progress -= 1
 
 
 class Incoming:
@@ -188,7 +193,7 @@ class Incoming:
         """
         self._bytes += len(piece)
         if self._bytes > FILE_BYTES_MAX:
-            raise UploadError(413, f"a file can be at most {size(FILE_BYTES_MAX)}, but this one is larger")
+            raise _too_large("larger")
         with _refusing():
             # Checked again for each piece: others write too, and the length need not have been announced.
             self._outputs.check_disk(self._name, self._bytes)

@@ -18,12 +18,13 @@ from vacnet.config.model import KIND_OF_MODEL, Target
 from vacnet.config.text import normalize_user_data
 from vacnet.machines.driver import NoProgramError, StartFailedError
 from vacnet.machines.spec import PATH_NAMES, USER_DATA, HostIdentity, Spec, machine_paths, token_path
+from vacnet.problems import Problem
 
 _PATTERN = re.compile(rb"##user_data_([A-Za-z0-9_,]*)##")
 _WEB = ("http://", "https://")
 
 
-class Context(msgspec.Struct, frozen=True, kw_only=True):
+class TemplateValues(msgspec.Struct, frozen=True):
     """Everything that a template can refer to."""
 
     spec: Spec
@@ -34,11 +35,11 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     """The contents of the files named by `user_data_file_XXX` options; the key is XXX."""
 
 
-def _path(name: str) -> Callable[[Context], str]:
+def _path(name: str) -> Callable[[TemplateValues], str]:
     return lambda c: machine_paths(c.spec.target.machine_model, c.spec.directory)[name]
 
 
-def _token_url(context: Context) -> str:
+def _token_url(context: TemplateValues) -> str:
     target = context.spec.target
     return token_path(target.machine_model, context.spec.directory) if target.has_token else ""
 
@@ -47,7 +48,7 @@ def _if_web(url: str) -> str:
     return url if url.startswith(_WEB) else ""
 
 
-AUTOMATIC: Mapping[str, Callable[[Context], str]] = {
+AUTOMATIC: Mapping[str, Callable[[TemplateValues], str]] = {
     "url": lambda c: _if_web(c.template_url),
     "space": lambda c: c.spec.space,
     "site": lambda c: c.host.site,
@@ -68,7 +69,7 @@ AUTOMATIC: Mapping[str, Callable[[Context], str]] = {
 }
 
 
-def substitute(template: bytes, context: Context) -> bytes:
+def substitute(template: bytes, context: TemplateValues) -> bytes:
     """Replace or remove every pattern of a template. The case of pattern names is ignored.
 
     Files are available as ``option_XXX`` and as the deprecated ``file_XXX``. An option with the same XXX
@@ -92,7 +93,6 @@ USER_DATA_COMMAND = "/user_data"
 PROGRAM_START_BYTES = 256
 """The kernel examines only this much of a program (BINPRM_BUF_SIZE)."""
 _ELF = b"\x7fELF"
-_REMEDY = "begin the script with a line such as #!/bin/sh"
 
 
 def executes_user_data(target: Target) -> bool:
@@ -113,24 +113,29 @@ def check_program(spec: Spec) -> None:
     path, target = spec.directory / USER_DATA, spec.target
     if not executes_user_data(target) or not path.exists():
         return
+    is_shared = target.user_data.startswith(_WEB)
+    name = "user_data" if is_shared else f"user_data {target.user_data}"  # an address may hold a secret
     with path.open("rb") as file:
-        wrong = why_no_program(file.read(PROGRAM_START_BYTES))
-    if wrong and _if_web(target.user_data):
-        raise NoProgramError(f"user_data {wrong}")  # without its address, which may hold a secret
-    if wrong:
-        raise StartFailedError(f"user_data {target.user_data} {wrong}")
+        problem = why_no_program(name, file.read(PROGRAM_START_BYTES))
+    if problem:
+        raise NoProgramError(problem) if is_shared else StartFailedError(problem)
 
 
-def why_no_program(start: bytes) -> str:
-    """Explain why a file that starts with these bytes is not a program; empty if it is one.
+def why_no_program(name: str, start: bytes) -> Problem | None:
+    """Explain why the file `name`, which starts with these bytes, is not a program; None if it is one.
 
     The bytes themselves are not quoted, because they may be secret.
     """
     if start.startswith(_ELF) or interpreter_of(start):
-        return ""
+        return None
     if not start.strip():
-        return "is empty, but must be a program, such as a script whose first line is #!/bin/sh"
-    return f"does not begin with #! and an interpreter path: {_REMEDY}"
+        text = f"{name} is empty, but must be a program, such as a script whose first line is #!/bin/sh"
+        return Problem("user-data.empty", text)
+    return Problem(
+        "user-data.no-program",
+        f"{name} does not begin with #! and an interpreter path",
+        "begin the script with a line such as #!/bin/sh",
+    )
 
 
 _CLOUD_INIT_STARTS = (
@@ -147,13 +152,14 @@ _CLOUD_INIT_STARTS = (
 )
 
 
-def why_ignored_by_cloud_init(start: bytes) -> str:
-    """Explain why cloud-init ignores user_data that starts with these bytes; empty if it does not."""
+def why_ignored_by_cloud_init(name: str, start: bytes) -> Problem | None:
+    """Explain why cloud-init ignores the file `name`, which starts with these bytes; None if it does not."""
     if start.lstrip().lower().startswith(_CLOUD_INIT_STARTS):
-        return ""
-    return (
-        "does not begin with #cloud-config or #!, so cloud-init ignores this file; make its first line "
-        "#cloud-config or, for a script, #!/bin/sh"
+        return None
+    return Problem(
+        "user-data.ignored",
+        f"{name} does not begin with #cloud-config or #!, so cloud-init ignores this file",
+        "make its first line #cloud-config or, for a script, #!/bin/sh",
     )
 
 

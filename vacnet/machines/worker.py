@@ -16,13 +16,13 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import MachineStarted, Notify
 from vacnet.machines.directory import is_silent, modified_ns, shows_proof
-from vacnet.machines.driver import Driver, NoProgramError, StartFailedError, UnavailableError
+from vacnet.machines.driver import Driver, NoProgramError, UnavailableError
 from vacnet.machines.lifecycle import GRACE_SECONDS, Event, State, Step, Transition, fault_point, transition
 from vacnet.machines.machine import NOT_FROM_POLL, MachineContext, MachineEvent
 from vacnet.machines.spec import JOBOUTPUTS, MachineId, lowest_free, parse_machine_id
 from vacnet.machines.steps import Steps
+from vacnet.problems import Problem, ProblemError
 from vacnet.record.disk_full import file_remedy
-from vacnet.record.rows import RecordError
 
 DEADLINE_REASON = "its deadline has passed"
 BROKEN_RETRY_SECONDS = 10.0
@@ -63,7 +63,7 @@ class MachineWorker:
     """Takes one machine through its life cycle."""
 
     def __init__(self, steps: Steps, *, retry_seconds: float) -> None:
-        """Take charge of the machine of `steps`, which can be in any state."""
+        """The machine of `steps` can be in any state."""
         self.steps = steps
         self.machine = steps.machine
         self._context = steps.context
@@ -144,11 +144,12 @@ class MachineWorker:
                 await self.steps.run(step)
                 break
             except Exception as error:  # noqa: BLE001 (`ON_FAILURE` covers every error)
-                follows, reason = ON_FAILURE.get(step, OnFailure.RETRY), self._explain(step, error)
+                follows, reason = ON_FAILURE.get(step, OnFailure.RETRY), str(self._explain(step, error))
                 if follows in {OnFailure.NOT_NOW, OnFailure.REFUSED}:
                     not_now = follows is OnFailure.NOT_NOW or isinstance(error, UnavailableError)
                     kind = Event.NOT_NOW if not_now else Event.REFUSED
-                    return MachineEvent(kind=kind, reason=reason, of_target=isinstance(error, NoProgramError))
+                    no_program = isinstance(error, NoProgramError)
+                    return MachineEvent(kind=kind, reason=reason, no_program=no_program)
                 fields = {"step": f"{row.name}.{step}", "error": reason, "follows": follows.name.lower()}
                 self._context.warn_throttled("machine.step-failed", self.machine, **fields)
             if follows is OnFailure.LEAVE:
@@ -158,15 +159,17 @@ class MachineWorker:
             self._context.on_step(fault_point(row, step, "after"))
         return None
 
-    def _explain(self, step: Step, error: Exception) -> str:
+    def _explain(self, step: Step, error: Exception) -> Problem:
         """Explain to an admin why a step failed."""
         if step is Step.DIRECTORY_PREPARE and isinstance(error, OSError):
-            directory, why = self.machine.spec.directory, error.strerror
-            return f"{directory} cannot be written ({why}); {file_remedy(error)}"
+            text = f"{self.machine.spec.directory} cannot be written ({error.strerror})"
+            return Problem("machine.directory-unwritable", text, file_remedy(error))
         if isinstance(error, OSError) and error.filename:
-            return f"{error.filename} cannot be used ({error.strerror}); {file_remedy(error)}"
-        known = isinstance(error, UnavailableError | StartFailedError | NoProgramError | RecordError)
-        return str(error) if known else f"{type(error).__name__}: {error}"
+            text = f"{error.filename} cannot be used ({error.strerror})"
+            return Problem("machine.file-unusable", text, file_remedy(error))
+        if isinstance(error, ProblemError):
+            return error.problem
+        return Problem("machine.step-failed", f"{type(error).__name__}: {error}")
 
     # --- checked every second -----------------------------------------------------------------
 
@@ -187,7 +190,7 @@ class MachineWorker:
         if unwritten and self._mailbox.empty() and now >= self._write_deadline_at:
             self._write_deadline_at = now + DEADLINE_RETRY_SECONDS
             self.post(MachineEvent(kind=Event.LOWERED, deadline_at=self._announced_deadline))
-        if context.stop_all_reason:  # it was still starting when all machines were told to end
+        if context.stop_all_reason:  # it was still starting when all machines were stopped
             self.stop(context.stop_all_reason)
         if now >= spec.deadline_at:
             self.stop(DEADLINE_REASON)
@@ -196,10 +199,9 @@ class MachineWorker:
             machine.heartbeat.update(stamp, now)
             missed = machine.heartbeat.missed(spec.target, machine.started_at, context.started_at, now)
             if missed:
-                self.stop(f"heartbeat file {missed}")
+                self.stop(missed)
 
     def stop(self, reason: str) -> None:
-        """Post the event that ends the machine."""
         self.post(MachineEvent(kind=Event.STOP, reason=reason))
 
     def follow_host_deadline(self) -> None:

@@ -45,7 +45,7 @@ STEP_SECONDS = 5.0
 GB = 10**9
 UNLIMITED = 1 << 62
 
-Progress = Callable[[float], None]
+OnProgress = Callable[[float], None]
 """Called regularly with the completed part of the run, from 0 to 1."""
 
 
@@ -99,14 +99,14 @@ class AgentSpace:
             node.tell(SettingsChanged(node.settings))
 
 
-def run_agents(site: Site, seed: int, progress: Progress) -> RunLog:
+def run_agents(site: Site, seed: int, progress: OnProgress) -> RunLog:
     """Simulate the site and return the log of the run."""
     log = RunLog()
     pass_time(AgentSpace(site, seed, log.see).clock, site.seconds, progress)
     return log
 
 
-def pass_time(clock: Clock, seconds: float, progress: Progress) -> None:
+def pass_time(clock: Clock, seconds: float, progress: OnProgress) -> None:
     """Run a simulation for `seconds` of virtual time. Report progress, as a large space takes a while."""
     while clock.now < seconds:
         clock.run_until(min(seconds, clock.now + STEP_SECONDS))

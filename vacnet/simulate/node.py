@@ -127,7 +127,6 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
 
     @property
     def name(self) -> str:
-        """Return the factory's name."""
         return self.settings.factory
 
     @property
@@ -154,7 +153,6 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             self.carry_out()
 
     def receive(self, data: bytes, source: Address) -> None:
-        """Receive a datagram."""
         self.tell(DatagramReceived(data, source))
 
     def carry_out(self) -> None:

@@ -52,15 +52,12 @@ class RunLog(msgspec.Struct):
             self.open_window(what.target, what.window.number)
 
     def end(self, uuid: str, kind: Kind, now: float) -> None:
-        """Log the end of a machine."""
         self.spans[uuid].ended, self.spans[uuid].kind = now, kind
 
     def open_window(self, target: str, number: int) -> None:
-        """Log a window."""
         self.windows.setdefault(target, set()).add(number)
 
-    def of(self, target: str) -> Iterator[Span]:
-        """Yield the machines of a target."""
+    def machines(self, target: str) -> Iterator[Span]:
         return (span for span in self.spans.values() if span.target == target)
 
     def probes(self, target: str) -> list[int]:
@@ -68,8 +65,8 @@ class RunLog(msgspec.Struct):
 
         The last window is left out if it has no probes, because it may still be in back-off.
         """
-        made = Counter(span.probe_of for span in self.of(target))
-        each = [made[number] for number in sorted(self.windows.get(target, ()))]
+        probes = Counter(span.probe_of for span in self.machines(target))
+        each = [probes[number] for number in sorted(self.windows.get(target, ()))]
         return each if not each or each[-1] else each[:-1]
 
 
@@ -84,7 +81,7 @@ class TargetResult(msgspec.Struct, frozen=True, kw_only=True):
     group: str
     target_share: float
     asked: float
-    """Its share in the end, 0 to 1."""
+    """Its share at the end, 0 to 1."""
     got: float
     """Its fraction of busy processors, 0 to 1."""
     processors: float
@@ -134,11 +131,11 @@ def result_of(
     """Return the result of a finished run."""
     defined = site.targets_at(site.seconds)
     shares = sum(target.target_share for target in defined) or 1.0
-    courses = {target.name: course(log.of(target.name), site.seconds) for target in defined}
-    busy = [sum(step) for step in zip(*courses.values(), strict=True)]
+    over_time = {target.name: course(log.machines(target.name), site.seconds) for target in defined}
+    busy = [sum(step) for step in zip(*over_time.values(), strict=True)]
     ordered = sorted(defined, key=lambda target: (-target.target_share, target.name))
     targets = tuple(
-        _target(target, log, courses[target.name], target.target_share / shares, _settled(busy))
+        _target_result(target, log, over_time[target.name], target.target_share / shares, _late_average(busy))
         for target in ordered
     )
     return Result(
@@ -150,7 +147,7 @@ def result_of(
         hours=site.seconds / HOUR_SECONDS,
         factories=site.factories,
         processors=site.processors,
-        processors_idle=round(site.processors - _settled(busy), 3),
+        processors_idle=round(site.processors - _late_average(busy), 3),
         machines_started=sum(target.machines_started for target in targets),
         machines_useless=sum(target.machines_useless for target in targets),
         machines_failed=sum(target.machines_failed for target in targets),
@@ -160,17 +157,17 @@ def result_of(
     )
 
 
-def _target(target: Target, log: RunLog, steps: list[float], asked: float, busy: float) -> TargetResult:
-    kinds = [span.kind for span in log.of(target.name)]
+def _target_result(target: Target, log: RunLog, steps: list[float], asked: float, busy: float) -> TargetResult:
+    kinds = [span.kind for span in log.machines(target.name)]
     probes = log.probes(target.name)
-    had = _settled(steps)
+    used = _late_average(steps)
     return TargetResult(
         name=target.name,
         group=target.group,
         target_share=target.target_share,
         asked=asked,
-        got=had / busy if busy else 0.0,
-        processors=round(had, 3),
+        got=used / busy if busy else 0.0,
+        processors=round(used, 3),
         machines_started=len(kinds),
         machines_useless=kinds.count(Kind.NOWORK),
         machines_failed=kinds.count(Kind.ERROR),
@@ -193,7 +190,7 @@ def course(spans: Iterable[Span], seconds: float) -> list[float]:
     return [total / step for total in sums]
 
 
-def _settled(steps: list[float]) -> float:
+def _late_average(steps: list[float]) -> float:
     """Return the average over the second half of a run."""
     late = steps[STEPS // 2 :]
     return sum(late) / len(late)

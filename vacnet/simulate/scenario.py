@@ -109,7 +109,6 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def factories(self) -> int:
-        """Return how many factories there are."""
         return sum(kind.count for kind in self.hosts)
 
     @property
@@ -184,7 +183,6 @@ class Workload(msgspec.Struct):
         return sum(jobs for at, jobs in payload.jobs if at <= hour) - self.taken if payload.jobs else math.inf
 
     def _take_job(self, now: float) -> bool:
-        """Take a job if there is one."""
         if self.jobs_left(now) <= 0:
             return False
         self.taken += 1

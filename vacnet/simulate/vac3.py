@@ -33,7 +33,7 @@ from random import Random
 import msgspec
 
 from vacnet.config.model import Target
-from vacnet.simulate.agents import Progress, pass_time, run_agents
+from vacnet.simulate.agents import OnProgress, pass_time, run_agents
 from vacnet.simulate.node import START_SECONDS, Clock, outcome_of
 from vacnet.simulate.result import NO_WINDOW, RunLog, Span
 from vacnet.simulate.scenario import DEADLINE, Hosts, Site, workloads
@@ -67,8 +67,8 @@ def order(targets: Sequence[Target], polled: Mapping[str, Polled], now: float, r
     for target in shared:
         group = target.group or target.name
         groups[group] = groups.get(group, 0.0) + scores[target.name]
-    may = [target for target in shared if is_eligible(target, polled[target.name], now)]
-    return sorted(may, key=lambda t: (groups[t.group or t.name], scores[t.name], rng.random()))
+    eligible = [target for target in shared if is_eligible(target, polled[target.name], now)]
+    return sorted(eligible, key=lambda t: (groups[t.group or t.name], scores[t.name], rng.random()))
 
 
 def is_eligible(target: Target, polled: Polled, now: float) -> bool:
@@ -115,29 +115,29 @@ def place(
 # --- factories ---------------------------------------------------------------------------------------------
 
 
-class Machine(msgspec.Struct):
+class Vac3Machine(msgspec.Struct):
     """A simulated machine."""
 
     target: Target
     uuid: str
     processors: int
-    worth: float
-    """The benchmark of one processor."""
+    benchmark: float
+    """For one processor."""
     created_at: float
     deadline_at: float
     ended_at: float | None = None
     code: int = 0
 
 
-class Factory(msgspec.Struct):
+class Vac3Factory(msgspec.Struct):
     """One factory and what it knows of its machines."""
 
     name: str
     kind: Hosts
     superslot: int
-    machines: list[Machine] = msgspec.field(default_factory=list)
+    machines: list[Vac3Machine] = msgspec.field(default_factory=list)
     """All machines whose end it has not noticed yet."""
-    last: dict[str, Machine] = msgspec.field(default_factory=dict)
+    last: dict[str, Vac3Machine] = msgspec.field(default_factory=dict)
     """The newest ended machine of each target."""
 
     def free(self) -> int:
@@ -152,31 +152,28 @@ class Factory(msgspec.Struct):
         return slots
 
 
-class Files(msgspec.Struct):
+class TargetReports(msgspec.Struct):
     """What all factories report about one target in a poll."""
 
     running: float = 0.0
     aborts: dict[str, float] = msgspec.field(default_factory=dict)
     """By factory: when its newest ended machine ended, if that was an abort."""
-    young: list[tuple[float, int, Machine]] = msgspec.field(default_factory=list)
+    young: list[tuple[float, int, Vac3Machine]] = msgspec.field(default_factory=list)
     """A heap of machines by when they reach `fizzle_seconds`, latest first."""
     gone: set[str] = msgspec.field(default_factory=set)
     """Ids of ended machines that are still in the heap."""
     serial: count[int] = msgspec.field(default_factory=count)
 
-    def add(self, machine: Machine) -> None:
-        """Add a new machine."""
-        self.running += machine.processors * machine.worth
+    def add(self, machine: Vac3Machine) -> None:
+        self.running += machine.processors * machine.benchmark
         until = machine.created_at + START_SECONDS + machine.target.fizzle_seconds
         heapq.heappush(self.young, (-until, next(self.serial), machine))
 
-    def remove(self, machine: Machine) -> None:
-        """Remove an ended machine."""
-        self.running -= machine.processors * machine.worth
+    def remove(self, machine: Vac3Machine) -> None:
+        self.running -= machine.processors * machine.benchmark
         self.gone.add(machine.uuid)
 
     def poll(self, now: float) -> Polled:
-        """Return the result of a poll at a time."""
         while self.young and self.young[0][2].uuid in self.gone:
             self.gone.discard(heapq.heappop(self.young)[2].uuid)
         is_young = bool(self.young) and -self.young[0][0] > now
@@ -206,41 +203,41 @@ class Vac3Space:
         self.site, self.silent = site, one_is_silent
         self.clock, self.rng, self.log = Clock(), Random(seed), RunLog()
         self.workloads = workloads(site, seed)
-        self.files = {target.name: Files() for target in site.targets}
+        self.reports = {target.name: TargetReports() for target in site.targets}
         self.races = {target.name: Race() for target in site.targets}
         least = max(target.min_processors for target in site.targets)
         self.factories = [
-            Factory(f"factory{number}", kind, max(kind.processors_per_superslot, least))
+            Vac3Factory(f"factory{number}", kind, max(kind.processors_per_superslot, least))
             for number, kind in enumerate(site.each())
         ]
         for factory in self.factories:
             cycle = SLEEP_SECONDS + sum(OWN_SECONDS) / 2 + self._poll_seconds()
             self.clock.after(self.rng.uniform(0.0, cycle), self._cycle, factory)
 
-    def _cycle(self, factory: Factory) -> None:
+    def _cycle(self, factory: Vac3Factory) -> None:
         """Check the slots, and poll all factories if a processor is free."""
         for machine in [machine for machine in factory.machines if machine.ended_at is not None]:
             self._note_end(factory, machine)
         own = self.rng.uniform(*OWN_SECONDS)
         if factory.free() > 0:
-            self.clock.after(own, self._ask, factory)
+            self.clock.after(own, self._poll, factory)
         else:
             self.clock.after(own + SLEEP_SECONDS, self._cycle, factory)
 
-    def _note_end(self, factory: Factory, machine: Machine) -> None:
+    def _note_end(self, factory: Vac3Factory, machine: Vac3Machine) -> None:
         name = machine.target.name
-        files, last = self.files[name], factory.last.get(name)
+        reports, last = self.reports[name], factory.last.get(name)
         factory.machines.remove(machine)
-        files.remove(machine)
+        reports.remove(machine)
         if last is None or machine.created_at > last.created_at:
             factory.last[name] = machine
             if machine.code >= ABORTS_FROM and machine.ended_at is not None:
-                files.aborts[factory.name] = machine.ended_at
+                reports.aborts[factory.name] = machine.ended_at
             else:
-                files.aborts.pop(factory.name, None)
+                reports.aborts.pop(factory.name, None)
 
-    def _ask(self, factory: Factory) -> None:
-        polled = {name: files.poll(self.clock.now) for name, files in self.files.items()}
+    def _poll(self, factory: Vac3Factory) -> None:
+        polled = {name: reports.poll(self.clock.now) for name, reports in self.reports.items()}
         self.clock.after(self._poll_seconds(), self._decide, factory, polled)
 
     def _poll_seconds(self) -> float:
@@ -253,33 +250,33 @@ class Vac3Space:
             rounds += 1
         return rounds * ROUND_SECONDS
 
-    def _decide(self, factory: Factory, polled: dict[str, Polled]) -> None:
+    def _decide(self, factory: Vac3Factory, polled: dict[str, Polled]) -> None:
         now = self.clock.now
         eligible = order(self.site.targets_at(now), polled, now, self.rng)
         placed = place(eligible, factory.slots(), factory.free(), factory.superslot, now)
         if placed is not None:
-            self._make(factory, placed)
+            self._create(factory, placed)
         self.clock.after(SLEEP_SECONDS, self._cycle, factory)
 
     # --- one machine --------------------------------------------------------------------------------------
 
-    def _make(self, factory: Factory, placed: Placed) -> None:
+    def _create(self, factory: Vac3Factory, placed: Placed) -> None:
         now, name = self.clock.now, placed.target.name
-        uuid, worth = f"{name}.{len(self.log.spans)}", factory.kind.benchmark_per_processor
-        machine = Machine(placed.target, uuid, placed.processors, worth, now, placed.deadline_at)
+        uuid, benchmark = f"{name}.{len(self.log.spans)}", factory.kind.benchmark_per_processor
+        machine = Vac3Machine(placed.target, uuid, placed.processors, benchmark, now, placed.deadline_at)
         factory.machines.append(machine)
-        self.files[name].add(machine)
+        self.reports[name].add(machine)
         self.log.spans[uuid] = Span(name, placed.processors, now, self._probe_of(placed.target, now))
         self.clock.after(START_SECONDS + self.workloads[name].trial_seconds, self._try_work, factory, machine)
 
-    def _try_work(self, factory: Factory, machine: Machine) -> None:
+    def _try_work(self, factory: Vac3Factory, machine: Vac3Machine) -> None:
         now = self.clock.now
         verdict = self.workloads[machine.target.name].try_work(factory.name, now)
         left = machine.deadline_at - now
         code = verdict.code if verdict.lives_on_seconds <= left else DEADLINE
         self.clock.after(max(0.0, min(left, verdict.lives_on_seconds)), self._end, machine, code)
 
-    def _end(self, machine: Machine, code: int) -> None:
+    def _end(self, machine: Vac3Machine, code: int) -> None:
         now, target = self.clock.now, machine.target
         machine.ended_at, machine.code = now, code
         outcome = outcome_of(f"{code} toy", now - machine.created_at, target.fizzle_seconds)
@@ -298,12 +295,12 @@ class Vac3Space:
         return race.window if now < race.until else NO_WINDOW
 
 
-def run_vac3(site: Site, seed: int, progress: Progress) -> RunLog:
+def run_vac3(site: Site, seed: int, progress: OnProgress) -> RunLog:
     """Simulate the site and return the log of the run."""
     space = Vac3Space(site, seed)
     pass_time(space.clock, site.seconds, progress)
     return space.log
 
 
-RULES: Mapping[str, Callable[[Site, int, Progress], RunLog]] = {"vacnet": run_agents, "vac3": run_vac3}
+RULES: Mapping[str, Callable[[Site, int, OnProgress], RunLog]] = {"vacnet": run_agents, "vac3": run_vac3}
 """The function for each value of `--rule`."""

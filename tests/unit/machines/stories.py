@@ -2,6 +2,7 @@
 
 from tests.unit.machines.harness import until
 from tests.unit.machines.kills import Story
+from vacnet.machines.machine import REMOVED
 
 ENGINE_STARTED = "starting-next.engine.start.after"
 AWAY = "toy: connection refused"
@@ -96,7 +97,7 @@ async def _stopped(stage):
 
 async def _vanished(stage):
     machine_id = await stage.start()
-    stage.truth[machine_id] = "100 removed from outside vacnet"
+    stage.truth[machine_id] = f"100 {REMOVED}"
     stage.harness.engine.vanish(machine_id)
 
 

@@ -6,6 +6,7 @@ import shutil
 import pytest
 from msgspec.structs import replace
 
+from tests import wording
 from tests.unit.machines.harness import PROCESS, until
 from tests.unit.machines.samples import HOST, spec
 from tests.unit.machines.toy_engine import ToyObject, ToyRuntime
@@ -15,11 +16,12 @@ from vacnet.agent.scheduler import OPEN_TICKET
 from vacnet.gossip.rows import BackoffWindow, initial_window
 from vacnet.machines.driver import MachineStatus
 from vacnet.machines.lifecycle import State
-from vacnet.machines.machine import Machine
+from vacnet.machines.machine import NEVER_STARTED, Machine
 from vacnet.machines.reconcile import Intervals
 from vacnet.machines.rows import build_row
 from vacnet.machines.spec import NEVER_ASKED
-from vacnet.outcomes import Kind
+from vacnet.machines.worker import DEADLINE_REASON
+from vacnet.outcomes import Kind, Message
 
 TICKET = Ticket(7, "wn02.example.org", 3)
 
@@ -66,10 +68,8 @@ async def test_a_machine_that_was_never_started_ends_neutral(harness):
     await harness.record.create_machine(_created())
     async with harness.running():
         ended = await harness.ended()
-    assert (ended.outcome.kind, str(ended.outcome.message)) == (
-        Kind.NEUTRAL,
-        "100 factory restarted before the machine started",
-    )
+    assert (ended.outcome.kind, ended.outcome.message) == (Kind.NEUTRAL, Message(100, NEVER_STARTED))
+    wording.check(ended.outcome.message)
 
 
 @pytest.mark.parametrize("started_wall", [None, 1_000_480.0, 1_000_490.0])
@@ -178,7 +178,7 @@ async def test_a_deadline_of_an_earlier_boot_holds_by_wall_time(harness):
         await until(lambda: harness.engine.looks > looks + 2)
         assert [view.state for view in manager.live()] == ["running"]
         harness.clock.boot += 20.0
-        assert str((await harness.ended()).outcome.message) == "100 its deadline has passed"
+        assert (await harness.ended()).outcome.message == Message(100, DEADLINE_REASON)
 
 
 async def test_an_object_without_a_record_is_adopted_from_its_directory_with_a_warning(harness):
@@ -304,7 +304,7 @@ async def test_an_adopted_machine_past_its_deadline_is_ended(harness):
     await harness.lose_record()
     harness.clock.boot += 5000.0
     async with harness.running():
-        assert str((await harness.ended()).outcome.message) == "100 its deadline has passed"
+        assert (await harness.ended()).outcome.message == Message(100, DEADLINE_REASON)
         await until(lambda: harness.engine.objects == {})
 
 

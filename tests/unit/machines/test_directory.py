@@ -8,11 +8,12 @@ import pytest
 from msgspec import structs
 from msgspec.structs import replace
 
+from tests import wording
 from tests.unit.machines.samples import HOST, spec
 from vacnet.config.model import Model, Proof
 from vacnet.machines import directory
 from vacnet.machines.directory import modified_ns, read_message
-from vacnet.machines.features import features
+from vacnet.machines.directory import features
 from vacnet.machines.spec import decode_spec, encode_spec
 from vacnet.outcomes import MESSAGE_BYTES_MAX
 
@@ -216,7 +217,9 @@ def test_head_and_tail_are_kept_and_the_middle_says_what_is_missing(tmp_path):
     assert kept.startswith(b"first")
     assert kept.endswith(b"last")
     lost = len(b"firstlast") + directory.LOG_BYTES_MAX - directory.LOG_HEAD_BYTES - directory.LOG_TAIL_BYTES
-    assert f"[vacnet: {lost} bytes left out here".encode() in kept
+    gap = kept.splitlines()[1].decode()
+    assert f" {lost} " in gap
+    wording.check(gap)
     assert len(kept) < directory.LOG_HEAD_BYTES + directory.LOG_TAIL_BYTES + 200
 
 
@@ -232,7 +235,7 @@ def test_a_machine_that_writes_on_writes_behind_the_tail(tmp_path):
     kept = log.read_bytes()
     assert kept.endswith(b"yyythe end")
     left = directory.LOG_HEAD_BYTES + directory.LOG_TAIL_BYTES
-    assert f"[vacnet: {5 * (directory.LOG_BYTES_MAX + 1) - left} bytes left out here".encode() in kept
+    assert f" {5 * (directory.LOG_BYTES_MAX + 1) - left} ".encode() in kept
 
 
 def test_a_link_in_the_place_of_the_log_is_not_followed(tmp_path):

@@ -1,9 +1,11 @@
 """An admin names another engine and restarts the factory: machines on the one of before are not lost."""
 
+from tests import wording
 from tests.unit.machines.harness import until
 from tests.unit.machines.toy_engine import ToyEngine, ToyRuntime
 from vacnet.config.model import Model
-from vacnet.machines.reconcile import BOOT_SECONDS
+from vacnet.machines.reconcile import BOOT_SECONDS, ENGINE_GONE
+from vacnet.outcomes import Message
 
 
 async def _with_another_engine(harness):
@@ -36,8 +38,8 @@ async def test_while_it_is_away_nothing_is_concluded_until_it_must_be_gone(harne
         assert Model.PROCESS not in (await manager.find_remaining()).unreachable
         harness.clock.boot += BOOT_SECONDS
         ended = await harness.ended()
-        words = "100 the machine's engine is gone, and a different engine is configured"
-        assert str(ended.outcome.message) == words
+        assert ended.outcome.message == Message(100, ENGINE_GONE)
+        wording.check(ended.outcome.message)
 
 
 async def test_one_that_has_only_moved_to_another_address_still_has_them(harness):

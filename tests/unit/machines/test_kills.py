@@ -11,6 +11,7 @@ from tests.unit.machines.random_lives import play_at_random
 from tests.unit.machines.stories import STORIES
 from vacnet.machines import lifecycle
 from vacnet.machines.lifecycle import Event, State, Step, Transition, fault_points
+from vacnet.machines.machine import REMOVED
 
 SEEDS = (0, 1)
 
@@ -63,7 +64,7 @@ MUTANTS = {
         },
         point="running-stop.engine.stop.after",
         story="running-stop",
-        cost="ended with '100 drain', the record says '700 fizzled",
+        cost="ended with '100 drain', the record says '700 ",
     ),
     "the engine forgets before the outcome is written": Mutant(
         rows={
@@ -76,7 +77,7 @@ MUTANTS = {
         },
         point="running-over.engine.forget.after",
         story="running-over",
-        cost="ended with '300 exit code 3', the record says '100 removed from outside vacnet'",
+        cost=f"ended with '300 exit code 3', the record says '100 {REMOVED}'",
     ),
     "the proof is not looked at again before the end": Mutant(
         rows={

@@ -4,7 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import wording
 from vacnet.machines.spec import MachineId, lowest_free, machine_name, parse_machine_id, split_node_name
+from vacnet.problems import ProblemError
 
 DEFAULT = "{host}-{number:02d}{domain}"
 
@@ -44,9 +46,12 @@ def test_a_site_may_set_another_pattern():
     ],
 )
 def test_a_pattern_that_makes_no_host_name_is_refused_in_words(pattern):
-    with pytest.raises(ValueError, match="machine_name_pattern") as refused:
+    with pytest.raises(ProblemError) as refused:
         machine_name(pattern, "wn01", ".example.org", 1)
+    assert refused.value.problem.code == "machine.bad-name"
     assert repr(pattern) in str(refused.value)
+    if pattern == "-{number}":
+        wording.check(refused.value)
 
 
 @given(

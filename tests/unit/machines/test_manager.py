@@ -8,6 +8,7 @@ import pytest
 from msgspec import structs
 from msgspec.structs import replace
 
+from tests import wording
 from tests.unit.machines.harness import FAST, PROCESS, until
 from tests.unit.machines.toy_engine import ToyObject, ToyRuntime
 from vacnet.agent.events import MachineNotMade
@@ -15,9 +16,10 @@ from vacnet.config.model import Model, Target
 from vacnet.machines import directory, reconcile
 from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.lifecycle import GRACE_SECONDS
-from vacnet.machines.machine import AVOIDED_SECONDS
+from vacnet.machines.machine import AVOIDED_SECONDS, REMOVED
 from vacnet.machines.rows import ended_machine_state
-from vacnet.outcomes import Blame, Kind
+from vacnet.machines.worker import DEADLINE_REASON
+from vacnet.outcomes import Blame, Kind, Message
 from vacnet.record.rows import NotWrittenError
 
 
@@ -88,7 +90,9 @@ async def test_a_script_that_no_host_can_run_is_an_error_of_its_target(harness):
         manager.start(harness.request(target=target))
         ended = await harness.ended()
     assert (ended.outcome.kind, ended.outcome.blame) == (Kind.ERROR, Blame.TARGET)
-    assert str(ended.outcome.message).startswith("600 user_data does not begin with #!")
+    assert ended.outcome.message.code == 600
+    assert target.user_data not in ended.outcome.message.text
+    wording.check(ended.outcome.message)
     assert not ended.outcome.stopped
     assert harness.engine.starts == []
 
@@ -99,7 +103,8 @@ async def test_a_script_of_this_host_that_is_none_is_its_own_error_for_others_ma
         manager.start(harness.request(target=structs.replace(PROCESS, user_data="/etc/vacnet/files/worker")))
         ended = await harness.ended()
     assert (ended.outcome.kind, ended.outcome.blame) == (Kind.ERROR, Blame.FACTORY)
-    assert str(ended.outcome.message).startswith("500 user_data /etc/vacnet/files/worker does not begin with")
+    assert ended.outcome.message.code == 500
+    assert "/etc/vacnet/files/worker" in ended.outcome.message.text
 
 
 async def test_a_full_disk_is_no_fault_of_the_machine(harness, monkeypatch):
@@ -111,7 +116,7 @@ async def test_a_full_disk_is_no_fault_of_the_machine(harness, monkeypatch):
         manager.start(harness.request())
         await until(lambda: harness.events_of("uuid-1") == ["MachineNotMade"])
     assert isinstance(harness.events[0], MachineNotMade)
-    assert "cannot be written (No space left on device)" in harness.events[0].reason
+    wording.check(harness.events[0].reason)
 
 
 async def test_a_model_no_engine_makes_is_told_with_what_to_do(harness):
@@ -119,7 +124,8 @@ async def test_a_model_no_engine_makes_is_told_with_what_to_do(harness):
         manager.start(harness.request(target=Target(name="cern", machine_model=Model.CERNVM4)))
         await until(lambda: harness.events_of("uuid-1") == ["MachineNotMade"])
     assert isinstance(harness.events[0], MachineNotMade)
-    assert "machine_model cernvm4; choose another" in harness.events[0].reason
+    assert "cernvm4" in harness.events[0].reason
+    wording.check(harness.events[0].reason)
 
 
 async def test_an_end_that_is_seen_before_the_start_is_through_is_looked_at_again(harness, monkeypatch):
@@ -200,7 +206,8 @@ async def test_a_machine_that_a_foreign_hand_removed_ends_neutral(harness):
     async with harness.running() as manager:
         harness.engine.vanish(await harness.started(manager))
         ended = await harness.ended()
-    assert str(ended.outcome.message) == "100 removed from outside vacnet"
+    assert ended.outcome.message == Message(100, REMOVED)
+    wording.check(ended.outcome.message)
     assert ended.outcome.stopped
 
 
@@ -243,7 +250,8 @@ async def test_a_machine_is_ended_at_its_deadline(harness):
         await harness.started(manager)
         harness.clock.boot += 3600.0
         ended = await harness.ended()
-    assert str(ended.outcome.message) == "100 its deadline has passed"
+    assert ended.outcome.message == Message(100, DEADLINE_REASON)
+    wording.check(ended.outcome.message)
 
 
 async def test_a_lowered_deadline_is_told_to_the_machine_and_outlives_a_restart(harness):
@@ -432,7 +440,7 @@ async def test_a_console_log_without_end_is_bounded(harness):
         log = harness.state / "machines" / await harness.started(manager) / "console.log"
         log.write_bytes(b"y" * (directory.LOG_BYTES_MAX + 1))
         await until(lambda: not directory.is_log_too_long(log))
-        assert b"bytes left out here" in log.read_bytes()
+        assert b"[vacnet: " in log.read_bytes()
 
 
 async def test_a_pattern_that_makes_no_host_name_is_refused_in_words(harness):

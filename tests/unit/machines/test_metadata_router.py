@@ -10,6 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from tests import wording
 from tests.unit.machines.metadata_samples import MAC, SITE, USER_DATA, resident
 from tests.unit.machines.samples import HOST, spec
 from vacnet.config.model import Model, Network
@@ -252,7 +253,8 @@ def test_a_pipe_in_the_place_of_a_site_s_file_holds_up_nobody(tmp_path):
     os.mkfifo(tmp_path / "vendor")
     with structlog.testing.capture_logs() as told:
         assert read_site(str(tmp_path / "vendor"), "") == Site()
-    assert [line["why"].partition(",")[0] for line in told] == ["this is not a regular file"]
+    (line,) = told
+    wording.check(line["why"])
 
 
 @given(

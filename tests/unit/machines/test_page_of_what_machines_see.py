@@ -4,13 +4,14 @@ import re
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.unit.machines.metadata_samples import SITE, resident
-from tests.unit.machines.samples import spec
+from tests.unit.machines.samples import HOST, spec
 from vacnet.config.model import Model, Target
 from vacnet.drivers.process.prepare import environment
 from vacnet.machines import uploads
-from vacnet.machines.features import JOB_KEYS, MACHINE_KEYS
+from vacnet.machines.directory import features
 from vacnet.machines.metadata_pages import MachineMetadata, Response
 from vacnet.machines.metadata_router import Request, Tokens, respond
 from vacnet.machines.spec import machine_paths
@@ -28,8 +29,10 @@ def section(title):
 
 
 def test_features_are_those_of_the_page():
-    assert section("Machine features") == set(MACHINE_KEYS)
-    assert section("Job features") - {"hs06"} == set(JOB_KEYS)
+    host = replace(HOST, benchmark_per_processor=10.0, machinefeatures_options={})
+    keys = features(spec(disk_bytes=1), host)
+    assert section("Machine features") == set(keys["machinefeatures"])
+    assert section("Job features") - {"hs06"} == set(keys["jobfeatures"])
 
 
 def test_patterns_are_those_of_the_page():

@@ -13,9 +13,9 @@ from tests.unit.machines.harness import FAST, until
 from tests.unit.machines.kills import Stage
 from tests.unit.record.record_samples import accounting_rows
 from vacnet.gossip.rows import BackoffWindow
-from vacnet.machines.machine import NEVER_STARTED
+from vacnet.machines.machine import NEVER_STARTED, REMOVED
 from vacnet.machines.rows import ended_machine_state
-from vacnet.outcomes import Kind
+from vacnet.outcomes import Kind, Message
 from vacnet.record.rows import RecordError
 
 WINDOW = BackoffWindow(7, "wn02.example.org", 400.0, 60.0, 1)
@@ -76,7 +76,7 @@ async def test_one_that_proved_ran_also_if_nobody_saw_it_start(harness):
     harness.engine.vanish(machine_id)
     async with harness.running():
         ended = await harness.ended()
-    assert str(ended.outcome.message) == "100 removed from outside vacnet"
+    assert ended.outcome.message == Message(100, REMOVED)
     assert [row.id for row in await _accounted(harness)] == [machine_id]
 
 
@@ -87,7 +87,7 @@ async def test_one_that_its_engine_made_and_never_started_did_not_run(harness):
     left.seen = replace(left.seen, running=False, began=False, started_wall=None, lost=NEVER_STARTED)
     async with harness.running():
         ended = await harness.ended()
-    assert str(ended.outcome.message) == "100 factory restarted before the machine started"
+    assert ended.outcome.message == Message(100, NEVER_STARTED)
     assert await _accounted(harness) == []
     assert {count.what for count in await harness.record.counts()} == {"ended", "started"}
     assert (await _row(harness, machine_id)).started_wall is None

@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from tests import wording
 from tests.unit.machines.samples import HOST, spec
 from vacnet.config.model import Model
 from vacnet.machines import directory, selinux
@@ -32,3 +33,14 @@ def test_a_machines_directory_gets_the_type_that_its_engine_may_write(tmp_path, 
 def test_where_files_have_no_types_they_get_none(tmp_path, label):
     directory.prepare(spec(Model.VM, directory=tmp_path / "machine"), HOST, None)
     assert "user.selinux" not in os.listxattr(tmp_path / "machine")
+
+
+def test_a_directory_of_another_type_is_reported_with_the_command_that_relabels_it(tmp_path, label):
+    made = spec(Model.VM, directory=tmp_path / "machine")
+    made.directory.mkdir()
+    label(made.directory, "var_lib_t")
+    (problem,) = selinux.find_mislabelled([made])
+    assert problem.code == "selinux.mislabelled"
+    wording.check([problem, *selinux.remedies(made).values()])
+    directory.prepare(made, HOST, None)
+    assert (list(selinux.find_mislabelled([made])), selinux.remedies(made)) == ([], {})

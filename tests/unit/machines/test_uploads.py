@@ -8,9 +8,10 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from tests import wording
 from tests.unit.machines.metadata_samples import resident
 from vacnet.machines import uploads
-from vacnet.machines.uploads import Outputs, UploadError, refusal
+from vacnet.machines.uploads import Outputs, UploadError
 
 
 @pytest.fixture
@@ -35,7 +36,12 @@ def put(outputs, name, body, length=None):
 def refused(outputs, name, body=b"x", length=None):
     with pytest.raises(UploadError) as refusal:
         put(outputs, name, body, length)
-    return refusal.value.status, str(refusal.value)
+    return refusal.value
+
+
+def check_refused(error, status, code):
+    assert (error.status, error.problem.code) == (status, code)
+    wording.check(error)
 
 
 def test_a_file_has_its_name_when_it_is_whole(outputs, home):
@@ -85,12 +91,9 @@ def test_what_a_kill_left_is_removed_at_the_next_start(tmp_path, outputs, home):
 
 
 def test_a_file_is_bounded_as_announced_and_as_sent(outputs, home, monkeypatch):
-    assert refused(outputs, "log", length=10 << 30) == (
-        413,
-        "a file can be at most 256 MiB, but this one is 10.0 GiB",
-    )
+    check_refused(refused(outputs, "log", length=10 << 30), 413, "upload.too-large")
     monkeypatch.setattr(uploads, "FILE_BYTES_MAX", 10)
-    assert refused(outputs, "log", b"x" * 11) == (413, "a file can be at most 10 B, but this one is larger")
+    check_refused(refused(outputs, "log", b"x" * 11), 413, "upload.too-large")
     assert list((home / "joboutputs").iterdir()) == []
     assert not list(home.glob(".incoming-*"))
 
@@ -98,21 +101,21 @@ def test_a_file_is_bounded_as_announced_and_as_sent(outputs, home, monkeypatch):
 def test_all_files_are_bounded_together(outputs, monkeypatch):
     monkeypatch.setattr(uploads, "TOTAL_BYTES_MAX", 100)
     put(outputs, "one", b"x" * 60)
-    assert refused(outputs, "two", b"x", 60) == (507, "a machine can store at most 100 B of files")
-    assert refused(outputs, "two", b"x" * 60)[0] == 507, "also when it was not announced"
+    check_refused(refused(outputs, "two", b"x", 60), 507, "upload.over-quota")
+    assert refused(outputs, "two", b"x" * 60).status == 507, "also when it was not announced"
     put(outputs, "one", b"y" * 90)
 
 
 def test_a_hundred_thousand_files_are_a_thousand(outputs, home):
     for number in range(uploads.FILES_MAX):
         (home / f"joboutputs/{number}").touch()
-    assert refused(outputs, "one-more") == (507, "a machine can store at most 1000 files")
+    check_refused(refused(outputs, "one-more"), 507, "upload.too-many")
     put(outputs, "7", b"written again")
 
 
 def test_few_come_in_at_a_time(outputs):
     coming = [outputs.begin(f"f{number}", None) for number in range(uploads.UPLOADS_MAX)]
-    assert refused(outputs, "more") == (429, "4 other files are being uploaded; try again later")
+    check_refused(refused(outputs, "more"), 429, "upload.busy")
     outputs.save("heartbeat", b"a heartbeat waits for none of them")
     for incoming in coming:
         incoming.drop()
@@ -121,7 +124,7 @@ def test_few_come_in_at_a_time(outputs):
 
 def test_the_last_of_the_disk_is_not_for_machines(outputs, monkeypatch):
     monkeypatch.setattr(uploads, "DISK_FREE_BYTES_MIN", 1 << 60)
-    assert refused(outputs, "log") == (507, "the host's disk is full")
+    check_refused(refused(outputs, "log"), 507, "upload.disk-full")
 
 
 @pytest.mark.parametrize(
@@ -137,8 +140,8 @@ def test_what_we_read_of_a_machine_is_taken_beyond_all_bounds(tmp_path, bound, m
         put(outputs, word, b"x")
         outputs.save(word, b"200 all done")
         assert (machine.directory / "joboutputs" / word).read_bytes() == b"200 all done"
-        assert refused(outputs, word, b"x" * (uploads.STATUS_FILE_BYTES_MAX + 1))[0] == 507, "that is no word"
-    assert refused(outputs, "log")[0] == 507
+        assert refused(outputs, word, b"x" * (uploads.STATUS_FILE_BYTES_MAX + 1)).status == 507, "that is no word"
+    assert refused(outputs, "log").status == 507
 
 
 def test_what_we_read_of_a_machine_does_not_depend_on_what_the_disk_says_of_its_room(
@@ -150,18 +153,29 @@ def test_what_we_read_of_a_machine_does_not_depend_on_what_the_disk_says_of_its_
     monkeypatch.setattr(os, "statvfs", fail)
     outputs.save("shutdown_message", b"200 all done")
     assert (home / "joboutputs" / "shutdown_message").read_bytes() == b"200 all done"
-    assert refused(outputs, "log")[0] == 500
+    assert refused(outputs, "log").status == 500
 
 
-def test_failures_of_the_disk_are_told_as_what_they_are():
-    assert refusal(OSError(errno.ENOSPC, "No space left on device")).status == 507
-    assert refusal(OSError(errno.EDQUOT, "Disk quota exceeded")).status == 507
-    assert refusal(OSError(errno.EIO, "Input/output error")).status == 500
+@pytest.mark.parametrize(
+    ("number", "status", "code"),
+    [
+        (errno.ENOSPC, 507, "upload.disk-full"),
+        (errno.EDQUOT, 507, "upload.disk-full"),
+        (errno.EIO, 500, "upload.failed"),
+    ],
+    ids=["full", "quota", "broken"],
+)
+def test_failures_of_the_disk_are_told_as_what_they_are(outputs, monkeypatch, number, status, code):
+    def fail(_descriptor):
+        raise OSError(number, "the kernel's reason")
+
+    monkeypatch.setattr(os, "fsync", fail)
+    check_refused(refused(outputs, "log"), status, code)
 
 
 def test_a_name_that_is_a_directory_s_is_refused(outputs, home):
     (home / "joboutputs/logs").mkdir()
-    assert refused(outputs, "logs") == (403, "a directory already has this name")
+    check_refused(refused(outputs, "logs"), 403, "upload.is-directory")
 
 
 def test_a_link_in_the_way_is_replaced_and_not_followed(outputs, home, tmp_path):
@@ -178,7 +192,7 @@ def test_many_that_come_in_at_once_leave_the_last_of_the_disk(outputs, monkeypat
     incoming = outputs.begin("log", None)
     incoming.write(b"first")
     monkeypatch.setattr(uploads, "DISK_FREE_BYTES_MIN", 1 << 60)
-    with pytest.raises(UploadError, match="the host's disk is full") as refused:
+    with pytest.raises(UploadError) as refused:
         incoming.write(b"second")
     incoming.drop()
-    assert refused.value.status == 507
+    assert (refused.value.status, refused.value.problem.code) == (507, "upload.disk-full")

@@ -8,16 +8,17 @@ from hypothesis import strategies as st
 from msgspec import structs
 from msgspec.structs import replace
 
+from tests import wording
 from tests.unit.machines.samples import HOST, spec
 from vacnet.config.model import Model
 from vacnet.machines import user_data
 from vacnet.machines.driver import NoProgramError, StartFailedError
-from vacnet.machines.features import features
-from vacnet.machines.user_data import AUTOMATIC, Context, substitute
+from vacnet.machines.directory import features
+from vacnet.machines.user_data import AUTOMATIC, TemplateValues, substitute
 
 URL = "https://example.org/template"
 MACHINE = spec()
-CONTEXT = Context(spec=MACHINE, host=HOST, template_url=URL)
+CONTEXT = TemplateValues(spec=MACHINE, host=HOST, template_url=URL)
 
 
 def _of(name, context=CONTEXT):
@@ -127,23 +128,28 @@ def test_no_template_keeps_a_pattern_that_it_had(pieces):
     ],
 )
 def test_scripts_and_binaries_are_programs(start):
-    assert user_data.why_no_program(start) == ""
+    assert user_data.why_no_program("worker", start) is None
 
 
 @pytest.mark.parametrize(
-    ("start", "words"),
+    ("start", "code"),
     [
-        (b"", "is empty, but must be a program"),
-        (b" \n\n", "is empty"),
-        (b"echo hunter2\n", "does not begin with #!"),
-        (b"#!sh hunter2\n", "does not begin with #!"),
-        (b"#!\n", "does not begin with #!"),
+        (b"", "user-data.empty"),
+        (b" \n\n", "user-data.empty"),
+        (b"echo hunter2\n", "user-data.no-program"),
+        (b"#!sh hunter2\n", "user-data.no-program"),
+        (b"#!\n", "user-data.no-program"),
     ],
 )
-def test_what_is_none_is_told_with_what_to_do_and_without_what_stands_there(start, words):
-    told = user_data.why_no_program(start)
-    assert words in told
-    assert "hunter2" not in told
+def test_what_is_no_program_is_refused_without_quoting_it(start, code):
+    problem = user_data.why_no_program("worker", start)
+    assert problem.code == code
+    assert "hunter2" not in str(problem)
+
+
+def test_the_wording_of_problems_with_user_data():
+    problems = [user_data.why_no_program("worker", start) for start in (b"", b"echo")]
+    wording.check([*problems, user_data.why_ignored_by_cloud_init("worker", b"")])
 
 
 @pytest.mark.parametrize("model", [Model.PROCESS, Model.DOCKER, Model.APPTAINER])
@@ -235,4 +241,4 @@ def test_options_of_the_site_are_keys_of_their_own_and_may_replace_ours():
     ],
 )
 def test_what_cloud_init_ignores_is_known_by_its_first_line(start, ignored):
-    assert ("cloud-init ignores this file" in user_data.why_ignored_by_cloud_init(start)) == ignored
+    assert bool(user_data.why_ignored_by_cloud_init("worker", start)) == ignored
