@@ -210,7 +210,7 @@ def judge(ending: Ending, policy: Policy) -> Outcome:
     if own and not never_ran and (found := _class_of(own.code)) and found.kind in ending.accepted_kinds:
         return Outcome(found.kind, found.blame, own, by_vacnet=False, stopped=stopped)
     cause = _cause(ending, policy)
-    found = cause and _class_of(cause.code)
+    found = _class_of(cause.code) if cause else None
     kind, blame = (found.kind, found.blame) if found else (Kind.NEUTRAL, Blame.NOBODY)
     cause = cause or Message(200, _describe_silent_end("ended", ending))
     text = _printable(cause.text[:MESSAGE_BYTES_MAX]) + _quote(ending.message)

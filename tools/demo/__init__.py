@@ -1,5 +1,5 @@
-"""`make demo`: a space of factories on this host renders a picture before your eyes.
+"""`make demo`: a space of factories on this host renders a picture.
 
-It is a user of vacnet like any other: it serves a Vacuum Pipe and a queue of work over HTTP, starts factories
-as a site would, asks them over their control sockets what they see, and reads their records in the end.
+It uses vacnet as a site would: it serves a Vacuum Pipe and a queue of work over HTTP, starts factories,
+queries them over their control sockets, and reads their records at the end.
 """

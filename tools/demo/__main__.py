@@ -12,7 +12,7 @@ from tools.demo.run import OUT, Options, run
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run the demo as the command line says and return its exit code."""
+    """Run the demo with these arguments and return its exit code."""
     parser = argparse.ArgumentParser(prog="make demo", description=__doc__)
     parser.add_argument(
         "--model", choices=MODELS, default="process", help="of the machines (default: %(default)s)"

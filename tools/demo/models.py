@@ -1,7 +1,7 @@
 """What the demo's machines are: processes of this host, or containers of the Docker engine that answers.
 
 Containers get an image made of this host's own programs, so that they need no registry and no download. Their
-space has a name of its own, for a demo that was killed may have left containers on the engine.
+space has a name of its own, because a killed demo may have left containers on the engine.
 """
 
 from __future__ import annotations
@@ -42,18 +42,18 @@ class ModelError(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Site:
-    """What a model means for the demo."""
+    """The settings of the demo that depend on the model."""
 
     space: str
     """Name of the space."""
     address: str
-    """Of this host as machines see it: the server listens there."""
+    """The address at which machines reach this host; the server listens there."""
     pipe: str
     """Lines of `[pipes.demo]` that make its machines of the model."""
     settings: str = ""
     """Further sections."""
     patience: float = 1.0
-    """How much longer than a process a machine takes to come and go."""
+    """How many times longer than a process a machine takes to start and end."""
 
 
 @contextmanager
@@ -80,7 +80,7 @@ def _containers(directory: Path) -> Iterator[Site]:
     if not socket.startswith(UNIX):
         raise ModelError(f"DOCKER_HOST is {socket}: factories use an engine of their own host, by {UNIX}PATH")
     if problem := asyncio.run(_probe(DockerDriver(DockerSettings(socket=socket), directory, IMAGE))):
-        raise ModelError(f"{problem}. Where it is elsewhere, DOCKER_HOST={UNIX}PATH says so")
+        raise ModelError(f"{problem}. If it is elsewhere, set DOCKER_HOST={UNIX}PATH")
     api = APIClient(base_url=socket, version="auto", timeout=TIMEOUT_SECONDS)
     tag = str(os.getpid())
     image = f"{IMAGE}:{tag}"
@@ -95,13 +95,13 @@ def _containers(directory: Path) -> Iterator[Site]:
             patience=2.0,
         )
     except DockerException as error:
-        raise ModelError(f"the engine at {socket} does not do its part: {error}") from error
+        raise ModelError(f"the engine at {socket} failed: {error}") from error
     finally:
         _remove(api, image)
 
 
 async def _probe(driver: DockerDriver) -> str:
-    """Return why the engine cannot be used, in the words of a factory."""
+    """Return why the engine cannot be used, as a factory would report it."""
     # The terminal belongs to the table.
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     try:
@@ -136,18 +136,18 @@ def _remove(api: APIClient, image: str) -> None:
 MODELS: Mapping[str, Callable[[Path], AbstractContextManager[Site]]] = MappingProxyType(
     {"process": _processes, "docker": _containers}
 )
-"""What prepares each model, given the demo's own directory."""
+"""The function that prepares each model, given the demo's own directory."""
 
 # --- the image ----------------------------------------------------------------------------------------
 
 PROGRAMS = ("bin/sh", "bin/sleep", "usr/bin/env")
-"""Where payloads look for them; besides they need Python with its standard library."""
+"""The paths that payloads use. They also need Python with its standard library."""
 FOLDERS = ("bin", "dev", "etc", "proc", "root", "sys", "tmp", "usr", "usr/bin", "var")
 LEFT_OUT = re.compile(
     r"(^|/)(site-packages|dist-packages|test|tests|idlelib|tkinter|turtledemo|ensurepip|lib2to3|config-.*)(/|$)"
     r"|\.opt-\d\.pyc$|\.a$|lib-dynload/_(tkinter|test)"
 )
-"""Of the standard library: two thirds of its size, and nothing that a payload imports."""
+"""Parts of the standard library that no payload imports: two thirds of its size."""
 
 
 def _archive() -> bytes:

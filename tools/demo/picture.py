@@ -48,7 +48,7 @@ class View:
     y: float
     width: float
     limit: int
-    """After so many steps a point counts as inside the set."""
+    """After this many steps a point counts as inside the set."""
     points: int
     """Samples across a pixel, odd: chosen so that each view costs 25 to 45 CPU seconds in all."""
 
@@ -63,7 +63,7 @@ VIEWS = (
 
 
 ROUGH = {"limit": 20, "points": 1}
-"""Of a view for slow or busy hosts: it costs a tenth."""
+"""Changes to a view for slow or busy hosts, which cut its cost to a tenth."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,7 +107,7 @@ class Picture:
 
 
 def picture(seed: int, tiles: int, *, rough: bool = False) -> Picture:
-    """Return the picture of a seed in so many tiles, at least two; seed 1 is the whole set."""
+    """Return the picture for a seed in this many tiles, at least two; seed 1 is the whole set."""
     rng = random.Random(seed)
     first = (tiles + 1) // 2
     left = _cut(0, WIDTH // 2, first, first_number=0)
@@ -169,16 +169,16 @@ class Canvas:
 COLUMNS_MAX = 72
 _UPPER_HALF = "▀"
 _SAMPLES = 3
-"""Across each pixel of the preview."""
+"""Samples across each pixel of the preview."""
 
 
 def drawable(console: Console) -> bool:
-    """Tell whether a console has the colours and the character for a preview."""
+    """Whether a console has the colours and the character for a preview."""
     return console.color_system not in {None, "standard"} and "utf" in console.encoding.lower()
 
 
 def columns_for(lines: int, width: int) -> int:
-    """Return how wide the picture may be to have at most so many lines in a window of `width`."""
+    """Return how wide the picture may be to have at most this many lines in a window of `width`."""
     return min(2 * lines * WIDTH // HEIGHT, width)
 
 

@@ -1,7 +1,7 @@
 """The demo from start to end: a server, a space, the story, and the summary.
 
 Ctrl-C, SIGTERM and a closed terminal set one flag that everything checks, so everything that was started is
-ended in order. What stays is the picture and the summary.
+ended in order. Only the picture and the summary are kept.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ TILES_PER_FACTORY = 60
 MACHINE_SECONDS_MAX = 120
 """As in the demo's pipe."""
 INTERRUPTED = 130
-"""The exit code of a program that Ctrl-C ended, by the custom of shells."""
+"""The exit code of a program that Ctrl-C ended, by shell convention."""
 UNBROKEN = 1 << 16
-"""Cells of a line where there is no terminal."""
+"""The width of a line if there is no terminal."""
 
 _SETTINGS = """\
 [pipes.demo]
@@ -56,7 +56,7 @@ class Options:
     """The options of the command line."""
 
     model: str = "process"
-    """Of the machines: a key of `MODELS`."""
+    """The machine model, a key of `MODELS`."""
     factories: int = 3
     seed: int = 1
     tiles: int = 0
@@ -124,7 +124,7 @@ def _play(space: Space, work: Work, stop: threading.Event, patience: float) -> s
 
 
 def _observe(space: Space, work: Work) -> Observation:
-    """Ask the first factory that answers; while they start none does."""
+    """Ask the first factory that answers; none does while they are starting."""
     state = next((state for member in space.members if (state := member.space())), None)
     return Observation(state, len(space.members), work.progress())
 
@@ -147,8 +147,8 @@ def _report(options: Options, space: Space, work: Work, *, failure: str, interru
     path = options.out / f"mandelbrot-{options.seed}.png"
     work.canvas.save(path)
     lines = summary(records, workers, f"{progress.done} of {progress.total} tiles done")
-    words, agree = ([_INTERRUPTED], False) if interrupted else verdict(records, workers, failure)
-    lines += words
+    result, agree = ([_INTERRUPTED], False) if interrupted else verdict(records, workers, failure)
+    lines += result
     (options.out / "summary.txt").write_text("\n".join(lines) + "\n", encoding="utf-8")
     console = table.console_for()
     if console.is_terminal and drawable(console):

@@ -24,9 +24,9 @@ from vacnet.console.space import space_view
 STORY_LINES = 3
 BAR_CELLS = 30
 PICTURE_LINES_MIN = 8
-"""With fewer nobody can see what it is."""
+"""A smaller picture cannot be recognised."""
 PLAIN_SECONDS = 10.0
-"""Between two lines of numbers where there is no terminal."""
+"""Time between two lines of numbers if there is no terminal."""
 
 
 class PlainScreen:
@@ -36,14 +36,14 @@ class PlainScreen:
     _next = 0.0
 
     def __enter__(self) -> Self:
-        """Start."""
+        """Do nothing: plain lines need no set-up."""
         return self
 
     def __exit__(self, *_: object) -> None:
-        """End."""
+        """Do nothing."""
 
     def show(self, seen: Observation, caption: str, seconds: float) -> None:
-        """Show how it is now, `seconds` after the start."""
+        """Show the current state, `seconds` after the start."""
         if caption != self._caption:
             self._caption = caption
             print(f"{seconds:5.0f} s  {caption}", flush=True)
@@ -56,7 +56,7 @@ class TerminalScreen(PlainScreen):
     """A whole terminal."""
 
     def __init__(self, canvas: Canvas) -> None:
-        """Leave the terminal alone until `with`."""
+        """The terminal is not touched before `with`."""
         self._canvas = canvas
         self._preview: tuple[object, list[Text]] = (None, [])
         """What the picture was drawn from, and its lines."""
@@ -65,16 +65,16 @@ class TerminalScreen(PlainScreen):
         self._live = Live(console=self._console, screen=True, auto_refresh=False)
 
     def __enter__(self) -> Self:
-        """Take the terminal."""
+        """Switch to the full screen."""
         self._live.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Give the terminal back as it was."""
+        """Restore the terminal."""
         self._live.stop()
 
     def show(self, seen: Observation, caption: str, seconds: float) -> None:
-        """Show how it is now, `seconds` after the start."""
+        """Show the current state, `seconds` after the start."""
         below = self._story(seen.progress, caption, seconds)
         above = self._table(seen, self._console.height - len(below))
         self._live.update(Group(*above, *below), refresh=True)
@@ -85,7 +85,7 @@ class TerminalScreen(PlainScreen):
             lines = [Text("No factory answers yet.")]
         else:
             view = space_view(seen.state, time.time())
-            lines = table.draw(view, self._console.width, height=height, ascii_signs=self._ascii)
+            lines = table.draw(view, self._console.width, ascii_signs=self._ascii)[:height]
             lines += [Text(""), *self._picture(seen.progress.done, height - len(lines) - 1)]
         return (lines + [Text("")] * height)[:height]
 
@@ -112,10 +112,10 @@ class TerminalScreen(PlainScreen):
         ]
 
 
-def _bar(progress: Progress, signs: str) -> str:
+def _bar(progress: Progress, characters: str) -> str:
     full = BAR_CELLS * progress.done // progress.total
     taken = -(-BAR_CELLS * (progress.done + progress.leased) // progress.total) - full
-    return signs[0] * full + signs[1] * taken + signs[2] * (BAR_CELLS - full - taken)
+    return characters[0] * full + characters[1] * taken + characters[2] * (BAR_CELLS - full - taken)
 
 
 def _tiles(progress: Progress) -> str:
@@ -130,5 +130,5 @@ def _numbers(seen: Observation) -> str:
 
 
 def screen(canvas: Canvas) -> PlainScreen:
-    """Return the screen that fits stdout."""
+    """Return the right kind of screen for stdout."""
     return TerminalScreen(canvas) if sys.stdout.isatty() else PlainScreen()

@@ -23,7 +23,7 @@ from tools.demo.picture import Canvas, Picture
 LEASE_SECONDS = 30.0
 """A tile takes two seconds; on a host with many machines to a core, several times that."""
 PACE_SECONDS = 2.0
-"""A tile takes at least so long, so that the story is as long on a large host as on two cores."""
+"""A tile takes at least this long, so that the story is as long on a large host as on two cores."""
 FILES = Path(__file__).parents[2] / "conf/demo"
 FILES_ADDRESS = "http://127.0.0.1:8000"
 """The address in these files, that of `python3 -m http.server`; this server's own is served in its place."""
@@ -31,31 +31,30 @@ BODY_BYTES_MAX = 16 << 20
 
 
 class WorkQueue:
-    """Tiles with leases: one that is not handed in in time comes back. `now` is seconds of a steady clock."""
+    """Tiles with leases: one that is not returned in time is queued again. `now` is monotonic time."""
 
     def __init__(self, lease_seconds: float = LEASE_SECONDS) -> None:
         """Start empty."""
         self._lease_seconds = lease_seconds
         self.takers: Counter[str] = Counter()
-        """Machine to the number of tiles it was given."""
+        """How many tiles each machine was given."""
         self.turned_away: Counter[str] = Counter()
-        """Machine to how often it asked when nothing waited."""
+        """How often each machine found the queue empty."""
         self.done: set[int] = set()
         self.waiting: deque[int] = deque()
         self.leases: dict[int, float] = {}
-        """Tile to the end of its lease."""
+        """When each tile's lease ends."""
 
     @property
     def drained(self) -> bool:
-        """Tell whether all that was ever added is done."""
+        """Whether all tiles that were added are done."""
         return not self.waiting and not self.leases
 
     def add(self, tiles: Iterable[int]) -> None:
-        """Add work."""
         self.waiting.extend(tiles)
 
     def take(self, machine: str, now: float) -> int | None:
-        """Give a machine the next tile, first those whose lease has ended; None when nothing waits."""
+        """Give a machine the next tile, first those whose lease has ended; None if the queue is empty."""
         for tile in [tile for tile, end in self.leases.items() if end <= now]:
             del self.leases[tile]
             self.waiting.appendleft(tile)
@@ -68,7 +67,7 @@ class WorkQueue:
         return tile
 
     def finish(self, tile: int) -> bool:
-        """Note a result; False when the tile was done already, by another after a lease had ended."""
+        """Mark a tile as done; False if another machine has finished it, after its lease ended."""
         if tile in self.done:
             return False
         self.done.add(tile)
@@ -86,7 +85,7 @@ class Progress:
     leased: int
     done: int
     total: int
-    """Of both batches, whether or not they are in the queue yet."""
+    """Tiles of both batches, whether or not they are in the queue yet."""
     drained: bool
     takers: int
 
@@ -111,7 +110,7 @@ class Work:
             self._queue.add(tile.number for tile in self._picture.batches[number])
 
     def take(self, machine: str, now: float) -> dict[str, float] | None:
-        """Give a machine a task; None when nothing waits."""
+        """Give a machine a task; None if the queue is empty."""
         with self._lock:
             number = self._queue.take(machine, now)
         if number is None:
@@ -119,7 +118,7 @@ class Work:
         return self._picture.task(self._tiles[number]) | {"pace_seconds": self._pace_seconds}
 
     def hand_in(self, number: int, pixels: bytes) -> bool:
-        """Put a rendered tile on the picture; False when it is none of ours or has the wrong size."""
+        """Put a rendered tile on the picture; False if it is unknown or has the wrong size."""
         tile = self._tiles.get(number)
         if tile is None or len(pixels) != tile.columns * tile.rows * 3:
             return False
@@ -129,7 +128,6 @@ class Work:
         return True
 
     def progress(self) -> Progress:
-        """Return how far it is now."""
         with self._lock:
             queue = self._queue
             counts = len(queue.waiting), len(queue.leases), len(queue.done), len(self._tiles)
@@ -141,7 +139,7 @@ class Work:
             return dict(self._queue.takers)
 
     def turned_away(self) -> frozenset[str]:
-        """Return the machines that asked in vain at least once."""
+        """Return the machines that found the queue empty at least once."""
         with self._lock:
             return frozenset(self._queue.turned_away)
 

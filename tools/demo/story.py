@@ -1,6 +1,6 @@
 """The demo's story: what one sees, phase after phase, and what is done when a phase begins.
 
-A phase ends when what it tells of has been seen. If that takes longer than `seconds_max`, counted again from
+A phase ends when what it describes is seen. If that takes longer than `seconds_max`, counted again from
 each tile that is rendered (a slow host is no failure), the story says so and closes. Its only actions are a
 site's own: work enters the queue, and in the end the admin drains. Everything else the space does by itself.
 """
@@ -20,7 +20,7 @@ WORKER = "demo-mandelbrot"
 WINDOWS_TO_SEE = 2
 """Back-off windows that are watched to their probe before the second batch comes."""
 NEARLY = 0.75
-"""Of its share: machines come and go, so more is seldom seen."""
+"""This part of a share counts as met; more is rare, because machines come and go."""
 
 
 class Action(enum.Enum):
@@ -54,18 +54,18 @@ class Observation:
 
     @property
     def all_rendered(self) -> bool:
-        """Tell whether there was work, and all of it is done."""
+        """Whether there was work, and all of it is done."""
         return self.progress.drained and self.progress.done > 0
 
 
 @dataclass(frozen=True, slots=True)
 class Phase:
-    """One row of the story."""
+    """One phase of the story."""
 
     name: str
-    words: str
+    caption: str
     over: Callable[[Observation, Observation], bool]
-    """Given what was seen at its beginning and now."""
+    """Called with the observations from its beginning and from now."""
     seconds_max: float
     action: Action = Action.NOTHING
 
@@ -116,15 +116,15 @@ def _nothing_runs(_: Observation, now: Observation) -> bool:
 STORY: tuple[Phase, ...] = (
     Phase(
         "meeting",
-        "{factories} factories start. Factory 1 stands in the others' peer lists, nobody in its own: "
-        "one line on one side is enough, and all of them meet.",
+        "{factories} factories start. The others list factory 1 as a peer, and its own list is empty: "
+        "one line on one side is enough for all of them to meet.",
         _all_meet,
         30,
     ),
     Phase(
         "probing",
-        "Work enters the queue: the left half of a picture, {waiting} tiles. Whether there is work nobody "
-        "knows, so of all factories one sends one machine to look.",
+        "Work enters the queue: the left half of a picture, {waiting} tiles. No factory knows whether "
+        "there is work, so one of them starts one machine to find out.",
         _work_found,
         20,
         Action.FIRST_BATCH,
@@ -180,7 +180,7 @@ _BROKEN_OFF = "That did not happen within {seconds:.0f} s, so the demo ends here
 
 
 class Story:
-    """Where the story is."""
+    """The current phase of the story."""
 
     def __init__(self, phases: tuple[Phase, ...] = STORY, patience: float = 1.0) -> None:
         """Start before the first phase; each may last `patience` times its `seconds_max`."""
@@ -192,20 +192,20 @@ class Story:
         self._since = 0.0
         """When the phase began or a tile was rendered last."""
         self.caption = ""
-        """For people, now."""
+        """The text that is shown below the table."""
         self.failure = ""
         """What should have been seen and was not."""
 
     @property
     def ended(self) -> bool:
-        """Tell whether the last phase is over."""
+        """Whether the last phase is over."""
         return self._index >= len(self._phases)
 
     def advance(self, seen: Observation, now: float) -> Action | None:
         """Go on if the phase is over: return the action of the new one; None while nothing changes."""
         if seen.progress.done != self._done:
             self._done, self._since = seen.progress.done, now
-        following = self._following(seen, now)
+        following = self._next_index(seen, now)
         if following == self._index:
             return None
         self._index, self._begin, self._since = following, seen, now
@@ -214,11 +214,11 @@ class Story:
     def write_caption(self, seen: Observation) -> None:
         """Write the caption of the phase that just began, with the numbers as its action left them."""
         if not self.ended and not self.failure:
-            words = self._phases[self._index].words
-            self.caption = words.format(factories=seen.factories, waiting=seen.progress.waiting)
+            caption = self._phases[self._index].caption
+            self.caption = caption.format(factories=seen.factories, waiting=seen.progress.waiting)
 
-    def _following(self, seen: Observation, now: float) -> int:
-        """Return which phase it is from now on."""
+    def _next_index(self, seen: Observation, now: float) -> int:
+        """Return the index of the phase that applies from now on."""
         if self._begin is None or self.ended:
             return max(self._index, 0)
         phase = self._phases[self._index]

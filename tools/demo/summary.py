@@ -16,9 +16,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tools.demo.story import WORKER
+from vacnet.quantities import plural
 
 OUTCOMES = {"ok": "ok", "nowork": "no work", "error": "error", "neutral": "neutral"}
-"""With their titles."""
+"""The kinds of outcomes, with their column titles."""
 PROBE = 0
 """The ticket of a window that needs no proof."""
 
@@ -66,10 +67,10 @@ class Workers:
     takers: frozenset[str]
     """Those that got at least one tile."""
     turned_away: frozenset[str]
-    """Those that asked in vain at least once."""
+    """Those that found the queue empty at least once."""
 
     @property
-    def in_vain(self) -> frozenset[str]:
+    def without_work(self) -> frozenset[str]:
         """Return those that never got a tile."""
         return self.turned_away - self.takers
 
@@ -95,7 +96,7 @@ def read(states: Iterable[tuple[str, Path]]) -> Records:
 
 
 def verdict(records: Records, workers: Workers, failure: str) -> tuple[list[str], bool]:
-    """Return whether all agrees, in words and as a truth; `failure` is what the story could not show."""
+    """Return the lines to print and whether everything agrees; `failure` is what the story could not show."""
     wrong = [f"DISAGREES: {line}" for line in disagreements(records, WORKER, workers)]
     wrong += [f"FAILED: {failure}"] if failure else []
     return wrong or ["Machines, outcomes and the queue's takers agree."], not wrong
@@ -113,7 +114,9 @@ def disagreements(records: Records, worker: str, workers: Workers) -> list[str]:
 def _queue_disagreements(records: Records, worker: str, workers: Workers) -> Iterator[str]:
     ended, broken = _ended(records, worker), _broken(records, worker)
     yield from _differ("ended ok", ended["ok"], "got work", workers.takers - broken)
-    yield from _differ("ended without work", ended["nowork"], "were turned away", workers.in_vain - broken)
+    yield from _differ(
+        "ended without work", ended["nowork"], "were turned away", workers.without_work - broken
+    )
 
 
 def _ended(records: Records, target: str) -> Mapping[str, AbstractSet[str]]:
@@ -142,7 +145,7 @@ def _record_disagreements(records: Records) -> Iterator[str]:
         yield f"{len(missing)} machines have no outcome, among them {missing[0].uuid} ({missing[0].target})"
     uuids = [machine.uuid for machine in records.machines]
     if len(set(uuids)) != len(uuids):
-        yield "a machine stands in two records"
+        yield "a machine is in two records"
     if set(uuids) != records.accounted:
         yield f"{len(uuids)} machines in the records, {len(records.accounted)} in accounting"
 
@@ -164,7 +167,7 @@ def _probes_by_window(records: Records) -> Mapping[tuple[str, int, str], list[Ma
     return probes
 
 
-# --- in words -----------------------------------------------------------------------------------------
+# --- as text ------------------------------------------------------------------------------------------
 
 
 def summary(records: Records, workers: Workers, tiles: str) -> list[str]:
@@ -199,21 +202,21 @@ def _sentences(records: Records, workers: Workers, tiles: str) -> Iterator[str]:
     yield f"{len(records.machines)} machines were made and {ended} outcomes recorded."
     yield (
         f"The queue gave work to {len(workers.takers)} machines, {tiles}; "
-        f"{len(workers.in_vain)} found it empty."
+        f"{len(workers.without_work)} found it empty."
     )
-    for what, uuids in {"got work": workers.takers, "found it empty": workers.in_vain}.items():
+    for what, uuids in {"got work": workers.takers, "found it empty": workers.without_work}.items():
         if broken := uuids & _broken(records, WORKER):
             yield f"{len(broken)} of those that {what} failed or were ended before they could tell."
     windows = defaultdict[str, list[int]](list)
     for (target, _, _), probes in _probes_by_window(records).items():
         windows[target].append(len(probes))
     for target, counts in sorted(windows.items()):
-        words = "one probe in each"
+        probing = "one probe in each"
         if max(counts) > 1:
-            words = (
+            probing = (
                 f"one probe at a time in each ({sum(counts)} in all: a broken probe gives its ticket back)"
             )
-        yield f"{target}: {_plural(len(counts), 'window')}, {words}."
+        yield f"{target}: {plural(len(counts), 'window')}, {probing}."
     yield from _errors(records)
 
 
@@ -226,9 +229,5 @@ def _errors(records: Records) -> Iterator[str]:
     )
     for (target, factory, message), count in sorted(errors.items()):
         well = {one.factory for one in records.machines if one.target == target and one.outcome == "ok"}
-        others = _plural(len(well - {factory}), "other factory", "other factories")
-        yield f'{target} failed {_plural(count, "time")} on {factory} ("{message}"), and ran on {others}.'
-
-
-def _plural(count: int, one: str, many: str = "") -> str:
-    return f"{count} {one}" if count == 1 else f"{count} {many or one + 's'}"
+        others = plural(len(well - {factory}), "other factory")
+        yield f'{target} failed {plural(count, "time")} on {factory} ("{message}"), and ran on {others}.'

@@ -121,5 +121,7 @@ def _chart(result: Result) -> Table:
     ]
     return Table(
         columns=CHART_COLUMNS,
-        rows=tuple(Row(cells={"label": cell(label, Tone.FAINT), "over_time": over_time}) for label, over_time in rows),
+        rows=tuple(
+            Row(cells={"label": cell(label, Tone.FAINT), "over_time": over_time}) for label, over_time in rows
+        ),
     )

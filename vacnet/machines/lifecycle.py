@@ -8,9 +8,9 @@ factory can be killed at any point:
   factory would take the stop for a failure of the machine.
 - Before an end is recorded, the machine's files are checked once more for proof that it found work. The proof
   may date from its last second, or from a time when no factory was running.
-- The outcome is recorded before it is reported to the agent and before the machine is removed from the engine.
-  After a kill before that write, the engine still reports the end, and it is judged again. After the write,
-  the record refuses a second outcome.
+- The outcome is recorded before it is reported to the agent and before the machine is removed from the
+  engine. After a kill before that write, the engine still reports the end, and it is judged again. After the
+  write, the record refuses a second outcome.
 - If the engine no longer reports a machine, its leftovers are removed before its end is recorded, because
   nothing would look for them afterwards.
 - If the engine reports a machine that is recorded as ended, it was left behind by a kill and is removed.

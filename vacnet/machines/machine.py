@@ -23,6 +23,7 @@ from vacnet.machines.lifecycle import Event, State
 from vacnet.machines.spec import Clock, HostIdentity, Sources, Spec
 from vacnet.outcomes import Ending, Outcome, Policy
 from vacnet.record.store import Record
+from vacnet.throttle import Throttle
 
 NOT_CREATED = "heartbeat file not created"
 NOT_UPDATED = "heartbeat file not updated"
@@ -317,8 +318,6 @@ AVOIDED_SECONDS = 3600.0
 """How long a machine name is avoided after something else, such as a forgotten container, had it."""
 WARNING_REPEAT_SECONDS = 600.0
 """A warning about a problem that persists is repeated after this time."""
-WARNINGS_MAX = 1000
-"""How many warnings are remembered for throttling; more than a factory has machines."""
 
 
 class MachineContext(msgspec.Struct, kw_only=True):
@@ -347,7 +346,7 @@ class MachineContext(msgspec.Struct, kw_only=True):
     """For each target, how many machines in a row could not be created."""
     _avoided: dict[int, float] = msgspec.field(default_factory=dict)
     """Machine numbers that are not used now, and until when."""
-    _warnings: dict[tuple[str, str], tuple[dict[str, str], float]] = msgspec.field(default_factory=dict)
+    _throttle: Throttle = msgspec.field(default_factory=lambda: Throttle(WARNING_REPEAT_SECONDS))
     _serials: Iterator[int] = msgspec.field(default_factory=count)
 
     def next_serial(self) -> int:
@@ -389,11 +388,4 @@ class MachineContext(msgspec.Struct, kw_only=True):
 
     def is_warning_due(self, name: str, machine_id: str, fields: dict[str, str]) -> bool:
         """Whether a warning is new, or its last repetition was ten minutes ago. It then counts as given."""
-        key, now = (name, machine_id), self.clock.boottime()
-        before, warned_at = self._warnings.get(key, ({}, now))
-        if before == fields and now < warned_at + WARNING_REPEAT_SECONDS:
-            return False
-        if len(self._warnings) >= WARNINGS_MAX:
-            self._warnings.clear()
-        self._warnings[key] = fields, now
-        return True
+        return self._throttle.is_due((name, machine_id), fields, self.clock.boottime())

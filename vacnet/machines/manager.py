@@ -21,7 +21,7 @@ from vacnet.machines.driver import Driver, NoDriver
 from vacnet.machines.expiry import Expiry
 from vacnet.machines.lifecycle import Event, State
 from vacnet.machines.machine import Machine, MachineContext, MachineEvent
-from vacnet.machines.reconcile import Intervals, Reconciler, RemainingMachines, find_remaining, repeat
+from vacnet.machines.reconcile import Reconciler, RemainingMachines, find_remaining, repeat
 from vacnet.machines.rows import (
     describe_ended,
     describe_past_end,
@@ -39,6 +39,15 @@ from vacnet.view.types import MachineState
 GB = 1_000_000_000
 CHECKS_MAX = 10
 """How many machines are checked before other tasks get a turn."""
+ADOPT_SECONDS = 8.0
+"""Timeout of the first poll, so that an engine that hangs does not keep the factory from starting."""
+CHECK_SECONDS = 1.0
+"""How often deadlines, proof files, heartbeat files and console logs are checked."""
+TOKEN_SECONDS = 5.0
+KEEP_USAGE_SECONDS = 300.0
+EXPIRY_SECONDS = 600.0
+ROOM_SECONDS = 30.0
+"""How often to check whether the disk is so full that old directories have to go early."""
 
 
 class MachineManager:
@@ -58,7 +67,6 @@ class MachineManager:
         on_step: Callable[[str], None] = lambda _point: None,
         is_model_used: Callable[[frozenset[Model]], bool] = bool,
         is_disk_low: Callable[[], bool] = bool,
-        intervals: Intervals | None = None,
     ) -> None:
         """Set up a manager that does nothing until `adopt` is called.
 
@@ -76,9 +84,7 @@ class MachineManager:
             is_model_used: whether any target uses one of these models; if none does, a missing engine is not
             reported.
             is_disk_low: whether the state directory's disk is (almost) too full to start machines.
-            intervals: how often everything is checked.
         """
-        self._intervals = intervals or Intervals()
         self._context = MachineContext(
             record=record,
             host=host,
@@ -112,7 +118,7 @@ class MachineManager:
             written = await asyncio.to_thread(directory.has_deadline, machine.spec, context.host)
             machine.deadline_unwritten = not written
             self._add(machine)
-        await asyncio.gather(*(one.poll(self._intervals.adopt_seconds) for one in self._reconcilers))
+        await asyncio.gather(*(one.poll(ADOPT_SECONDS) for one in self._reconcilers))
         unfinished = [worker.machine for worker in self._workers if worker.machine.state is not State.ENDED]
         for machine in unfinished:
             machine.known_to_agent = True
@@ -125,12 +131,11 @@ class MachineManager:
 
     async def run(self) -> None:
         """Manage the machines until cancelled; they keep running afterwards."""
-        intervals = self._intervals
         rounds = (
-            (intervals.check_seconds, self.check),
-            (intervals.keep_usage_seconds, self.keep_usage),
-            (intervals.token_seconds, self.refresh_tokens),
-            (intervals.expiry_seconds, self._context.record.count_past),
+            (CHECK_SECONDS, self.check),
+            (KEEP_USAGE_SECONDS, self.keep_usage),
+            (TOKEN_SECONDS, self.refresh_tokens),
+            (EXPIRY_SECONDS, self._context.record.count_past),
         )
         async with asyncio.TaskGroup() as group:
             self._workers.run_in(group)
@@ -139,9 +144,9 @@ class MachineManager:
             for seconds, do in rounds:
                 group.create_task(repeat(seconds, do, self._context))
             # Expiry uses the wall clock, which may not be set yet if the host has just booted.
-            await asyncio.sleep(intervals.expiry_seconds)
-            group.create_task(repeat(intervals.expiry_seconds, self._expire, self._context))
-            group.create_task(repeat(intervals.room_seconds, self._make_room, self._context))
+            await asyncio.sleep(EXPIRY_SECONDS)
+            group.create_task(repeat(EXPIRY_SECONDS, self._expire, self._context))
+            group.create_task(repeat(ROOM_SECONDS, self._make_room, self._context))
 
     # --- called by the daemon -----------------------------------------------------------------
 
@@ -254,7 +259,7 @@ class MachineManager:
     # --- creating workers -----------------------------------------------------------------------
 
     def _reconciler(self, driver: Driver) -> Reconciler:
-        return Reconciler(driver, self._workers, self._context, self._intervals, self._add)
+        return Reconciler(driver, self._workers, self._context, self._add)
 
     def _needed(self) -> list[Reconciler]:
         """The configured engines, and those no longer configured that still respond."""
@@ -271,8 +276,7 @@ class MachineManager:
     def _add(self, machine: Machine, engine: Reconciler | None = None) -> MachineWorker:
         """Create the worker of a machine; `engine` is given if the machine was found on it."""
         engine = engine or self._engine_of(machine)
-        steps = Steps(machine, engine.driver, self._context, engine.poll_soon)
-        worker = MachineWorker(steps, retry_seconds=self._intervals.retry_seconds)
+        worker = MachineWorker(Steps(machine, engine.driver, self._context, engine.poll_soon))
         self._workers.add(worker)
         return worker
 

@@ -20,7 +20,6 @@ import stat
 import struct
 import time
 from collections.abc import Callable, Mapping, Sequence
-from functools import lru_cache
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -41,6 +40,7 @@ from vacnet.machines.spec import (
     token_path,
 )
 from vacnet.problems import Problem
+from vacnet.throttle import Throttle
 
 OK = 200
 TEXT = "text/plain"
@@ -50,9 +50,9 @@ HTML = "text/html"
 YAML = "text/yaml"
 
 SITE_BYTES_MAX = 1 << 20
-WARNINGS_MAX = 64
 
 _log = structlog.get_logger(__name__)
+_throttle = Throttle(WARNING_REPEAT_SECONDS)
 
 
 class Response(msgspec.Struct, frozen=True):
@@ -106,19 +106,14 @@ def _read_site_file(name: str) -> bytes:
         why = "this is not a regular file"
     except OSError as error:
         why = str(error.strerror)
-    _warn_once(name, why, int(time.monotonic() // WARNING_REPEAT_SECONDS))
+    if _throttle.is_due(name, why, time.monotonic()):  # every request reads the file
+        problem = Problem(
+            "metadata.site-unreadable",
+            f"{why}, so virtual machines will not get this file",
+            "check it and its path in [metadata]",
+        )
+        _log.warning("metadata.site-unreadable", file=name, why=str(problem))
     return b""
-
-
-@lru_cache(WARNINGS_MAX)
-def _warn_once(name: str, why: str, _period: int) -> None:
-    """Log what is wrong with a file, once per period, although every request reads the file."""
-    problem = Problem(
-        "metadata.site-unreadable",
-        f"{why}, so virtual machines will not get this file",
-        "check it and its path in [metadata]",
-    )
-    _log.warning("metadata.site-unreadable", file=name, why=str(problem))
 
 
 class MachineMetadata(msgspec.Struct, frozen=True):
@@ -442,7 +437,10 @@ def _descriptor(volume: _Volume, label: bytes, sectors: int) -> bytes:
         bytes([volume.kind]) + b"CD001\x01\x00",
         text(32) + text(32, label) + bytes(8),
         _both_endian32(sectors) + volume.escape.ljust(32, b"\0"),
-        _both_endian16(1) + _both_endian16(1) + _both_endian16(SECTOR_BYTES) + _both_endian32(_PATH_TABLE_BYTES),
+        _both_endian16(1)
+        + _both_endian16(1)
+        + _both_endian16(SECTOR_BYTES)
+        + _both_endian32(_PATH_TABLE_BYTES),
         struct.pack("<II", volume.tables, 0) + struct.pack(">II", volume.tables + 1, 0),
         _record(b"\0", volume.root, SECTOR_BYTES, _DIRECTORY),
         text(128) * 4 + text(37) * 3 + _NO_DATE * 4 + b"\x01",

@@ -121,10 +121,7 @@ PAGES: tuple[tuple[str, Page], ...] = (
     (rf"/openstack/{_VERSION}/vendor_data\.json", _page(pages.openstack_vendor_data)),
     (rf"/openstack/{_VERSION}/vendor_data2\.json", _fixed(pages.as_json({}))),
     (rf"/openstack/{_VERSION}/network_data\.json", _page(pages.openstack_network_data)),
-    (
-        rf"/({'|'.join(pages.NOCLOUD_FILES)})",
-        lambda machine, path: pages.NOCLOUD_FILES[path[1]](machine),
-    ),
+    (rf"/({'|'.join(pages.NOCLOUD_FILES)})", lambda machine, path: pages.NOCLOUD_FILES[path[1]](machine)),
     (f"/{CREDENTIALS}/{TOKEN}", _page(pages.bearer_token)),
     (rf"/{_FOLDER}/?", lambda machine, path: pages.feature_listing(machine, path[1])),
     (

@@ -31,35 +31,17 @@ from vacnet.machines.spec import LABEL_PREFIX, Spec, parse_machine_id
 from vacnet.machines.worker import MachineWorker, Workers
 from vacnet.record.rows import ENDED
 
+POLL_SECONDS = 10.0
+"""Longest time between polls of an engine; events trigger one sooner."""
+RECONNECT_SECONDS = 2.0
+"""Wait before reconnecting to an engine's event stream."""
+MEASURE_SECONDS = 30.0
 ANSWER_SECONDS = 8.0
 """How long `find_remaining` waits for an engine; Docker can take seconds when it is busy."""
 
 BOOT_SECONDS = 600.0
 """How long an engine may take to respond, perhaps because it is starting, before machines are given up."""
 ENGINE_GONE = "the machine's engine is gone, and a different engine is configured"
-
-
-class Intervals(msgspec.Struct, frozen=True, kw_only=True):
-    """How often a `MachineManager` repeats its tasks, in seconds."""
-
-    adopt_seconds: float = 8.0
-    """Timeout of the first poll, so that an engine that hangs does not keep the factory from starting."""
-    poll_seconds: float = 10.0
-    """Longest time between polls of an engine; events trigger one sooner."""
-    listen_again_seconds: float = 2.0
-    """Wait before reconnecting to an engine's event stream."""
-    check_seconds: float = 1.0
-    """For deadlines, proof files, heartbeat files and console logs."""
-    token_seconds: float = 5.0
-    """For giving machines their target's newest token."""
-    measure_seconds: float = 30.0
-    keep_usage_seconds: float = 300.0
-    """For recording measured usage, which accounting needs after a restart."""
-    expiry_seconds: float = 600.0
-    room_seconds: float = 30.0
-    """For checking whether the disk is so full that old directories have to go early."""
-    retry_seconds: float = 5.0
-    """Wait before a failed step is retried."""
 
 
 async def repeat(seconds: float, do: Callable[[], Awaitable[None]], context: MachineContext) -> None:
@@ -81,14 +63,12 @@ class Reconciler:
         driver: Driver,
         workers: Workers,
         context: MachineContext,
-        intervals: Intervals,
         add: Callable[[Machine, Reconciler], MachineWorker],
     ) -> None:
         """`add` creates a worker for a machine that was found on this engine."""
         self.driver = driver
         self._workers = workers
         self._context = context
-        self._intervals = intervals
         self._add = add
         self._wake = asyncio.Event()
         self._why_away = ""
@@ -106,7 +86,7 @@ class Reconciler:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._listen())
             group.create_task(repeat(0.0, self._wait_and_poll, self._context))
-            group.create_task(repeat(self._intervals.measure_seconds, self._measure, self._context))
+            group.create_task(repeat(MEASURE_SECONDS, self._measure, self._context))
 
     async def poll(self, seconds: float | None = None) -> None:
         """Poll the engine once, with a timeout, and post the result to each machine's worker."""
@@ -173,12 +153,12 @@ class Reconciler:
             with suppress(Exception):
                 async for _machine_id in self.driver.events():
                     self.poll_soon()
-            await asyncio.sleep(self._intervals.listen_again_seconds)
+            await asyncio.sleep(RECONNECT_SECONDS)
 
     async def _wait_and_poll(self) -> None:
         # Not wait_for: in Python 3.11 it can swallow a cancellation that arrives together with the wake-up.
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._intervals.poll_seconds):
+            async with asyncio.timeout(POLL_SECONDS):
                 await self._wake.wait()
         self._wake.clear()
         await self.poll()

@@ -153,6 +153,10 @@ def split_node_name(name: str) -> tuple[str, str]:
     return host, dot + domain
 
 
+class BadNameError(ProblemError, ValueError):
+    """`machine_name_pattern` gives no valid name."""
+
+
 def machine_name(pattern: str, host: str, domain: str, number: int) -> str:
     """Build a machine's host name from the site's `machine_name_pattern`.
 
@@ -160,12 +164,12 @@ def machine_name(pattern: str, host: str, domain: str, number: int) -> str:
     ``{number:02d}``. Other features of format strings are not supported.
 
     Raises:
-        ProblemError: the result is not a valid host name, or the pattern does not contain the number.
+        BadNameError: the result is not a valid host name, or the pattern does not contain the number.
     """
     texts = {"host": host, "domain": domain}
     name = _FIELD.sub(lambda field: texts.get(field[1], str(number).zfill(int(field[2] or 0))), pattern)
     if _HOST_NAME.fullmatch(name) is None or "{number" not in pattern:
-        raise ProblemError(
+        raise BadNameError(
             "machine.bad-name",
             f"machine_name_pattern {pattern!r} gives {name!r}, but must give a valid host name containing "
             "the machine's number",

@@ -63,7 +63,9 @@ def _refusing() -> Iterator[None]:
             raise _disk_full() from None
         if error.errno in {errno.EISDIR, errno.ENOTDIR, errno.ENOTEMPTY}:
             raise UploadError(403, "upload.is-directory", "a directory already has this name") from None
-        raise UploadError(500, "upload.failed", f"the host cannot save this file ({error.strerror})") from None
+        raise UploadError(
+            500, "upload.failed", f"the host cannot save this file ({error.strerror})"
+        ) from None
 
 
 class Outputs:

@@ -25,6 +25,8 @@ from vacnet.problems import Problem, ProblemError
 from vacnet.record.disk_full import file_remedy
 
 DEADLINE_REASON = "its deadline has passed"
+RETRY_SECONDS = 5.0
+"""Wait before a failed step is retried."""
 BROKEN_RETRY_SECONDS = 10.0
 DEADLINE_RETRY_SECONDS = 30.0
 """Time between attempts to write a deadline into a machine's files: a full disk stays full for a while."""
@@ -62,7 +64,7 @@ ON_FAILURE: Mapping[Step, OnFailure] = {
 class MachineWorker:
     """Takes one machine through its life cycle."""
 
-    def __init__(self, steps: Steps, *, retry_seconds: float) -> None:
+    def __init__(self, steps: Steps) -> None:
         """The machine of `steps` can be in any state."""
         self.steps = steps
         self.machine = steps.machine
@@ -72,7 +74,6 @@ class MachineWorker:
         """The current state has a `NEXT` event, which is due as soon as the mailbox is empty."""
         self._current: MachineEvent | None = None
         """The event being handled. It is kept until then, so that a bug on the way does not lose it."""
-        self._retry_seconds = retry_seconds
         self._announced_deadline = self.machine.spec.deadline_at
         """The deadline that was posted last; the event may still be in the mailbox."""
         self._write_deadline_at = -math.inf
@@ -154,7 +155,7 @@ class MachineWorker:
                 self._context.warn_throttled("machine.step-failed", self.machine, **fields)
             if follows is OnFailure.LEAVE:
                 break
-            await asyncio.sleep(self._retry_seconds)
+            await asyncio.sleep(RETRY_SECONDS)
         if step.fault_point:
             self._context.on_step(fault_point(row, step, "after"))
         return None

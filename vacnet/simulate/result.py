@@ -157,7 +157,9 @@ def result_of(
     )
 
 
-def _target_result(target: Target, log: RunLog, steps: list[float], asked: float, busy: float) -> TargetResult:
+def _target_result(
+    target: Target, log: RunLog, steps: list[float], asked: float, busy: float
+) -> TargetResult:
     kinds = [span.kind for span in log.machines(target.name)]
     probes = log.probes(target.name)
     used = _late_average(steps)

@@ -51,7 +51,7 @@ def test_records_that_agree_with_the_queue_have_no_disagreement() -> None:
             WORKERS,
             "2 machines in the records, 1",
         ),
-        (_records(WORKED, WORKED, IN_VAIN), WORKERS, "a machine stands in two records"),
+        (_records(WORKED, WORKED, IN_VAIN), WORKERS, "a machine is in two records"),
         (
             _records(WORKED, replace(IN_VAIN, created=107.9, window_number=0)),
             WORKERS,
@@ -75,9 +75,7 @@ def test_a_probe_that_gave_its_ticket_back_may_be_followed_by_another_of_the_sam
     records = _records(WORKED, IN_VAIN, broken, next_one)
     assert disagreements(records, WORKER, WORKERS) == []
     lines = summary(records, WORKERS, "1 of 2 tiles done")
-    assert "demo-faulty: 1 window, one probe at a time in each (2 in all: a broken probe gives" in "\n".join(
-        lines
-    )
+    assert any(line.startswith("demo-faulty: 1 window,") and "(2 in all" in line for line in lines)
 
 
 def test_a_machine_that_was_ended_in_mid_work_is_told_and_spoils_nothing() -> None:

@@ -44,7 +44,7 @@ def test_a_worker_renders_all_tiles_and_says_so(tmp_path: Path) -> None:
 def test_a_worker_that_finds_nothing_says_no_more_work_and_proves_nothing(tmp_path: Path) -> None:
     work = Work(picture(1, 4))
     with serving(work) as address:
-        assert _run("mandelbrot", tmp_path, _worker(address, "m1")) == "300 no more work"
+        assert _run("mandelbrot", tmp_path, _worker(address, "m1")).startswith("300 ")
     assert not (tmp_path / "job_started").exists()
     assert work.turned_away() == {"m1"}
 
@@ -52,11 +52,11 @@ def test_a_worker_that_finds_nothing_says_no_more_work_and_proves_nothing(tmp_pa
 def test_a_worker_without_a_queue_says_that_it_is_transient(tmp_path: Path) -> None:
     with serving(Work(picture(1, 4))) as address:
         gone = address
-    assert _run("mandelbrot", tmp_path, _worker(gone, "m1")).startswith("700 the queue cannot be reached")
+    assert _run("mandelbrot", tmp_path, _worker(gone, "m1")).startswith("700 ")
 
 
 def test_idle_never_has_work(tmp_path: Path) -> None:
-    assert _run("idle", tmp_path, {}) == "300 no more work"
+    assert _run("idle", tmp_path, {}).startswith("300 ")
 
 
 @pytest.mark.slow

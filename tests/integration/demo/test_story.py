@@ -2,74 +2,20 @@
 
 from dataclasses import replace
 
+from tests.unit.console.builders import make_factory, make_target, make_view
 from tools.demo.server import Progress
 from tools.demo.story import STORY, WORKER, Action, Observation, Story
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.types import FactoryState, TargetState
 
 NOTHING_YET = Progress(waiting=0, leased=0, done=0, total=4, drained=True, takers=0)
 
 
-def _target(**fields: object) -> TargetState:
-    usual: dict[str, object] = {
-        "name": WORKER,
-        "model": "process",
-        "origin": "",
-        "share": 0.6,
-        "got": 0.0,
-        "machines_running": 0,
-        "machines_starting": 0,
-        "processors": 0,
-        "state": "probing",
-        "words": "",
-        "window_number": 0,
-        "window_opener": "",
-        "window_length_seconds": 0.0,
-        "back_off_left_seconds": 0.0,
-        "streak": 0,
-        "proofs": 0,
-        "noworks": 0,
-        "tickets_available": 1,
-        "tickets_taken": 0,
-        "here": "",
-    }
-    return TargetState(**(usual | fields))  # type: ignore[arg-type] # the fields of the struct
+def _target(state="probing", **fields):
+    return make_target(WORKER, state, **{"share": 0.6, "got": 0.0, "window_number": 0, **fields})
 
 
-def _factory(running: int = 0) -> FactoryState:
-    return FactoryState(
-        name="factory1.demo.example",
-        itself=True,
-        state="live",
-        heard_seconds=None,
-        address="",
-        flags=(),
-        processors_total=4,
-        processors_free=4,
-        machines_running=running,
-        machines_starting=0,
-        load=0.0,
-        memory_free_bytes=0,
-        disk_free_bytes=0,
-        deadline_seconds=None,
-        version="",
-        settings_differ=False,
-        note="",
-    )
-
-
-def _seen(target: TargetState, progress: Progress, running: int = 0) -> Observation:
-    state = SpaceState(
-        space="demo",
-        factory="factory1.demo.example",
-        time=0.0,
-        version="",
-        factories=(_factory(running),),
-        targets=(target,),
-        starts_last_minute=0,
-        warnings=(),
-    )
-    return Observation(state, 1, progress)
+def _seen(target, progress, running=0):
+    factory = make_factory("factory1.demo.example", machines_running=running)
+    return Observation(make_view((factory,), (target,)), 1, progress)
 
 
 def test_what_was_not_seen_is_not_told_the_story_breaks_off_and_still_drains() -> None:

@@ -5,6 +5,7 @@ import random
 import uuid
 from collections import Counter
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 from tests.integration.docker.docker_site import MIB, PATIENCE_SECONDS
 from vacnet.agent.events import (
@@ -21,12 +22,10 @@ from vacnet.drivers.docker.driver import DockerDriver
 from vacnet.drivers.process import processes
 from vacnet.factory.host import HostClock
 from vacnet.machines.manager import MachineManager
-from vacnet.machines.reconcile import Intervals
 from vacnet.machines.spec import HostIdentity, Template
 from vacnet.record.store import Record
 
 BOOT_ID = "11111111-1111-1111-1111-111111111111"
-PACES = Intervals(poll_seconds=1.0, listen_again_seconds=0.1, check_seconds=0.2, retry_seconds=0.2)
 
 
 class Script:
@@ -87,22 +86,26 @@ class Floor:
             send_to_agent=self.told.append,
             notify=self.notes.append,
             clock=self.clock,
-            intervals=PACES,
         )
 
     @asynccontextmanager
     async def keeping(self):
         """Adopt and run until the block ends; then the keeper and its driver are gone."""
-        keeper = self.keeper()
-        self.restored = await keeper.adopt()
-        task = asyncio.create_task(keeper.run())
-        try:
-            yield keeper
-            assert not task.done(), task
-        finally:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
-            await self.driver.close()
+        with (
+            patch.multiple("vacnet.machines.reconcile", POLL_SECONDS=1.0, RECONNECT_SECONDS=0.1),
+            patch("vacnet.machines.manager.CHECK_SECONDS", 0.2),
+            patch("vacnet.machines.worker.RETRY_SECONDS", 0.2),
+        ):
+            keeper = self.keeper()
+            self.restored = await keeper.adopt()
+            task = asyncio.create_task(keeper.run())
+            try:
+                yield keeper
+                assert not task.done(), task
+            finally:
+                task.cancel()
+                await asyncio.gather(task, return_exceptions=True)
+                await self.driver.close()
 
     def wish(self, **target):
         options = {"fizzle_seconds": 1, "exit_codes": {3: 300}, **target}

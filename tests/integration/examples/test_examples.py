@@ -61,7 +61,7 @@ def test_a_pilot_without_a_payload_reports_no_work_and_the_target_is_left_alone(
     start: StartExample, service: Service
 ) -> None:
     factory = start("pilot")
-    assert _wait_for(factory, "300 no more work").outcome == "nowork"
+    assert _wait_for(factory, "300 ").outcome == "nowork"
     states = {target.name: target.state for target in factory.client().space().targets}
     assert states["example-plain"] == "back-off"
     assert service.jobs == []

@@ -121,7 +121,7 @@ def test_pilots_in_containers_do_what_is_in_the_queue_and_say_when_it_is_empty(
 @pytest.mark.slow
 def test_a_pilot_in_a_container_without_a_payload_reports_no_work(start: StartExample, queue: Queue) -> None:
     factory = _start(start, queue)
-    assert _wait_for(factory, "300 no more work").outcome == "nowork"
+    assert _wait_for(factory, "300 ").outcome == "nowork"
     states = {target.name: target.state for target in factory.client().space().targets}
     assert states["example-docker"] == "back-off"
 

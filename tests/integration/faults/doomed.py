@@ -30,8 +30,9 @@ from vacnet.factory import drivers, factory
 from vacnet.factory.daemon import run_factory
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.settings import Options
+from vacnet.machines import manager, reconcile
+from vacnet.machines import worker as workers
 from vacnet.machines.manager import MachineManager
-from vacnet.machines.reconcile import Intervals
 from vacnet.machines.spec import Spec
 
 FATE = msgspec.json.decode(os.environ.get(VARIABLE, "{}"), type=Fate)
@@ -53,8 +54,8 @@ class Told(MachineManager):
     """The manager, which an admin or a foreign hand does something to at a step."""
 
     def __init__(self, **given: Any) -> None:
-        intervals = Intervals(poll_seconds=1.0, check_seconds=0.2, retry_seconds=0.2)
-        super().__init__(**{**given, "on_step": self._on_step, "intervals": intervals})
+        reconcile.POLL_SECONDS, manager.CHECK_SECONDS, workers.RETRY_SECONDS = 1.0, 0.2, 0.2
+        super().__init__(**{**given, "on_step": self._on_step})
         self._passed: Counter[str] = Counter()
         self._waiting: set[asyncio.Task[None]] = set()
 

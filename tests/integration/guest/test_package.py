@@ -172,7 +172,8 @@ def test_an_older_package_refuses_the_record_of_a_later_one(host):
     known = says(host, f"python3 - <<'END'\n{NEWER_RECORD.format(version=999)}END")
     refused = host.run("vacnet run", seconds=PATIENCE_SECONDS)
     assert refused.code != 0
-    assert "reinstall that version" in refused.output
+    assert "vacnet.db" in refused.output
+    assert "Traceback" not in refused.output
     says(host, f"python3 - <<'END'\n{NEWER_RECORD.format(version=known)}END")
     says(host, "systemctl start vacnet")
     assert workers(host) == before

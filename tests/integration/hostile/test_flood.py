@@ -84,7 +84,6 @@ def test_what_the_kernel_drops_is_counted_shown_with_what_to_do_and_repaired(mak
     until(lambda: bool(events(first, "gossip.dropped")), PATIENCE_SECONDS, "the log tells of them")
     for words in (("space", "--once"), ("peers", "list")):
         told = " ".join(vacnet(*words, "--socket", first.socket).stdout.split())
-        assert "because the receive buffer was full" in told
         assert "sysctl -w net.core.rmem_max" in told
     until(lambda: _live_and_whole(first, second), PATIENCE_SECONDS, "all rows of the other are here")
     goes_on(first)

@@ -130,7 +130,7 @@ def test_the_payload_and_the_pipe_of_the_page_do_what_it_says(make_site: MakeSit
 def test_a_space_is_run_as_the_guide_says(space: PageSpace) -> None:
     told = {block.text: space.do(block) for block in blocks_of(DOCS / "guide.md")}
     found = {word: printed for text, printed in told.items() for word in text.split("\n") if printed}
-    assert "nothing is running" in found["systemctl disable --now vacnet"]
+    assert "`vacnet undrain`" in found["systemctl disable --now vacnet"], "the drain was waited for"
     assert found["vacnet peers check"].count("● yes") == 1
     assert "hello on vac01.example.org: " in found["vacnet why hello"]
     assert "\nHere " in found["vacnet why hello"]

@@ -18,6 +18,7 @@ import pytest
 
 from tests.integration.testbed.stage import PATIENCE_SECONDS
 from tests.integration.testbed.traces import Marks, left, marks_of
+from tools.engine import probe_docker
 from tools.space.space import CHECKOUT, until
 from tools.testbed import Testbed, TestbedError, down
 from tools.testbed.__main__ import main
@@ -113,7 +114,7 @@ def test_without_an_engine_nodes_are_name_spaces(
     monkeypatch.setenv("DOCKER_HOST", "unix:///var/tmp/no-engine.sock")
     assert main(["--name", name, "up", "1"]) == 0
     printed = capfd.readouterr()
-    assert printed.err.count("does not answer") == 1, "it is said once, and not by each way"
+    assert printed.err.count(probe_docker()) == 1, "it is said once, and not by each way"
     assert "name spaces with an engine each" in printed.out
     assert "sees 1 of 1 live" in do("status")
     assert "nothing is left" in do("down")

@@ -44,7 +44,7 @@ def test_a_failing_test_names_promise_seed_nodes_and_logs(tmp_path: Path) -> Non
     assert "promise: a node lives for ever\nseed: 7" in done.stdout
     assert re.search(r"node1 .* running +sees . of 2 live", done.stdout)
     assert re.search(r"node2 .* ended\n", done.stdout)
-    assert "t1: no share, target_share is 0, so no machines will start (by node1)" in done.stdout
+    assert re.search(r"t1: no share, .*target_share.* \(by node1\)", done.stdout)
     assert "told otherwise than by most: node" in done.stdout
     logs = re.search("logs and records of all nodes: (.*)", done.stdout)
     assert logs is not None

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 
+from tools.engine import probe_docker
 from tools.testbed import TestbedError
 from tools.testbed.containers import image
 
@@ -20,6 +22,6 @@ def test_without_an_engine_no_package_is_fetched(
     fetching.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/no-engine.sock")
-    with pytest.raises(TestbedError, match="does not answer"):
+    with pytest.raises(TestbedError, match=re.escape(probe_docker())):
         image(source=source)
     assert not called.exists()

@@ -21,7 +21,7 @@ def test_a_hypervisor_joins_by_one_edit_of_one_peer_list_and_works_and_leaves(st
     assert new.live() == 1
     write_peers(second, [first, new])
     all_seen = lambda: all(node.live() == len(old) + 1 for node in stage.nodes)  # noqa: E731
-    assert stage.until(all_seen, PATIENCE_SECONDS, "all see the new one") < JOIN_SECONDS
+    assert stage.until(all_seen, PATIENCE_SECONDS, "all see the added node") < JOIN_SECONDS
     stage.until(lambda: len(stage.rows("t", [new])) > 0, PATIENCE_SECONDS, "it has work")
     stage.quiet()  # what one leaves behind that goes amid its work counts for ten minutes
     stage.bed.remove(new)

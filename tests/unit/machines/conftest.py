@@ -7,9 +7,9 @@ from tests.unit.machines.toy_engine import ToyEngine
 
 
 @pytest.fixture
-async def harness(tmp_path):
+async def harness(tmp_path, monkeypatch):
     clock = ToyClock()
     record = await open_record(tmp_path, clock)
-    made = Harness(state=tmp_path, record=record, engine=ToyEngine(wall=clock.wall()), clock=clock)
+    made = Harness(tmp_path, record, ToyEngine(wall=clock.wall()), clock, monkeypatch)
     yield made
     await made.record.close()

@@ -5,24 +5,25 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import pytest
+
 from tests.unit.machines.toy_engine import ToyEngine, ToyRuntime
 from vacnet.agent.events import Event, MachineEnded, Notify, StartMachine, Ticket
 from vacnet.config.model import Model, Target
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.manager import MachineManager
-from vacnet.machines.reconcile import Intervals
 from vacnet.machines.spec import HostIdentity, Template
 from vacnet.record.store import Record
 
-FAST = Intervals(
-    poll_seconds=0.02,
-    listen_again_seconds=0.01,
-    check_seconds=0.01,
-    measure_seconds=0.02,
-    keep_usage_seconds=0.02,
-    expiry_seconds=0.02,
-    retry_seconds=0.01,
-)
+FAST = {
+    "reconcile.POLL_SECONDS": 0.02,
+    "reconcile.RECONNECT_SECONDS": 0.01,
+    "reconcile.MEASURE_SECONDS": 0.02,
+    "manager.CHECK_SECONDS": 0.01,
+    "manager.KEEP_USAGE_SECONDS": 0.02,
+    "manager.EXPIRY_SECONDS": 0.02,
+    "worker.RETRY_SECONDS": 0.01,
+}
 
 PROCESS = Target(name="grid-prod", machine_model=Model.PROCESS, user_data="script", fizzle_seconds=60)
 
@@ -62,7 +63,7 @@ class ToySources:
             self.waiting += 1
             await self.gate.wait()
         if self.away:
-            raise UnavailableError(self.away)
+            raise UnavailableError("toy.away", self.away)
         return Template(self.body, "https://example.org/user_data")
 
     async def file(self, _target, name):
@@ -71,12 +72,14 @@ class ToySources:
 
 @dataclass
 class Harness:
-    """What outlives a manager, and what it told."""
+    """What outlives a manager, and what it reported."""
 
     state: Path
     record: Record
     engine: ToyEngine
     clock: ToyClock
+    monkeypatch: pytest.MonkeyPatch | None = None
+    """Shortens the intervals of managers."""
     sources: ToySources = field(default_factory=ToySources)
     wanted: bool = True
     """Some target has a model that the engine makes."""
@@ -92,7 +95,10 @@ class Harness:
         )
     )
 
-    def new_manager(self, on_step=lambda _: None, intervals=FAST, drivers=()):
+    def new_manager(self, on_step=lambda _: None, intervals=(), drivers=()):
+        if self.monkeypatch:
+            for name, seconds in (FAST | dict(intervals)).items():
+                self.monkeypatch.setattr(f"vacnet.machines.{name}", seconds)
         return MachineManager(
             record=self.record,
             drivers=drivers or [ToyRuntime(self.engine)],
@@ -104,7 +110,6 @@ class Harness:
             clock=self.clock,
             on_step=on_step,
             is_model_used=lambda _models: self.wanted,
-            intervals=intervals,
         )
 
     def prove(self, machine_id):

@@ -17,7 +17,6 @@ from vacnet.gossip.rows import BackoffWindow, initial_window
 from vacnet.machines.driver import MachineStatus
 from vacnet.machines.lifecycle import State
 from vacnet.machines.machine import NEVER_STARTED, Machine
-from vacnet.machines.reconcile import Intervals
 from vacnet.machines.rows import build_row
 from vacnet.machines.spec import NEVER_ASKED
 from vacnet.machines.worker import DEADLINE_REASON
@@ -117,7 +116,7 @@ async def test_a_factory_that_starts_does_not_wait_for_an_engine_that_hangs(harn
     with monkeypatch.context() as hanging:
         hanging.setattr(ToyRuntime, "list_machines", hang)
         async with asyncio.timeout(5):
-            restored = await harness.new_manager(intervals=Intervals(adopt_seconds=0.05)).adopt()
+            restored = await harness.new_manager(intervals={"manager.ADOPT_SECONDS": 0.05}).adopt()
     assert [machine.uuid for machine in restored] == ["uuid-1"]
     async with harness.running():
         harness.engine.end(harness.engine.running[0], message="200 done")

@@ -12,8 +12,7 @@ from tests import wording
 from tests.unit.machines.samples import HOST, spec
 from vacnet.config.model import Model, Proof
 from vacnet.machines import directory
-from vacnet.machines.directory import modified_ns, read_message
-from vacnet.machines.directory import features
+from vacnet.machines.directory import features, modified_ns, read_message
 from vacnet.machines.spec import decode_spec, encode_spec
 from vacnet.outcomes import MESSAGE_BYTES_MAX
 

@@ -5,9 +5,8 @@ import subprocess
 
 import pytest
 from msgspec import structs
-from msgspec.structs import replace
 
-from tests.unit.machines.harness import FAST, PROCESS, until
+from tests.unit.machines.harness import PROCESS, until
 from tests.unit.machines.samples import nest
 from tests.unit.record.record_samples import accounting_rows, finish, machine
 from vacnet.machines import directory, expiry
@@ -53,7 +52,7 @@ async def test_a_factory_removes_nothing_at_once_for_the_clock_may_be_wrong_afte
     async def note():
         rounds.append(harness.engine.looks)
 
-    manager = harness.new_manager(intervals=replace(FAST, expiry_seconds=HOUR))
+    manager = harness.new_manager(intervals={"manager.EXPIRY_SECONDS": HOUR})
     monkeypatch.setattr(manager, "_expire", note)
     async with harness.running(manager):
         looks = harness.engine.looks
@@ -110,7 +109,7 @@ async def test_on_a_disk_that_stays_full_the_last_hour_is_kept_and_what_is_to_st
 
 
 async def test_a_running_machine_keeps_its_directory_however_old_it_is(harness):
-    async with harness.running(harness.new_manager(intervals=replace(FAST, check_seconds=HOUR))) as manager:
+    async with harness.running(harness.new_manager(intervals={"manager.CHECK_SECONDS": HOUR})) as manager:
         machine_id = await harness.started(manager)
         harness.clock.boot += 100 * DAY_SECONDS
         await manager._expire()

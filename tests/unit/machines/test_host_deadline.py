@@ -3,9 +3,8 @@
 import math
 
 import pytest
-from msgspec.structs import replace
 
-from tests.unit.machines.harness import FAST, until
+from tests.unit.machines.harness import until
 from tests.unit.record.record_samples import accounting_rows
 from vacnet.config.model import Model
 from vacnet.machines.driver import UnavailableError
@@ -62,7 +61,7 @@ async def test_a_second_deadline_replaces_the_first_and_never_exceeds_the_machin
 
 
 async def test_a_deadline_that_has_passed_is_not_put_off_by_being_told_again(harness):
-    async with harness.running(harness.new_manager(intervals=replace(FAST, check_seconds=LIFE))) as manager:
+    async with harness.running(harness.new_manager(intervals={"manager.CHECK_SECONDS": LIFE})) as manager:
         await harness.started(manager)
         at = harness.clock.boot + 5.0
         manager.lower_deadline(at)

@@ -9,7 +9,7 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.machines.harness import FAST, PROCESS, until
+from tests.unit.machines.harness import PROCESS, until
 from tests.unit.machines.toy_engine import ToyObject, ToyRuntime
 from vacnet.agent.events import MachineNotMade
 from vacnet.config.model import Model, Target
@@ -138,7 +138,7 @@ async def test_an_end_that_is_seen_before_the_start_is_through_is_looked_at_agai
         return reference
 
     monkeypatch.setattr(ToyRuntime, "start", start_slowly)
-    async with harness.running(harness.new_manager(intervals=replace(FAST, poll_seconds=3600.0))) as manager:
+    async with harness.running(harness.new_manager(intervals={"reconcile.POLL_SECONDS": 3600.0})) as manager:
         manager.start(harness.request())
         ended = await harness.ended()
     assert str(ended.outcome.message) == "200 done"
@@ -285,7 +285,7 @@ async def test_a_job_started_file_proves_once(harness):
 
 
 async def test_a_proof_written_just_before_the_end_counts_and_is_told_first(harness):
-    async with harness.running(harness.new_manager(intervals=replace(FAST, check_seconds=3600.0))) as manager:
+    async with harness.running(harness.new_manager(intervals={"manager.CHECK_SECONDS": 3600.0})) as manager:
         machine_id = await harness.started(manager)
         (harness.state / "machines" / machine_id / "joboutputs" / "job_started").touch()
         harness.engine.end(machine_id, message="600 lost its network")

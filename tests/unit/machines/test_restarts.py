@@ -9,7 +9,7 @@ import os
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.machines.harness import FAST, until
+from tests.unit.machines.harness import until
 from tests.unit.machines.kills import Stage
 from tests.unit.record.record_samples import accounting_rows
 from vacnet.gossip.rows import BackoffWindow
@@ -349,7 +349,7 @@ async def test_an_engine_of_which_something_could_not_be_dealt_with_is_no_reason
         machine_id = await harness.started(manager)
     await harness.lose_record()
     monkeypatch.setattr("vacnet.machines.reconcile.machine_of_object", fail)
-    async with harness.running(harness.new_manager(intervals=replace(FAST, expiry_seconds=HOUR))) as manager:
+    async with harness.running(harness.new_manager(intervals={"manager.EXPIRY_SECONDS": HOUR})) as manager:
         await _looks(harness)
         for _ in range(2):
             await manager._expire()

@@ -140,7 +140,9 @@ def test_what_we_read_of_a_machine_is_taken_beyond_all_bounds(tmp_path, bound, m
         put(outputs, word, b"x")
         outputs.save(word, b"200 all done")
         assert (machine.directory / "joboutputs" / word).read_bytes() == b"200 all done"
-        assert refused(outputs, word, b"x" * (uploads.STATUS_FILE_BYTES_MAX + 1)).status == 507, "that is no word"
+        assert refused(outputs, word, b"x" * (uploads.STATUS_FILE_BYTES_MAX + 1)).status == 507, (
+            "that is no word"
+        )
     assert refused(outputs, "log").status == 507
 
 

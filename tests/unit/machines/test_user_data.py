@@ -12,8 +12,8 @@ from tests import wording
 from tests.unit.machines.samples import HOST, spec
 from vacnet.config.model import Model
 from vacnet.machines import user_data
-from vacnet.machines.driver import NoProgramError, StartFailedError
 from vacnet.machines.directory import features
+from vacnet.machines.driver import NoProgramError, StartFailedError
 from vacnet.machines.user_data import AUTOMATIC, TemplateValues, substitute
 
 URL = "https://example.org/template"

@@ -87,11 +87,11 @@ class ToyRuntime:
             await self.engine.gate.wait()
         self._answer()
         if self.engine.away_for_starts:
-            raise UnavailableError(self.engine.away_for_starts)
+            raise UnavailableError("toy.away", self.engine.away_for_starts)
         if spec.name in self.engine.strangers:
-            raise NameTakenError(f"{spec.name} is taken")
+            raise NameTakenError("toy.name-taken", f"{spec.name} is taken")
         if self.engine.refusal:
-            raise StartFailedError(self.engine.refusal)
+            raise StartFailedError("toy.refused", self.engine.refusal)
         if spec.id not in self.engine.objects:
             self.engine.starts.append(spec.id)
             self.engine.objects[spec.id] = ToyObject(
@@ -123,7 +123,7 @@ class ToyRuntime:
         found = self.engine.objects.get(machine_id)
         assert found is None or not found.seen.running, "forgets what runs"
         if self.engine.forget_fails:
-            raise UnavailableError(self.engine.forget_fails)
+            raise UnavailableError("toy.away", self.engine.forget_fails)
         if self.engine.forgets:
             self.engine.objects.pop(machine_id, None)
 
@@ -150,4 +150,4 @@ class ToyRuntime:
 
     def _answer(self):
         if self.engine.away:
-            raise UnavailableError(self.engine.away)
+            raise UnavailableError("toy.away", self.engine.away)

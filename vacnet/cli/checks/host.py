@@ -210,8 +210,8 @@ def _disk(host: Host) -> Findings:
 def _selinux(host: Host) -> Findings:
     if host.read("sys/fs/selinux/enforce") == "1":
         machines = directory.unfinished(Path(host.settings.state_directory) / "machines")
-        for words, remedy in selinux.find_mislabelled(machines):
-            yield bad("selinux", words, remedy)
+        for problem in selinux.find_mislabelled(machines):
+            yield bad("selinux", problem.text, problem.remedy)
 
 
 def _cgroups(host: Host) -> Findings:

@@ -292,12 +292,12 @@ def _why_no_user_data(settings: Settings, target: Target, option: str, name: str
     start = body[: user_data.PROGRAM_START_BYTES]
     if option != "user_data" or start.startswith(b"##user_data_"):  # a pattern: each machine fills it in
         return ""
-    wrong = ""
+    wrong = None
     if user_data.executes_user_data(target):
-        wrong = user_data.why_no_program(start)
+        wrong = user_data.why_no_program(name, start)
     elif target.machine_model in (Model.VM, Model.VM_RAW):
-        wrong = user_data.why_ignored_by_cloud_init(start)
-    return f"{name} {wrong}" if wrong else ""
+        wrong = user_data.why_ignored_by_cloud_init(name, start)
+    return str(wrong or "")
 
 
 # --- engines and images -----------------------------------------------------------------------------
