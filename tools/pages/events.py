@@ -1,4 +1,4 @@
-"""Every event of the log with what it means, for `docs/events.md`."""
+"""Lists all events of the log with their meanings in `docs/events.md`."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ WORDS: Mapping[str, str] = {
     "docker.stuck": "a container was left paused and is ended",
     "docker.unresponsive": "the engine answers, but not for one container; with what to do",
     "downtime.drains": "an outage of the site in GOCDB drains this host; with its times (UTC)",
-    "downtime.over": "the outage is over, or was taken back",
+    "downtime.over": "the outage is over, or was cancelled",
     "engine.away": "an engine does not answer",
     "engine.back": "an engine answers again",
     "engine.round-failed": "the task that `doing` names failed unexpectedly; it is tried again",
@@ -51,12 +51,12 @@ WORDS: Mapping[str, str] = {
     "factory.departed": "a factory has stopped",
     "factory.drain-unreadable": "the stored drain cannot be read and is forgotten",
     "factory.drained-by-order": "somebody drained this host",
-    "factory.failed": "an internal error ended the daemon; machines go on; with its traceback",
+    "factory.failed": "an internal error ended the daemon; machines keep running; with its traceback",
     "factory.holds-unreadable": "the stored holds cannot be read and are forgotten",
     "factory.live": "a factory is heard",
     "factory.silent": "a factory is no longer heard",
     "factory.started": "the daemon is ready; with its paths and addresses",
-    "factory.stopped": "the daemon ends; machines go on",
+    "factory.stopped": "the daemon ends; machines keep running",
     "factory.undrained": "the drain was ended, by an order or a reboot",
     "gossip.dropped": "the kernel dropped datagrams that were not read in time",
     "gossip.other-version": "a factory has no version of the protocol in common with this one",
@@ -77,20 +77,20 @@ WORDS: Mapping[str, str] = {
     "libvirt.means": "libvirt's version, and whether KVM works",
     "libvirt.network": "the factory's network or its dnsmasq was started, or machines were connected again",
     "libvirt.resumed": "a virtual machine that was paused because the disk was full goes on",
-    "libvirt.stuck": "a virtual machine cannot go on and is ended; with why",
+    "libvirt.stuck": "a virtual machine cannot go on and is ended; with the reason",
     "libvirt.unmeasured": "virtual machines could not be measured now",
     "libvirt.unserved": "the metadata service cannot answer an earlier virtual machine now",
-    "libvirt.user-network": "machines get user-mode networking; with why",
+    "libvirt.user-network": "machines get user-mode networking; with the reason",
     "libvirt.xml": "the XML of a virtual machine, as given to libvirt",
     "machine.adopted": "a running machine that was not in the record was found",
-    "machine.broken": "an internal error about one machine; it is tried again",
+    "machine.broken": "an internal error affected one machine; it is tried again",
     "machine.console-untrimmed": "the console log of a machine cannot be shortened",
     "machine.ended": "a machine ended; with its outcome",
     "machine.not-made": "a machine could not be made; it does not count as a failure",
     "machine.proved": "a machine found work",
     "machine.started": "the engine has started a machine",
     "machine.starting": "a machine is about to start; with its size",
-    "machine.step-failed": "a step of a machine's life failed; with what follows",
+    "machine.step-failed": "a step in a machine's life cycle failed; with what happens next",
     "machine.stop-ordered": "somebody stopped a machine",
     "machines.removed-early": "directories of ended machines were removed, because the disk is nearly full",
     "machine.unread": "an engine shows one of vacnet's machines that cannot be read; it is tried again",
@@ -105,7 +105,7 @@ WORDS: Mapping[str, str] = {
     "record.no-pictures": "the snapshots of the past cannot be stored; `why` has the reason",
     "recording.failed": "a recording of gossip ended early; with its traceback",
     "target.held": "somebody held a target, here or in the space",
-    "vacquery.unanswered": "a question of Vac 3 got no answer; `why` has the reason, once an hour",
+    "vacquery.unanswered": "a query from Vac 3 got no answer; `why` has the reason, once an hour",
     "target.released": "somebody released a target",
     "override.gone": "the override of the settings has ended",
     "override.in-force": "`override.toml` takes precedence over the settings",
@@ -123,8 +123,8 @@ WORDS: Mapping[str, str] = {
     "stuck.good": "no machine is stuck",
     "faults.bad": "something that vacnet does regularly for its machines fails",
     "faults.good": "nothing of that kind has failed for 15 minutes",
-    "snapshots.bad": "the past is not kept; with what to do",
-    "snapshots.good": "the past is kept again",
+    "snapshots.bad": "snapshots of the past cannot be stored; with what to do",
+    "snapshots.good": "snapshots are stored again",
     "machines.bad": "nothing gets done for a target, because its machines go on failing; with what to do",
     "machines.good": "no target's machines go on failing",
     "idle.bad": "nothing can start on this host, whatever work there is; with what to do",
@@ -134,5 +134,5 @@ WORDS: Mapping[str, str] = {
 
 def events_page() -> str:
     """Return `docs/events.md`."""
-    rows = [(f"`{name}`", words) for name, words in sorted(WORDS.items())]
+    rows = [(f"`{name}`", meaning) for name, meaning in sorted(WORDS.items())]
     return with_blocks("docs/events.md", table("event | what happened", rows))

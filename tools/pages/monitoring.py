@@ -1,4 +1,4 @@
-"""Every condition of health for `docs/monitoring.md`, every metric and alert for `docs/metrics.md`."""
+"""Lists the health conditions in `docs/monitoring.md`, and metrics and alerts in `docs/metrics.md`."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ from typing import Final, NamedTuple
 
 from tools.pages.markdown import ROOT, table, with_blocks
 from vacnet.console.health import TROUBLES
-from vacnet.factory.metrics import DECISION_WORDS, DECISIONS, ROWS
+from vacnet.factory.metrics import DECISION_DESCRIPTION, DECISIONS, ROWS
 
 RULES: Final = ROOT / "conf/alerts/vacnet.rules.yml"
-WORDS: Final[Mapping[str, str]] = {
+PLACEHOLDERS: Final[Mapping[str, str]] = {
     "{{ $labels.instance }}": "HOST",
     "{{ $labels.target }}": "TARGET",
     "{{ $labels.about }}": "ABOUT",
     "{{ $value }}": "COUNT",
 }
-"""What Prometheus replaces with a value, and what the document says in its place."""
+"""What the page prints for each template of Prometheus."""
 _FIELD = re.compile(r"^ {6,10}(?:- )?\w+:(.+(?:\n {12}.+)*)", re.MULTILINE)
 
 
 class Alert(NamedTuple):
-    """An alert rule, its texts in the words of the document."""
+    """An alert rule, with its templates replaced."""
 
     name: str
     expression: str
@@ -33,15 +33,15 @@ class Alert(NamedTuple):
 
 
 def alerts() -> Iterator[Alert]:
-    """Read the alert rules; of YAML they use plain and folded text alone."""
+    """Read the alert rules. Their YAML uses only plain and folded scalars."""
     for rule in RULES.read_text(encoding="utf-8").split("      - alert:")[1:]:
-        yield Alert(*(_in_words(value) for value in _FIELD.findall(f"      - alert:{rule}")))
+        yield Alert(*(_as_text(value) for value in _FIELD.findall(f"      - alert:{rule}")))
 
 
-def _in_words(value: str) -> str:
+def _as_text(value: str) -> str:
     text = " ".join(value.removeprefix(" >-").split())
-    for template, word in WORDS.items():
-        text = text.replace(template, word)
+    for template, placeholder in PLACEHOLDERS.items():
+        text = text.replace(template, placeholder)
     return text
 
 
@@ -54,10 +54,10 @@ def monitoring_page() -> str:
 def metrics_page() -> str:
     """Return `docs/metrics.md`."""
     metrics = [
-        (f"`{row.name}`", row.kind, ", ".join(row.labels), row.words)
+        (f"`{row.name}`", row.kind, ", ".join(row.labels), row.description)
         for row in sorted(ROWS, key=lambda row: row.name)
     ]
-    metrics.append((f"`{DECISIONS}`", "histogram", "le", DECISION_WORDS))
+    metrics.append((f"`{DECISIONS}`", "histogram", "le", DECISION_DESCRIPTION))
     rules = [(alert.name, alert.severity, alert.wait, alert.summary, alert.runbook) for alert in alerts()]
     return with_blocks(
         "docs/metrics.md",

@@ -21,9 +21,17 @@ from typing import TypeVar
 import msgspec
 
 from vacnet.accounting import apel
-from vacnet.accounting.benchmark import why_unscored
-from vacnet.accounting.spool import FILE_FORMATS, FILE_MACHINES_MAX, FileFormat, new_name, publish, write
+from vacnet.accounting.spool import (
+    FILE_FORMATS,
+    FILE_MACHINES_MAX,
+    FileFormat,
+    check_benchmark,
+    new_name,
+    publish,
+    write,
+)
 from vacnet.config.model import Settings
+from vacnet.problems import Problem
 from vacnet.record.accounting import (
     SpoolState,
     accounted_after,
@@ -59,7 +67,7 @@ class AccountingExport:
     """Exports accounting records to the spool directory every hour."""
 
     def __init__(
-        self, record: Record, settings: Callable[[], Settings], warn: Callable[[Iterable[str]], None]
+        self, record: Record, settings: Callable[[], Settings], warn: Callable[[Iterable[Problem]], None]
     ) -> None:
         """Export machines from `record`. `warn` is called with problems, or with none."""
         self._record = record
@@ -72,33 +80,32 @@ class AccountingExport:
         self._changed.set()
 
     async def run(self) -> None:
-        """Export every hour, for ever."""
         while True:
             self._changed.clear()
-            problem = await self._try()
-            self._warn(filter(None, (problem, why_unscored(self._settings()))))
+            problem = await self._export()
+            self._warn(filter(None, (problem, check_benchmark(self._settings()))))
             with suppress(TimeoutError):
                 async with asyncio.timeout(RETRY_SECONDS if problem else EXPORT_SECONDS):
                     await self._changed.wait()
 
-    async def _try(self) -> str:
-        """Export all new machines; return the problem, or an empty string."""
+    async def _export(self) -> Problem | None:
         settings = self._settings()
         spool = settings.accounting.spool
         if not spool:
-            return ""
+            return None
         try:
             file_format = FILE_FORMATS[settings.accounting.format]
             await _Export(self._record, owner_of(settings), Path(spool), file_format).run()
         except OSError as error:
-            return (
-                f"[accounting] spool {spool} cannot be written to ({error.strerror}); check that it is a "
-                "directory, that vacnet may write to it, and that the disk is not full; vacnet retries every "
-                "minute, and nothing is lost"
+            return Problem(
+                "accounting.spool-unwritable",
+                f"[accounting] spool {spool} cannot be written to ({error.strerror})",
+                "check that it is a directory, that vacnet may write to it, and that the disk is not full; "
+                "vacnet retries every minute, and nothing is lost",
             )
         except RecordError as error:
-            return f"[accounting] vacnet cannot export anything at the moment: {error}"
-        return ""
+            return error.problem.about("[accounting] vacnet cannot export anything at the moment")
+        return None
 
 
 class _Export:
@@ -127,19 +134,19 @@ class _Export:
                     break
                 state = await self._stage(state, machines)
             await self._publish(Path(state.spool), state.name)
-            state = await self._keep(SpoolState(sent=state.until, synced=state.synced))
+            state = await self._save(SpoolState(sent=state.until, synced=state.synced))
         today = str(datetime.now(UTC).date())
         if self._file_format.sync and state.sent and state.synced != today:
-            await self._tell_numbers(state.sent)
-            await self._keep(msgspec.structs.replace(state, synced=today))
+            await self._write_sync_records(state.sent)
+            await self._save(msgspec.structs.replace(state, synced=today))
 
     async def _stage(self, state: SpoolState, machines: Sequence[AccountedMachine]) -> SpoolState:
         """Write the next file to the staging directory, and note it in the record."""
         name = await self._write(self._file_format.encode(machines, self._owner))
         last = machines[-1].serial
-        return await self._keep(msgspec.structs.replace(state, until=last, spool=str(self._spool), name=name))
+        return await self._save(msgspec.structs.replace(state, until=last, spool=str(self._spool), name=name))
 
-    async def _tell_numbers(self, last: int) -> None:
+    async def _write_sync_records(self, last: int) -> None:
         """Write how many records there should be for yesterday's month and the month before."""
         for begin, end in _months(datetime.now(UTC) - timedelta(days=1)):
             # Ends are rounded to seconds, so half a second before midnight belongs to the next month.
@@ -168,7 +175,7 @@ class _Export:
     async def _read(self, step: Step[T]) -> T:
         return await self._record.run(step, WritePriority.READ)
 
-    async def _keep(self, state: SpoolState) -> SpoolState:
+    async def _save(self, state: SpoolState) -> SpoolState:
         keep = partial(keep_spool_state, service=self._file_format.service, state=state)
         await self._record.run(keep, WritePriority.NOW)
         return state

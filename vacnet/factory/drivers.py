@@ -33,8 +33,8 @@ class Drivers:
         self, settings: Callable[[], Settings], name: str, fetcher: Fetcher, notify: Callable[[Notify], None]
     ) -> None:
         """Create the drivers from the current `settings`; `name` labels the factory's objects in engines."""
-        now = settings()
-        state = Path(now.state_directory)
+        initial = settings()
+        state = Path(initial.state_directory)
 
         def site() -> Site:
             metadata = settings().metadata
@@ -42,7 +42,7 @@ class Drivers:
 
         self._images = FetchedImages(fetcher, state / "images", notify)
         self._metadata = MetadataServer(site)
-        processors = now.factory.processors
+        processors = initial.factory.processors
         gpus = GpuAllocator()
 
         def docker(settings: DockerSettings, leftovers: frozenset[str] = frozenset()) -> DockerDriver:
@@ -52,21 +52,21 @@ class Drivers:
             given = self._images, self._metadata
             return LibvirtDriver(settings, state, name, *given, processors=processors, leftovers=leftovers)
 
-        containers, domains = docker(now.docker), libvirt(now.libvirt)
+        containers, domains = docker(initial.docker), libvirt(initial.libvirt)
         self.all: tuple[AnyDriver, ...] = (
-            ProcessDriver(now.process, state, name),
-            ApptainerDriver(now.apptainer, now.process, state, name, local_path, gpus=gpus),
+            ProcessDriver(initial.process, state, name),
+            ApptainerDriver(initial.apptainer, initial.process, state, name, local_path, gpus=gpus),
             containers,
             domains,
             # Machines may still run in engines that earlier settings named.
             *(
-                docker(replace(now.docker, socket=address), leftovers)
+                docker(replace(initial.docker, socket=address), leftovers)
                 for address, leftovers in machines_elsewhere(
                     state, containers.name, containers.address
                 ).items()
             ),
             *(
-                libvirt(replace(now.libvirt, uri=address), leftovers)
+                libvirt(replace(initial.libvirt, uri=address), leftovers)
                 for address, leftovers in machines_elsewhere(state, domains.name, domains.address).items()
             ),
         )
@@ -76,7 +76,6 @@ class Drivers:
         return {model: driver for driver in reversed(self.all) for model in driver.models}
 
     def use(self, settings: Settings) -> None:
-        """Apply new settings to all drivers."""
         for driver in self.all:
             driver.use(settings)
 

@@ -36,17 +36,11 @@ Tap = Callable[[Event, Sequence[Effect], float], None]
 class SansIo(Protocol):
     """The methods of an agent that the loop calls."""
 
-    def handle(self, event: Event, now: float) -> None:
-        """Handle an event."""
-        ...
+    def handle(self, event: Event, now: float) -> None: ...
 
-    def next_timer(self) -> float:
-        """Return when the agent wants to be woken."""
-        ...
+    def next_timer(self) -> float: ...
 
-    def effects(self) -> Sequence[Effect]:
-        """Return the effects since the last call."""
-        ...
+    def effects(self) -> Sequence[Effect]: ...
 
 
 class EventLoop:
@@ -58,7 +52,7 @@ class EventLoop:
         clock: Callable[[], float],
         handlers: Mapping[type[Effect], Handler],
         drain: Callable[[int], None],
-        broken_by_datagram: Callable[[Exception], None],
+        on_datagram_error: Callable[[Exception], None],
     ) -> None:
         """Carry out effects by `handlers`. `drain` reads up to a given number of datagrams and feeds them."""
         self.counters: Counter[str] = Counter()
@@ -70,7 +64,7 @@ class EventLoop:
         self._clock = clock
         self._handlers = handlers
         self._drain = drain
-        self._broken_by_datagram = broken_by_datagram
+        self._on_datagram_error = on_datagram_error
         self._events: deque[Event] = deque()
         self._effects: deque[Effect] = deque()
         self._busy = False
@@ -94,7 +88,6 @@ class EventLoop:
             self._arming = self._loop.call_soon(self._arm)
 
     def close(self) -> None:
-        """Stop the timers."""
         for handle in (self._timer, self._arming):
             if handle is not None:
                 handle.cancel()
@@ -121,7 +114,7 @@ class EventLoop:
         except Exception as error:  # noqa: BLE001 (a broken datagram must not end the daemon)
             if isinstance(event, DatagramReceived):
                 self.counters["datagrams_broke_the_agent"] += 1
-                self._broken_by_datagram(error)
+                self._on_datagram_error(error)
             else:
                 self._fail(error)
 
@@ -135,9 +128,9 @@ class EventLoop:
             awaited = self._handlers[type(effect)](effect)
             if awaited is not None:
                 self._barrier = asyncio.ensure_future(awaited)
-                self._barrier.add_done_callback(self._passed)
+                self._barrier.add_done_callback(self._barrier_done)
 
-    def _passed(self, barrier: asyncio.Future[None]) -> None:
+    def _barrier_done(self, barrier: asyncio.Future[None]) -> None:
         self._barrier = None
         if barrier.cancelled():
             return

@@ -69,7 +69,7 @@ from vacnet.problems import Problem
 from vacnet.quantities import plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
-from vacnet.view.notices import OTHER_VERSION, stranger_lines
+from vacnet.view.notices import OTHER_VERSION, wrong_key_warnings
 
 TRACEBACKS_MAX = 10
 """How many datagrams that crashed the agent are logged with a traceback. All of them are counted."""
@@ -203,10 +203,7 @@ class Factory:
             agent=lambda: self._agent,
             manager=self._manager,
             record=self._record,
-            warnings=lambda: (
-                *map(str, self._warnings.current()),
-                *stranger_lines(self._agent.gossip, boot_seconds()),
-            ),
+            warnings=self._all_warnings,
             counters=self._counters,
             feed=self._feed,
             started_at=self._started_at,
@@ -419,7 +416,7 @@ class Factory:
     def _needed_repositories(self) -> set[str]:
         return self._targets.repositories() | self._manager.repositories()
 
-    def _use_repositories(self, found: Mapping[str, str]) -> None:
+    def _use_repositories(self, found: Mapping[str, Problem | None]) -> None:
         self._host.set_repositories(found)
         self._warnings.replace("cvmfs", filter(None, found.values()))
 
@@ -470,6 +467,10 @@ class Factory:
         counted = f"{plural(machines, 'machine')} of {plural(targets, 'target')}"
         return "; ".join(filter(None, (self._restricted(), self._orders.drained(), counted)))
 
+    def _all_warnings(self) -> Iterable[str]:
+        wrong_keys = wrong_key_warnings(self._agent.gossip, boot_seconds(), brief=True)
+        return map(str, (*self._warnings.current(), *wrong_keys.values()))
+
     def _counters(self) -> dict[str, int]:
         return counters(self._agent.gossip.counters, self._endpoint, self._loop.counters)
 
@@ -479,7 +480,7 @@ class Factory:
             space=await answers.space(),
             machines=(await answers.machines(0)).machines,
             restricted=bool(self._restricted()),
-            record_trouble=bool(self._record.trouble),
+            record_trouble=bool(self._record.problem),
             problems=Counter(one.name for one in conditions(self._agent, self._warnings, boot_seconds())),
             gossip=self._agent.gossip.counters,
             kernel_dropped=self._endpoint.dropped_by_kernel(),

@@ -23,6 +23,8 @@ import structlog
 from structlog.typing import Processor, WrappedLogger
 
 from vacnet.agent.events import Notify
+from vacnet.config.model import FileProblem
+from vacnet.config.text import clean
 from vacnet.factory.health import faults
 from vacnet.factory.host import boot_seconds
 from vacnet.problems import Problem
@@ -53,7 +55,7 @@ def set_up(form: Form, stream: TextIO | None = None) -> None:
             faults.note,
             out.add_lost_count,
             structlog.processors.add_log_level,
-            *(_as_json() if form == "json" else _for_people(out)),
+            *(_as_json() if form == "json" else _as_text(out)),
         ],
         logger_factory=structlog.WriteLoggerFactory(cast("TextIO", out)),
         cache_logger_on_first_use=False,
@@ -78,7 +80,7 @@ class LogStream:
         self.isatty = out.isatty
         self.lost = 0
         """How many lines were dropped since the last one that was written."""
-        self._is_cut = False
+        self._is_line_open = False
         """Whether only a part of the last line was written."""
 
     def write(self, text: str) -> None:
@@ -105,7 +107,7 @@ class LogStream:
         except io.UnsupportedOperation:
             self._out.write(text)
             return
-        left = ("\n" * self._is_cut + text).encode(self._out.encoding, "backslashreplace")
+        left = ("\n" * self._is_line_open + text).encode(self._out.encoding, "backslashreplace")
         ready = select.poll()
         ready.register(file, select.POLLOUT)
         while left:
@@ -113,7 +115,7 @@ class LogStream:
             if not ready.poll(0 if self.lost else WAIT_SECONDS * 1000):
                 raise BlockingIOError
             left = left[os.write(file, left[: select.PIPE_BUF]) :]
-            self._is_cut = bool(left)
+            self._is_line_open = bool(left)
 
 
 def print_stderr(lines: Iterable[str]) -> None:
@@ -122,7 +124,6 @@ def print_stderr(lines: Iterable[str]) -> None:
 
 
 def log_event(name: str, fields: Mapping[str, object], *, warning: bool = False) -> None:
-    """Log one event with its fields."""
     logger = structlog.get_logger()
     write = logger.warning if warning else logger.info
     write(name, **{_RENAMED_FIELDS.get(key, key): value for key, value in fields.items()})
@@ -133,7 +134,7 @@ def log_failure(name: str, error: BaseException) -> None:
     structlog.get_logger().error(name, error=repr(error), exc_info=error)
 
 
-def _for_people(out: LogStream) -> list[Processor]:
+def _as_text(out: LogStream) -> list[Processor]:
     return [
         structlog.processors.TimeStamper(fmt="%Y-%m-%d %H:%M:%S", utc=False),
         structlog.dev.ConsoleRenderer(
@@ -185,6 +186,14 @@ CALM: Mapping[str, tuple[str, str]] = MappingProxyType(
 """Topics that are shown but are not problems, with the events for their beginning and their end."""
 
 
+def flatten(problem: Problem) -> Problem:
+    """Move the place and key of a `FileProblem` into its text, because the control API has no such fields."""
+    if not isinstance(problem, FileProblem):
+        return problem
+    located = FileProblem(problem.code, problem.text, place=problem.place, key=problem.key)
+    return Problem(problem.code, str(located), clean(problem.remedy))
+
+
 class Warnings:
     """The current warnings by topic (`settings`, `peers`, `keys`, `pipes` ...)."""
 
@@ -198,7 +207,7 @@ class Warnings:
         """Replace all warnings of a topic."""
         began, ended = CALM.get(topic, (f"{topic}.bad", f"{topic}.good"))
         before = self._topics.pop(topic, ())
-        given = (Problem(topic, one) if isinstance(one, str) else one for one in problems)
+        given = (Problem(topic, one) if isinstance(one, str) else flatten(one) for one in problems)
         now = tuple(dict.fromkeys(given))[:WARNINGS_MAX]
         for problem in now:
             if problem not in before:

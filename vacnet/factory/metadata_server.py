@@ -153,7 +153,6 @@ class MetadataServer:
         return seed_disk(MachineMetadata(client, self._site, self._base(client)))
 
     async def remove_client(self, machine_id: str) -> None:
-        """Stop answering a machine."""
         self._forget(machine_id)
         self._kept.drop(machine_id)
         port = self._own_ports.pop(machine_id, None)
@@ -161,7 +160,6 @@ class MetadataServer:
             port.listening.close()
 
     async def close(self) -> None:
-        """Close all ports and connections."""
         for port in (*self._shared_ports.values(), *self._own_ports.values()):
             port.listening.close()
         await self._web.shutdown(timeout=0.2)

@@ -1,10 +1,10 @@
-"""The metrics of a factory: each with its name, what it means and how it is read.
+"""The metrics of a factory: for each one its name, its description and how it is read.
 
-Names follow Prometheus' conventions: base units, `_total` for what only grows. What is of the whole space
-begins with `vacnet_space_`, and every factory reports it: take one, or `max`, never the sum. No label has a
-value for each factory or machine, only for each target (256 at most) and words of the code, so sixty
-factories make sixty times a few hundred series and not the square of it. `vacnet_build_info` alone names the
-factory, for joins.
+Names follow the conventions of Prometheus: base units, and `_total` for counters. Metrics about the whole
+space begin with `vacnet_space_`. Every factory reports them, so use one factory's value or `max`, never the
+sum. No label has a value per factory or machine, only per target (256 at most) or from a fixed list, so the
+number of series grows with the number of factories and not with its square. Only `vacnet_build_info` names
+the factory, for joins.
 """
 
 from __future__ import annotations
@@ -35,37 +35,36 @@ from vacnet.record.rows import Count, RecordError
 from vacnet.view.types import FactoryState, MachineState
 
 GONE_SECONDS = 3600.0
-"""For so long after its last machine the counts of a target that is no longer offered are reported."""
+"""How long the counts of a target that is no longer offered are reported after its last machine."""
 MACHINE_STATES = (State.CREATED, State.STARTING, State.RUNNING, State.STOPPING)
 TARGET_STATES = (*map(str, WindowState), "held", "no share")
 FACTORY_STATES = ("live", "silent", "departed", "unknown")
 
 
 class Scrape(msgspec.Struct, frozen=True, kw_only=True):
-    """A factory at one moment: all that its metrics are read from."""
+    """The state of a factory, from which all metrics are read."""
 
     space: SpaceState
     machines: Sequence[MachineState]
-    """Of this factory, unfinished."""
+    """This factory's machines that have not ended."""
     restricted: bool
-    """Nothing may start: the settings or keys are bad."""
+    """Whether bad settings or keys prevent machines from starting."""
     record_trouble: bool
     problems: Counter[str]
-    """By the name of the condition, as `vacnet health` has them."""
+    """How many there are of each condition of `vacnet health`."""
     gossip: security.Counters
     kernel_dropped: int
     receive_buffer_bytes: int
     broken_datagrams: int
     udp_errors: int
     counts: Sequence[Count] | None
-    """Of the record; None: it could not be read since the start."""
+    """From the record, or None if it could not be read since the start."""
     events: Counter[str]
-    """Events of the log since the start, by name."""
+    """How often each event was logged since the start."""
     decisions: Histogram
 
     @property
     def itself(self) -> FactoryState:
-        """Return this factory."""
         return next(factory for factory in self.space.factories if factory.itself)
 
     @property
@@ -75,7 +74,7 @@ class Scrape(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def counted_targets(self) -> list[str]:
-        """Return these targets, and those that had machines until just now."""
+        """Return `targets`, and those that had machines recently."""
         since = self.space.time - GONE_SECONDS
         return sorted(
             {count.target for count in self.counts or () if count.last_wall > since}.union(self.targets)
@@ -88,38 +87,37 @@ Samples = Iterable[tuple[tuple[str, ...], float]]
 """Numbers, each with the values of its labels."""
 
 
-class Row(msgspec.Struct, frozen=True):
+class MetricSpec(msgspec.Struct, frozen=True):
     """One metric."""
 
     name: str
-    words: str
+    description: str
     read: Callable[[Scrape], Samples]
     labels: tuple[str, ...] = ()
 
     @property
     def kind(self) -> str:
-        """Return its type."""
         return "counter" if self.name.endswith("_total") else "gauge"
 
 
-def _single(name: str, words: str, attribute: str) -> Row:
-    """Return a metric that is one number of a `Scrape`."""
+def _single(name: str, description: str, attribute: str) -> MetricSpec:
+    """Return a metric that is one attribute of a `Scrape`."""
     value = attrgetter(attribute)
-    return Row(name, words, lambda scrape: [((), float(value(scrape)))])
+    return MetricSpec(name, description, lambda scrape: [((), float(value(scrape)))])
 
 
-def _of_target(name: str, words: str, attribute: str) -> Row:
-    """Return a metric that is a number of each `TargetState`."""
+def _per_target(name: str, description: str, attribute: str) -> MetricSpec:
+    """Return a metric that is one attribute of each `TargetState`."""
     value = attrgetter(attribute)
 
     def read(scrape: Scrape) -> Samples:
         return [((target.name,), float(value(target))) for target in scrape.space.targets]
 
-    return Row(name, words, read, ("target",))
+    return MetricSpec(name, description, read, ("target",))
 
 
-def _counted(name: str, words: str, what: str, outcomes: Sequence[str] = ()) -> Row:
-    """Return a count of the record by target, and by outcome if there are any."""
+def _from_record(name: str, description: str, what: str, outcomes: Sequence[str] = ()) -> MetricSpec:
+    """Return a counter from the record, by target, and by outcome if `outcomes` are given."""
 
     def read(scrape: Scrape) -> Samples:
         if scrape.counts is None:
@@ -129,7 +127,7 @@ def _counted(name: str, words: str, what: str, outcomes: Sequence[str] = ()) -> 
             for outcome in outcomes or ("",):
                 yield (target, outcome) if outcomes else (target,), found.get((target, outcome), 0)
 
-    return Row(name, words, read, ("target", "outcome") if outcomes else ("target",))
+    return MetricSpec(name, description, read, ("target", "outcome") if outcomes else ("target",))
 
 
 def _build(scrape: Scrape) -> Samples:
@@ -180,15 +178,17 @@ def _target_states(scrape: Scrape) -> Samples:
 
 # --- the table ------------------------------------------------------------------------------------------
 
-ROWS: tuple[Row, ...] = (
-    Row("vacnet_build_info", "Always 1: read its labels.", _build, ("version", "python", "factory", "space")),
+ROWS: tuple[MetricSpec, ...] = (
+    MetricSpec(
+        "vacnet_build_info", "Always 1: read its labels.", _build, ("version", "python", "factory", "space")
+    ),
     # --- this factory
     _single(
         "vacnet_restricted",
         "1 while problems with the settings or keys prevent new machines from starting.",
         "restricted",
     ),
-    Row(
+    MetricSpec(
         "vacnet_flag",
         "1 for each flag that is set: draining, isolated (no contact with other factories), settling "
         "(waiting to hear from other factories), suspect (machines fail or find no work on this host, but "
@@ -198,7 +198,7 @@ ROWS: tuple[Row, ...] = (
         _flags,
         ("flag",),
     ),
-    Row(
+    MetricSpec(
         "vacnet_deadline_timestamp_seconds",
         "Unix time by which all of this factory's machines must end; absent if there is no deadline.",
         _deadline,
@@ -207,29 +207,31 @@ ROWS: tuple[Row, ...] = (
         "vacnet_processors", "Processors that this factory's machines may use.", "itself.processors_total"
     ),
     _single("vacnet_processors_free", "This factory's free processors.", "itself.processors_free"),
-    Row(
+    MetricSpec(
         "vacnet_processors_used",
         "Processors in use by this factory's machines.",
         _processors_used,
         ("target",),
     ),
-    Row("vacnet_machines", "This factory's machines that have not ended.", _machines, ("target", "state")),
-    _counted("vacnet_machines_started_total", "Machines started.", STARTED),
-    _counted(
+    MetricSpec(
+        "vacnet_machines", "This factory's machines that have not ended.", _machines, ("target", "state")
+    ),
+    _from_record("vacnet_machines_started_total", "Machines started.", STARTED),
+    _from_record(
         "vacnet_machines_ended_total", "Machines that ended, by outcome.", COUNTED_AS_ENDED, tuple(Kind)
     ),
-    _counted(
+    _from_record(
         "vacnet_machines_not_made_total",
         "Machines not created because something was unavailable, such as an image or Docker.",
         NOT_MADE,
     ),
-    Row(
+    MetricSpec(
         "vacnet_problems",
         "This factory's current problems, by condition of `vacnet health`.",
         lambda scrape: [((name,), float(scrape.problems[name])) for name in CONDITIONS],
         ("about",),
     ),
-    Row(
+    MetricSpec(
         "vacnet_reload_failures_total",
         "Problems that have appeared since the factory started, by topic.",
         lambda scrape: [((topic,), float(scrape.events[f"{topic}.bad"])) for topic in TOPICS],
@@ -240,7 +242,7 @@ ROWS: tuple[Row, ...] = (
         "1 while the record (vacnet.db) cannot be written, for example because the disk is full.",
         "record_trouble",
     ),
-    Row(
+    MetricSpec(
         "vacnet_loop_stalls_total",
         "Number of times the factory stalled for more than 2 s.",
         lambda scrape: [((), float(scrape.events["loop.stalled"]))],
@@ -256,7 +258,7 @@ ROWS: tuple[Row, ...] = (
     _single(
         "vacnet_gossip_received_bytes_total", "Gossip bytes received, valid or not.", "gossip.bytes_received"
     ),
-    Row(
+    MetricSpec(
         "vacnet_gossip_rejected_datagrams_total",
         "Gossip datagrams refused, by reason.",
         lambda scrape: [((why.value,), float(scrape.gossip.rejects[why])) for why in security.Reject],
@@ -286,81 +288,80 @@ ROWS: tuple[Row, ...] = (
         "receive_buffer_bytes",
     ),
     # --- the space as this factory sees it
-    Row("vacnet_space_factories", "Factories in the space.", _factories, ("state",)),
+    MetricSpec("vacnet_space_factories", "Factories in the space.", _factories, ("state",)),
     _single(
         "vacnet_space_rule_version",
         "Version of the space's scheduling rules; 0 if unknown.",
         "space.rule_version",
     ),
-    Row(
+    MetricSpec(
         "vacnet_space_machines",
         "The target's machines across the space.",
         _space_machines,
         ("target", "state"),
     ),
-    _of_target(
+    _per_target(
         "vacnet_space_processors",
         "Processors in use by the target's machines across the space.",
         "processors",
     ),
-    _of_target(
+    _per_target(
         "vacnet_space_share_ratio",
         "The fraction of the space's processors that target_share gives the target, 0 to 1.",
         "share",
     ),
-    _of_target("vacnet_space_got_ratio", "The target's fraction of the processors in use, 0 to 1.", "got"),
-    Row(
+    _per_target("vacnet_space_got_ratio", "The target's fraction of the processors in use, 0 to 1.", "got"),
+    MetricSpec(
         "vacnet_space_target_state",
         "1 for the target's current state, 0 for all others.",
         _target_states,
         ("target", "state"),
     ),
-    _of_target(
+    _per_target(
         "vacnet_space_window_number",
         "The target's window number; a new window opens when too many machines find no work or fail.",
         "window_number",
     ),
-    _of_target(
+    _per_target(
         "vacnet_space_window_length_seconds", "Length of the target's back-off.", "window_length_seconds"
     ),
-    _of_target(
+    _per_target(
         "vacnet_space_back_off_left_seconds", "Time left in the target's back-off.", "back_off_left_seconds"
     ),
-    _of_target(
+    _per_target(
         "vacnet_space_window_streak",
         "Back-offs in a row with no work found between them; each is twice as long as the one before, up to "
         "backoff_max_seconds.",
         "streak",
     ),
-    _of_target(
+    _per_target(
         "vacnet_space_failing",
         "1 while the target's machines go on failing wherever they are tried, so nothing gets done for it.",
         "failing",
     ),
-    _of_target("vacnet_space_window_proofs", "Machines in the target's window that found work.", "proofs"),
-    _of_target(
+    _per_target("vacnet_space_window_proofs", "Machines in the target's window that found work.", "proofs"),
+    _per_target(
         "vacnet_space_window_noworks", "Machines in the target's window that found no work.", "noworks"
     ),
-    _of_target(
+    _per_target(
         "vacnet_space_tickets_available", "Tickets in the target's window, taken or not.", "tickets_available"
     ),
-    _of_target("vacnet_space_tickets_taken", "Tickets taken.", "tickets_taken"),
+    _per_target("vacnet_space_tickets_taken", "Tickets taken.", "tickets_taken"),
 )
 
-# --- counted beside the agent ---------------------------------------------------------------------------
+# --- counted outside the agent --------------------------------------------------------------------------
 
 DECISIONS = "vacnet_decision_seconds"
-"""A histogram: with `_bucket`, `_count` and `_sum`."""
-DECISION_WORDS = "Time from an event to the resulting decision."
+"""A histogram, with `_bucket`, `_count` and `_sum`."""
+DECISION_DESCRIPTION = "Time from an event to the resulting decision."
 DECISION_BOUNDS = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0)
-"""A decision takes a millisecond in a small space; beyond two seconds a factory calls it a stall."""
+"""A decision takes a millisecond in a small space; more than two seconds count as a stall."""
 COUNTS_SECONDS = 1.0
-"""A record answers after the commit that is under way: milliseconds, and tenths on a slow disk."""
+"""The record answers after its current commit, which takes tenths of a second on a slow disk."""
 
 
 def decision_histogram() -> Histogram:
-    """Return an empty histogram of how long decisions take."""
-    return Histogram(DECISIONS, DECISION_WORDS, buckets=DECISION_BOUNDS, registry=None)
+    return Histogram(DECISIONS, DECISION_DESCRIPTION, buckets=DECISION_BOUNDS, registry=None)
 
 
 def counters(gossip: security.Counters, endpoint: Endpoint, loop: Mapping[str, int]) -> dict[str, int]:
@@ -378,17 +379,15 @@ def counters(gossip: security.Counters, endpoint: Endpoint, loop: Mapping[str, i
 
 
 class TimedAgent:
-    """An agent whose decisions are timed."""
+    """Wraps an agent and measures how long its decisions take."""
 
     def __init__(self, agent: Agent, decisions: Histogram) -> None:
-        """Report to `decisions`."""
         self._agent = agent
         self._decisions = decisions
         self.next_timer = agent.next_timer
         self.effects = agent.effects
 
     def handle(self, event: Event, now: float) -> None:
-        """Have the agent take an event."""
         before, began = self._agent.decision, time.perf_counter()
         self._agent.handle(event, now)
         if self._agent.decision is not before:
@@ -396,19 +395,18 @@ class TimedAgent:
 
 
 class RecordCounts:
-    """The counts of the record as they were last read: a disk that hangs holds up no scrape.
+    """Caches the counts from the record, so that a hanging disk does not block a scrape.
 
-    Counts that were never read are left out and not reported as 0, for a counter must not go back.
+    Counts that were never read are left out rather than reported as 0, because a counter must not decrease.
     """
 
     def __init__(self, read: Callable[[], Awaitable[Sequence[Count]]]) -> None:
-        """Ask the record by `read`, once at a time."""
         self._read = read
         self._last: Sequence[Count] | None = None
         self._reading: asyncio.Task[None] | None = None
 
     async def latest(self) -> Sequence[Count] | None:
-        """Return the counts; None: they were never read."""
+        """Return the counts, or None if they were never read. Only one read runs at a time."""
         if self._reading is None or self._reading.done():
             self._reading = asyncio.create_task(self._refresh())
         await asyncio.wait((self._reading,), timeout=COUNTS_SECONDS)

@@ -47,7 +47,7 @@ class FactoryCollector(Collector):
     def collect(self) -> Iterator[Metric]:
         for row in ROWS:
             family = (CounterMetricFamily if row.kind == "counter" else GaugeMetricFamily)(
-                row.name, row.words, labels=row.labels
+                row.name, row.description, labels=row.labels
             )
             for labels, value in row.read(self._scrape):
                 family.add_metric(labels, value)

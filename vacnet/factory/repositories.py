@@ -16,8 +16,9 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 
 from vacnet.drivers.host import CVMFS, explain_repository_error
+from vacnet.problems import Problem
 
-LOOK_SECONDS = 15.0
+CHECK_SECONDS = 15.0
 ANSWER_SECONDS = 40.0
 """How long to wait for an answer. The first one may take long, because the repository must be mounted."""
 FAILED_SECONDS = 60.0
@@ -28,7 +29,7 @@ POLL_SECONDS = 1.0
 REPOSITORIES_MAX = 64
 """How many repositories are checked, each by a process of 3 MB. Others count as good."""
 
-LOOK = """
+CHILD_PROGRAM = """
 import errno, os, sys, time
 while True:
     try:
@@ -58,43 +59,42 @@ class Repositories:
     """Keeps repositories mounted, and reports their state."""
 
     def __init__(
-        self, needed: Callable[[], Collection[str]], tell: Callable[[Mapping[str, str]], None]
+        self, needed: Callable[[], Collection[str]], report: Callable[[Mapping[str, Problem | None]], None]
     ) -> None:
-        """Keep all `needed()` repositories mounted. `tell` gets why each is unreadable, if it is."""
+        """Keep all `needed()` repositories mounted. `report` gets the checked ones, each with its problem."""
         self._find_needed = needed
-        self._tell = tell
+        self._report = report
         self._needed: frozenset[str] = frozenset()
-        self._held: set[str] = set()
-        self._found: dict[str, str] = {}
+        self._watched: set[str] = set()
+        self._found: dict[str, Problem | None] = {}
 
     async def run(self) -> None:
-        """Keep the needed repositories mounted, and report, for ever."""
         async with asyncio.TaskGroup() as tasks:
             while True:
                 needed = sorted(self._find_needed())
                 self._needed = frozenset(needed[:REPOSITORIES_MAX])
-                room = REPOSITORIES_MAX - len(self._held)  # children that hang count, whoever needs them now
-                for name in sorted(self._needed - self._held)[:room]:
-                    self._held.add(name)
-                    tasks.create_task(self._hold(name))
-                found = self._found | dict.fromkeys(needed[REPOSITORIES_MAX:], "")
-                self._tell({name: found[name] for name in needed if name in found})
+                room = REPOSITORIES_MAX - len(self._watched)  # hanging children count even if not needed
+                for name in sorted(self._needed - self._watched)[:room]:
+                    self._watched.add(name)
+                    tasks.create_task(self._watch(name))
+                found = self._found | dict.fromkeys(needed[REPOSITORIES_MAX:])
+                self._report({name: found[name] for name in needed if name in found})
                 await asyncio.sleep(POLL_SECONDS)
 
-    async def _hold(self, name: str) -> None:
+    async def _watch(self, name: str) -> None:
         """Run one child after another for a repository, until it is no longer needed."""
         while name in self._needed:
             with suppress(OSError):  # the host cannot start a process at the moment
                 await self._follow_child(name)
             await asyncio.sleep(POLL_SECONDS)
-        self._held.discard(name)
+        self._watched.discard(name)
         self._found.pop(name, None)
 
     async def _follow_child(self, name: str) -> None:
         """Start a child and read its answers until it has ended."""
         path = CVMFS / name
-        words = (sys.executable, "-ISc", LOOK, str(path), str(LOOK_SECONDS), str(FAILED_SECONDS))
-        child = await asyncio.create_subprocess_exec(*words, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL)
+        command = (sys.executable, "-ISc", CHILD_PROGRAM, str(path), str(CHECK_SECONDS), str(FAILED_SECONDS))
+        child = await asyncio.create_subprocess_exec(*command, stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL)
         answers = child.stdout or asyncio.StreamReader()
         try:
             while name in self._needed:
@@ -102,13 +102,13 @@ class Repositories:
                     answer = await answers.readline()
                 if not answer:
                     break
-                problem = explain_repository_error(path, int(answer))
-                self._found[name] = f"{problem.text}; {problem.remedy}" if problem else ""
+                self._found[name] = explain_repository_error(path, int(answer))
         except TimeoutError:
-            self._found[name] = (
-                f"{path} has not responded for {ANSWER_SECONDS:g} s; check that this host can reach its "
-                "CernVM-FS proxies; if it can, kill this repository's cvmfs2 process and run `umount -l "
-                f"{path}`"
+            self._found[name] = Problem(
+                "cvmfs.hung",
+                f"{path} has not responded for {ANSWER_SECONDS:g} s",
+                "check that this host can reach its CernVM-FS proxies; if it can, kill this repository's "
+                f"cvmfs2 process and run `umount -l {path}`",
             )
         finally:
             with suppress(ProcessLookupError):

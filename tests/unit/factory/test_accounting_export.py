@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from tests import wording
 from tests.unit.record.record_samples import Clocks, finish, machine
 from vacnet.accounting import spool as spool_files
 from vacnet.config.sections import AccountingFormat, AccountingSettings, FactorySettings
@@ -40,7 +41,7 @@ async def end(record, *numbers, **columns):
 
 
 async def export(record, settings):
-    """Look once, and return what is wrong."""
+    """Export once, and return the problems."""
     wrong, told = [], asyncio.Event()
 
     def warn(lines):
@@ -126,9 +127,9 @@ async def test_a_sender_that_took_the_file_gets_it_once(record, settings, tmp_pa
 async def test_a_directory_that_cannot_be_written_to_is_told_with_the_remedy(record, settings, tmp_path):
     await end(record, 1)
     (tmp_path / "spool").write_text("a file")
-    (words,) = await export(record, settings)
-    assert words.startswith(f"[accounting] spool {tmp_path / 'spool'} cannot be written to (")
-    assert "nothing is lost" in words
+    (problem,) = await export(record, settings)
+    assert problem.code == "accounting.spool-unwritable"
+    wording.check(problem)
     (tmp_path / "spool").unlink()
     assert await export(record, settings) == []
     assert sent(tmp_path / "spool") == [[1]]
@@ -145,8 +146,7 @@ async def test_machines_of_before_the_benchmark_was_set_get_it(record, settings,
 async def test_a_spool_without_a_benchmark_is_told(record, settings, tmp_path):
     settings.factory = replace(settings.factory, benchmark_name="", benchmark_per_processor=0.0)
     await end(record, 1)
-    (words,) = await export(record, settings)
-    assert "set it in [factory]" in words
+    assert await export(record, settings) == [spool_files.check_benchmark(settings)]
     assert sent(tmp_path / "spool") == [[1]]
 
 

@@ -14,7 +14,6 @@ from vacnet.console.health import TROUBLES
 from vacnet.decide.host_failures import Suspicion
 from vacnet.factory.api import answers
 from vacnet.factory.api.answers import CONDITIONS, conditions, numbers
-from vacnet.factory.host import NO_RUNTIME
 from vacnet.factory.logs import Warnings
 from vacnet.view.types import FactoryState
 
@@ -32,7 +31,7 @@ def _agent(facts, suspicions=None):
 
 
 def _warned(**lines):
-    warned = Warnings(lambda _event: None, lambda: NOW)
+    warned = Warnings(lambda _event: None)
     for topic, line in lines.items():
         warned.replace(topic, (line,))
     return warned
@@ -47,7 +46,7 @@ def test_a_well_factory_has_none():
 
 
 def test_vetoes_topics_and_engines_are_told_by_name():
-    away = MappingProxyType({Model.PROCESS: "no bubblewrap", Model.VM: f"{NO_RUNTIME} for it"})
+    away = MappingProxyType({Model.PROCESS: "no bubblewrap"})
     agent = _agent(HostFacts(draining="draining: new DIMMs", engines_away=away))
     told = _told(agent, _warned(settings="line 3 is wrong", override="o is in force"))
     assert told == {

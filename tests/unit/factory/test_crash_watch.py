@@ -1,11 +1,19 @@
 """A host that crashes again and again says so and waits; planned reboots and single crashes cost nothing."""
 
+import re
 from types import SimpleNamespace
 
 import pytest
 
+from tests import wording
 from tests.unit.record.record_samples import Clocks
-from vacnet.factory.health.crashes import CALM_SECONDS, NOTE, SOUND_SECONDS, WAIT_SECONDS, CrashWatch
+from vacnet.factory.health.crashes import (
+    FACTORY_STABLE_SECONDS,
+    HOST_STABLE_SECONDS,
+    NOTE,
+    WAIT_SECONDS,
+    CrashWatch,
+)
 from vacnet.factory.logs import Warnings
 
 
@@ -25,12 +33,11 @@ class Host:
         warnings = Warnings(self.events.append)
         watch = CrashWatch(record, SimpleNamespace(set_crashes=self._wait), warnings)
         await watch.begin(f"boot {self.boots}", 20.0)
-        self.waited_first = bool(self.waits)
-        watch.look(20.0 + up)
+        watch.update(20.0 + up)
         if stops:
             watch.end()
         await record.close()
-        return warnings.of("crashes")
+        return warnings.about("crashes")
 
     def _wait(self, why):
         self.waits = why
@@ -44,10 +51,10 @@ def host(tmp_path):
 async def test_a_third_crash_in_a_row_is_told_and_the_host_waits_for_an_hour(host):
     told = [bool(await host.boot(up=600.0, stops=False)) for _ in range(4)]
     assert told == [False, False, False, True]
-    assert "no machines will start" in host.waits
+    assert host.waits.code == "host.crashes"
     assert host.events[-1].name == "crashes.bad"
-    assert "4 times" in (await host.boot(up=WAIT_SECONDS, stops=False))[0]
-    assert host.waits
+    (problem,) = await host.boot(up=WAIT_SECONDS, stops=False)
+    wording.check([problem, host.waits], hide=re.findall(r"\d{4}-\d\d-\d\d \d\d:\d\d", str(host.waits)))
     await host.run(up=2 * WAIT_SECONDS, stops=False)  # killed and started again
     assert not host.waits
 
@@ -63,16 +70,16 @@ async def test_six_hours_without_a_crash_or_a_restart_of_the_factory_end_it(host
     assert await host.run(up=600.0, stops=False) == ()
     for _ in range(3):
         await host.boot(up=600.0, stops=False)
-    assert await host.run(up=CALM_SECONDS, stops=False) == ()
+    assert await host.run(up=HOST_STABLE_SECONDS, stops=False) == ()
     assert await host.boot(up=600.0, stops=False) == ()
 
 
 async def test_a_factory_that_is_killed_again_and_again_says_so_until_it_has_run_for_an_hour(host):
     told = [bool(await host.run(up=60.0, stops=False)) for _ in range(6)]
     assert told == [False] * 5 + [True]
-    assert "ended unexpectedly" in host.events[-1].fields["why"]
+    wording.check(host.events[-1].fields["why"])
     assert not host.waits
-    assert await host.run(up=SOUND_SECONDS, stops=False) == ()
+    assert await host.run(up=FACTORY_STABLE_SECONDS, stops=False) == ()
     assert await host.run(up=60.0, stops=False) == ()
 
 
@@ -91,9 +98,9 @@ async def test_the_note_is_written_each_time_so_that_a_sick_disk_is_noticed(tmp_
     watch = CrashWatch(record, SimpleNamespace(set_crashes=str), Warnings(lambda _event: None))
     await watch.begin("boot 1", 20.0)
     record.keep_text(NOTE, "")
-    watch.look(50.0)
+    watch.update(50.0)
     assert await record.text(NOTE)
     watch.end()
-    watch.look(80.0)
+    watch.update(80.0)
     assert await record.text(NOTE) == "", "a factory that stops has not crashed"
     await record.close()

@@ -4,6 +4,7 @@ import io
 
 import pytest
 
+from tests import wording
 from vacnet.factory import logs
 from vacnet.factory.health import faults
 
@@ -24,35 +25,27 @@ def _fail(name, **fields):
     )
 
 
-@pytest.mark.parametrize(
-    ("name", "fields", "words"),
-    [
-        ("engine.round-failed", {"doing": "measure"}, "could not measure: OSError: no"),
-        ("keeper.round-failed", {}, "could not be checked: OSError: no"),
-        ("machine.broken", {}, "machine 1_atlas_00"),
-        ("machine.unread", {"why": "no labels"}, "no labels"),
-        ("metadata.failed", {}, "OSError: no"),
-        ("metadata.site-unreadable", {"file": "/k", "why": "gone"}, "/k: gone"),
-    ],
-)
-def test_a_fault_is_told_until_it_has_been_over_for_a_while(clock, name, fields, words):
+@pytest.mark.parametrize("name", [name for name, kind in faults.KINDS.items() if not kind.delay_seconds])
+def test_a_fault_is_shown_until_it_has_been_over_for_a_while(clock, name):
+    fields = {"doing": "measure", "why": "no labels", "file": "/k"}
     _fail(name, **fields)
-    assert words in faults.recent(clock[0])[0]
+    (problem,) = faults.recent(clock[0])
+    assert problem.code == name
+    wording.check(problem)
     clock[0] += 600.0
     _fail(name, **fields)
     assert len(faults.recent(clock[0] + 600.0)) == 1
     assert faults.recent(clock[0] + faults.SHOWN_SECONDS) == []
 
 
-@pytest.mark.parametrize(
-    ("name", "words"), [("machine.step-failed", "the step engine.forget"), ("loop.stalled", "stands still")]
-)
-def test_what_may_happen_once_is_told_if_it_goes_on(clock, name, words):
+@pytest.mark.parametrize("name", ["machine.step-failed", "loop.stalled"])
+def test_what_may_happen_once_is_shown_if_it_goes_on(clock, name):
     _fail(name, step="engine.forget", seconds=3.0)
     assert faults.recent(clock[0]) == []
     clock[0] += 600.0
     _fail(name, step="engine.forget", seconds=4.0)
-    assert words in faults.recent(clock[0])[0]
+    (problem,) = faults.recent(clock[0])
+    wording.check(problem)
 
 
 def test_what_is_no_fault_is_not_kept_and_a_flood_is_bounded(clock):

@@ -2,14 +2,15 @@
 
 import asyncio
 import os
-from typing import cast
 
 import pytest
 
+from tests import wording
+from tests.builders import make_settings
 from vacnet.config.model import Model
 from vacnet.factory import host as host_module
+from vacnet.factory.drivers import Drivers
 from vacnet.factory.host import HostMonitor
-from vacnet.machines.driver import Driver
 
 
 class Engine:
@@ -38,9 +39,7 @@ def engine():
 
 @pytest.fixture
 def host(tmp_path, told, engine):
-    runtimes = {Model.PROCESS: cast("Driver", engine), Model.APPTAINER: cast("Driver", engine)}
-    models = {Model.PROCESS, Model.APPTAINER, Model.VM}
-    return HostMonitor(tmp_path, runtimes, lambda: models, told.append)
+    return HostMonitor(tmp_path, dict.fromkeys(Model, engine), lambda: {Model.PROCESS, Model.VM}, told.append)
 
 
 def test_load_memory_and_disk_are_those_of_this_host(host, told):
@@ -53,20 +52,20 @@ def test_load_memory_and_disk_are_those_of_this_host(host, told):
     assert 1 << 20 < told[0].disk_free_bytes < 1 << 62
 
 
-def test_a_model_that_nothing_makes_is_known_before_any_engine_is_asked(host, told, engine):
-    host.measure()
-    assert set(told[-1].engines_away) == {Model.VM}
-    assert engine.asked == 0
+async def test_every_model_has_a_driver(tmp_path):
+    settings = make_settings(state_directory=str(tmp_path))
+    drivers = Drivers(lambda: settings, "f", None, None)
+    assert set(drivers.by_model()) == set(Model)
+    await drivers.close()
 
 
-async def test_an_engine_away_and_a_model_nothing_makes_are_told_in_words(host, told, engine):
-    engine.words = "the socket is gone"
+async def test_the_models_of_an_engine_are_away_while_it_is(host, told, engine):
+    engine.words = "gone"
     await host.probe()
-    assert told[-1].engines_away[Model.PROCESS] == "the socket is gone"
-    assert "does not support machine_model vm" in told[-1].engines_away[Model.VM]
+    assert told[-1].engines_away == {Model.PROCESS: "gone", Model.VM: "gone"}
     engine.words = ""
     await host.probe()
-    assert set(told[-1].engines_away) == {Model.VM}
+    assert not told[-1].engines_away
 
 
 async def test_one_engine_of_two_models_is_asked_once(host, engine):
@@ -75,11 +74,10 @@ async def test_one_engine_of_two_models_is_asked_once(host, engine):
 
 
 async def test_an_engine_that_does_not_answer_is_away(host, told, engine, monkeypatch):
-    monkeypatch.setattr(host_module, "PROBE_PATIENCE_SECONDS", 0.01)
-    monkeypatch.setattr(engine, "probe", _never())
+    monkeypatch.setattr(host_module, "PROBE_TIMEOUT_SECONDS", 0.01)
+    monkeypatch.setattr(engine, "probe", asyncio.Event().wait)
     await host.probe()
-    words = told[-1].engines_away[Model.PROCESS]
-    assert "could not tell within 0.01 s whether toy engine machines can start" in words
+    wording.check(told[-1].engines_away[Model.PROCESS])
 
 
 async def test_an_engine_that_fails_in_a_way_nobody_thought_of_is_away_and_others_are_not(
@@ -87,15 +85,13 @@ async def test_an_engine_that_fails_in_a_way_nobody_thought_of_is_away_and_other
 ):
     monkeypatch.setattr(engine, "probe", [].pop)
     await host.probe()
-    words = told[-1].engines_away[Model.PROCESS]
-    assert "finding out whether toy engine machines can start (IndexError: " in words
+    wording.check(told[-1].engines_away[Model.PROCESS])
 
 
 def test_a_disk_that_cannot_be_asked_is_not_said_to_be_full(told, tmp_path):
     HostMonitor(tmp_path / "gone", {}, set, told.append).measure()
     assert (told[0].disk_free_bytes, told[0].memory_free_bytes > 0) == (0, True)
-    why = f"the state directory {tmp_path}/gone is not available (No such file or directory)"
-    assert told[0].disk_unusable == f"{why}; check this path and the host's disk"
+    wording.check(told[0].disk_unusable)
 
 
 @pytest.mark.parametrize(
@@ -120,11 +116,3 @@ def test_what_changes_is_told_at_once_and_what_does_not_is_not(host, told):
         ("new DIMMs", {}),
         ("new DIMMs", {"t": "bad image"}),
     ]
-
-
-def _never():
-    async def probe():
-        await asyncio.Event().wait()
-        return ""
-
-    return probe

@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 import psutil
 import pytest
 
+from tests import wording
 from vacnet.factory import repositories
 from vacnet.factory.repositories import Repositories
 
@@ -17,7 +18,7 @@ NAME = "a.example.org"
 @pytest.fixture
 def tree(tmp_path, monkeypatch):
     monkeypatch.setattr(repositories, "CVMFS", tmp_path)
-    monkeypatch.setattr(repositories, "LOOK_SECONDS", 0.05)
+    monkeypatch.setattr(repositories, "CHECK_SECONDS", 0.05)
     monkeypatch.setattr(repositories, "POLL_SECONDS", 0.05)
     monkeypatch.setattr(repositories, "END_SECONDS", 60.0)
     (tmp_path / NAME / "software").mkdir(parents=True)
@@ -25,20 +26,24 @@ def tree(tmp_path, monkeypatch):
 
 
 class Watched:
-    """What is needed, and what was told last."""
+    """What is needed, and the last report."""
 
     def __init__(self):
         self.needed = {NAME}
         self.found = {}
 
-    def tell(self, found):
+    def report(self, found):
         self.found = found
+
+    @property
+    def code(self):
+        return getattr(self.found.get(NAME), "code", None)
 
 
 @asynccontextmanager
 async def _watching():
     watched = Watched()
-    running = asyncio.create_task(Repositories(lambda: watched.needed, watched.tell).run())
+    running = asyncio.create_task(Repositories(lambda: watched.needed, watched.report).run())
     yield watched
     running.cancel()
     await asyncio.wait([running])
@@ -59,7 +64,7 @@ def _directory(process):
 async def test_one_is_held_as_long_as_it_is_needed(tree, until):
     async with _watching() as watched:
         await until(lambda: len(_holders(tree / NAME)) == 1)
-        await until(lambda: watched.found == {NAME: ""})
+        await until(lambda: watched.found == {NAME: None})
         watched.needed = set()
         await until(lambda: not _holders(tree / NAME))
         watched.needed = {NAME}
@@ -70,34 +75,35 @@ async def test_one_is_held_as_long_as_it_is_needed(tree, until):
 async def test_one_that_is_missing_or_a_mere_mount_point_is_away_until_it_is_there(tree, until):
     async with _watching() as watched:
         (tree / NAME / "software").rmdir()
-        await until(lambda: "run `cvmfs_config probe a.example.org`" in watched.found.get(NAME, ""))
+        await until(lambda: watched.code == "cvmfs.unavailable")
         (tree / NAME / "software").mkdir()
-        await until(lambda: watched.found == {NAME: ""})
+        await until(lambda: watched.found == {NAME: None})
         (tree / NAME).rename(tree / "elsewhere")
-        await until(lambda: f"{tree / NAME} is unavailable" in watched.found.get(NAME, ""))
+        await until(lambda: watched.code == "cvmfs.unavailable")
 
 
 async def test_one_that_could_not_get_a_file_is_away_for_a_while(tree, until, monkeypatch):
     monkeypatch.setattr(repositories, "FAILED_SECONDS", 3.0)
     async with _watching() as watched:
-        await until(lambda: watched.found == {NAME: ""})
+        await until(lambda: watched.found == {NAME: None})
         os.setxattr(tree / NAME, "user.timestamp_last_ioerr", b"%d" % time.time())
-        await until(lambda: "check that this host can reach its CernVM-FS proxies" in watched.found[NAME])
-        await until(lambda: watched.found == {NAME: ""})
+        await until(lambda: watched.code == "cvmfs.unreachable")
+        await until(lambda: watched.found == {NAME: None})
 
 
 async def test_one_that_hangs_is_away_until_it_answers(tree, until, monkeypatch):
     async with _watching() as watched:
-        await until(lambda: watched.found == {NAME: ""})
+        await until(lambda: watched.found == {NAME: None})
         monkeypatch.setattr(repositories, "ANSWER_SECONDS", 1.0)
         (tree / NAME / "software").rmdir()  # another answer comes before the next wait, which is a short one
         await until(lambda: watched.found[NAME])
         (tree / NAME / "software").mkdir()
-        await until(lambda: watched.found == {NAME: ""})
+        await until(lambda: watched.found == {NAME: None})
         (child,) = _holders(tree / NAME)
         child.suspend()
-        await until(lambda: f"{tree / NAME} has not responded" in watched.found.get(NAME, ""))
-        await until(lambda: watched.found == {NAME: ""})
+        await until(lambda: watched.code == "cvmfs.hung")
+        wording.check(watched.found[NAME])
+        await until(lambda: watched.found == {NAME: None})
         assert child not in _holders(tree / NAME)
 
 
@@ -127,7 +133,7 @@ async def test_no_second_child_asks_before_one_that_cannot_be_killed_is_gone(tre
     monkeypatch.setattr(repositories, "ANSWER_SECONDS", 0.05)
     monkeypatch.setattr(repositories, "END_SECONDS", 0.01)
     async with _watching() as watched:
-        await until(lambda: "has not responded" in watched.found.get(NAME, ""))
+        await until(lambda: watched.code == "cvmfs.hung")
         watched.needed = set()
         await until(lambda: watched.found == {})
         watched.needed = {NAME}
@@ -178,5 +184,5 @@ async def test_of_too_many_those_that_are_not_held_count_as_good(tree, until, mo
     monkeypatch.setattr(repositories, "REPOSITORIES_MAX", 1)
     async with _watching() as watched:
         watched.needed = {NAME, "b.example.org"}
-        await until(lambda: watched.found == {NAME: "", "b.example.org": ""})
+        await until(lambda: watched.found == {NAME: None, "b.example.org": None})
         assert not _holders(tree / "b.example.org")

@@ -106,7 +106,7 @@ async def test_the_drain_and_the_hold_of_its_admin_are_in_force(harness):
 
 async def test_its_history_settings_events_and_pictures_are_there(harness):
     record = harness.record
-    assert record.rebuilt == ""
+    assert not record.rebuilt
     assert {(one.target, one.outcome, one.code, one.words): one.ended for one in await record.tallies(0)} == {
         ("broken", "error", 700, "The software area is missing"): 1,
         ("empty", "nowork", 300, "No more work"): 1,

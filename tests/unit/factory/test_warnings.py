@@ -2,6 +2,7 @@
 
 import pytest
 
+from vacnet.config.model import FileProblem, Place
 from vacnet.factory import logs
 from vacnet.factory.logs import WARNINGS_MAX, Warnings
 from vacnet.problems import Problem
@@ -37,6 +38,12 @@ def test_a_topic_begins_and_ends_with_an_event(topic, logged):
     warnings.replace(topic, [])
     assert [(event.name, event.warning) for event in events] == logged
     assert warnings.current() == ()
+
+
+def test_a_problem_in_a_file_keeps_its_place_and_remedy():
+    warnings = Warnings(lambda _event: None)
+    warnings.replace("settings", [FileProblem("a.b", "WHY", "REMEDY", place=Place("f", 3), key="k")])
+    assert warnings.current() == (Problem("a.b", "f:3: k: WHY", "REMEDY"),)
 
 
 def test_a_file_of_garbage_does_not_fill_the_header():

@@ -7,6 +7,8 @@ from types import MappingProxyType, SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from tests import wording
+from tests.unit.console.builders import make_machine
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
@@ -22,10 +24,9 @@ from vacnet.agent.events import (
 from vacnet.agent.readiness import PeerContact
 from vacnet.config.model import Target
 from vacnet.factory.health import work
-from vacnet.factory.health.work import CALM_SECONDS, WorkWatch
+from vacnet.factory.health.work import RECOVERY_SECONDS, WorkWatch
 from vacnet.factory.logs import Warnings
 from vacnet.outcomes import Ending, Policy, judge
-from vacnet.view.types import MachineState
 
 NO_SQUID = b"600 no squid answers"
 EMPTY = b"300 no work"
@@ -67,32 +68,34 @@ class Site:
                 if isinstance(effect, StartMachine):
                     self.agent.handle(MachineStarted(effect.uuid), self.now)
                     self.ends[effect.uuid] = self.now + 5.0
-            await self.watch.look_at_targets(self.now)
+            await self.watch.check_targets(self.now)
             self.now += 1.0
-        return self.warnings.of("machines")
+        return self.warnings.about("machines")
 
 
 @pytest.mark.parametrize("said", [NO_SQUID, BROKEN_HOST])
 async def test_machines_that_go_on_failing_are_told_once_with_the_last_reason(said):
     site = Site()
     assert await site.run(120.0, said) == ()
-    (words,) = await site.run(LONG, said)
-    assert words.startswith("nothing gets done for atlas")
-    assert said.decode() in words
+    (problem,) = await site.run(LONG, said)
+    assert problem.code == "target.failing"
+    assert said.decode() in problem.text
+    wording.check(problem)
     assert [event.name for event in site.told] == ["machines.bad"]
 
 
 async def test_machines_that_do_nothing_useful_for_hours_are_told_however_they_end(monkeypatch):
-    monkeypatch.setattr(work, "VAIN_SECONDS", LONG)
+    monkeypatch.setattr(work, "USELESS_SECONDS", LONG)
     site = Site()
     assert await site.run(LONG - 60.0, b"100 removed by a cleaner") == ()
-    (words,) = await site.run(120.0, b"100 removed by a cleaner")
-    assert "nothing useful here for hours, the last one with `100 removed by a cleaner`" in words
+    (problem,) = await site.run(120.0, b"100 removed by a cleaner")
+    assert problem.code == "target.useless"
+    wording.check(problem)
 
 
 async def test_machines_that_a_drain_has_ended_are_no_failures(monkeypatch):
-    monkeypatch.setattr(work, "VAIN_SECONDS", LONG)
-    monkeypatch.setattr(work, "VAIN_ENDS", 2)
+    monkeypatch.setattr(work, "USELESS_SECONDS", LONG)
+    monkeypatch.setattr(work, "USELESS_ENDS", 2)
     site = Site()
     await site.run(60.0, DONE)
     site.agent.handle(HostChanged(HostFacts(draining="new DIMMs")), site.now)
@@ -103,7 +106,7 @@ async def test_machines_that_a_drain_has_ended_are_no_failures(monkeypatch):
 
 @pytest.mark.parametrize("said", [EMPTY, DONE])
 async def test_an_empty_queue_and_work_are_no_fault(said, monkeypatch):
-    monkeypatch.setattr(work, "VAIN_SECONDS", LONG / 2)
+    monkeypatch.setattr(work, "USELESS_SECONDS", LONG / 2)
     site = Site()
     assert await site.run(LONG, said) == ()
     assert await site.run(60.0, NO_SQUID) == ()
@@ -113,8 +116,8 @@ async def test_an_empty_queue_and_work_are_no_fault(said, monkeypatch):
 async def test_the_warning_ends_when_machines_do_better_for_a_while():
     site = Site()
     await site.run(LONG, NO_SQUID)
-    assert await site.run(CALM_SECONDS / 2, DONE)
-    assert await site.run(CALM_SECONDS, DONE) == ()
+    assert await site.run(RECOVERY_SECONDS / 2, DONE)
+    assert await site.run(RECOVERY_SECONDS, DONE) == ()
     assert [event.name for event in site.told] == ["machines.bad", "machines.good"]
 
 
@@ -135,43 +138,46 @@ async def test_a_host_too_small_for_every_target_says_so():
     sites = Site(**large), Site(others[0], **large), Site(others[1], target_share=0.0, **large)
     for site in sites:
         await site.run(10.0, DONE)
-    (words,), *well = [site.warnings.of("idle") for site in sites]
-    assert "needs 4 processors (this factory offers 2)" in words
+    (problem,), *well = [site.warnings.about("idle") for site in sites]
+    assert problem.code == "idle.too-small"
+    wording.check(problem)
     assert well == [(), ()]
 
 
 async def test_a_factory_that_settles_for_ever_says_so():
     site = Site()
     site.agent.host.update(PeerContact(live=1, synced_at=None), site.now)
-    await site.watch.look_at_targets(site.now + 500.0)
-    assert site.warnings.of("idle") == ()
-    await site.watch.look_at_targets(site.now + 700.0)
-    assert "`vacnet peers check`" in site.warnings.of("idle")[0]
+    await site.watch.check_targets(site.now + 500.0)
+    assert site.warnings.about("idle") == ()
+    await site.watch.check_targets(site.now + 700.0)
+    (problem,) = site.warnings.about("idle")
+    assert problem.code == "idle.not-synced"
+    wording.check(problem)
 
 
 def _machine(state):
-    values = dict.fromkeys(MachineState.__struct_fields__, "")
-    values |= {"id": "1_atlas_00", "state": state, "processors": 8, "message": "over"}
-    return MachineState(**values)
+    return make_machine(0, "atlas", state, processors=8, message="over")
 
 
 def test_a_machine_that_said_how_it_ended_and_still_runs_is_told(tmp_path):
     warnings, machine = Warnings(lambda _event: None), replace(_machine("running"), directory=str(tmp_path))
-    watch = WorkWatch(None, lambda: [machine], SimpleNamespace(trouble=""), warnings, str)
-    watch.look_at_machines(0.0)
+    watch = WorkWatch(None, lambda: [machine], SimpleNamespace(problem=None), warnings, str)
+    watch.check_machines(0.0)
     (tmp_path / "joboutputs").mkdir()
     (tmp_path / "joboutputs" / "shutdown_message").write_text("200 done\n")
-    watch.look_at_machines(9000.0)
-    watch.look_at_machines(12000.0)
-    assert warnings.of("stuck") == ()
-    watch.look_at_machines(12700.0)
-    assert "wrote its shutdown_message over an hour ago" in warnings.of("stuck")[0]
+    watch.check_machines(9000.0)
+    watch.check_machines(12000.0)
+    assert warnings.about("stuck") == ()
+    watch.check_machines(12700.0)
+    (problem,) = warnings.about("stuck")
+    assert problem.code == "machine.stuck-running"
+    wording.check(problem)
 
 
 async def test_machines_are_not_stuck_while_the_host_sleeps(monkeypatch):
     site, rounds = Site(), iter(range(2))
     machines = [_machine("starting"), _machine("stopping")]
-    watch = WorkWatch(lambda: site.agent, lambda: machines, SimpleNamespace(trouble=""), site.warnings, str)
+    watch = WorkWatch(lambda: site.agent, lambda: machines, SimpleNamespace(problem=None), site.warnings, str)
 
     async def sleep(_seconds):
         site.now += 36_000.0
@@ -182,22 +188,24 @@ async def test_machines_are_not_stuck_while_the_host_sleeps(monkeypatch):
     monkeypatch.setattr(work, "tick", sleep)
     with pytest.raises(asyncio.CancelledError):
         await watch.run()
-    assert site.warnings.of("stuck") == ()
+    assert site.warnings.about("stuck") == ()
 
 
 @pytest.mark.parametrize(("state", "patience"), [("stopping", 90.0), ("starting", 3600.0), ("running", None)])
 def test_a_machine_that_neither_ends_nor_starts_is_told(state, patience):
-    warnings, record = Warnings(lambda _event: None), SimpleNamespace(trouble="")
+    warnings, record = Warnings(lambda _event: None), SimpleNamespace(problem=None)
     machines = [_machine(state)]
     told, others = {}, []
     watch = WorkWatch(None, lambda: machines, record, warnings, others.append)
     for now in range(0, 100_000, 30):
-        watch.look_at_machines(float(now))
-        if lines := warnings.of("stuck"):
-            told[now] = lines
+        watch.check_machines(float(now))
+        if problems := warnings.about("stuck"):
+            told[now] = problems
     assert min(told, default=None) == (patience and patience + 30)
-    assert all("8 processors" in line for (line,) in told.values())
+    assert all(problem.code == f"machine.stuck-{state}" for (problem,) in told.values())
+    if told:
+        wording.check(warnings.about("stuck"))
     assert bool(others[-1]) is bool(told)
     machines.clear()
-    watch.look_at_machines(100_000.0)
-    assert warnings.of("stuck") == ()
+    watch.check_machines(100_000.0)
+    assert warnings.about("stuck") == ()

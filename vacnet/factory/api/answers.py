@@ -43,7 +43,7 @@ from vacnet.factory.api.types import (
     SpaceState,
     WhyState,
 )
-from vacnet.factory.host import NO_RUNTIME, boot_seconds
+from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import Warnings
 from vacnet.factory.peers import OwnAddresses, Resolver
 from vacnet.factory.targets import TargetCatalog
@@ -94,12 +94,11 @@ def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[st
     for reason in agent.host.conditions():
         if reason.rule not in {"host.settings", "host.crashes"}:  # reported as `restricted` and as a topic
             yield reason.rule.removeprefix("host."), reason.words
-    yield from ((topic, problem) for topic in TOPICS for problem in warnings.of(topic))
+    yield from ((topic, problem) for topic in TOPICS for problem in warnings.about(topic))
     yield from (("wrong-key", problem) for problem in stranger_reports(agent.gossip, now))
     yield from (("namesakes", problem) for problem in namesake_reports(agent.gossip.table, now))
     for model, why in agent.host.facts.engines_away.items():
-        if not why.startswith(NO_RUNTIME):  # nobody can fix that here
-            yield "engine", f"{model}: {why}"
+        yield "engine", f"{model}: {why}"
     for name, target in agent.scheduler.targets.items():
         if (suspicion := target.local.self_check.suspicion).count:
             what = "find work elsewhere but not here" if suspicion.no_work else "fail here but not elsewhere"
@@ -169,7 +168,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             rule_version=view.rule_version,
             warnings=(
                 *filter(None, reasons),
-                *self.warnings.all(),
+                *map(str, self.warnings.current()),
                 *stranger_lines(gossip, now),
                 *filter(None, (rule_version_trouble(view.rule_version),)),
             ),
@@ -213,7 +212,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         peers = factory_peers.peer_states(
             self._peers(factories), factories, gossip.table.factories, notes, twins(gossip, now)
         )
-        own = (*self.warnings.of("peers"), *self.warnings.of("keys"), *self.warnings.passing())
+        own = (*self.warnings.about("peers"), *self.warnings.about("keys"), *self.warnings.temporary())
         senders = [sender.address for sender in gossip.unknown_key_senders(now)]
         reports = dict(zip(senders, stranger_reports(gossip, now), strict=True))
         noted = {peer.address for peer in peers if peer.note}

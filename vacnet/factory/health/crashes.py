@@ -15,19 +15,20 @@ from msgspec.structs import replace
 
 from vacnet.factory.host import HostMonitor, boot_seconds, tick
 from vacnet.factory.logs import Warnings
+from vacnet.problems import Problem
 from vacnet.record.store import Record
 
 NOTE = "run"
 """The key of the note in the record."""
 NOTE_SECONDS = 30.0
-CALM_SECONDS = 21_600.0
+HOST_STABLE_SECONDS = 21_600.0
 """After this time without a crash, the host counts as healthy. It is shorter than a day, for pools that are
 switched off each night."""
 CRASHES_MIN = 3
 """Crashes in a row that cause a warning. Two may be power failures."""
 WAIT_SECONDS = 3600.0
 """How long the host starts no machines after CRASHES_MIN crashes. Each further crash doubles this."""
-SOUND_SECONDS = 3600.0
+FACTORY_STABLE_SECONDS = 3600.0
 """After this time without a failure, the factory counts as healthy."""
 FAILURES_MIN = 5
 """Failures in a row that cause a warning. A few may be an admin who killed the factory."""
@@ -47,14 +48,13 @@ class Run(msgspec.Struct, frozen=True):
     def waits_until(self) -> float:
         """Return the time until which no machine may start in this boot."""
         doubled = 2.0 ** min(self.crashes - CRASHES_MIN, 8)
-        return self.began + min(CALM_SECONDS, WAIT_SECONDS * doubled) * (self.crashes >= CRASHES_MIN)
+        return self.began + min(HOST_STABLE_SECONDS, WAIT_SECONDS * doubled) * (self.crashes >= CRASHES_MIN)
 
 
 class CrashWatch:
     """Counts crashes in a row, warns of them, and delays new machines."""
 
     def __init__(self, record: Record, host: HostMonitor, warnings: Warnings) -> None:
-        """Keep the note in `record`, and tell `host` why no machine may start."""
         self._record = record
         self._host = host
         self._warnings = warnings
@@ -65,44 +65,47 @@ class CrashWatch:
     async def begin(self, boot: str, now: float) -> None:
         """Check the note of the previous run; `now` is in seconds of CLOCK_BOOTTIME."""
         self._run, self._started_at = Run(boot, now), now
-        with suppress(msgspec.DecodeError):  # there is none, or it is of another version of vacnet
+        with suppress(msgspec.DecodeError):  # there is none, or another version of vacnet wrote it
             before = msgspec.json.decode(await self._record.text(NOTE), type=Run)
             if before.boot_id == boot:
                 self._run = replace(before, failures=before.failures + 1)
             else:
                 self._run = Run(boot, now, before.crashes + 1)
-        self.look(now)
+        self.update(now)
 
     async def run(self) -> None:
-        """Update the note and the warnings regularly, for ever."""
         while True:
             await tick(NOTE_SECONDS)
-            self.look(boot_seconds())
+            self.update(boot_seconds())
 
-    def look(self, now: float) -> None:
+    def update(self, now: float) -> None:
         """Update the note, the warnings, and the delay of new machines."""
-        if now >= self._run.began + CALM_SECONDS:
+        if now >= self._run.began + HOST_STABLE_SECONDS:
             self._run = replace(self._run, crashes=0)
-        if now >= self._started_at + SOUND_SECONDS:
+        if now >= self._started_at + FACTORY_STABLE_SECONDS:
             self._run = replace(self._run, failures=0)
         if not self._ended:  # this still runs while the factory stops
             self._record.keep_text(NOTE, msgspec.json.encode(self._run).decode())
-        words = (
-            f"this host has crashed or lost power {self._run.crashes} times in a row, and its machines were "
-            "lost; look for the cause (`journalctl -b -1 -e`, the hardware's event log), then run `systemctl "
-            "restart vacnet`"
+        crashed = Problem(
+            "host.crashes",
+            f"this host has crashed or lost power {self._run.crashes} times in a row, and its machines "
+            "were lost",
+            "look for the cause (`journalctl -b -1 -e`, the hardware's event log), then run `systemctl "
+            "restart vacnet`",
         )
-        lines = [words] * (self._run.crashes >= CRASHES_MIN)
+        problems = [crashed] if self._run.crashes >= CRASHES_MIN else []
         if self._run.failures >= FAILURES_MIN:
-            lines.append(
-                f"the factory itself has ended unexpectedly {self._run.failures} times in a row; `journalctl "
-                "-u vacnet` says whether it was killed, such as for lack of memory, or met a bug; please "
-                "report a bug"
+            text = f"the factory itself has ended unexpectedly {self._run.failures} times in a row"
+            remedy = (
+                "`journalctl -u vacnet` says whether it was killed, such as for lack of memory, or met a "
+                "bug; please report a bug"
             )
-        self._warnings.replace("crashes", lines)
+            problems.append(Problem("factory.crashes", text, remedy))
+        self._warnings.replace("crashes", problems)
         left = self._run.waits_until() - now
         until = time.strftime("%Y-%m-%d %H:%M", time.localtime(time.time() + left))
-        self._host.set_crashes(f"{words}; until then, or {until}, no machines will start" if left > 0 else "")
+        remedy = f"{crashed.remedy}; until then, or {until}, no machines will start"
+        self._host.set_crashes(replace(crashed, remedy=remedy) if left > 0 else None)
 
     def end(self) -> None:
         """Remove the note, because the factory stops as planned."""

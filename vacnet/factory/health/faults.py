@@ -12,34 +12,38 @@ import msgspec
 from structlog.typing import WrappedLogger
 
 from vacnet.factory.host import boot_seconds
+from vacnet.problems import Problem
 
 SHOWN_SECONDS = 900.0
 """How long a fault is shown after it was last logged. Longer than the ten minutes between two lines."""
 FAULTS_MAX = 20
+REMEDY = "if this goes on, look for the cause in `journalctl -u vacnet`"
 
 
-class Kind(msgspec.Struct, frozen=True):
+class FaultKind(msgspec.Struct, frozen=True):
     """A kind of fault."""
 
-    words: str
+    template: str
     """The message, with the fields of the event as placeholders."""
-    patience_seconds: float = 0.0
+    delay_seconds: float = 0.0
     """How long the fault must last before it is shown. When an engine restarts, a few steps always fail."""
 
 
-KINDS: Mapping[str, Kind] = {
-    "engine.round-failed": Kind("{engine} machines: vacnet could not {doing}: {error}"),
-    "keeper.round-failed": Kind("this host's machines could not be checked: {error}"),
-    "loop.stalled": Kind(
+KINDS: Mapping[str, FaultKind] = {
+    "engine.round-failed": FaultKind("{engine} machines: vacnet could not {doing}: {error}"),
+    "keeper.round-failed": FaultKind("this host's machines could not be checked: {error}"),
+    "loop.stalled": FaultKind(
         "the factory stands still for seconds at a time, and starts nothing for a while after that: the "
         "host is overloaded, or its disk hangs",
-        patience_seconds=300.0,
+        delay_seconds=300.0,
     ),
-    "machine.broken": Kind("machine {id} meets a bug in vacnet: {error}"),
-    "machine.step-failed": Kind("machine {id}: the step {step} fails: {error}", patience_seconds=300.0),
-    "machine.unread": Kind("{engine} shows machine {id}, but it cannot be read: {why}"),
-    "metadata.failed": Kind("virtual machines may get no user_data, because of a bug in vacnet: {error}"),
-    "metadata.site-unreadable": Kind("{file}: {why}"),
+    "machine.broken": FaultKind("machine {id} meets a bug in vacnet: {error}"),
+    "machine.step-failed": FaultKind("machine {id}: the step {step} fails: {error}", delay_seconds=300.0),
+    "machine.unread": FaultKind("{engine} shows machine {id}, but it cannot be read: {why}"),
+    "metadata.failed": FaultKind(
+        "virtual machines may get no user_data, because of a bug in vacnet: {error}"
+    ),
+    "metadata.site-unreadable": FaultKind("{file}: {why}"),
 }
 """By event. Other warnings in the log have their own conditions, or need no action."""
 
@@ -47,31 +51,32 @@ KINDS: Mapping[str, Kind] = {
 class _Fault(msgspec.Struct, frozen=True):
     first: float
     last: float
-    patience_seconds: float
+    delay_seconds: float
 
 
-_faults: dict[str, _Fault] = {}
-"""By message. Global, as the log is."""
+_faults: dict[Problem, _Fault] = {}
+"""Global, like the log."""
 
 
 def note(
     _logger: WrappedLogger, _method: str, line: MutableMapping[str, object]
 ) -> MutableMapping[str, object]:
     """Remember a log line if it reports a fault."""
-    if kind := KINDS.get(str(line.get("event"))):
-        words, now = kind.words.format_map(line), boot_seconds()
-        before = _faults.pop(words, None)
+    name = str(line.get("event"))
+    if kind := KINDS.get(name):
+        problem, now = Problem(name, kind.template.format_map(line), REMEDY), boot_seconds()
+        before = _faults.pop(problem, None)
         first = before.first if before and now < before.last + SHOWN_SECONDS else now
-        _faults[words] = _Fault(first, now, kind.patience_seconds)
+        _faults[problem] = _Fault(first, now, kind.delay_seconds)
         while len(_faults) > FAULTS_MAX:
             del _faults[next(iter(_faults))]
     return line
 
 
-def recent(now: float) -> list[str]:
+def recent(now: float) -> list[Problem]:
     """Return current and recent faults; `now` is in seconds of CLOCK_BOOTTIME."""
     return [
-        f"{words}; if this goes on, look for the cause in `journalctl -u vacnet`"
-        for words, fault in _faults.copy().items()
-        if now < fault.last + SHOWN_SECONDS and fault.last - fault.first >= fault.patience_seconds
+        problem
+        for problem, fault in _faults.copy().items()
+        if now < fault.last + SHOWN_SECONDS and fault.last - fault.first >= fault.delay_seconds
     ]

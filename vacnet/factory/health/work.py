@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from vacnet.agent.agent import Agent
@@ -20,20 +21,21 @@ from vacnet.machines.directory import SHUTDOWN_MESSAGE, modified_ns
 from vacnet.machines.lifecycle import State
 from vacnet.machines.spec import JOBOUTPUTS
 from vacnet.outcomes import Kind, means
+from vacnet.problems import Problem
 from vacnet.quantities import plural
-from vacnet.record.rows import MachineRecord, RecordError
+from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
 from vacnet.view.space import FAILING_STREAK, view_of
 from vacnet.view.types import MachineState
 
-LOOK_SECONDS = 5.0
-CALM_SECONDS = 600.0
+CHECK_SECONDS = 5.0
+RECOVERY_SECONDS = 600.0
 """How long a target must work before its warning ends, so that the warning does not come and go."""
 MACHINES_READ = 100
 """How many ended machines are searched for the last one of a failing target."""
 MESSAGE_CHARACTERS_MAX = 200
-VAIN_SECONDS = 7200.0
-VAIN_ENDS = 6
+USELESS_SECONDS = 7200.0
+USELESS_ENDS = 6
 """In this time, one of this many machines should have found work, or reported that there is none."""
 SETTLING_SECONDS = 600.0
 """More than enough to receive all rows after a start: a minute in a space of thousands."""
@@ -47,6 +49,9 @@ DONE_SECONDS = 3600.0
 HOST_TOPICS = ("stuck", "crashes")
 """Topics of warnings about this host, which other factories should know."""
 
+USELESS = Problem("target.useless", "its machines have done nothing useful here for hours")
+FAILING = Problem("target.failing", "its machines fail wherever they are tried")
+
 
 class WorkWatch:
     """Warns of targets whose machines fail wherever they are tried, and of machines that are stuck."""
@@ -57,33 +62,32 @@ class WorkWatch:
         machines: Callable[[], Sequence[MachineState]],
         record: Record,
         warnings: Warnings,
-        tell_trouble: Callable[[str], None],
+        report_trouble: Callable[[Problem | None], None],
     ) -> None:
         """Check the targets of `agent`, the unfinished `machines`, and the ended ones in `record`.
 
-        Problems of this host are also passed to `tell_trouble`, for other factories.
+        Problems of this host are also passed to `report_trouble`, for other factories.
         """
         self._agent = agent
         self._machines = machines
         self._record = record
         self._warnings = warnings
-        self._tell_trouble = tell_trouble
+        self._report_trouble = report_trouble
         self._since: dict[tuple[str, str], float] = {}
         """When each machine was first seen in its state, by id and state."""
         self._useful: dict[str, tuple[float, int]] = {}
         """By target: when a machine was last useful here, and how many machines had started by then."""
-        self._failing: dict[str, tuple[str, float]] = {}
+        self._failing: dict[str, tuple[Problem, float]] = {}
         """By target: its warning, which does not change, and the earliest time at which it may end."""
 
     async def run(self) -> None:
-        """Check machines and targets regularly, for ever."""
         while True:
             self._warnings.replace("faults", faults.recent(boot_seconds()))
-            self.look_at_machines(time.monotonic())
-            await self.look_at_targets(boot_seconds())
-            await tick(LOOK_SECONDS)
+            self.check_machines(time.monotonic())
+            await self.check_targets(boot_seconds())
+            await tick(CHECK_SECONDS)
 
-    def look_at_machines(self, now: float) -> None:
+    def check_machines(self, now: float) -> None:
         """Warn of stuck machines; `now` is in seconds of a clock that stops while the host is suspended."""
         machines = self._machines()
         states = [(one.id, _state(one)) for one in machines]
@@ -93,30 +97,29 @@ class WorkWatch:
             for one, state in zip(machines, states, strict=True)
         ]
         # Machines cannot end while the record cannot be written, which is reported separately.
-        self._warnings.replace("stuck", [] if self._record.trouble else filter(None, stuck))
-        lines = (self._record.trouble, *(line for topic in HOST_TOPICS for line in self._warnings.of(topic)))
-        self._tell_trouble(next(filter(None, lines), ""))
+        self._warnings.replace("stuck", [] if self._record.problem else filter(None, stuck))
+        problems = (problem for topic in HOST_TOPICS for problem in self._warnings.about(topic))
+        self._report_trouble(self._record.problem or next(problems, None))
 
-    async def look_at_targets(self, now: float) -> None:
+    async def check_targets(self, now: float) -> None:
         """Warn of failing targets; `now` is in seconds of CLOCK_BOOTTIME."""
         agent = self._agent()
-        tried = _tried(agent)
-        found = dict.fromkeys(
-            self._in_vain(agent, now), "its machines have done nothing useful here for hours"
+        startable = _startable_targets(agent)
+        found = dict.fromkeys(self._useless_targets(agent, now), USELESS) | dict.fromkeys(
+            _failing_targets(agent, now), FAILING
         )
-        found |= dict.fromkeys(_failing(agent, now), "its machines fail wherever they are tried")
-        for name, what in found.items():
-            words = self._failing[name][0] if name in self._failing else await self._words(name, what)
-            self._failing[name] = words, now + CALM_SECONDS
-        for name, (_words, until) in list(self._failing.items()):
-            if name not in tried or now >= until:
+        for name, cause in found.items():
+            problem = self._failing[name][0] if name in self._failing else await self._describe(name, cause)
+            self._failing[name] = problem, now + RECOVERY_SECONDS
+        for name, (_problem, until) in list(self._failing.items()):
+            if name not in startable or now >= until:
                 del self._failing[name]
-        self._warnings.replace("machines", [words for words, _until in self._failing.values()])
+        self._warnings.replace("machines", [problem for problem, _until in self._failing.values()])
         self._warnings.replace("idle", _why_idle(agent, now))
 
-    def _in_vain(self, agent: Agent, now: float) -> list[str]:
+    def _useless_targets(self, agent: Agent, now: float) -> list[str]:
         """Return the targets whose machines neither find work nor report that there is none."""
-        before, self._useful, in_vain = self._useful, {}, []
+        before, self._useful, useless = self._useful, {}, []
         for name, target in agent.scheduler.targets.items():
             local, running = target.local, target.local.counts(now)
             started = local.self_check.starts
@@ -127,71 +130,69 @@ class WorkWatch:
             self._useful[name] = at, started_then
             # Targets that fail only on this host are reported separately.
             if (
-                now >= at + VAIN_SECONDS
-                and ended >= started_then + VAIN_ENDS  # without earlier ones, which a drain may have ended
+                now >= at + USELESS_SECONDS
+                and ended >= started_then + USELESS_ENDS  # without earlier ones, which a drain may have ended
                 and not local.self_check.suspicion.count
             ):
-                in_vain.append(name)
-        return in_vain
+                useless.append(name)
+        return useless
 
-    async def _words(self, target: str, what: str) -> str:
+    async def _describe(self, target: str, cause: Problem) -> Problem:
         """Return a warning for a target, with the message of its last machine here, and what to do."""
-        last = await self._last_end(target)
-        said = ""
-        if last is not None:
-            message = f"{last.message_code} {last.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
-            said = f", the last one with `{message}` (`vacnet logs {last.id}` shows its output)"
-        return (
-            f"nothing gets done for {target}: {what}{said}; if the fault is not this site's, tell those who "
-            f"run {target}; `vacnet target hold {target} --space --reason ...` stops the attempts"
-        )
-
-    async def _last_end(self, target: str) -> MachineRecord | None:
-        try:
+        text = f"nothing gets done for {target}: {cause.text}"
+        with suppress(RecordError):  # reported by the record itself
             ended = await self._record.recent(MACHINES_READ)
-        except RecordError:  # reported by the record itself
-            return None
-        return next((one for one in ended if one.target == target), None)
+            if last := next((one for one in ended if one.target == target), None):
+                message = f"{last.message_code} {last.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
+                text += f", the last one with `{message}` (`vacnet logs {last.id}` shows its output)"
+        remedy = (
+            f"if the fault is not this site's, tell those who run {target}; `vacnet target hold {target} "
+            "--space --reason ...` stops the attempts"
+        )
+        return Problem(cause.code, text, remedy)
 
 
 def _state(machine: MachineState) -> str:
     """Return a machine's state, or `DONE` if it still runs after writing its shutdown message."""
     joboutputs = Path(machine.directory, JOBOUTPUTS)
-    said = machine.state == State.RUNNING and modified_ns(joboutputs, SHUTDOWN_MESSAGE) is not None
-    return DONE if said else machine.state
+    is_done = machine.state == State.RUNNING and modified_ns(joboutputs, SHUTDOWN_MESSAGE) is not None
+    return DONE if is_done else machine.state
 
 
-def _stuck(machine: MachineState, state: str, seconds: float) -> str:
-    """Return a warning if a machine has been in a state for too long, or an empty string."""
-    taken = f"so {plural(machine.processors, 'processor')} cannot be used"
+def _stuck(machine: MachineState, state: str, seconds: float) -> Problem | None:
+    """Return a warning if a machine has been in a state for too long."""
+    blocked = f"so {plural(machine.processors, 'processor')} cannot be used"
+    stop = f"`vacnet stop {machine.id} --reason ...`"
     if state == State.STOPPING and seconds > ENDING_SECONDS:
-        return (
-            f"machine {machine.id} does not end ({machine.message}) although it was killed, {taken}; see "
-            "what its processes wait for (`ps axo pid,stat,wchan:30,args`), often a file server or disk that "
-            "hangs; if that cannot be mended, reboot this host"
+        return Problem(
+            "machine.stuck-stopping",
+            f"machine {machine.id} does not end ({machine.message}) although it was killed, {blocked}",
+            "see what its processes wait for (`ps axo pid,stat,wchan:30,args`), often a file server or disk "
+            "that hangs; if that cannot be mended, reboot this host",
         )
     if state == DONE and seconds > DONE_SECONDS:
-        return (
-            f"machine {machine.id} wrote its shutdown_message over an hour ago but still runs, {taken}; "
-            f"`vacnet logs {machine.id}` shows what it did last, and `vacnet stop {machine.id} --reason ...` "
-            "ends it"
+        return Problem(
+            "machine.stuck-running",
+            f"machine {machine.id} wrote its shutdown_message over an hour ago but still runs, {blocked}",
+            f"`vacnet logs {machine.id}` shows what it did last, and {stop} ends it",
         )
     if state in {State.CREATED, State.STARTING} and seconds > STARTING_SECONDS:
-        return (
-            f"machine {machine.id} has been starting for over an hour, {taken}; see `vacnet events --target "
-            f"{machine.target}`, and `vacnet stop {machine.id} --reason ...` to give up"
+        return Problem(
+            "machine.stuck-starting",
+            f"machine {machine.id} has been starting for over an hour, {blocked}",
+            f"see `vacnet events --target {machine.target}`, and {stop} to give up",
         )
-    return ""
+    return None
 
 
 def _did_well(local: LocalTarget, since: float) -> bool:
     """Return whether a machine found work since then, or the last one succeeded or reported no work."""
-    said = means(local.message_code, Kind.OK) or means(local.message_code, Kind.NOWORK)
-    return said or (local.proof_at is not None and local.proof_at > since)
+    ended_well = means(local.message_code, Kind.OK) or means(local.message_code, Kind.NOWORK)
+    return ended_well or (local.proof_at is not None and local.proof_at > since)
 
 
-def _tried(agent: Agent) -> frozenset[str]:
-    """Return the targets that this host may try, which excludes drains and holds."""
+def _startable_targets(agent: Agent) -> frozenset[str]:
+    """Return the targets that this host may start, which excludes drains and holds."""
     facts = agent.host.facts
     if facts.draining:
         return frozenset()
@@ -200,24 +201,27 @@ def _tried(agent: Agent) -> frozenset[str]:
     return frozenset(offered - facts.holds.keys())
 
 
-def _why_idle(agent: Agent, now: float) -> Iterator[str]:
+def _why_idle(agent: Agent, now: float) -> Iterator[Problem]:
     """Yield why this host can never start a machine, if no single veto or constraint shows the problem."""
     if agent.host.is_settling and now > agent.host.listening_since + SETTLING_SECONDS:
-        yield (
+        yield Problem(
+            "idle.not-synced",
             "nothing starts here, because this factory hears others but has not got all their news for ten "
-            "minutes; large datagrams may get lost on the way (MTU, firewall): run `vacnet peers check`"
+            "minutes",
+            "large datagrams may get lost on the way (MTU, firewall): run `vacnet peers check`",
         )
-    whole, tried = agent.scheduler.capacity.whole(), _tried(agent)
-    targets = [one.definition for name, one in agent.scheduler.targets.items() if name in tried]
+    whole, startable = agent.scheduler.capacity.whole(), _startable_targets(agent)
+    targets = [one.definition for name, one in agent.scheduler.targets.items() if name in startable]
     too_large = [why_too_large(target, whole) for target in targets if target.target_share > 0]
     if too_large and all(too_large):
-        yield (
-            f"nothing starts here, because no target's machines fit: {too_large[0]}; raise this host's "
-            "limits in [factory], or give it a target with smaller machines"
+        yield Problem(
+            "idle.too-small",
+            f"nothing starts here, because no target's machines fit: {too_large[0]}",
+            "raise this host's limits in [factory], or give it a target with smaller machines",
         )
 
 
-def _failing(agent: Agent, now: float) -> list[str]:
+def _failing_targets(agent: Agent, now: float) -> list[str]:
     """Return the targets that fail on all hosts, including this one.
 
     A target is left out while one of its earlier machines still works here.
