@@ -17,9 +17,10 @@ from collections import Counter
 from random import Random
 
 from tests.simulation.probing import CYCLE_SECONDS, JOIN_SECONDS, ROOM_PART, TARGETS, idle_target, summary
-from vacnet.agent.agent import is_urgent
 from vacnet.agent.events import AgentSettings, StartMachine
+from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
+from vacnet.gossip.broadcast import is_urgent
 from vacnet.gossip.rows import FactoryRow, TargetRow, initial_window
 from vacnet.gossip.table import Table
 from vacnet.simulate.node import Clock, outcome_of
@@ -80,7 +81,7 @@ class Seat:
         settings = AgentSettings(
             space="s", factory=name, processors=len(medium.targets), targets=medium.targets
         )
-        self.scheduler = Scheduler(settings, table, Random(medium.rng.random()))
+        self.scheduler = Scheduler(Host(settings, 0.0), table, Random(medium.rng.random()))
         self.scheduler.set_settings(settings, 0.0)
         self.told: dict[str, TargetRow] = {}
         self.numbers: Counter[str] = Counter()
@@ -107,7 +108,7 @@ class Seat:
         if due != self.due:
             return
         self.due = math.inf
-        self.scheduler.schedule((), self.clock.now)
+        self.scheduler.schedule(self.clock.now)
         effects, self.scheduler.effects = self.scheduler.effects, []
         for effect in effects:
             if isinstance(effect, StartMachine):

@@ -12,13 +12,13 @@ from typing import Any
 
 from vacnet.agent.events import MachineEnded, PersistWindow, StartMachine
 from vacnet.decide.backoff import WindowState
-from vacnet.decide.target_status import HOLD_SECONDS
+from vacnet.decide.target_status import TICKET_KEEP_SECONDS
 from vacnet.decide.tickets import free_tickets
 from vacnet.outcomes import Kind
 
 STUCK_SECONDS = 90.0
 """Eight ranks of 2 s, a random 10 s, a claim that dies (31 s), the choice of a second, and arrival."""
-DEAD_SECONDS = HOLD_SECONDS + 2 * STUCK_SECONDS
+DEAD_SECONDS = TICKET_KEEP_SECONDS + 2 * STUCK_SECONDS
 """A holder that fell silent holds its tickets for ten minutes; then the others have to be stuck."""
 
 

@@ -17,9 +17,8 @@ from tests.simulation.storm import Plan, Storm
 from tests.simulation.talker import Talker
 from tests.simulation.world import Weather
 from vacnet.agent.events import MetMember
-from vacnet.agent.readiness import SAVED_MEMBERS_MAX
 from vacnet.config.model import Target
-from vacnet.gossip.constants import heartbeat_seconds
+from vacnet.gossip.constants import SAVED_MEMBERS_MAX, heartbeat_seconds
 from vacnet.gossip.core import RowsChanged
 from vacnet.gossip.table import Link
 

@@ -154,7 +154,7 @@ class Strange(Checker):
     def look(self, world):
         for node in world.up():
             if stranger := {known.name for known in _others(node)} - world.names:
-                raise BrokenPromiseError(f"{node.name} knows {stranger}, who are not of the space")
+                raise BrokenPromiseError(f"{node.name} knows {stranger}, who are strangers")
 
 
 def all_guards():

@@ -18,6 +18,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from vacnet.agent import readiness
 from vacnet.agent.claims import OwnClaim, OwnReservation
 from vacnet.agent.constraints import Capacity, ScheduledTarget, StartCheck, first_unmet_constraint
 from vacnet.agent.events import AgentSettings, Ticket
@@ -127,11 +128,11 @@ class Hosts:
         target = ScheduledTarget(
             local=local,
             space=new_space_target(local, "", 0.0),
-            claim=OwnClaim(self.target, ""),
-            reservation=OwnReservation(self.target, ""),
+            claim=OwnClaim(""),
+            reservation=OwnReservation(""),
         )
         settings = AgentSettings(space="", factory="", processors=self.places)
-        return StartCheck(target, Capacity(settings, {self.target.name: target}), (), 0.0)
+        return StartCheck(target, Capacity(readiness.Host(settings, 0.0), {self.target.name: target}), 0.0)
 
     def _start(self, host):
         self.tried += 1

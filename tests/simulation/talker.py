@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from tests.unit.gossip.net import publish
 from vacnet.agent.events import (
     DatagramReceived,
     Effect,
@@ -61,7 +62,7 @@ class Talker:
         ring = KeyRing(keys.keys, settings.space)
         self.gossip = Gossip(config, restored.epoch, ring, self._row, rng, now)
         self._out = [Wrote("", self.gossip.table.me.row_version, self._row.settings_digest)]
-        self.gossip.set_members([(m.name, m.address) for m in restored.members], now)
+        self.gossip.set_members(restored.members, now)
         for target in settings.targets:
             self.write(target.name, now)
 
@@ -116,7 +117,7 @@ class Talker:
             gone=stamp[6] < GONE_BELOW,
             digest=stamp,
         )
-        self.gossip.set_target_row(row, now, urgent=urgent)
+        publish(self.gossip, row, now, urgent=urgent)
         self._out.append(Wrote(target, self.gossip.table.me.versions[target], stamp))
 
     def restate(self, now, rule_version):

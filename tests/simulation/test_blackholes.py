@@ -14,7 +14,7 @@ import pytest
 
 from tests.simulation.decide_space import target
 from tests.simulation.hosts import Hosts
-from vacnet.decide.host_failures import NOT_SUSPECTED, is_suspect, suspected, upper
+from vacnet.decide.host_failures import NOT_SUSPECTED, is_suspect, suspected, wilson_upper
 
 DAY = 86_400.0
 HOUR = 3_600.0
@@ -28,7 +28,7 @@ def _peers(rng, base, an_hour):
     """Return the rate that 99 sound peers show at a moment, with the noise of their counts."""
     tried = PEERS * an_hour
     failed = rng.gauss(base * tried, math.sqrt(base * (1 - base) * tried)) if base else 0.0
-    return upper(min(tried, max(0.0, failed)), tried)
+    return wilson_upper(min(tried, max(0.0, failed)), tried)
 
 
 @pytest.mark.parametrize("base", RATES)
@@ -77,7 +77,7 @@ def _successes(rng, base):
 
 
 def _upper_limit(alarms):
-    """Return the upper 95 % limit of a Poisson mean of which so many were seen."""
+    """Return the wilson_upper 95 % limit of a Poisson mean of which so many were seen."""
     mean = float(alarms)
     while sum(math.exp(-mean) * mean**n / math.factorial(n) for n in range(alarms + 1)) > 0.05:
         mean += 0.05
@@ -115,7 +115,7 @@ def test_in_a_fault_of_the_whole_site_nobody_suspects_itself():
 
 
 def test_without_peers_that_tried_nothing_is_concluded():
-    assert upper(0, 0) == 1.0
+    assert wilson_upper(0, 0) == 1.0
     assert not is_suspect(50, 50.0, 50.0, 1.0)
 
 

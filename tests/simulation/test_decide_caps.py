@@ -10,7 +10,7 @@ import pytest
 from tests.simulation.checkers import Checker
 from tests.simulation.decide_space import LOSSY, WAN, play, target
 from tests.simulation.payloads import Queue
-from vacnet.agent import constraints, scheduler
+from vacnet.agent import constraints
 from vacnet.agent.events import MachineEnded, StartMachine
 
 Patch = pytest.MonkeyPatch
@@ -116,7 +116,7 @@ def test_restarts_of_all_factories_hold_it():
 
 @pytest.mark.slow
 def test_open_targets_that_are_not_claimed_exceed_it(monkeypatch):
-    monkeypatch.setattr(scheduler, "is_capped", lambda _: False)
+    monkeypatch.setattr("vacnet.decide.tickets.is_capped", lambda _: False)
     most, _ = _run(target("capped", gain=2, max_machines_running=CAP), 0)
     assert most.machines > CAP
 

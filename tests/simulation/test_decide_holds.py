@@ -83,6 +83,6 @@ def test_a_factory_that_starts_what_it_knows_to_be_held_is_caught(monkeypatch):
 
 @pytest.mark.slow
 def test_factories_that_do_not_hear_of_a_hold_are_caught(monkeypatch):
-    monkeypatch.setattr(SpaceTarget, "_take_hold", lambda *_: None)
+    monkeypatch.setattr(SpaceTarget, "_merge_hold", lambda *_: None)
     with pytest.raises(BrokenPromiseError, match="started a held target"):
         _scenario()

@@ -19,7 +19,6 @@ from tests.simulation.decide_space import HOUR, LOSSY, play, scheduler, target
 from tests.simulation.payloads import Queue
 from tests.simulation.pencil import wrong
 from tests.simulation.reserved import NoMoreThanLacking
-from vacnet.agent import claims
 from vacnet.agent.claims import RoomDemand
 from vacnet.agent.scheduler import Scheduler
 from vacnet.decide.shares import Quota
@@ -134,14 +133,14 @@ def test_a_quota_that_knows_no_share_is_caught(monkeypatch):
 
 @pytest.mark.slow
 def test_room_that_is_kept_for_ever_is_caught(monkeypatch):
-    monkeypatch.setattr(claims, "keep_seconds", lambda _seconds: 1e9)
+    monkeypatch.setattr("vacnet.decide.placement.keep_seconds", lambda _seconds: 1e9)
     with pytest.raises(BrokenPromiseError, match="has kept room since"):
         _scenario(small_work=10**6, seconds=2 * HOUR)
 
 
 @pytest.mark.slow
 def test_without_reservations_none_is_started(monkeypatch):
-    monkeypatch.setattr("vacnet.agent.scheduler.patience_seconds", lambda *_status, **_more: math.inf)
+    monkeypatch.setattr("vacnet.decide.placement.patience_seconds", lambda *_status, **_more: math.inf)
     counts, _, guard = _scenario()
     assert guard.most == 0
     assert [start for start in counts.of("large") if start.at > FROM] == []

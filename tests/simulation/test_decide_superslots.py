@@ -61,7 +61,7 @@ def _run(size, seen):
 
 @pytest.mark.slow
 def test_whole_superslots_come_free_and_large_machines_fit_by_themselves(monkeypatch):
-    monkeypatch.setattr("vacnet.agent.scheduler.patience_seconds", lambda *_status, **_more: math.inf)
+    monkeypatch.setattr("vacnet.decide.placement.patience_seconds", lambda *_status, **_more: math.inf)
     seen: set[int] = set()
     counts = _run(SIZE, seen)
     assert max(seen) <= PROCESSORS // SIZE
@@ -72,7 +72,7 @@ def test_whole_superslots_come_free_and_large_machines_fit_by_themselves(monkeyp
 
 @pytest.mark.slow
 def test_without_superslots_none_fits_unless_room_is_kept(monkeypatch):
-    monkeypatch.setattr("vacnet.agent.scheduler.patience_seconds", lambda *_status, **_more: math.inf)
+    monkeypatch.setattr("vacnet.decide.placement.patience_seconds", lambda *_status, **_more: math.inf)
     seen: set[int] = set()
     counts = _run(1, seen)
     assert max(seen) > PROCESSORS // SIZE

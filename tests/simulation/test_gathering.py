@@ -42,7 +42,7 @@ def test_news_is_looked_at_within_the_time_it_is_gathered():
 
 def test_whatever_brings_a_look_about_takes_in_all_that_has_come():
     world = _said()
-    world.nodes[0].tell(HostChanged(scheduler(world, 0).capacity.facts))
+    world.nodes[0].tell(HostChanged(scheduler(world, 0).host.facts))
     assert scheduler(world, 0).targets["idle"].local.hold.held
 
 

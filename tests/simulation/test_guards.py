@@ -108,7 +108,7 @@ def test_an_observer_that_is_believed_is_caught(monkeypatch):
 
 def test_a_name_that_is_no_factorys_is_caught(monkeypatch):
     monkeypatch.setattr(Membership, "find_or_add", _misread)
-    with pytest.raises(BrokenPromiseError, match="not of the space"):
+    with pytest.raises(BrokenPromiseError, match="strangers"):
         storm("crash", guards=lambda: [Strange()])
 
 

@@ -10,7 +10,6 @@ import pytest
 
 from tests.simulation.judge import Judge, divide
 from tests.simulation.sites import drawn, judged_site, table
-from vacnet.agent import scheduler
 
 SITES = table()
 QUICK = (
@@ -49,7 +48,7 @@ def _verdict(**changes):
 
 def test_rules_that_let_a_processor_wait_for_the_next_machine_are_caught(monkeypatch):
     assert _verdict().idle < 2
-    monkeypatch.setattr(scheduler, "choice_seconds", lambda _processors: 50.0)
+    monkeypatch.setattr("vacnet.decide.tickets.choice_seconds", lambda _processors: 50.0)
     assert _verdict().idle > 50
 
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from tools.bench.figure import Figure, quantile
 from vacnet.agent.events import AgentSettings
+from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.config.model import Target
 from vacnet.gossip.rows import BackoffWindow, FactoryRow, TargetRow
@@ -57,7 +58,7 @@ class Site:
             self._add(f"factory{number}.example.org")
         self._names = list(self._table.factories)[1:]
         self.restart()
-        self._scheduler.schedule((), NOW)
+        self._scheduler.schedule(NOW)
 
     def _add(self, name: str) -> None:
         member = self._table.add(name, 1, NOW + 1e6)
@@ -86,7 +87,7 @@ class Site:
     def restart(self) -> None:
         """Make a new scheduler, which has computed nothing yet."""
         settings = AgentSettings(space="s", factory="me", processors=0, targets=self._targets)
-        self._scheduler = Scheduler(settings, self._table, Random(2))
+        self._scheduler = Scheduler(Host(settings, NOW), self._table, Random(2))
         self._scheduler.set_settings(replace(settings, processors=2), NOW)
 
     def change_row(self) -> None:
@@ -106,7 +107,7 @@ class Site:
         change()
         self._now += 1e-4
         began = time.thread_time()
-        self._scheduler.schedule((), self._now)
+        self._scheduler.schedule(self._now)
         return 1000 * (time.thread_time() - began)
 
 

@@ -16,11 +16,12 @@ import sys
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from vacnet.agent.agent import Agent, is_urgent
+from vacnet.agent.agent import Agent
 from vacnet.factory import factory as wiring
 from vacnet.factory.daemon import run_factory
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.settings import Options
+from vacnet.gossip.broadcast import is_urgent
 from vacnet.gossip.core import FactoryLive, GossipEvent, RowsChanged
 from vacnet.gossip.rows import TargetRow
 

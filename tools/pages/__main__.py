@@ -14,7 +14,7 @@ from tools.pages.monitoring import metrics_page, monitoring_page
 from tools.pages.pipe_schema import pipe_schema
 from tools.pages.settings import settings_page
 from tools.pages.specification import spec_page
-from tools.pages.states import life_cycle_page, windows_page
+from tools.pages.states import life_cycle_page
 from vacnet.config.settings import HostDefaults
 from vacnet.config.show import example_peers, example_settings
 
@@ -32,7 +32,6 @@ PAGES: Final[Mapping[str, Callable[[], str]]] = {
     "conf/vacnet.toml": lambda: example_settings(_HOST),
     "conf/peers.toml": example_peers,
     "conf/pipe.schema.json": pipe_schema,
-    "docs/development/windows.md": windows_page,
     "docs/dashboard.md": dashboard_page,
     "docs/events.md": events_page,
     "docs/json.md": json_page,

@@ -1,28 +1,11 @@
-"""Tables and diagrams of states: `docs/development/windows.md` and `docs/development/life-cycle.md`."""
+"""The table and the diagram of `docs/development/life-cycle.md`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
 from tools.pages.markdown import table, with_blocks
-from vacnet.decide.backoff import TRANSITIONS, Transition, WindowState
 from vacnet.machines.lifecycle import TABLE, State
-
-
-def windows_page() -> str:
-    """Return `docs/development/windows.md`."""
-    stays = (Transition.COUNTED, Transition.ABSORBED)
-    arrows = [
-        (state, WindowState.BACK_OFF if then is Transition.NEXT else then, event)
-        for (state, event), then in TRANSITIONS.items()
-        if then not in stays and then.value != state.value
-    ]
-    rows = [(str(state), str(event), str(then)) for (state, event), then in TRANSITIONS.items()]
-    return with_blocks(
-        "docs/development/windows.md",
-        _diagram([("[*]", WindowState.PROBING, "never tried"), *arrows]),
-        table("state | what happens | what follows", rows),
-    )
 
 
 def life_cycle_page() -> str:

@@ -19,109 +19,64 @@ from collections.abc import Callable, Iterable, Iterator
 from random import Random
 from typing import assert_never
 
-from vacnet.agent.events import (
-    AgentSettings,
-    DatagramReceived,
-    Decided,
-    Decision,
-    Effect,
-    Event,
-    HoldOrdered,
-    HostChanged,
-    KeysChanged,
-    MachineAdopted,
-    MachineEnded,
-    MachineNotMade,
-    MachineProved,
-    MachineStarted,
-    Notify,
-    PeersChanged,
-    PersistEpoch,
-    PersistHold,
-    PersistSuspicion,
-    QuestionAnswered,
-    Restored,
-    RestoredMachine,
-    Send,
-    SettingsChanged,
-    Stopping,
-    Woke,
-)
+from vacnet.agent import events
+from vacnet.agent.events import AgentSettings, Decision, Effect, Notify, Restored
 from vacnet.agent.inbox import URGENT_DELAY_SECONDS, GossipInbox
 from vacnet.agent.local_target import LocalTarget, SavedTarget
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.readiness import Host, Members, OwnFactoryRow, PeerContact
-from vacnet.agent.rule_versions import Rules
+from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.config.model import Target
 from vacnet.decide.host_failures import NOT_SUSPECTED
 from vacnet.gossip.activity import RecentActivity
-from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS
 from vacnet.gossip.core import Datagram, GossipConfig
 from vacnet.gossip.protocol import Gossip
 from vacnet.gossip.rows import NO_HOLD, TargetRow, next_hold
 from vacnet.gossip.security import KeyRing
-
-MachineNews = MachineStarted | MachineProved | MachineEnded | MachineNotMade
-ControlEvent = (
-    HostChanged
-    | SettingsChanged
-    | HoldOrdered
-    | PeersChanged
-    | KeysChanged
-    | QuestionAnswered
-    | Stopping
-    | Woke
-)
 
 
 class Agent:
     """The decisions of one factory."""
 
     def __init__(
-        self, settings: AgentSettings, restored: Restored, keys: KeysChanged, rng: Random, now: float
+        self, settings: AgentSettings, restored: Restored, keys: events.KeysChanged, rng: Random, now: float
     ) -> None:
         """Start from what the record has kept; `now` is in monotonic seconds."""
-        self.settings = settings
         self.host = Host(settings, listening_since=now)
-        self._own_row = OwnFactoryRow(restored.instance)
+        self._instance = restored.instance
+        row = self.host.row(restored.instance, settings.processors)
         self.gossip = Gossip(
-            _gossip_config(settings),
-            restored.epoch,
-            KeyRing(keys.keys, settings.space),
-            self._own_row.first(settings),
-            rng,
-            now,
+            _gossip_config(settings), restored.epoch, KeyRing(keys.keys, settings.space), row, rng, now
         )
-        self.scheduler = Scheduler(settings, self.gossip.table, rng)
-        self._rules = Rules()
-        self._members = Members(restored.members)
-        self._effects: list[Effect] = []
+        self.scheduler = Scheduler(self.host, self.gossip.table, rng)
         self.activity = RecentActivity()
-        self._inbox = GossipInbox(
-            self.scheduler, self.host, self._rules, self._members, self.activity, self._effects
-        )
+        self.gossip.set_members(restored.members, now)
+        self._effects: list[Effect] = []
+        self._inbox = GossipInbox(self.scheduler, self.activity, self._effects)
         self._last_rules: tuple[tuple[str, str], ...] = ()
         self.decision = Decision(now, "", ())
         self.scheduler.set_settings(settings, now)
         restore(self.scheduler, restored, now)
         for end in restored.ends:
             self.activity.add_end(end.target, settings.factory, end.code, end.at)
-        self.gossip.set_members([(member.name, member.address) for member in restored.members], now)
         self._follow_up(now)
+
+    @property
+    def settings(self) -> AgentSettings:
+        return self.host.settings
 
     # --- what the daemon and the simulation call ------------------------------------------------------
 
-    def handle(self, event: Event, now: float) -> None:
+    def handle(self, event: events.Event, now: float) -> None:
         """Handle one event. Afterwards, `effects()` returns what to do about it."""
-        if isinstance(event, DatagramReceived):
+        if isinstance(event, events.DatagramReceived):
             self._receive(event, now)
             return
-        if isinstance(event, MachineNews):
+        if isinstance(event, events.MachineNews):
             self._machine_changed(event, now)
-        elif isinstance(event, MachineAdopted):
+        elif isinstance(event, events.MachineAdopted):
             if self._find(event.machine.uuid) is None:
-                _replay(_life(self.scheduler, event.machine, now))
+                _replay(_history(self.scheduler, event.machine, now))
                 self.scheduler.target_changed(event.machine.target, now)
         else:
             self._control(event, now)
@@ -147,54 +102,53 @@ class Agent:
                 return target.local, machine
         return None
 
-    def _machine_changed(self, event: MachineNews, now: float) -> None:
+    def _machine_changed(self, event: events.MachineNews, now: float) -> None:
         """Record what an engine reports about a machine. Repeated news and unknown machines are ignored."""
         if (found := self._find(event.uuid)) is None:
             return
         local, machine = found
         match event:
-            case MachineStarted() if machine.started_at is None:
+            case events.MachineStarted() if machine.started_at is None:
                 machine.silent = event.silent
                 local.begin(machine, now)
                 self.activity.add_starts(1, now)
-            case MachineStarted() if machine.silent:
-                local.hear(machine)
-            case MachineProved():
+            case events.MachineStarted() if machine.silent:
+                local.mark_booted(machine)
+            case events.MachineProved():
                 local.prove(machine, now)
-            case MachineEnded() if machine.unfinished:
+            case events.MachineEnded() if machine.unfinished:
                 local.end(machine, event.outcome, event.lived_seconds, now)
                 code = event.outcome.told_code
                 self.activity.add_end(local.target.name, self.settings.factory, code, now)
-            case MachineNotMade():
+            case events.MachineNotMade():
                 local.drop(event.uuid, event.reason, event.retry_seconds, now)
             case _:
                 return
         self.scheduler.target_changed(local.target.name, now)
 
-    def _control(self, event: ControlEvent, now: float) -> None:
+    def _control(self, event: events.ControlEvent, now: float) -> None:
         match event:
-            case HostChanged():
-                self.host.facts = self.scheduler.capacity.facts = event.facts
+            case events.HostChanged():
+                self.host.facts = event.facts
                 self.scheduler.wake(now)
-            case SettingsChanged():
-                self.settings = self.host.settings = event.settings
+            case events.SettingsChanged():
                 self.scheduler.set_settings(event.settings, now)
                 self.gossip.set_config(_gossip_config(event.settings), now)
                 self.scheduler.members_changed()
                 self.scheduler.wake(now)
-            case HoldOrdered():
+            case events.HoldOrdered():
                 self._hold(event, now)
-            case PeersChanged():
-                self._members.unresolved = event.unresolved
+            case events.PeersChanged():
+                self.gossip.met.unresolved = event.unresolved
                 self.gossip.set_peers(event.addresses, now)
                 self.scheduler.wake(now)
-            case KeysChanged():
+            case events.KeysChanged():
                 self.gossip.set_keys(KeyRing(event.keys, self.settings.space), now)
-            case QuestionAnswered():
+            case events.QuestionAnswered():
                 self.gossip.answer(event.question, event.items, now)
-            case Stopping():
+            case events.Stopping():
                 self.gossip.goodbye(now)
-            case Woke():
+            case events.Woke():
                 if self.host.stalled(event.stalled_seconds, now):
                     fields = {"seconds": event.stalled_seconds}
                     self._effects.append(Notify("loop.stalled", fields, warning=True))
@@ -203,14 +157,14 @@ class Agent:
             case _:
                 assert_never(event)
 
-    def _hold(self, event: HoldOrdered, now: float) -> None:
+    def _hold(self, event: events.HoldOrdered, now: float) -> None:
         if (target := self.scheduler.targets.get(event.target)) is not None:
             factory, before = self.settings.factory, target.local.hold
             target.local.hold = next_hold(before, factory, event.reason, held=event.held, now=now)
-            self._effects.append(PersistHold(event.target, target.local.hold))
+            self._effects.append(events.PersistHold(event.target, target.local.hold))
             self.scheduler.target_changed(event.target, now)
 
-    def _receive(self, event: DatagramReceived, now: float) -> None:
+    def _receive(self, event: events.DatagramReceived, now: float) -> None:
         """Handle a datagram. Heartbeats and junk cost next to nothing."""
         if self.gossip.receive(event.data, event.address, now):
             self._read_gossip(now, decide_at=now + URGENT_DELAY_SECONDS)
@@ -237,36 +191,27 @@ class Agent:
         """Return whether the sync that the host was waiting for is complete."""
         return self.host.is_settling and self.host.has_synced(self.gossip.synced_at)
 
-    def _peer_contact(self, now: float) -> PeerContact:
-        if live := self.scheduler.members(now).live:
-            return PeerContact(live, self.gossip.synced_at)
-        for member in self.gossip.table.others():
-            if member.departed_at is not None and now >= member.departed_at + DEPARTED_COUNTED_SECONDS:
-                self._effects += self._members.forget(member.name)
-        missed = self._members.missed(self.gossip.table.others(), self.gossip.unanswered_peers())
-        return PeerContact(0, self.gossip.synced_at, *missed)
-
     def _decide(self, now: float) -> None:
         self._inbox.read_rows()
-        conflicted, contact = self.host.is_conflicted, self._peer_contact(now)
-        self.host.update(contact, now)
-        self.scheduler.unreachable, self.scheduler.alone = contact.met, not (contact.live or contact.missing)
+        conflicted = self.host.is_conflicted
+        live = self.scheduler.members(now).live
+        self.host.update(self.gossip.met.contact(live, self.gossip.synced_at, now), now)
         if conflicted and not self.host.is_conflicted:
             fields = {
                 "factory": self.settings.factory,
                 "words": "the other factory with this name has been silent for a minute",
             }
             self._effects.append(Notify("factory.conflict-over", fields))
-        self.decision = self._rules.decide(self.scheduler, self.host.reasons, now)
+        self.decision = self.scheduler.schedule(now)
         self._publish(now)
         for name, target in self.scheduler.targets.items():
             check = target.local.self_check
-            if check.suspicion != check.kept_suspicion:
-                check.kept_suspicion = check.suspicion
-                self._effects.append(PersistSuspicion(name, check.suspicion))
+            if check.suspicion != check.saved_suspicion:
+                check.saved_suspicion = check.suspicion
+                self._effects.append(events.PersistSuspicion(name, check.suspicion))
         rules = tuple((reason.target, reason.rule) for reason in self.decision.reasons)
         if self.decision.chosen or rules != self._last_rules:  # otherwise it repeats the last decision
-            self._effects.append(Decided(self.decision))
+            self._effects.append(events.Decided(self.decision))
         self._last_rules = rules
         self._effects += self.scheduler.effects
         self.scheduler.effects.clear()
@@ -277,40 +222,25 @@ class Agent:
         for row in [row for name, row in own.items() if name not in targets and not row.gone]:
             left = TargetRow(target=row.target, window=row.window, hold=row.hold, gone=True)
             self.gossip.set_target_row(left, now)  # first, because removed rows make room for others
-        for name, target in targets.items():
-            row = self.scheduler.row(target, now)
-            self.gossip.set_target_row(row, now, urgent=is_urgent(own.get(name), row, self.settings.factory))
+        for target in targets.values():
+            self.gossip.set_target_row(self.scheduler.row(target, now), now)
         free = self.scheduler.capacity.free(now).processors
         suspect = any(target.local.self_check.suspicion.count for target in targets.values())
-        factory_row = self._own_row.current(self.settings, self.host, free, now, suspect=suspect)
-        self.gossip.set_factory_row(factory_row, now)
+        self.gossip.set_factory_row(self.host.row(self._instance, free, suspect=suspect), now)
 
     def _collect(self) -> None:
         """Turn what gossip has to send into effects. A new epoch is stored before anything after it."""
+        if (members := self.gossip.met.take_unsaved()) is not None:
+            self._effects.append(events.PersistMembers(members))
         for output in self.gossip.drain():
             if isinstance(output, Datagram):
-                self._effects.append(Send(output.data, output.address))
+                self._effects.append(events.Send(output.data, output.address))
             else:
-                self._effects.append(PersistEpoch(output.epoch))
+                self._effects.append(events.PersistEpoch(output.epoch))
 
 
 def _gossip_config(settings: AgentSettings) -> GossipConfig:
     return GossipConfig(settings.factory, settings.exclude)
-
-
-def is_urgent(before: TargetRow | None, after: TargetRow, factory: str) -> bool:
-    """Return whether other factories need this change at once.
-
-    They do if `factory` opened a window, set a hold, or changed a claim, ticket or proof. Counts, messages
-    and free room can wait and be sent together, and so can copies of another factory's window. Otherwise
-    1,000 machines that find an empty queue at the same time would cause N^2 urgent datagrams.
-    """
-    if before is None:  # a new target may be claimed at once; its window and hold can wait
-        before = TargetRow(target=after.target, window=after.window, hold=after.hold)
-    held = before.hold.identity != after.hold.identity and after.hold.author == factory
-    opened = before.window.identity != after.window.identity and after.window.opener == factory
-    taken = (before.claim, before.tickets, before.proofs) != (after.claim, after.tickets, after.proofs)
-    return held or opened or taken
 
 
 # --- what the record kept ---------------------------------------------------------------------------------
@@ -323,43 +253,43 @@ def restore(scheduler: Scheduler, restored: Restored, now: float) -> None:
     """Restore the state of a factory, as if it had never stopped."""
     last = {end.target: end for end in restored.ends}
     for name in {*restored.windows, *restored.suspicions, *restored.holds, *last}:
-        past = SavedTarget(
+        saved = SavedTarget(
             window=restored.windows.get(name),
             suspicion=restored.suspicions.get(name, NOT_SUSPECTED),
             hold=restored.holds.get(name, NO_HOLD),
             message_code=last[name].code if name in last else 0,
             message_at=last[name].at if name in last else None,
         )
-        scheduler.restore(name, past, now)
-    _replay(event for machine in restored.machines for event in _life(scheduler, machine, now))
+        scheduler.restore(name, saved, now)
+    _replay(event for machine in restored.machines for event in _history(scheduler, machine, now))
 
 
-def _replay(events: Iterable[_PastEvent]) -> None:
+def _replay(steps: Iterable[_PastEvent]) -> None:
     """Record events in the order in which they happened, because a proof clears only earlier errors."""
-    for at, enter in sorted(events, key=lambda event: event[0]):
+    for at, enter in sorted(steps, key=lambda step: step[0]):
         enter(at)
 
 
-def _life(scheduler: Scheduler, past: RestoredMachine, now: float) -> Iterator[_PastEvent]:
+def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) -> Iterator[_PastEvent]:
     """Yield what happened to a machine. A proof by age is worked out from the age that it reached."""
-    local = scheduler.target_of_machine(past.definition or Target(name=past.target), now)
+    local = scheduler.target_of_machine(saved.definition or Target(name=saved.target), now)
     machine = OwnMachine(
-        uuid=past.uuid,
-        processors=past.processors,
-        ticket=past.ticket,
-        created_at=past.created_at,
-        started_at=past.started_at,
-        deadline_at=past.deadline_at,
-        over=past.over,
-        silent=past.silent,
+        uuid=saved.uuid,
+        processors=saved.processors,
+        ticket=saved.ticket,
+        created_at=saved.created_at,
+        started_at=saved.started_at,
+        deadline_at=saved.deadline_at,
+        over=saved.over,
+        silent=saved.silent,
     )
-    began = past.created_at if past.started_at is None else past.started_at
-    until = max(past.created_at, now if past.ended_at is None else past.ended_at)
-    of_age = math.inf if past.started_at is None else began + local.age_needed()
-    yield past.created_at, lambda at: local.add(machine, at)
-    if past.proved_at is not None:
-        yield min(max(past.created_at, past.proved_at), until), lambda at: local.prove(machine, at)
-    if past.created_at <= of_age <= until:
+    began = saved.created_at if saved.started_at is None else saved.started_at
+    until = max(saved.created_at, now if saved.ended_at is None else saved.ended_at)
+    of_age = math.inf if saved.started_at is None else began + local.age_needed()
+    yield saved.created_at, lambda at: local.add(machine, at)
+    if saved.proved_at is not None:
+        yield min(max(saved.created_at, saved.proved_at), until), lambda at: local.prove(machine, at)
+    if saved.created_at <= of_age <= until:
         yield of_age, lambda at: local.prove_by_age(machine, at)
-    if (outcome := past.outcome) is not None:
+    if (outcome := saved.outcome) is not None:
         yield until, lambda at: local.end(machine, outcome, until - began, at)

@@ -23,14 +23,8 @@ import msgspec
 
 from vacnet.agent.events import Reason
 from vacnet.config.model import Target
+from vacnet.decide import placement
 from vacnet.decide.backoff import WindowState
-from vacnet.decide.placement import (
-    PATIENCE_SECONDS,
-    REST_SECONDS,
-    keep_seconds,
-    keeps_reservation,
-    reservation_wait_seconds,
-)
 from vacnet.decide.target_status import TargetStatus, WindowIdentity
 from vacnet.decide.tickets import OPEN_CLAIM, Turn, isolated_probe_delay, must_yield, turn_of, wait_seconds
 from vacnet.gossip.rows import NO_CLAIM, BackoffWindow
@@ -52,7 +46,6 @@ class Step(enum.StrEnum):
 class OwnClaim(msgspec.Struct):
     """This factory's claim on the next machine of a target."""
 
-    target: Target
     factory: str
     step: Step = Step.NO_TURN
     identity: WindowIdentity = (0, "")
@@ -87,7 +80,6 @@ class OwnClaim(msgspec.Struct):
         self,
         status: TargetStatus,
         now: float,
-        rng: Random,
         *,
         able: bool,
         lacks_room: bool = False,
@@ -98,7 +90,6 @@ class OwnClaim(msgspec.Struct):
         Args:
             status: The target's status across the space.
             now: Monotonic seconds.
-            rng: Randomises the wait of factories far back in line.
             able: Whether a machine could start here now.
             lacks_room: Whether room is all that is missing.
             unreachable: All factories that this one has met, if it hears none of them.
@@ -113,22 +104,19 @@ class OwnClaim(msgspec.Struct):
             self.withdraw()
             self.identity = status.window.identity
         if self.claimed_at is not None:
-            if has_tickets and must_yield(
-                self.target.name, status.window, self.factory, self.turn.ticket, status
-            ):
+            if has_tickets and must_yield(status, self.factory, self.turn.ticket):
                 self.withdraw()
             else:
-                self._pass_wait(now)
+                self._finish_wait(status.target.claim_wait_seconds, now)
         if able and has_tickets and self.claimed_at is None:
-            self._take_turn(status, now, rng, unreachable)
+            self._take_turn(status, now, unreachable)
 
-    def _pass_wait(self, now: float) -> None:
+    def _finish_wait(self, wait: float, now: float) -> None:
         """Allow the start once the claim's wait has passed.
 
         If the timer fired late by more than half the wait, this factory may have missed a better claim, so
         it waits once more.
         """
-        wait = self.target.claim_wait_seconds
         if now < self.due:
             return
         if now - self.due > wait / 2 and self.step is Step.CLAIMED:
@@ -136,9 +124,9 @@ class OwnClaim(msgspec.Struct):
         else:
             self.step = Step.READY_TO_START
 
-    def _take_turn(self, status: TargetStatus, now: float, rng: Random, unreachable: Collection[str]) -> None:
+    def _take_turn(self, status: TargetStatus, now: float, unreachable: Collection[str]) -> None:
         if self._last_turn is None or self._last_turn[0] is not status:  # the same status, the same turn
-            self._last_turn = status, turn_of(self.target.name, status, self.factory)
+            self._last_turn = status, turn_of(status, self.factory)
         turn = self._last_turn[1]
         if turn is None:
             self.withdraw()
@@ -146,9 +134,9 @@ class OwnClaim(msgspec.Struct):
         if self.step is Step.NO_TURN or turn.ticket != self.turn.ticket:
             self.since = now
         if self.step is Step.NO_TURN or turn != self.turn:
-            self.due = self.since + wait_seconds(turn.rank, rng)
+            self.due = self.since + wait_seconds(turn.rank)
             if self.alone_since is not None:  # counted without room too, or a busy target would come first
-                delay = isolated_probe_delay(self.target.name, status.window, self.factory, unreachable)
+                delay = isolated_probe_delay(status, self.factory, unreachable)
                 self.due = max(self.due, self.alone_since + delay)
         self.turn, self.candidates = turn, len(status.candidates)
         self.step = Step.READY_TO_CLAIM if now >= self.due else Step.WAITING
@@ -158,20 +146,17 @@ class OwnClaim(msgspec.Struct):
         """Return the processors of each claimed machine."""
         return self.processors // self.machines if self.machines else 0
 
-    def claim(self, processors: int, now: float, *, machines: int = 1, alone: bool = False) -> None:
-        """Claim the ticket. Other factories learn of it from this factory's row, so wait unless `alone`."""
+    def claim(self, status: TargetStatus, processors: int, machines: int, now: float, *, alone: bool) -> None:
+        """Claim the ticket, or machines of an open target. Others must hear of it, so wait unless `alone`."""
+        if status.state is WindowState.OPEN:
+            self.turn, self.open = Turn(OPEN_CLAIM, 0), True
         self.step, self.claimed_at = Step.CLAIMED, now
         self.processors, self.machines = processors * machines, machines
-        self.due = now if alone else now + self.target.claim_wait_seconds
-
-    def claim_open(self, processors: int, now: float, *, machines: int, alone: bool = False) -> None:
-        """Claim machines of an open target that has a cap."""
-        self.turn, self.open = Turn(OPEN_CLAIM, 0), True
-        self.claim(processors, now, machines=machines, alone=alone)
+        self.due = now if alone else now + status.target.claim_wait_seconds
 
     def reason(self, status: TargetStatus, now: float, unreachable: Collection[str] = ()) -> Reason:
         """Return why no machine is started yet."""
-        name, window = self.target.name, status.window
+        name, window = status.target.name, status.window
         if status.state is WindowState.BACK_OFF:
             left = max(0.0, window.ends_at() - now)
             words = f"back-off ends in {duration(left)}; {window.opener} opened window {window.number}"
@@ -201,6 +186,7 @@ class OwnClaim(msgspec.Struct):
 class RoomDemand(msgspec.Struct, frozen=True):
     """How much room the space needs for a large target."""
 
+    target: Target
     window: BackoffWindow
     allowed: int
     """How many factories may keep room."""
@@ -214,7 +200,7 @@ class RoomDemand(msgspec.Struct, frozen=True):
     """Whether this factory could."""
     idle_here: bool = False
     """Whether processors are free here, but too few."""
-    patience_seconds: float = PATIENCE_SECONDS
+    patience_seconds: float = placement.PATIENCE_SECONDS
     """How long the target goes without room before a factory keeps some."""
     others_first: bool = False
     """Whether another large target comes first, because room is kept for it.
@@ -226,7 +212,6 @@ class RoomDemand(msgspec.Struct, frozen=True):
 class OwnReservation(msgspec.Struct):
     """Processors that this factory keeps free for one machine of a large target."""
 
-    target: Target
     factory: str
     starved_since: float | None = None
     """Since when the target has had no room."""
@@ -268,9 +253,9 @@ class OwnReservation(msgspec.Struct):
             self._wait(demand, room_in, now, rng)
         elif now >= self.until:
             self._release()
-            self.rest_until = now + REST_SECONDS
-        elif not keeps_reservation(
-            self.target.name, demand.window, self.factory, demand.holders, demand.allowed
+            self.rest_until = now + placement.REST_SECONDS
+        elif not placement.keeps_reservation(
+            demand.target.name, demand.window, self.factory, demand.holders, demand.allowed
         ):
             self._release()
 
@@ -285,12 +270,12 @@ class OwnReservation(msgspec.Struct):
             if seconds is None:
                 return
             begin = max(now, self.starved_since + demand.patience_seconds)
-            self.due = begin + reservation_wait_seconds(seconds, demand.factories, rng)
+            self.due = begin + placement.reservation_wait_seconds(seconds, demand.factories, rng)
         if now >= self.due and not demand.able:
             self.due, seconds = math.inf, room_in()
             if seconds is not None:
-                self.kept_at, self.until = now, now + keep_seconds(seconds)
-                self.processors = self.target.min_processors
+                self.kept_at, self.until = now, now + placement.keep_seconds(seconds)
+                self.processors = demand.target.min_processors
 
     def next_change(self, now: float) -> float:
         """Return when the reservation changes next if nothing else happens."""

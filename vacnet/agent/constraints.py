@@ -11,27 +11,15 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 
 import msgspec
-from msgspec.structs import replace
 
 from vacnet.agent.claims import OwnClaim, OwnReservation
-from vacnet.agent.events import AgentSettings, HostFacts, Reason
+from vacnet.agent.events import Reason
 from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import SpaceTarget
 from vacnet.config.model import Target
-from vacnet.decide.placement import (
-    GB,
-    Allocation,
-    Place,
-    Resources,
-    Superslot,
-    deadline_at,
-    fits,
-    has_time,
-    place,
-    room_at,
-    superslots,
-    without,
-)
+from vacnet.decide import placement
+from vacnet.decide.placement import Allocation, Place, Resources, Superslot
 from vacnet.decide.target_status import Claim, TargetStatus
 from vacnet.decide.tickets import claimed_machines, claims_before, processors_left
 from vacnet.gossip.rows import Hold
@@ -56,12 +44,10 @@ class ScheduledTarget(msgspec.Struct):
 
     @property
     def name(self) -> str:
-        """Return the target's name."""
         return self.local.target.name
 
     @property
     def definition(self) -> Target:
-        """Return the target's current definition."""
         return self.local.target
 
     @property
@@ -74,18 +60,12 @@ class ScheduledTarget(msgspec.Struct):
         """Return the processors of its claim or reservation. A claim uses the room that was kept."""
         return max(self.claim.processors, self.reservation.processors)
 
-    def define(self, target: Target) -> None:
-        """Set the target's definition."""
-        self.local.define(target)
-        self.claim.target = self.reservation.target = target
-
 
 class Capacity(msgspec.Struct):
     """What this host offers to machines, and how much of it is free."""
 
-    settings: AgentSettings
+    host: Host
     targets: Mapping[str, ScheduledTarget]
-    facts: HostFacts = msgspec.field(default_factory=HostFacts)
 
     def machines(self) -> list[Allocation]:
         """Return what each unfinished machine uses."""
@@ -98,12 +78,9 @@ class Capacity(msgspec.Struct):
 
     def whole(self) -> Resources:
         """Return what this host would offer without any machines."""
+        settings, until = self.host.settings, self.host.facts.deadline_at
         return Resources(
-            processors=self.settings.processors,
-            memory_bytes=self.settings.memory_bytes,
-            disk_bytes=self.settings.disk_bytes,
-            gpus=self.settings.gpus,
-            until=self.facts.deadline_at,
+            settings.processors, settings.memory_bytes, settings.disk_bytes, settings.gpus, until
         )
 
     def _claimed(self, except_target: str) -> list[Allocation]:
@@ -116,23 +93,14 @@ class Capacity(msgspec.Struct):
     def unclaimed(self, now: float) -> Resources:
         """Return what machines leave free, claims not counted."""
         targets = [target for target in self.targets.values() if target.local.machines]
-        counts = [(target.definition, target.local.counts(now)) for target in targets]
-        whole = self.whole()
-        if not counts:
-            return whole
-        return replace(
-            whole,
-            processors=whole.processors - sum(of.processors for _, of in counts),
-            memory_bytes=whole.memory_bytes
-            - sum(target.memory_bytes_per_processor * of.processors for target, of in counts),
-            disk_bytes=whole.disk_bytes
-            - sum(target.disk_gb_per_processor * GB * of.processors for target, of in counts),
-            gpus=whole.gpus - sum(target.gpus * of.unfinished for target, of in counts),
+        counts = ((target.definition, target.local.counts(now)) for target in targets)
+        return placement.without(
+            self.whole(), (Allocation(target, n.processors, machines=n.unfinished) for target, n in counts)
         )
 
     def free(self, now: float, *, except_target: str = "") -> Resources:
         """Return what machines and claims leave free; claims for `except_target` are ignored."""
-        return without(self.unclaimed(now), self._claimed(except_target))
+        return placement.without(self.unclaimed(now), self._claimed(except_target))
 
     def room_in(self, target: ScheduledTarget, now: float) -> float | None:
         """Return the seconds until one more machine of a target fits at the latest, or None for never.
@@ -142,29 +110,29 @@ class Capacity(msgspec.Struct):
         taken = [*self.machines(), *self._claimed(target.name)]
         own = [one for one in taken if one.target.name == target.name]
         others = [one for one in taken if one.target.name != target.name]
-        at = room_at(target.definition, without(self.whole(), own), others, now)
+        at = placement.room_at(target.definition, placement.without(self.whole(), own), others, now)
         return None if at is None else at - now
 
     def superslots(self) -> tuple[Superslot, ...]:
         """Return the superslots with free processors; none if no machine could ever join one."""
-        slot_size = self.settings.processors_per_superslot
+        slot_size = self.host.settings.processors_per_superslot
         offered = [target.definition for target in self.targets.values() if not why_no_share(target)]
         longest = max((target.max_wallclock_seconds for target in offered), default=0)
         can_be_joined = any(target.min_wallclock_seconds < longest for target in offered)
-        return superslots(self.machines(), slot_size) if slot_size > 1 and can_be_joined else ()
+        return placement.superslots(self.machines(), slot_size) if slot_size > 1 and can_be_joined else ()
 
     def place(self, target: ScheduledTarget, now: float, free: Resources | None = None) -> Place:
         """Return the place that a machine of a target would get."""
         free = free or self.free(now, except_target=target.name)
-        size = self.settings.processors_per_superslot
-        return place(target.definition, free, self.superslots(), size, now)
+        size = self.host.settings.processors_per_superslot
+        return placement.place(target.definition, free, self.superslots(), size, now)
 
     def deadline_of(self, target: ScheduledTarget, processors: int, now: float) -> float:
         """Return when a machine of this size must have ended: with its superslot, if it fits into one."""
         found = self.place(target, now)
         if found.free.processors >= processors:
             return found.deadline_at
-        return deadline_at(target.definition, self.whole(), now)
+        return placement.deadline_at(target.definition, self.whole(), now)
 
 
 class StartCheck(msgspec.Struct, frozen=True, dict=True):
@@ -172,8 +140,11 @@ class StartCheck(msgspec.Struct, frozen=True, dict=True):
 
     target: ScheduledTarget
     capacity: Capacity
-    vetoes: tuple[Reason, ...]
     now: float
+
+    @property
+    def host(self) -> Host:
+        return self.capacity.host
 
     @cached_property
     def free(self) -> Resources:
@@ -188,11 +159,7 @@ class StartCheck(msgspec.Struct, frozen=True, dict=True):
     @cached_property
     def fits(self) -> bool:
         """Return whether a machine fits into that place."""
-        return fits(self.target.definition, self.room) > 0
-
-
-def _share(check: StartCheck) -> str:
-    return why_no_share(check.target)
+        return placement.fits(self.target.definition, self.room) > 0
 
 
 def why_no_share(target: ScheduledTarget) -> str:
@@ -200,14 +167,6 @@ def why_no_share(target: ScheduledTarget) -> str:
     if not target.offered:
         return "the target's definition is missing or invalid, so no more machines will start"
     return "" if target.definition.target_share > 0 else "target_share is 0, so no machines will start"
-
-
-def _held_here(check: StartCheck) -> str:
-    return check.capacity.facts.holds.get(check.target.name, "")
-
-
-def _held_in_space(check: StartCheck) -> str:
-    return held_words(check.target.local.hold, check.now)
 
 
 def held_words(hold: Hold, now: float) -> str:
@@ -218,26 +177,14 @@ def held_words(hold: Hold, now: float) -> str:
     return f"held across the space for the last {ago} by {hold.author}: {hold.reason}"
 
 
-def _veto(check: StartCheck) -> str:
-    return check.vetoes[0].words if check.vetoes else ""
-
-
-def _engine(check: StartCheck) -> str:
-    return check.capacity.facts.engines_away.get(check.target.definition.machine_model, "")
-
-
 def _repository(check: StartCheck) -> str:
-    found = check.capacity.facts.repositories
+    found = check.host.facts.repositories
     if found is None:
         return ""
     for name in check.target.definition.host_repositories:
-        if lack := found.get(name, f"the CernVM-FS repository {name} has not answered yet"):
-            return lack
+        if why := found.get(name, f"the CernVM-FS repository {name} has not answered yet"):
+            return why
     return ""
-
-
-def _credentials(check: StartCheck) -> str:
-    return check.capacity.facts.credentials.get(check.target.name, "")
 
 
 def _not_made(check: StartCheck) -> str:
@@ -290,20 +237,19 @@ def _cap_factory(check: StartCheck) -> str:
 
 def _cap_space(check: StartCheck) -> str:
     target, status = check.target, check.target.space.status
-    claims = claims_before(target.name, status, check.capacity.settings.factory, target.claim.ticket)
-    return cap_of_space(target.definition, status, claims, target.claim.size)
+    claims = claims_before(status, check.host.settings.factory, target.claim.ticket)
+    return cap_of_space(status, claims, target.claim.size)
 
 
-def cap_of_space(target: Target, status: TargetStatus, claims: Sequence[Claim] = (), claimed: int = 0) -> str:
+def cap_of_space(status: TargetStatus, claims: Sequence[Claim] = (), claimed: int = 0) -> str:
     """Return which of its own limits a target has reached across the space; empty if none.
 
     Args:
-        target: The target with the limits.
-        status: Its machines and claims across the space.
+        status: The target's machines and claims across the space.
         claims: Claims of other factories that go first.
         claimed: Processors of a machine that this factory has claimed.
     """
-    machines = status.machines_running + status.machines_starting
+    target, machines = status.target, status.machines_running + status.machines_starting
     most = target.max_machines_running
     planned = claimed_machines(target, claims)
     if most and machines + planned >= most:
@@ -312,7 +258,7 @@ def cap_of_space(target: Target, status: TargetStatus, claims: Sequence[Claim] =
             f"the target has {plural(machines, 'machine')}{more} in the space, and max_machines_running "
             f"is {most}"
         )
-    most, left = target.max_processors_running, processors_left(target, status, claims)
+    most, left = target.max_processors_running, processors_left(status, claims)
     needed = max(target.min_processors, claimed)
     if most and left < needed:
         used = plural(most - left, "processor")
@@ -321,10 +267,6 @@ def cap_of_space(target: Target, status: TargetStatus, claims: Sequence[Claim] =
             f"{needed}, but max_processors_running is {most}"
         )
     return ""
-
-
-def _too_large(check: StartCheck) -> str:
-    return why_too_large(check.target.definition, check.capacity.whole())
 
 
 def why_too_large(target: Target, whole: Resources) -> str:
@@ -338,7 +280,7 @@ def why_too_large(target: Target, whole: Resources) -> str:
 
 def _time(check: StartCheck) -> str:
     until = check.room.until
-    if until is None or has_time(check.target.definition, check.room, check.now):
+    if until is None or placement.has_time(check.target.definition, check.room, check.now):
         return ""
     left = duration(until - check.now)
     needed = duration(check.target.definition.min_wallclock_seconds)
@@ -358,7 +300,7 @@ def _filling(check: StartCheck) -> str:
 
 
 def _superslot(check: StartCheck) -> str:
-    if check.fits or not fits(check.target.definition, check.free):
+    if check.fits or not placement.fits(check.target.definition, check.free):
         return ""
     ends = [slot.deadline_at for slot in check.capacity.superslots()[:1]]
     first = "".join(f"; the first group ends in {duration(max(0.0, end - check.now))}" for end in ends)
@@ -373,7 +315,7 @@ def _kept(check: StartCheck) -> str:
     kept_for = [target.name for target in others if target.reservation.processors]
     if not kept_for or check.fits:
         return ""
-    if not fits(check.target.definition, check.capacity.unclaimed(check.now)):
+    if not placement.fits(check.target.definition, check.capacity.unclaimed(check.now)):
         return ""
     return f"the free room is being kept for larger machines ({', '.join(kept_for)})"
 
@@ -389,7 +331,10 @@ def _fit(check: StartCheck) -> str:
 def _needs(target: Target, room: Resources) -> tuple[tuple[str, str, bool], ...]:
     """Return what the smallest machine of a target needs, what there is, and whether that is enough."""
     least = target.min_processors
-    memory, disk = target.memory_bytes_per_processor * least, target.disk_gb_per_processor * GB * least
+    memory, disk = (
+        target.memory_bytes_per_processor * least,
+        target.disk_gb_per_processor * placement.GB * least,
+    )
     return (
         (plural(least, "processor"), str(max(0, room.processors)), room.processors >= least),
         (f"{size(memory)} of memory", size(max(0, room.memory_bytes)), room.memory_bytes >= memory),
@@ -399,19 +344,22 @@ def _needs(target: Target, room: Resources) -> tuple[tuple[str, str, bool], ...]
 
 
 CONSTRAINTS: tuple[tuple[str, Callable[[StartCheck], str]], ...] = (
-    ("share.none", _share),
-    ("hold.space", _held_in_space),
-    ("hold.here", _held_here),
-    ("host.veto", _veto),
-    ("engine.away", _engine),
+    ("share.none", lambda check: why_no_share(check.target)),
+    ("hold.space", lambda check: held_words(check.target.local.hold, check.now)),
+    ("hold.here", lambda check: check.host.facts.holds.get(check.target.name, "")),
+    ("host.veto", lambda check: check.host.reasons[0].words if check.host.reasons else ""),
+    (
+        "engine.away",
+        lambda check: check.host.facts.engines_away.get(check.target.definition.machine_model, ""),
+    ),
     ("cvmfs.away", _repository),
-    ("credentials.away", _credentials),
+    ("credentials.away", lambda check: check.host.facts.credentials.get(check.target.name, "")),
     ("target.not-made", _not_made),
     ("local.suspect", _suspect),
     ("local.back-off", _failed_here),
     ("cap.factory", _cap_factory),
     ("cap.space", _cap_space),
-    ("fit.never", _too_large),
+    ("fit.never", lambda check: why_too_large(check.target.definition, check.capacity.whole())),
     ("time.short", _time),
     ("room.filling", _filling),
     ("room.superslot", _superslot),

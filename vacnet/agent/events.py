@@ -1,6 +1,6 @@
-"""What goes into an agent and comes out: its past, events in, effects out.
+"""What goes into an agent and comes out: its saved state, events and effects.
 
-The daemon and the simulation carry effects out in their order. `PersistEpoch` is on disk before the next one;
+The daemon and the simulation carry out effects in order. `PersistEpoch` is on disk before the next effect;
 writes of the other `Persist…` effects are queued. Times are seconds on their monotonic clock (CLOCK_BOOTTIME
 in a factory); addresses are `(ip, port)`.
 """
@@ -16,6 +16,7 @@ import msgspec
 from vacnet.config.model import Model, Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.decide.shares import Choice
+from vacnet.gossip.membership import MetMember as MetMember  # noqa: PLC0414
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult
 from vacnet.outcomes import Outcome
@@ -38,52 +39,45 @@ class Ticket(msgspec.Struct, frozen=True):
 
 
 class StartMachine(msgspec.Struct, frozen=True, kw_only=True):
-    """Make a machine; the answer is MachineStarted, MachineEnded or MachineNotMade."""
+    """Create a machine; the answer is MachineStarted, MachineEnded or MachineNotMade."""
 
     uuid: str
     target: Target
     processors: int
     deadline_at: float
-    """Monotonic seconds at which it has to be gone."""
+    """Monotonic seconds at which it must have ended."""
     ticket: Ticket
 
 
 class PersistEpoch(msgspec.Struct, frozen=True):
-    """Keep the epoch before anything more is sent (a barrier)."""
+    """Save the epoch before anything else is sent."""
 
     epoch: int
 
 
 class PersistWindow(msgspec.Struct, frozen=True):
-    """Keep a target's window, so that a restart rebuilds the row."""
+    """Save a target's window, so that a restart rebuilds the row."""
 
     target: str
     window: BackoffWindow
 
 
 class PersistSuspicion(msgspec.Struct, frozen=True):
-    """Keep this factory's suspicion of itself, or that there is none."""
+    """Save this factory's suspicion of itself, or that there is none."""
 
     target: str
     suspicion: Suspicion
 
 
 class PersistHold(msgspec.Struct, frozen=True):
-    """Keep whether a target is held across the space."""
+    """Save whether a target is held across the space."""
 
     target: str
     hold: Hold
 
 
-class MetMember(msgspec.Struct, frozen=True):
-    """A factory met and the last good address of it."""
-
-    name: str
-    address: Address
-
-
 class PersistMembers(msgspec.Struct, frozen=True):
-    """Keep the members met, to be tried after a restart."""
+    """Save the known factories, to contact them after a restart."""
 
     members: tuple[MetMember, ...]
 
@@ -125,7 +119,7 @@ class Decided(msgspec.Struct, frozen=True):
 
 
 class GatherAnswer(msgspec.Struct, frozen=True):
-    """Another factory asks what the agent does not know; answered by QuestionAnswered, or never."""
+    """A query that only the daemon can answer. It may do so with `QuestionAnswered`."""
 
     question: PendingQuery
 
@@ -145,7 +139,7 @@ Effect = (
 
 
 class RestoredMachine(msgspec.Struct, frozen=True, kw_only=True):
-    """A machine made before this start: unfinished, or ended under a window that is still the newest."""
+    """A machine from before this start: unfinished, or ended in the current window."""
 
     uuid: str
     target: str
@@ -157,17 +151,17 @@ class RestoredMachine(msgspec.Struct, frozen=True, kw_only=True):
     ended_at: float | None = None
     outcome: Outcome | None = None
     deadline_at: float = math.inf
-    """When an unfinished one has to be gone; infinity if nobody knows."""
+    """When it must have ended; infinity if that is not known."""
     over: bool = False
-    """Its engine shows that an unfinished one has ended: until its end is told, its age says nothing."""
+    """Its engine shows that it has ended. Until the outcome is known, its age proves nothing."""
     silent: bool = False
     """As in `MachineStarted`."""
     definition: Target | None = None
-    """Its target as it was when an unfinished one was made, if that is known."""
+    """For an unfinished machine: its target at the time it was created, if known."""
 
 
 class PastEnd(msgspec.Struct, frozen=True, kw_only=True):
-    """One of the last ends of a target's machines, for people."""
+    """A recent end of a machine. Only shown to people."""
 
     target: str
     code: int
@@ -175,7 +169,7 @@ class PastEnd(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Restored(msgspec.Struct, frozen=True, kw_only=True):
-    """The past of a factory; the default is a factory that starts for the first time."""
+    """The saved state of a factory; the default is a factory that starts for the first time."""
 
     epoch: int
     """Already raised for this start and durable."""
@@ -191,24 +185,24 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DatagramReceived(msgspec.Struct, frozen=True, gc=False):
-    """A datagram as it came, unchecked."""
+    """A datagram that has not been checked yet."""
 
     data: bytes
     address: Address
 
 
 class MachineAdopted(msgspec.Struct, frozen=True):
-    """An engine shows a machine of ours that no record has: it was away, or the record was rebuilt."""
+    """An engine has a machine of ours that the record lacks, for example after the record was rebuilt."""
 
     machine: RestoredMachine
 
 
 class MachineStarted(msgspec.Struct, frozen=True):
-    """The engine says that the machine runs; told again when one that was silent is heard."""
+    """The machine is running. Sent again when a silent machine asks for its user_data."""
 
     uuid: str
     silent: bool = False
-    """It has not asked for its user_data yet, so it may never boot, and its age says nothing."""
+    """It has not asked for its user_data yet, so it may never boot, and its age proves nothing."""
 
 
 class MachineProved(msgspec.Struct, frozen=True):
@@ -226,7 +220,7 @@ class MachineEnded(msgspec.Struct, frozen=True):
 
 
 class MachineNotMade(msgspec.Struct, frozen=True):
-    """A machine could not be made for want of its image, user_data or engine; that is no outcome."""
+    """A machine was not created, because its image, user_data or engine is unavailable. It has no outcome."""
 
     uuid: str
     reason: str
@@ -234,11 +228,11 @@ class MachineNotMade(msgspec.Struct, frozen=True):
 
 
 class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """What was measured of the host, and what its admin wants."""
+    """Measurements of the host, and its admin's orders."""
 
     load: float = 0.0
     processors: int = 0
-    """Of the whole host, which may have others than the factory's; 0: not known."""
+    """All of the host's processors, which may be more than the factory uses; 0 if unknown."""
     memory_free_bytes: int = 1 << 62
     disk_free_bytes: int = 1 << 62
     disk_unusable: str = ""
@@ -247,9 +241,9 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Why the admin drains the factory; empty: not draining."""
     deadline_at: float | None = None
     engines_away: Mapping[Model, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
-    """Models that cannot be made now and why."""
+    """Machine models that are unavailable, and why."""
     repositories: Mapping[str, str] | None = None
-    """CernVM-FS repositories that were looked at, with why one cannot be read; None: nobody looks."""
+    """CernVM-FS repositories that were checked, and why one is unreadable; None if none are checked."""
     credentials: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     """Targets with credentials, and why their machines would get none; empty: they would."""
     holds: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
@@ -257,19 +251,19 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     crashes: str = ""
     """Why the host waits before it takes new work: it crashes again and again."""
     trouble: str = ""
-    """What is wrong with the host or its machines; other factories are told that something is."""
+    """What is wrong with the host or its machines; other factories only learn that something is."""
     settings_bad: str = ""
     """Why nothing may start: the settings in force are a last good copy read at start."""
 
 
 class HostChanged(msgspec.Struct, frozen=True):
-    """The host's facts, told again every few seconds and at once when they change."""
+    """The host's facts, sent every few seconds and at once when they change."""
 
     facts: HostFacts
 
 
 class AgentSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """What the agent needs of the settings."""
+    """The settings that the agent needs."""
 
     space: str
     factory: str
@@ -296,7 +290,7 @@ class SettingsChanged(msgspec.Struct, frozen=True):
 
 
 class HoldOrdered(msgspec.Struct, frozen=True):
-    """The admin holds a target across the space, or lets go of it there."""
+    """The admin holds a target across the space, or releases it."""
 
     target: str
     held: bool
@@ -307,7 +301,7 @@ class PeersChanged(msgspec.Struct, frozen=True):
     """The peer list was edited, or names were resolved again."""
 
     addresses: tuple[Address, ...]
-    """Of the configured peers; the agent remembers those it met besides."""
+    """Addresses of the configured peers. The agent also remembers factories that it has met."""
     unresolved: int = 0
     """Configured peers of which no address is known."""
 
@@ -326,7 +320,7 @@ class QuestionAnswered(msgspec.Struct, frozen=True):
 
 
 class Stopping(msgspec.Struct, frozen=True):
-    """The daemon stops: say goodbye. Machines go on."""
+    """The daemon is stopping, so the agent says goodbye. Machines keep running."""
 
 
 class Woke(msgspec.Struct, frozen=True):
@@ -336,14 +330,9 @@ class Woke(msgspec.Struct, frozen=True):
     """How late the event loop was; after more than 2 s the agent settles again."""
 
 
-Event = (
-    DatagramReceived
-    | MachineAdopted
-    | MachineStarted
-    | MachineProved
-    | MachineEnded
-    | MachineNotMade
-    | HostChanged
+MachineNews = MachineStarted | MachineProved | MachineEnded | MachineNotMade
+ControlEvent = (
+    HostChanged
     | SettingsChanged
     | HoldOrdered
     | PeersChanged
@@ -352,3 +341,4 @@ Event = (
     | Stopping
     | Woke
 )
+Event = DatagramReceived | MachineAdopted | MachineNews | ControlEvent

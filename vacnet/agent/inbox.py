@@ -13,26 +13,10 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from vacnet.agent.events import Effect, GatherAnswer, Notify
-from vacnet.agent.readiness import Host, Members
-from vacnet.agent.rule_versions import Rules
 from vacnet.agent.scheduler import Scheduler
 from vacnet.config.text import format_address
+from vacnet.gossip import core
 from vacnet.gossip.activity import RecentActivity
-from vacnet.gossip.core import (
-    AddressGivenUp,
-    AddressValidated,
-    FactoryChanged,
-    FactoryDeparted,
-    FactoryForgotten,
-    FactoryLive,
-    FactorySilent,
-    GossipEvent,
-    NameConflict,
-    QueryReceived,
-    RowsChanged,
-    VersionMismatch,
-    WrongKey,
-)
 from vacnet.gossip.datagram_checks import refusal
 
 URGENT_DELAY_SECONDS = 0.05
@@ -43,10 +27,10 @@ ROUTINE_DELAY_BEATS = 0.1
 who is there. That is half a second in a small space, and six in one of thousands, where such news never
 ends."""
 
-MEMBER_NEWS: Mapping[type[GossipEvent], tuple[str, bool]] = {
-    FactoryLive: ("factory.live", False),
-    FactorySilent: ("factory.silent", True),
-    FactoryDeparted: ("factory.departed", False),
+MEMBER_NEWS: Mapping[type[core.GossipEvent], tuple[str, bool]] = {
+    core.FactoryLive: ("factory.live", False),
+    core.FactorySilent: ("factory.silent", True),
+    core.FactoryDeparted: ("factory.departed", False),
 }
 """The event's name in the log, and whether it is a warning."""
 
@@ -55,12 +39,9 @@ class GossipInbox(msgspec.Struct):
     """Handles the events of gossip, and adds to `effects` what to do about them."""
 
     scheduler: Scheduler
-    host: Host
-    rules: Rules
-    members: Members
     activity: RecentActivity
     effects: list[Effect]
-    _unread: list[tuple[RowsChanged, float]] = msgspec.field(default_factory=list)
+    _unread: list[tuple[core.RowsChanged, float]] = msgspec.field(default_factory=list)
     """Rows that came since the last decision, and when."""
 
     def read_rows(self) -> None:
@@ -72,62 +53,44 @@ class GossipInbox(msgspec.Struct):
                     self.scheduler.targets[name].space.row_changed(event.factory)
                     self.activity.row_changed(event.factory, change.before, change.after, came_at)
 
-    def take(self, events: Iterable[GossipEvent], now: float) -> bool:
+    def take(self, events: Iterable[core.GossipEvent], now: float) -> bool:
         """Handle gossip events; return whether a decision should follow at once."""
         urgent = False
         for event in events:
             urgent |= self._take(event, now)
         return urgent
 
-    def _take(self, event: GossipEvent, now: float) -> bool:
+    def _take(self, event: core.GossipEvent, now: float) -> bool:
         match event:
-            case RowsChanged():
+            case core.RowsChanged():
                 if not self.scheduler.targets.keys().isdisjoint(event.rows):
                     self._unread.append((event, now))
-                    self.scheduler.wake(
-                        now + (URGENT_DELAY_SECONDS if event.urgent else self._routine_delay())
-                    )
-            case FactoryChanged():
-                self.rules.factory_changed(self.scheduler.table.factories.get(event.factory))
-                return self.scheduler.factory_changed(event.factory)
-            case FactoryLive() | FactorySilent() | FactoryDeparted():
+                    delay = URGENT_DELAY_SECONDS if event.urgent else self._routine_delay()
+                    self.scheduler.wake(now + delay)
+            case core.FactoryChanged():
+                member = self.scheduler.table.factories.get(event.factory)
+                return member is not None and self.scheduler.factory_changed(member, now)
+            case core.FactoryLive() | core.FactorySilent() | core.FactoryDeparted():
                 name, is_warning = MEMBER_NEWS[type(event)]
                 self.effects.append(Notify(name, {"factory": event.factory}, is_warning))
                 self.scheduler.members_changed()
                 self.scheduler.wake(now + self._routine_delay())
-            case NameConflict():
-                self.host.in_conflict(event.message, now)
+            case core.NameConflict():
+                self.scheduler.host.in_conflict(event.message, now)
                 fields = {"factory": event.factory, "words": event.message}
                 self.effects.append(Notify("factory.conflict", fields, warning=True))
                 return True
-            case _:
-                self._take_notice(event)
+            case core.WrongKey(address, count, reason):
+                why = str(refusal(address, reason))
+                details = {"address": format_address(*address), "datagrams": count, "why": why}
+                self.effects.append(Notify("gossip.wrong-key", details, warning=True))
+            case core.VersionMismatch(address, message):
+                where = format_address(*address)
+                fields = {"address": where, "why": f"ignoring the factory at {where}: {message}"}
+                self.effects.append(Notify("gossip.other-version", fields, warning=True))
+            case core.QueryReceived():
+                self.effects.append(GatherAnswer(event.query))
         return False
 
     def _routine_delay(self) -> float:
         return ROUTINE_DELAY_BEATS * self.scheduler.table.heartbeat.seconds
-
-    def _take_notice(self, event: GossipEvent) -> None:
-        """Handle an event that changes no decision."""
-        match event:
-            case AddressValidated():
-                self.effects += self.members.meet(event.name, event.address)
-            case FactoryForgotten():
-                self.effects += self.members.forget(event.factory)
-            case AddressGivenUp():
-                self.effects += self.members.give_up(event.address, self.scheduler.table.factories)
-            case WrongKey():
-                fields = {
-                    "address": format_address(*event.address),
-                    "datagrams": event.count,
-                    "why": str(refusal(event.address, event.reason)),
-                }
-                self.effects.append(Notify("gossip.wrong-key", fields, warning=True))
-            case VersionMismatch():
-                where = format_address(*event.address)
-                why = f"ignoring the factory at {where}: {event.message}"
-                self.effects.append(
-                    Notify("gossip.other-version", {"address": where, "why": why}, warning=True)
-                )
-            case QueryReceived():
-                self.effects.append(GatherAnswer(event.query))

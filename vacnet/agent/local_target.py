@@ -27,23 +27,9 @@ from vacnet.agent.own_machine import (
 )
 from vacnet.agent.self_check import SelfCheck
 from vacnet.config.model import Proof, Target
-from vacnet.decide.host_failures import (
-    NOT_SUSPECTED,
-    LocalBackOff,
-    Suspicion,
-    after_failure,
-    after_no_work,
-    after_work_returned,
-)
-from vacnet.gossip.rows import (
-    NO_CLAIM,
-    NO_HOLD,
-    BackoffWindow,
-    Hold,
-    TargetRow,
-    initial_window,
-    merge_windows,
-)
+from vacnet.decide import host_failures
+from vacnet.decide.host_failures import LocalBackOff, Suspicion
+from vacnet.gossip.rows import NO_HOLD, BackoffWindow, Hold, TargetRow, initial_window, merge_windows
 from vacnet.outcomes import Kind, Outcome
 
 PROOF_SECONDS_MAX = 7200.0
@@ -104,7 +90,7 @@ class LocalTarget(msgspec.Struct):
         """Set the target's definition."""
         if target is not self.target or not self.digest:
             self.target, self.digest = target, target.digest()
-            self._changed()
+            self._invalidate_counts()
 
     def learn(
         self, proof_age_seconds: float, nowork_life_seconds: float, newest_start: float | None, now: float
@@ -123,10 +109,10 @@ class LocalTarget(msgspec.Struct):
         if newest_start is not None:
             self.nowork_ends = [end for end in self.nowork_ends if end >= newest_start]
             if self.self_check.note_success_elsewhere(newest_start) and self.back_off.no_work:
-                self.back_off = after_work_returned(self.target, self.back_off, now)
+                self.back_off = host_failures.after_work_returned(self.target, self.back_off, now)
         if before == (self.proof_age_seconds, self.nowork_life_seconds, len(self.nowork_ends)):
             return False
-        self._changed()
+        self._invalidate_counts()
         return True
 
     def adopt(self, window: BackoffWindow) -> None:
@@ -139,7 +125,7 @@ class LocalTarget(msgspec.Struct):
                 if machine.unfinished or (machine.used_ticket and machine.under(merged.identity))
             }
             self.vacancies = []
-            self._changed()
+            self._invalidate_counts()
         self.window = merged
 
     def age_needed(self) -> float:
@@ -156,8 +142,7 @@ class LocalTarget(msgspec.Struct):
 
     # --- what happens to machines -----------------------------------------------------------------------
 
-    def _changed(self) -> None:
-        """Drop the cached counts."""
+    def _invalidate_counts(self) -> None:
         self._counts = None
 
     def unfinished(self) -> list[OwnMachine]:
@@ -167,27 +152,27 @@ class LocalTarget(msgspec.Struct):
     def add(self, machine: OwnMachine, now: float) -> None:
         """Add a machine that is about to be created, or one from before a restart."""
         self.machines[machine.uuid] = machine
-        self._changed()
+        self._invalidate_counts()
         if machine.started_at is not None:
             self.self_check.start(now)
 
     def drop(self, uuid: str, reason: str, retry_seconds: float, now: float) -> None:
         """Remove a machine that could not be created, and start no other until the retry."""
         self.machines.pop(uuid, None)
-        self._changed()
+        self._invalidate_counts()
         self.not_made, self.not_made_until = reason, now + retry_seconds
         self.not_made_seconds = retry_seconds
 
     def begin(self, machine: OwnMachine, now: float) -> None:
         """Record that a machine has started to run."""
         machine.started_at, self.not_made_seconds = now, 0.0
-        self._changed()
+        self._invalidate_counts()
         self.self_check.start(now)
 
-    def hear(self, machine: OwnMachine) -> None:
+    def mark_booted(self, machine: OwnMachine) -> None:
         """Record that a silent machine has asked for its user_data."""
         machine.silent = False
-        self._changed()
+        self._invalidate_counts()
 
     def cannot_be_made(self, now: float) -> bool:
         """Return whether creating machines keeps failing, and none has started since."""
@@ -198,7 +183,7 @@ class LocalTarget(msgspec.Struct):
         if machine.proved_at is not None:
             return
         machine.proved_at, machine.proved_by_age = now, by_age
-        self._changed()
+        self._invalidate_counts()
         started = machine.started_at if machine.started_at is not None else machine.created_at
         self.proof_at = max(now, self.proof_at or now)
         self.proof_started_at = max(started, self.proof_started_at or started)
@@ -220,15 +205,15 @@ class LocalTarget(msgspec.Struct):
         elif kind in (EndKind.LOCAL_ERROR, EndKind.SILENT):
             self._end_badly(machine, outcome, now)
         if machine.proved_at is not None and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
-            self.vacant(now).append(now + VACANCY_LIVES * lived_seconds)
+            self.open_vacancies(now).append(now + VACANCY_LIVES * lived_seconds)
         if machine.is_inconclusive(lived_seconds):
             self.self_check.forget_start()
         if not (machine.used_ticket and machine.under(self.window.identity)):
             del self.machines[machine.uuid]
-        self._changed()
+        self._invalidate_counts()
         return kind
 
-    def vacant(self, now: float) -> list[float]:
+    def open_vacancies(self, now: float) -> list[float]:
         """Return the vacancies that have not expired, and forget the others."""
         if self.vacancies:
             self.vacancies = [until for until in self.vacancies if until > now]
@@ -236,7 +221,7 @@ class LocalTarget(msgspec.Struct):
 
     def fill_vacancy(self, now: float) -> bool:
         """Use up the vacancy that expires first; return False if there is none."""
-        if not (left := self.vacant(now)):
+        if not (left := self.open_vacancies(now)):
             return False
         left.remove(min(left))
         return True
@@ -288,13 +273,13 @@ class LocalTarget(msgspec.Struct):
         self.nowork_ends = self.nowork_ends[-1:]
         if self.nowork_ends != self.paused_for:  # each of them counts once
             self.paused_for = self.nowork_ends
-            self.back_off = after_no_work(self.target, self.back_off, now)
+            self.back_off = host_failures.after_no_work(self.target, self.back_off, now)
 
     def _end_badly(self, machine: OwnMachine, outcome: Outcome, now: float) -> None:
         if machine.started_at is None:  # its engine refused it
             self.self_check.start(now)
         short = outcome.transient or machine.end_kind is EndKind.SILENT
-        self.back_off = after_failure(self.target, self.back_off, short=short, now=now)
+        self.back_off = host_failures.after_failure(self.target, self.back_off, short=short, now=now)
         self.back_off_code = outcome.message.code
         if machine.end_kind is EndKind.LOCAL_ERROR:
             self.error_code, self.error_at = outcome.message.code, now
@@ -312,7 +297,7 @@ class LocalTarget(msgspec.Struct):
             if now >= good_at > (self.error_at or -math.inf):
                 self.verdict_at = max(good_at, self.verdict_at or good_at)
             self.prove_by_age(machine, now)
-        self._changed()
+        self._invalidate_counts()
         return bool(due)
 
     def prove_by_age(self, machine: OwnMachine, now: float) -> None:
@@ -340,14 +325,14 @@ class LocalTarget(msgspec.Struct):
         since = -math.inf if self.error_at is None else self.error_at
         return any(m.proved_at is None and m.created_at >= since for m in self.unfinished())
 
-    def next_change(self, now: float, look_seconds: float = 0.0) -> float:
-        """Return when the row changes next if nothing else happens.
-
-        The end of a back-off counts `look_seconds` later, so that factories do not all react at once.
-        """
-        due = [self.not_made_until, self.back_off.until, self.self_check.suspicion.until]
-        if (end := self.window.ends_at()) > now:
-            due.append(end + look_seconds)
+    def next_change(self, now: float) -> float:
+        """Return when the row or the window's state changes next if nothing else happens."""
+        due = [
+            self.not_made_until,
+            self.back_off.until,
+            self.self_check.suspicion.until,
+            self.window.ends_at(),
+        ]
         due.append(self.counts(now).changes_at)
         return min((at for at in due if at > now), default=math.inf)
 
@@ -358,7 +343,7 @@ class LocalTarget(msgspec.Struct):
         if self._counts is None or now >= self._counts.changes_at:
             self._counts = count_machines(
                 self.machines.values(),
-                self.window.identity,
+                self.window,
                 proof_seconds=self.proof_seconds(),
                 age_needed=self.age_needed() if self.target.proof is Proof.FIZZLE else math.inf,
                 good_until=self._good_until(),
@@ -372,37 +357,15 @@ class LocalTarget(msgspec.Struct):
             return self.error_at or -math.inf
         return self.verdict_at + GOOD_VERDICT_SECONDS
 
-    def row(
-        self,
-        now: float,
-        *,
-        can: int = 0,
-        claim: int = NO_CLAIM,
-        claim_at: float | None = None,
-        processors_claimed: int = 0,
-    ) -> TargetRow:
-        """Return the row for other factories; `can` is how many machines could start here now."""
-        counts = self.counts(now)
-        return TargetRow(
+    def row(self, now: float) -> TargetRow:
+        """Return the row for other factories, without the room and the claim that the scheduler adds."""
+        return structs.replace(
+            self.counts(now).row,
             target=self.target.name,
             window=self.window,
             hold=self.hold,
-            can_start=can,
-            claim=claim,
-            claim_at=claim_at,
-            processors_claimed=processors_claimed,
             share=self.target.target_share,
             digest=self.digest,
-            machines_running=counts.machines_running,
-            machines_starting=counts.machines_starting,
-            processors_running=counts.processors_running,
-            processors_starting=counts.processors_starting,
-            unproven=counts.unproven,
-            successors=counts.successors,
-            proven_running=counts.proven_running,
-            tickets=counts.tickets,
-            proofs=counts.proofs,
-            noworks=counts.noworks,
             message_code=self.message_code,
             message_at=self.message_at,
             proof_at=self.proof_at,
@@ -436,7 +399,7 @@ class SavedTarget(msgspec.Struct, frozen=True, kw_only=True):
     """What is remembered of a target while it is not offered, here and in the record."""
 
     window: BackoffWindow | None = None
-    suspicion: Suspicion = NOT_SUSPECTED
+    suspicion: Suspicion = host_failures.NOT_SUSPECTED
     hold: Hold = NO_HOLD
     message_code: int = 0
     message_at: float | None = None
@@ -446,7 +409,7 @@ class SavedTarget(msgspec.Struct, frozen=True, kw_only=True):
         """Return what to remember of a target that is no longer offered."""
         return cls(
             window=local.window,
-            suspicion=local.self_check.kept_suspicion,
+            suspicion=local.self_check.saved_suspicion,
             hold=local.hold,
             message_code=local.message_code,
             message_at=local.message_at,
@@ -457,7 +420,7 @@ class SavedTarget(msgspec.Struct, frozen=True, kw_only=True):
         if self.hold.held:
             return True
         tried = self.window is not None and self.window.number > 0
-        says_anything = tried or self.suspicion != NOT_SUSPECTED or self.hold != NO_HOLD
+        says_anything = tried or self.suspicion != host_failures.NOT_SUSPECTED or self.hold != NO_HOLD
         opened_at = self.window.opened_at if self.window is not None else -math.inf
         last_sign = max(opened_at, self.suspicion.until, self.hold.at, self.message_at or -math.inf)
         return says_anything and last_sign > now - PAST_SECONDS

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import enum
 import math
-import operator
 from collections.abc import Collection, Iterable
-from functools import reduce
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.events import Ticket
 from vacnet.config.model import Proof, Target
 from vacnet.decide.target_status import WindowIdentity
+from vacnet.gossip.rows import BackoffWindow, TargetRow
 from vacnet.outcomes import Blame, Kind, Outcome
 
 TAKE_BACK = 6
@@ -80,8 +80,8 @@ class OwnMachine(msgspec.Struct):
 
     def is_inconclusive(self, lived_seconds: float) -> bool:
         """Return whether it ended too early to say anything about this host, for example stopped at once."""
-        mute = self.end_kind in {EndKind.NEUTRAL, EndKind.SILENT} and self.proved_at is None
-        return mute and self.started_at is not None and lived_seconds < GOOD_VERDICT_SECONDS
+        has_no_verdict = self.end_kind in {EndKind.NEUTRAL, EndKind.SILENT} and self.proved_at is None
+        return has_no_verdict and self.started_at is not None and lived_seconds < GOOD_VERDICT_SECONDS
 
 
 def end_kind_of(machine: OwnMachine, outcome: Outcome, lived_seconds: float, target: Target) -> EndKind:
@@ -100,32 +100,31 @@ def end_kind_of(machine: OwnMachine, outcome: Outcome, lived_seconds: float, tar
     return EndKind.NEUTRAL
 
 
-class MachineCounts(msgspec.Struct, frozen=True, kw_only=True):
-    """The counts of a target's machines; `gossip.rows.TargetRow` explains each number."""
+class MachineCounts(msgspec.Struct, frozen=True):
+    """The counts of a target's machines."""
 
+    row: TargetRow
+    """Has only the numbers of machines, processors, tickets and verdicts."""
     unfinished: int
     processors: int
     """Processors of all unfinished machines."""
-    machines_running: int
-    machines_starting: int
-    processors_running: int
-    processors_starting: int
-    unproven: int
-    successors: int
-    proven_running: int
-    tickets: int
-    """Bit k is set if ticket k of the window is held or used."""
-    proofs: int
-    noworks: int
     is_due: bool
     """Whether a machine is old enough for a proof by age, or to show that this host is sound."""
     changes_at: float
     """When any count changes next if nothing else happens."""
 
+    @property
+    def machines_running(self) -> int:
+        return self.row.machines_running
+
+    @property
+    def proven_running(self) -> int:
+        return self.row.proven_running
+
 
 def count_machines(
     machines: Collection[OwnMachine],
-    identity: WindowIdentity,
+    window: BackoffWindow,
     *,
     proof_seconds: float,
     age_needed: float,
@@ -136,7 +135,7 @@ def count_machines(
 
     Args:
         machines: Machines that are unfinished, or ended on a ticket of the window.
-        identity: Identity of the current window.
+        window: The current window.
         proof_seconds: How long a machine may go without a verdict.
         age_needed: The age at which a machine counts as proven; infinity if age proves nothing.
         good_until: Until when this host needs no new good verdict.
@@ -167,9 +166,8 @@ def count_machines(
             unproven += 1
             successors += machine.is_successor
             changes_at = min(changes_at, until)
-    return MachineCounts(
-        unfinished=running + starting,
-        processors=processors_running + processors_starting,
+    row = replace(
+        _count_tickets(machines, window, proof_seconds, now),
         machines_running=running,
         machines_starting=starting,
         processors_running=processors_running,
@@ -177,24 +175,26 @@ def count_machines(
         unproven=unproven,
         successors=successors,
         proven_running=proven_running,
-        is_due=is_due,
-        changes_at=changes_at,
-        **_count_tickets(machines, identity, proof_seconds, now),
+    )
+    return MachineCounts(
+        row, running + starting, processors_running + processors_starting, is_due, changes_at
     )
 
 
 def _count_tickets(
-    machines: Iterable[OwnMachine], identity: WindowIdentity, proof_seconds: float, now: float
-) -> dict[str, int]:
-    """Return the window's tickets, proofs and noworks. A machine holds its ticket while it may find work."""
-    on_tickets = [machine for machine in machines if machine.ticket.number >= 0 and machine.under(identity)]
-    taken = (
+    machines: Iterable[OwnMachine], window: BackoffWindow, proof_seconds: float, now: float
+) -> TargetRow:
+    """Count the window's tickets, proofs and noworks. A machine holds its ticket while it may find work."""
+    on_tickets = [one for one in machines if one.ticket.number >= 0 and one.under(window.identity)]
+    taken = {
         machine.ticket.number
         for machine in on_tickets
         if machine.used_ticket or (machine.unfinished and now - machine.created_at < proof_seconds)
-    )
-    return {
-        "tickets": reduce(operator.or_, (1 << number for number in taken), 0),
-        "proofs": sum(machine.proved_at is not None for machine in on_tickets),
-        "noworks": sum(machine.end_kind is EndKind.NOWORK for machine in on_tickets),
     }
+    return TargetRow(
+        target="",
+        window=window,
+        tickets=sum(1 << number for number in taken),
+        proofs=sum(machine.proved_at is not None for machine in on_tickets),
+        noworks=sum(machine.end_kind is EndKind.NOWORK for machine in on_tickets),
+    )

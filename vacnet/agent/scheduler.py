@@ -14,7 +14,7 @@ shorter the pause (`tickets.choice_seconds`).
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
@@ -33,34 +33,17 @@ from vacnet.agent.constraints import (
 from vacnet.agent.events import AgentSettings, Decision, Effect, Reason, StartMachine, Ticket
 from vacnet.agent.local_target import LocalTarget, SavedTarget, new_local_target, without_share
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.space_target import CountedMembers, members_of, new_space_target
+from vacnet.agent.readiness import Host
+from vacnet.agent.space_target import CountedMembers, members_of, new_space_target, rule_version_of
 from vacnet.config.model import Target
+from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
-from vacnet.decide.placement import (
-    allowed_by_limits,
-    comes_bit_by_bit,
-    fits,
-    is_large,
-    machines_that_fit,
-    patience_seconds,
-    startable,
-    will_serve,
-)
 from vacnet.decide.shares import Choice, Contender, Quota, draw, free_soon
-from vacnet.decide.tickets import (
-    DRAW_SECONDS,
-    chance,
-    choice_seconds,
-    claims_before,
-    is_capped,
-    machines_left,
-    processors_left,
-)
 from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TargetRow
-from vacnet.gossip.table import Table
+from vacnet.gossip.table import Member, Table
 from vacnet.quantities import plural
 
-ADDED_UP_SECONDS = 1.0
+TOTALS_SECONDS = 1.0
 OPEN_TICKET = -1
 """Ticket number of a machine started on an open target."""
 
@@ -69,7 +52,7 @@ OPEN_TICKET = -1
 class Scheduler:
     """All targets of one factory, and the decision about them."""
 
-    settings: AgentSettings
+    host: Host
     table: Table
     rng: Random
     targets: dict[str, ScheduledTarget] = field(default_factory=dict)
@@ -78,16 +61,12 @@ class Scheduler:
     """Targets that smaller machines could starve: this factory may keep room for them."""
     saved_targets: dict[str, SavedTarget] = field(default_factory=dict)
     """What is remembered of targets that are not offered at the moment."""
-    unreachable: Collection[str] = ()
-    """All factories that this one has met, if it hears none of them; otherwise empty."""
     by_size: bool = False
-    """Whether starts and growth depend on the size of the hosts and the space: version 2 of the rules."""
+    """Whether starts and growth depend on the size of hosts and space: from version 2 of the rules."""
     space_processors: int = 0
     """Processors of all factories; added up only once a second, because there may be thousands."""
     space_free: int = 0
     """Free processors of all factories, also added up once a second."""
-    alone: bool = False
-    """Whether this is the only factory: it hears no other and expects none."""
     choice: Choice | None = None
     """The last choice between targets, made at `chosen_at`."""
     chosen_at: float = 0.0
@@ -97,30 +76,34 @@ class Scheduler:
     wake_at: float = 0.0
     """When the next decision is due."""
     _members: CountedMembers | None = None
-    _added_up: CountedMembers | None = None
-    _added_up_at: float = -math.inf
+    _totalled: CountedMembers | None = None
+    _totalled_at: float = -math.inf
 
     def __post_init__(self) -> None:
         """Let the capacity count the machines of the same targets."""
-        self.capacity = Capacity(self.settings, self.targets)
+        self.capacity = Capacity(self.host, self.targets)
+
+    @property
+    def settings(self) -> AgentSettings:
+        return self.host.settings
 
     # --- targets come and go ----------------------------------------------------------------------------
 
     def set_settings(self, settings: AgentSettings, now: float) -> None:
         """Apply new settings. Targets that they no longer offer stay until their last machine has ended."""
-        self.settings = self.capacity.settings = settings
-        self._added_up = None
+        self.host.settings = settings
+        self._totalled = None
         for definition in settings.targets:
             target = self._add(definition, now)
-            target.define(definition)
+            target.local.define(definition)
             target.offered = True
             target.space.mark_changed()
         offered = {definition.name for definition in settings.targets}
         for name in self.targets.keys() - offered:
             self.targets[name].offered = False
-            self.targets[name].define(without_share(self.targets[name].definition))
+            self.targets[name].local.define(without_share(self.targets[name].definition))
         self._forget_ended(now)
-        self.large = tuple(one.name for one in settings.targets if is_large(one, settings.targets))
+        self.large = tuple(one.name for one in settings.targets if placement.is_large(one, settings.targets))
         for name in self.targets.keys() - {*self.large}:
             self.targets[name].reservation.withdraw()
 
@@ -129,20 +112,16 @@ class Scheduler:
         if name not in self.targets:
             local = new_local_target(definition, now)
             self.saved_targets.pop(name, SavedTarget()).restore(local)
-            self.targets[name] = ScheduledTarget(
-                local=local,
-                space=new_space_target(local, factory, now),
-                claim=OwnClaim(definition, factory),
-                reservation=OwnReservation(definition, factory),
-            )
+            space = new_space_target(local, factory, now)
+            self.targets[name] = ScheduledTarget(local, space, OwnClaim(factory), OwnReservation(factory))
         return self.targets[name]
 
-    def restore(self, name: str, past: SavedTarget, now: float) -> None:
+    def restore(self, name: str, saved: SavedTarget, now: float) -> None:
         """Restore what the record kept of a target: at once, or later when the target is offered."""
         if name in self.targets:
-            past.restore(self.targets[name].local)
-        elif past.is_worth_keeping(now):
-            self.saved_targets[name] = past
+            saved.restore(self.targets[name].local)
+        elif saved.is_worth_keeping(now):
+            self.saved_targets[name] = saved
 
     def target_of_machine(self, definition: Target, now: float) -> LocalTarget:
         """Return the target of a machine found at start-up, and add the target if it is not offered."""
@@ -156,7 +135,7 @@ class Scheduler:
             if not target.offered and not target.local.unfinished():
                 self.saved_targets[name] = SavedTarget.of(target.local)
                 self.saved_targets = {
-                    name: past for name, past in self.saved_targets.items() if past.is_worth_keeping(now)
+                    name: saved for name, saved in self.saved_targets.items() if saved.is_worth_keeping(now)
                 }
                 del self.targets[name]
 
@@ -183,42 +162,45 @@ class Scheduler:
         for target in self.targets.values():
             target.space.mark_changed()
 
-    def factory_changed(self, factory: str) -> bool:
-        """Count a factory's rows again if its processors' weight has changed; return whether any was."""
-        member = self.table.factories.get(factory)
-        changed = False
+    def factory_changed(self, member: Member, now: float) -> bool:
+        """Take note of a new weight or version of the rules of a factory; return whether to decide again."""
+        factory, changed = member.name, False
+        known = self.members(now).by_name.get(factory)
+        if known is not None and known.rule_version != rule_version_of(member):
+            self.members_changed()
+            changed = True
         for target in self.targets.values():
-            peer = target.space.tally.peers.get(factory)
-            if member is not None and peer is not None and peer.weight != member.row.weight:
+            report = target.space.totals.reports.get(factory)
+            if report is not None and report.weight != member.row.weight:
                 target.space.row_changed(factory)
                 changed = True
         return changed
 
     # --- the decision -----------------------------------------------------------------------------------
 
-    def schedule(self, vetoes: tuple[Reason, ...], now: float, *, by_size: bool = True) -> Decision:
+    def schedule(self, now: float) -> Decision:
         """Look at every target, and start or claim machines of at most one; actions go to `effects`."""
-        self.wake_at, self.by_size = math.inf, by_size
-        self._add_up_processors(now)
-        self._forget_ended(now)
         members = self.members(now)
+        self.wake_at, self.by_size = math.inf, members.rule_version > 1
+        self._total_processors(now)
+        self._forget_ended(now)
         for target in self.targets.values():
             target.is_candidate = False
             if now >= target.space.due:
                 self.effects += target.space.update(self.settings, members, self._scale(target), now)
         self.wake(min((target.space.due for target in self.targets.values()), default=members.changes_at))
         for name in self.large:
-            self._review_reservation(self.targets[name], vetoes, members, now)
-        ready = [target for target in self.targets.values() if self._advance_claim(target, vetoes, now)]
+            self._review_reservation(self.targets[name], members, now)
+        ready = [target for target in self.targets.values() if self._advance_claim(target, now)]
         choice = self._choose(ready, members, now) if ready else None
         reasons = (target.reason for target in self.targets.values() if target.reason)
-        return Decision(now, choice.chosen if choice else "", (*vetoes, *reasons), choice)
+        return Decision(now, choice.chosen if choice else "", (*self.host.reasons, *reasons), choice)
 
-    def _add_up_processors(self, now: float) -> None:
-        if now >= self._added_up_at + ADDED_UP_SECONDS or self.members(now) is not self._added_up:
-            self._added_up, self._added_up_at = self.members(now), now
-            self.space_processors = self.settings.processors + self._added_up.processors()
-            self.space_free = self.capacity.free(now).processors + self._added_up.free_processors()
+    def _total_processors(self, now: float) -> None:
+        if now >= self._totalled_at + TOTALS_SECONDS or self.members(now) is not self._totalled:
+            self._totalled, self._totalled_at = self.members(now), now
+            self.space_processors = self.settings.processors + self._totalled.processors()
+            self.space_free = self.capacity.free(now).processors + self._totalled.free_processors()
 
     def _scale(self, target: ScheduledTarget) -> Scale:
         if not self.by_size:
@@ -236,13 +218,11 @@ class Scheduler:
         return self._choice_seconds(self.settings.processors)
 
     def _choice_seconds(self, processors: int) -> float:
-        return choice_seconds(processors) if self.by_size else DRAW_SECONDS
+        return tickets.choice_seconds(processors) if self.by_size else tickets.DRAW_SECONDS
 
-    def _review_reservation(
-        self, target: ScheduledTarget, vetoes: tuple[Reason, ...], members: CountedMembers, now: float
-    ) -> None:
+    def _review_reservation(self, target: ScheduledTarget, members: CountedMembers, now: float) -> None:
         """Decide whether to keep room for a large target, before others claim what is left."""
-        check = StartCheck(target, self.capacity, vetoes, now)
+        check = StartCheck(target, self.capacity, now)
         unmet = first_unmet_constraint(check)
         if unmet is None or unmet.rule in ROOM_CONSTRAINTS:
             demand = self._room_demand(target, members, check, able_here=unmet is None)
@@ -253,7 +233,7 @@ class Scheduler:
 
     def _room_in(self, target: ScheduledTarget, now: float) -> float | None:
         """Return the seconds until there is room if this factory keeps it; None if keeping it is no use."""
-        if not comes_bit_by_bit(target.definition, self.capacity.whole(), self.capacity.machines()):
+        if not placement.frees_gradually(target.definition, self.capacity.whole(), self.capacity.machines()):
             return None
         return self.capacity.room_in(target, now)
 
@@ -265,12 +245,15 @@ class Scheduler:
         others_first = any(other.reservation.processors for other in others)
         if status.state is WindowState.PROBING:
             kept = (reservation for other in others for reservation in other.space.status.reservations)
-            others_first |= any(will_serve(target.definition, one, check.now) for one in kept)
+            others_first |= any(placement.can_reuse(target.definition, one, check.now) for one in kept)
         quota = self.quota(target, members)
         return RoomDemand(
+            target=target.definition,
             window=status.window,
             allowed=quota.allowed,
-            patience_seconds=patience_seconds(status, has_free=not able_here and check.free.processors > 0),
+            patience_seconds=placement.patience_seconds(
+                status, has_free=not able_here and check.free.processors > 0
+            ),
             holders=tuple(reservation.factory for reservation in status.reservations),
             able=able_here or bool(status.candidates),
             able_here=able_here,
@@ -294,24 +277,18 @@ class Scheduler:
             contenders=tuple(c for c in map(_contender, with_work) if c.share > 0),
             capacity=members.capacity() + settings.processors * settings.weight,
             size=target.definition.min_processors * settings.weight,
-            startable=startable(status, processors, settings.factory),
-            left=allowed_by_limits(target.definition, status),
+            startable=placement.startable(status, processors, settings.factory),
+            left=placement.allowed_by_limits(status),
         )
 
-    def _advance_claim(self, target: ScheduledTarget, vetoes: tuple[Reason, ...], now: float) -> bool:
+    def _advance_claim(self, target: ScheduledTarget, now: float) -> bool:
         """Update a target's claim; return whether a machine could be claimed or started now."""
-        unmet = first_unmet_constraint(StartCheck(target, self.capacity, vetoes, now))
+        unmet = first_unmet_constraint(StartCheck(target, self.capacity, now))
         target.is_candidate = unmet is None
         claim, status = target.claim, target.status
         lacks_room = unmet is not None and unmet.rule in ROOM_CONSTRAINTS
-        claim.review(
-            status,
-            now,
-            self.rng,
-            able=target.is_candidate,
-            lacks_room=lacks_room,
-            unreachable=self.unreachable,
-        )
+        unreachable = self.host.contact.met
+        claim.review(status, now, able=target.is_candidate, lacks_room=lacks_room, unreachable=unreachable)
         if claim.due > now:  # otherwise the claim is waiting for this factory's next choice, not for a timer
             self.wake(claim.due)
         if unmet is not None:
@@ -322,7 +299,7 @@ class Scheduler:
         if claim.step is Step.READY_TO_START:
             self._start_claimed(target, now)
             return False
-        target.reason = claim.reason(status, now, self.unreachable)
+        target.reason = claim.reason(status, now, unreachable)
         return claim.step is Step.READY_TO_CLAIM
 
     # --- the choice -------------------------------------------------------------------------------------
@@ -331,30 +308,18 @@ class Scheduler:
         """Pick one of the targets that are ready, at random by share, and claim or start it."""
         if now < self.next_choice_at:
             self.wake(self.next_choice_at)
-            _explain(
-                ready,
-                "choice.pause",
-                "this factory could start a machine, but it waits a moment between two choices",
-            )
+            _explain(ready, "choice.pause")
             return None
         self.next_choice_at = now + self.pause
         reserved = [target for target in ready if target.reservation.processors]
         if reserved:
-            _explain(
-                ready,
-                "choice.kept",
-                "this factory could start a machine, but the target it is keeping room for comes first",
-            )
+            _explain(ready, "choice.kept")
         drawn = [target for target in reserved or ready if self._draws(target, now)]
         if not drawn:
             self.wake(now + min(self._seconds_to_start(target) for target in ready))
             return None
         self.wake(self.next_choice_at)
-        _explain(
-            drawn,
-            "share.other",
-            "another target was chosen this time; this factory will choose again in a moment",
-        )
+        _explain(drawn, "share.other")
         self.choice, self.chosen_at = self._draw_by_share(drawn, members, now), now
         self._claim_or_start(self.targets[self.choice.chosen], now)
         return self.choice
@@ -363,19 +328,19 @@ class Scheduler:
         """Return whether a target takes part in this choice: always with a ticket, at random if open."""
         if target.status.state is not WindowState.OPEN:
             return True
-        if self.by_size and target.local.vacant(now):
+        if self.by_size and target.local.open_vacancies(now):
             return True
         status, processors = target.status, self.space_processors
-        seconds, target.drawn_at = min(DRAW_SECONDS, now - target.drawn_at), now
-        likely = chance(status, processors)
+        seconds, target.drawn_at = min(tickets.DRAW_SECONDS, now - target.drawn_at), now
+        likely = tickets.chance(status, processors)
         words = f"each second, this factory's chance of starting a machine is {likely:.3g}"
         target.reason = Reason(target.name, "open.not-drawn", words, {"chance": likely})
-        return self.rng.random() < chance(status, processors, seconds)
+        return self.rng.random() < tickets.chance(status, processors, seconds)
 
     def _seconds_to_start(self, target: ScheduledTarget) -> float:
         """Return the seconds until an open target is likely to take part in a choice, at most one."""
-        likely = chance(target.status, self.space_processors, self.pause)
-        return min(DRAW_SECONDS, self.pause / likely) if likely else DRAW_SECONDS
+        likely = tickets.chance(target.status, self.space_processors, self.pause)
+        return min(tickets.DRAW_SECONDS, self.pause / likely) if likely else tickets.DRAW_SECONDS
 
     def _draw_by_share(
         self, targets: Sequence[ScheduledTarget], members: CountedMembers, now: float
@@ -392,18 +357,16 @@ class Scheduler:
     def _claim_or_start(self, target: ScheduledTarget, now: float) -> None:
         """Start a machine if the target is open and has no cap; otherwise claim one."""
         claim, status = target.claim, target.status
+        room = self.capacity.place(target, now).free
         processors = min(
-            fits(target.definition, self.capacity.place(target, now).free),
-            processors_left(target.definition, status, status.claims),
+            placement.fits(target.definition, room), tickets.processors_left(status, status.claims)
         )
-        if status.state is not WindowState.OPEN:
-            claim.claim(processors, now, alone=self.alone)
-        elif is_capped(target.definition):
-            machines = self._claimable(target, processors, now)
-            claim.claim_open(processors, now, machines=machines, alone=self.alone)
-        else:
+        is_open = status.state is WindowState.OPEN
+        if is_open and not tickets.is_capped(target.definition):
             self._start(target, OPEN_TICKET, processors, now)
             return
+        machines = self._claimable(target, processors, now) if is_open else 1
+        claim.claim(status, processors, machines, now, alone=self.host.contact.is_alone)
         what = f"the right to start {plural(claim.machines, 'machine')}"
         if not claim.open:
             what = f"ticket {claim.ticket} for a machine"
@@ -421,9 +384,11 @@ class Scheduler:
         definition, status = target.definition, target.status
         if not self.by_size or processors < definition.max_processors:
             return 1
-        allowed = startable(status, self.space_processors, self.settings.factory)
-        left = min(machines_left(definition, status), allowed)
-        room = machines_that_fit(replace(definition, min_processors=processors), self.capacity.free(now))
+        allowed = placement.startable(status, self.space_processors, self.settings.factory)
+        left = min(tickets.machines_left(status), allowed)
+        room = placement.machines_that_fit(
+            replace(definition, min_processors=processors), self.capacity.free(now)
+        )
         pace = math.ceil(definition.claim_wait_seconds / self.pause)
         if most := definition.max_machines_per_factory:
             room = min(room, most - target.local.counts(now).unfinished)
@@ -434,8 +399,8 @@ class Scheduler:
         claim, size = target.claim, target.claim.size
         number, machines = OPEN_TICKET if claim.open else claim.ticket, claim.machines
         if machines > 1:
-            before = claims_before(target.name, target.status, self.settings.factory, claim.ticket)
-            machines = min(machines, machines_left(target.definition, target.status, before))
+            before = tickets.claims_before(target.status, self.settings.factory, claim.ticket)
+            machines = min(machines, tickets.machines_left(target.status, before))
         for _ in range(machines):
             self._start(target, number, size, now)
 
@@ -472,13 +437,13 @@ class Scheduler:
         definition, claim, reservation = target.definition, target.claim, target.reservation
         can = 0
         if target.is_candidate:
-            can = machines_that_fit(definition, self.capacity.place(target, now).free)
+            can = placement.machines_that_fit(definition, self.capacity.place(target, now).free)
             if most := definition.max_machines_per_factory:
                 can = min(can, most - target.local.counts(now).unfinished)
         unclaimed = NO_CLAIM if reservation.kept_at is None else RESERVATION
-        return target.local.row(
-            now,
-            can=can,
+        return replace(
+            target.local.row(now),
+            can_start=can,
             claim=unclaimed if claim.claimed_at is None else claim.ticket,
             claim_at=reservation.kept_at if claim.claimed_at is None else claim.claimed_at,
             processors_claimed=target.processors_claimed,
@@ -492,6 +457,13 @@ def _contender(target: ScheduledTarget) -> Contender:
     return Contender(definition.name, definition.group or definition.name, definition.target_share, work)
 
 
-def _explain(targets: Sequence[ScheduledTarget], rule: str, words: str) -> None:
+_NOT_CHOSEN = {
+    "choice.pause": "this factory could start a machine, but it waits a moment between two choices",
+    "choice.kept": "this factory could start a machine, but the target it is keeping room for comes first",
+    "share.other": "another target was chosen this time; this factory will choose again in a moment",
+}
+
+
+def _explain(targets: Sequence[ScheduledTarget], rule: str) -> None:
     for target in targets:
-        target.reason = Reason(target.name, rule, words)
+        target.reason = Reason(target.name, rule, _NOT_CHOSEN[rule])

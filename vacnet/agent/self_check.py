@@ -12,15 +12,8 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from vacnet.config.model import Target
-from vacnet.decide.host_failures import (
-    NOT_SUSPECTED,
-    Suspicion,
-    is_suspect,
-    nowork_rate,
-    peers_rate,
-    suspected,
-    suspected_of_no_work,
-)
+from vacnet.decide import host_failures
+from vacnet.decide.host_failures import Suspicion
 from vacnet.decide.target_status import TargetReport
 
 DECAY_SECONDS = 3600.0
@@ -42,8 +35,8 @@ class SelfCheck(msgspec.Struct):
     """How often in a row machines found no work here, while a later machine elsewhere found some."""
     nowork_at: float | None = None
     """When the first machine without work ended since `noworks_in_row` last grew."""
-    suspicion: Suspicion = NOT_SUSPECTED
-    kept_suspicion: Suspicion = NOT_SUSPECTED
+    suspicion: Suspicion = host_failures.NOT_SUSPECTED
+    saved_suspicion: Suspicion = host_failures.NOT_SUSPECTED
     """The suspicion as it is stored in the record."""
     has_new_error: bool = False
     """Whether there was a local error since the last review; `has_new_nowork` likewise."""
@@ -51,7 +44,7 @@ class SelfCheck(msgspec.Struct):
 
     def restore(self, suspicion: Suspicion) -> None:
         """Restore the suspicion from the record."""
-        self.suspicion = self.kept_suspicion = suspicion
+        self.suspicion = self.saved_suspicion = suspicion
         self.noworks_in_row = round(suspicion.tried) if suspicion.no_work else 0
 
     def start(self, now: float) -> None:
@@ -69,7 +62,7 @@ class SelfCheck(msgspec.Struct):
         self.errors_in_row = self.noworks_in_row = 0
         self.nowork_at = None
         if created_at >= self.suspicion.since:
-            self.suspicion = NOT_SUSPECTED
+            self.suspicion = host_failures.NOT_SUSPECTED
 
     def take_back(self) -> None:
         """Uncount a machine that seemed to have found work, but was only waiting for some."""
@@ -85,7 +78,7 @@ class SelfCheck(msgspec.Struct):
         if self.suspicion.no_work:
             self.has_new_nowork |= created_at >= self.suspicion.until
         elif created_at >= self.suspicion.since:
-            self.suspicion = NOT_SUSPECTED
+            self.suspicion = host_failures.NOT_SUSPECTED
 
     def note_success_elsewhere(self, newest_start: float) -> bool:
         """Record that a machine started at `newest_start` found work, here or on another host.
@@ -112,17 +105,21 @@ class SelfCheck(msgspec.Struct):
         if now < self.suspicion.until:
             return
         if has_new_error:
-            rate = peers_rate(target, others(), now)
-            if self.suspicion.count or is_suspect(self.errors_in_row, self.failed, self.tried, rate):
-                self.suspicion = suspected(self.suspicion, self.failed, self.tried, rate, now)
+            rate = host_failures.failure_rate(target, others(), now)
+            if self.suspicion.count or host_failures.is_suspect(
+                self.errors_in_row, self.failed, self.tried, rate
+            ):
+                self.suspicion = host_failures.suspected(self.suspicion, self.failed, self.tried, rate, now)
         elif has_new_nowork:
-            self._review_noworks(nowork_rate(others()), now)
+            self._review_noworks(host_failures.nowork_rate(others()), now)
 
     def _review_noworks(self, rate: float, now: float) -> None:
-        if is_suspect(self.noworks_in_row, 0.0, self.tried, rate):
-            self.suspicion = suspected_of_no_work(self.suspicion, self.noworks_in_row, rate, now)
+        if host_failures.is_suspect(self.noworks_in_row, 0.0, self.tried, rate):
+            self.suspicion = host_failures.suspected_of_no_work(
+                self.suspicion, self.noworks_in_row, rate, now
+            )
         elif self.suspicion.no_work:  # others find as little by now
-            self.suspicion = NOT_SUSPECTED
+            self.suspicion = host_failures.NOT_SUSPECTED
 
     def _count(self, now: float, *, tried: float = 0.0, failed: float = 0.0, found: float = 0.0) -> None:
         """Add to the sums that decay over an hour; `now` may be older than the last count."""

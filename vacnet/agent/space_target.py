@@ -5,8 +5,8 @@ target. In its `update`, a machine that ended on one host stops new starts on th
 window if a threshold is passed and a machine of this factory is among the causes, or adopts a window that
 another factory opened. Apart from a restart, nothing else changes a window.
 
-The machines of a silent factory count until it is forgotten, and its tickets for `HOLD_SECONDS`. A factory
-that hears no other does not wait for those tickets, because it may be the last one left.
+The machines of a silent factory count until it is forgotten, and its tickets for `TICKET_KEEP_SECONDS`. A
+factory that hears no other does not wait for those tickets, because it may be the last one left.
 """
 
 from __future__ import annotations
@@ -15,31 +15,27 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 
 import msgspec
-from msgspec import structs
 from msgspec.structs import replace
 
 from vacnet.agent.events import AgentSettings, PersistHold, PersistWindow
 from vacnet.agent.local_target import LocalTarget
-from vacnet.decide.backoff import (
-    ANY_SCALE,
-    Scale,
-    WindowEvent,
-    WindowState,
-    longest_back_off,
-    next_window,
-    noworks_exceed,
-    opens_next,
-    shortened_after_split,
-    uncontradicted_limit,
-)
+from vacnet.decide import backoff
+from vacnet.decide.backoff import Scale, WindowState
 from vacnet.decide.host_failures import fails_on_most_hosts
 from vacnet.decide.shares import free_soon
-from vacnet.decide.target_status import HOLD_SECONDS, Tally, TargetReport, TargetStatus, status_by
-from vacnet.decide.tickets import look_seconds
+from vacnet.decide.target_status import (
+    TICKET_KEEP_SECONDS,
+    TargetReport,
+    TargetStatus,
+    TargetTotals,
+    status_from_totals,
+)
 from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS, FORGET_SECONDS
 from vacnet.gossip.rows import BackoffWindow, TargetRow, merge_holds, merge_windows
 from vacnet.gossip.table import Liveness, Member, Table, rows_of_target
 
+RULE_VERSION = 2
+"""The newest version of the rules. A space changes its rules at one moment, when its last host is updated."""
 CHANGED = -math.inf
 """The time of a target's next update if it has changed: at once."""
 
@@ -51,18 +47,22 @@ class OtherFactory(msgspec.Struct, frozen=True, gc=False):
     live: bool
     keeps_tickets: bool
     """Whether its tickets count."""
+    rule_version: int
 
-    def peer(self, target: str) -> TargetReport | None:
+    def report(self, target: str) -> TargetReport | None:
         """Return what it reports about a target, or None if it does not offer the target."""
         row = self.member.targets.find(target)
         if row is None or row.gone:
             return None
         return TargetReport(self.member.name, self.live, self.keeps_tickets, row, self.member.row.weight)
 
-    def is_still(self, peer: TargetReport) -> bool:
+    def is_unchanged(self, report: TargetReport) -> bool:
         """Return whether nothing has changed since this report."""
-        same = self.member.targets.find(peer.row.target) is peer.row and self.member.row.weight == peer.weight
-        return same and (self.live, self.keeps_tickets) == (peer.live, peer.keeps_tickets)
+        same = (
+            self.member.targets.find(report.row.target) is report.row
+            and self.member.row.weight == report.weight
+        )
+        return same and (self.live, self.keeps_tickets) == (report.live, report.keeps_tickets)
 
 
 class CountedMembers(msgspec.Struct, frozen=True):
@@ -73,6 +73,8 @@ class CountedMembers(msgspec.Struct, frozen=True):
     """How many of them are live."""
     changes_at: float
     """When a silent factory next loses its tickets, or stops counting at all."""
+    rule_version: int
+    """The version of the rules that the space follows: the lowest that a live factory announces."""
 
     @property
     def silent(self) -> frozenset[str]:
@@ -80,7 +82,7 @@ class CountedMembers(msgspec.Struct, frozen=True):
         silent = (one.member for one in self.by_name.values() if not one.live)
         return frozenset(member.name for member in silent if member.departed_at is None)
 
-    def peers(self, target: str) -> list[TargetReport]:
+    def reports(self, target: str) -> list[TargetReport]:
         """Return the reports of all factories that offer a target."""
         factories = self.by_name.values()
         rows = rows_of_target([one.member.targets for one in factories], target)
@@ -121,20 +123,27 @@ def members_of(table: Table, now: float) -> CountedMembers:
     for member in table.counted(now):
         if member is not table.me:
             live = member.liveness(now) is Liveness.LIVE
-            found[member.name] = OtherFactory(member, live, live or member.heard_at + HOLD_SECONDS > now)
+            keeps_tickets = live or member.heard_at + TICKET_KEEP_SECONDS > now
+            found[member.name] = OtherFactory(member, live, keeps_tickets, rule_version_of(member))
     ends = (end for one in found.values() if not one.live for end in _ends(one.member))
     changes_at = min((end for end in ends if end > now), default=math.inf)
-    return CountedMembers(found, sum(one.live for one in found.values()), changes_at)
+    versions = [one.rule_version for one in found.values() if one.live]
+    return CountedMembers(found, len(versions), changes_at, min([RULE_VERSION, *versions]))
+
+
+def rule_version_of(member: Member) -> int:
+    """Return the newest rules that a factory has. Until its row has arrived, it holds nobody back."""
+    return member.row.rule_version if member.row_version else RULE_VERSION
 
 
 def _ends(member: Member) -> tuple[float, float]:
     """Return when a factory that is not live loses its tickets, and when it no longer counts."""
     if member.departed_at is not None:
-        return member.heard_at + HOLD_SECONDS, member.departed_at + DEPARTED_COUNTED_SECONDS
-    return member.heard_at + HOLD_SECONDS, member.heard_at + FORGET_SECONDS
+        return member.heard_at + TICKET_KEEP_SECONDS, member.departed_at + DEPARTED_COUNTED_SECONDS
+    return member.heard_at + TICKET_KEEP_SECONDS, member.heard_at + FORGET_SECONDS
 
 
-def own_peer(local: LocalTarget, settings: AgentSettings, now: float) -> TargetReport:
+def own_report(local: LocalTarget, settings: AgentSettings, now: float) -> TargetReport:
     """Return this factory's own report about a target, without it being a candidate."""
     return TargetReport(
         settings.factory, live=True, keeps_tickets=True, row=local.row(now), weight=settings.weight
@@ -147,7 +156,7 @@ class SpaceTarget(msgspec.Struct):
     local: LocalTarget
     factory: str
     """The name of this factory."""
-    tally: Tally
+    totals: TargetTotals
     status: TargetStatus
     """The status without this factory among the candidates."""
     status_with_us: TargetStatus
@@ -157,7 +166,7 @@ class SpaceTarget(msgspec.Struct):
     due: float = CHANGED
     """When the next update is needed; `mark_changed` makes it at once."""
     _members: CountedMembers | None = None
-    _scale: Scale = ANY_SCALE
+    _scale: Scale = backoff.ANY_SCALE
     _new_windows: list[BackoffWindow] = msgspec.field(default_factory=list)
 
     def mark_changed(self) -> None:
@@ -171,7 +180,7 @@ class SpaceTarget(msgspec.Struct):
 
     def others(self) -> list[TargetReport]:
         """Return the rows of other factories that the last update counted."""
-        return [peer for factory, peer in self.tally.peers.items() if factory != self.factory]
+        return [report for factory, report in self.totals.reports.items() if factory != self.factory]
 
     def update(
         self, settings: AgentSettings, members: CountedMembers, scale: Scale, now: float
@@ -183,14 +192,13 @@ class SpaceTarget(msgspec.Struct):
         status = self._update_window(settings, now)
         local.self_check.review(local.target, self.others, now)
         if not members.live:
-            status = replace(status, taken=self.tally.tickets_taken(except_factories=members.silent))
+            status = replace(status, taken=self.totals.tickets_taken(except_factories=members.silent))
         self.status = status
         self.status_with_us = replace(status, candidates=(*status.candidates, settings.factory))
-        look = look_seconds(local.target.name, local.window, settings.factory, len(status.candidates))
         ends = [claim.expires_at for claim in status.claims]
         ends += [reservation.expires_at for reservation in status.reservations]
-        self.due = min((members.changes_at, local.next_change(now, look), *ends))
-        if _is_news(window, local.window):
+        self.due = min((members.changes_at, local.next_change(now), *ends))
+        if _has_changed(window, local.window):
             yield PersistWindow(local.target.name, local.window)
         if hold.identity != local.hold.identity:
             yield PersistHold(local.target.name, local.hold)
@@ -203,39 +211,41 @@ class SpaceTarget(msgspec.Struct):
             self._read_all(members)
         for factory in sorted(self.changed):
             one = members.by_name.get(factory)
-            self._read(factory, one.peer(self.local.target.name) if one else None)
+            self._read(factory, one.report(self.local.target.name) if one else None)
         self.changed.clear()
 
     def _read_all(self, members: CountedMembers) -> None:
         """Read the rows of all factories that have changed; the first time, read all rows in one go."""
         self.changed.clear()
         name = self.local.target.name
-        if not self.tally.peers:
-            peers = members.peers(name)
-            for peer in [peer for peer in peers if peer.row.hold.number]:  # a call for each costs a tenth
-                self._take_hold(peer)
-            if peers:
-                self._new_windows = [merge_windows(name, [peer.row.window for peer in peers])]
-                self.tally = Tally(self._new_windows[0].identity, peers)
+        if not self.totals.reports:
+            reports = members.reports(name)
+            for report in [
+                report for report in reports if report.row.hold.number
+            ]:  # a call for each costs a tenth
+                self._merge_hold(report)
+            if reports:
+                self._new_windows = [merge_windows(name, [report.row.window for report in reports])]
+                self.totals = TargetTotals(self._new_windows[0].identity, reports)
             return
-        for factory in self.tally.peers.keys() - members.by_name.keys() - {self.factory}:
-            self.tally.drop(factory)
+        for factory in self.totals.reports.keys() - members.by_name.keys() - {self.factory}:
+            self.totals.drop(factory)
         for factory, one in members.by_name.items():
-            before = self.tally.peers.get(factory)
-            if before is None or not one.is_still(before):
-                self._read(factory, one.peer(name))
+            before = self.totals.reports.get(factory)
+            if before is None or not one.is_unchanged(before):
+                self._read(factory, one.report(name))
 
-    def _read(self, factory: str, peer: TargetReport | None) -> None:
-        if peer is None:
-            self.tally.drop(factory)
+    def _read(self, factory: str, report: TargetReport | None) -> None:
+        if report is None:
+            self.totals.drop(factory)
             return
-        self.tally.put(peer)
-        self._new_windows.append(peer.row.window)
-        self._take_hold(peer)
+        self.totals.put(report)
+        self._new_windows.append(report.row.window)
+        self._merge_hold(report)
 
-    def _take_hold(self, peer: TargetReport) -> None:
-        if peer.row.hold.number:
-            self.local.hold = merge_holds(self.local.target.name, self.local.hold, peer.row.hold)
+    def _merge_hold(self, report: TargetReport) -> None:
+        if report.row.hold.number:
+            self.local.hold = merge_holds(self.local.target.name, self.local.hold, report.row.hold)
 
     # --- the window ---------------------------------------------------------------------------------------
 
@@ -249,34 +259,30 @@ class SpaceTarget(msgspec.Struct):
         if self._learn(status, now):
             status = self._count(settings, now)
         if status.state is WindowState.OPEN and not local.window.open:
-            local.window = structs.replace(local.window, open=True)
+            local.window = replace(local.window, open=True)
             status = replace(status, window=local.window)
-        own = own_peer(local, settings, now)
-        events = tuple(self._against(status, own, now))
-        if not opens_next(status.state, events):
+        own = own_report(local, settings, now)
+        fails = status.state is not WindowState.BACK_OFF and self._fails_on_most_hosts(own, now)
+        if not (fails or _finds_no_work(status, own.row)):
             return status
-        if WindowEvent.MOST_ERR not in events and _only_here(status, own.row):
+        if not fails and _only_here(status, own.row):
             local.pause_here(now)
         else:
             started_at = status.proof_started_at
             proved = status.proofs > 0 or (started_at is not None and started_at > local.window.opened_at)
+            longest = backoff.longest_back_off(local.target, status.nowork_life_seconds, self._scale)
             local.adopt(
-                next_window(
-                    local.target,
-                    local.window,
-                    settings.factory,
-                    proved=proved,
-                    longest=longest_back_off(local.target, status.nowork_life_seconds, self._scale),
-                    now=now,
+                backoff.next_window(
+                    local.target, local.window, self.factory, proved=proved, longest=longest, now=now
                 )
             )
         return self._count(settings, now)
 
     def _count(self, settings: AgentSettings, now: float) -> TargetStatus:
         """Return the status, with this factory's own machines counted again."""
-        self.tally.enter(self.local.window.identity)
-        self.tally.put(own_peer(self.local, settings, now))
-        return status_by(self.local.target, self.local.window, self.tally, now, self._scale)
+        self.totals.set_window(self.local.window.identity)
+        self.totals.put(own_report(self.local, settings, now))
+        return status_from_totals(self.local.target, self.local.window, self.totals, now, self._scale)
 
     def _learn(self, status: TargetStatus, now: float) -> bool:
         """Learn from machines elsewhere and from the time; return whether that changes the status."""
@@ -285,21 +291,25 @@ class SpaceTarget(msgspec.Struct):
             status.proof_age_seconds, status.nowork_life_seconds, status.proof_started_at, now
         )
         passed = local.pass_time(now)
-        local.window = shortened_after_split(window, local.target, status.proof_started_at)
+        local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)
         return learned or passed or local.window is not window
 
-    def _against(self, status: TargetStatus, own: TargetReport, now: float) -> Iterator[WindowEvent]:
-        """Yield the events that count against the target and have a cause on this factory."""
+    def _fails_on_most_hosts(self, own: TargetReport, now: float) -> bool:
+        """Return whether machines fail on most hosts, and one has failed here in this window."""
         local = self.local
-        if own.row.noworks and noworks_exceed(status.proofs, status.noworks):
-            yield WindowEvent.NOWORKS_EXCEED
-        machines = status.machines_running + status.machines_starting
-        limit = uncontradicted_limit(status.unproven, machines)
-        if own.row.uncontradicted and status.uncontradicted >= limit:
-            yield WindowEvent.UNCONTRADICTED
-        erred = local.error_at is not None and local.error_at > local.window.opened_at
-        if erred and fails_on_most_hosts(local.target, (own, *self.others()), now):
-            yield WindowEvent.MOST_ERR
+        failed_here = local.error_at is not None and local.error_at > local.window.opened_at
+        return failed_here and fails_on_most_hosts(local.target, (own, *self.others()), now)
+
+
+def _finds_no_work(status: TargetStatus, own: TargetRow) -> bool:
+    """Return whether too many machines have found no work, and one of this factory is among them."""
+    if status.state is WindowState.OPEN:
+        limit = backoff.uncontradicted_limit(
+            status.unproven, status.machines_running + status.machines_starting
+        )
+        return own.uncontradicted > 0 and status.uncontradicted >= limit
+    has_tickets = status.state is not WindowState.BACK_OFF
+    return has_tickets and own.noworks > 0 and backoff.too_many_noworks(status.proofs, status.noworks)
 
 
 def _only_here(status: TargetStatus, own: TargetRow) -> bool:
@@ -312,12 +322,12 @@ def _only_here(status: TargetStatus, own: TargetRow) -> bool:
 
 def new_space_target(local: LocalTarget, factory: str, now: float) -> SpaceTarget:
     """Return a target before any row has been read."""
-    tally = Tally(local.window.identity)
-    status = status_by(local.target, local.window, tally, now)
-    return SpaceTarget(local, factory, tally, status, status)
+    totals = TargetTotals(local.window.identity)
+    status = status_from_totals(local.target, local.window, totals, now)
+    return SpaceTarget(local, factory, totals, status, status)
 
 
-def _is_news(before: BackoffWindow, after: BackoffWindow) -> bool:
+def _has_changed(before: BackoffWindow, after: BackoffWindow) -> bool:
     """Return whether a window has changed by more than a better estimate of its age."""
-    same = structs.replace(after, opened_at=before.opened_at) == before
+    same = replace(after, opened_at=before.opened_at) == before
     return not same or before.opened_at - after.opened_at > 1.0

@@ -1,8 +1,8 @@
 """Back-off windows: when a target without work is probed again, and when it is open to everybody.
 
 A window goes back-off -> probing -> growing -> open. `state_of` computes the state from the counts in the
-rows, so factories with the same rows see the same state. `TRANSITIONS` lists what each event leads to, and
-so which events open the next window.
+rows, so factories with the same rows see the same state. `SpaceTarget.update` opens the next window when too
+many machines find no work, or machines fail on most hosts.
 
 Thresholds are checked against the current counts and not when an event happens: as soon as one is passed,
 any factory with a nowork of its own may open the next window. If two do so at once, both windows have the
@@ -15,8 +15,6 @@ from __future__ import annotations
 
 import enum
 import math
-from collections.abc import Iterable, Mapping
-from types import MappingProxyType
 
 import msgspec
 from msgspec.structs import replace
@@ -41,59 +39,6 @@ class WindowState(enum.StrEnum):
     PROBING = "probing"
     GROWING = "growing"
     OPEN = "open"
-
-
-class WindowEvent(enum.StrEnum):
-    """What can happen to a window."""
-
-    LENGTH_PASSED = "the back-off has ended"
-    TICKET_PROVED = "a machine with a ticket found work"
-    ALL_TICKETS_OUT = "64 tickets are available"
-    TICKET_NOWORK = "a machine with a ticket found no work"
-    NOWORKS_EXCEED = "too many machines with tickets found no work (more than 1 for every 8 that found work)"
-    OTHER_NOWORK = "a machine with no ticket from this window found no work"
-    UNCONTRADICTED = (
-        "too many machines found no work (2, or 1 for every 8 still looking or 16 running, if that is more), "
-        "and no machine started since then has found work"
-    )
-    MOST_ERR = "on most factories, the last machine ended with a host error"
-
-
-class Transition(enum.StrEnum):
-    """What follows from an event."""
-
-    PROBING = "probing"
-    GROWING = "growing"
-    OPEN = "open"
-    NEXT = "the next window: back-off"
-    COUNTED = "counted"
-    ABSORBED = "absorbed"
-
-
-TRANSITIONS: Mapping[tuple[WindowState, WindowEvent], Transition] = MappingProxyType(
-    {
-        (WindowState.BACK_OFF, WindowEvent.LENGTH_PASSED): Transition.PROBING,
-        (WindowState.BACK_OFF, WindowEvent.TICKET_PROVED): Transition.ABSORBED,
-        (WindowState.BACK_OFF, WindowEvent.OTHER_NOWORK): Transition.ABSORBED,
-        (WindowState.PROBING, WindowEvent.TICKET_PROVED): Transition.GROWING,
-        (WindowState.PROBING, WindowEvent.TICKET_NOWORK): Transition.COUNTED,
-        (WindowState.PROBING, WindowEvent.NOWORKS_EXCEED): Transition.NEXT,
-        (WindowState.PROBING, WindowEvent.OTHER_NOWORK): Transition.ABSORBED,
-        (WindowState.PROBING, WindowEvent.MOST_ERR): Transition.NEXT,
-        (WindowState.GROWING, WindowEvent.TICKET_PROVED): Transition.GROWING,
-        (WindowState.GROWING, WindowEvent.ALL_TICKETS_OUT): Transition.OPEN,
-        (WindowState.GROWING, WindowEvent.TICKET_NOWORK): Transition.COUNTED,
-        (WindowState.GROWING, WindowEvent.NOWORKS_EXCEED): Transition.NEXT,
-        (WindowState.GROWING, WindowEvent.OTHER_NOWORK): Transition.ABSORBED,
-        (WindowState.GROWING, WindowEvent.MOST_ERR): Transition.NEXT,
-        (WindowState.OPEN, WindowEvent.TICKET_PROVED): Transition.OPEN,
-        (WindowState.OPEN, WindowEvent.TICKET_NOWORK): Transition.COUNTED,
-        (WindowState.OPEN, WindowEvent.OTHER_NOWORK): Transition.COUNTED,
-        (WindowState.OPEN, WindowEvent.UNCONTRADICTED): Transition.NEXT,
-        (WindowState.OPEN, WindowEvent.MOST_ERR): Transition.NEXT,
-    }
-)
-"""What follows from an event in a state. Pairs that are not listed cannot happen or change nothing."""
 
 
 class Scale(msgspec.Struct, frozen=True):
@@ -144,7 +89,7 @@ def state_of(window: BackoffWindow, proofs: int, gain: int, now: float) -> Windo
     return WindowState.GROWING if proofs else WindowState.PROBING
 
 
-def noworks_exceed(proofs: int, noworks: int) -> bool:
+def too_many_noworks(proofs: int, noworks: int) -> bool:
     """Return whether machines with tickets had too many noworks, which opens the next window.
 
     While probing, one is enough.
@@ -155,11 +100,6 @@ def noworks_exceed(proofs: int, noworks: int) -> bool:
 def uncontradicted_limit(unproven: int, machines: int) -> float:
     """Return how many noworks close an open target, if no machine that started later has found work."""
     return max(UNCONTRADICTED_MIN, unproven / PROOFS_PER_NOWORK, machines / MACHINES_PER_NOWORK)
-
-
-def opens_next(state: WindowState, events: Iterable[WindowEvent]) -> bool:
-    """Return whether any of these events opens the next window in this state."""
-    return any(TRANSITIONS.get((state, event)) is Transition.NEXT for event in events)
 
 
 PROBES_PART = 1 / 16

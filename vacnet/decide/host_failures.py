@@ -73,27 +73,27 @@ def after_work_returned(target: Target, before: LocalBackOff, now: float) -> Loc
     return LocalBackOff(0, min(before.until, now + target.backoff_seconds), no_work=True)
 
 
-def fails_on_most_hosts(target: Target, peers: Iterable[TargetReport], now: float) -> bool:
+def fails_on_most_hosts(target: Target, reports: Iterable[TargetReport], now: float) -> bool:
     """Return whether the newest verdict of most factories on the target is a local error.
 
     Only live factories with a verdict within max(backoff_seconds, 10 min) are asked. More than half of them
     must have an error, and at least min(3, floor(n / 2) + 1) of the n factories that offer the target.
     """
-    live = [peer for peer in peers if peer.live and not peer.row.gone]
-    bad, good = votes(target, live, now)
+    live = [report for report in reports if report.live]
+    bad, good = _count_verdicts(target, live, now)
     return bad > good and bad >= min(VOTES, len(live) // 2 + 1)
 
 
-def votes(target: Target, live: Iterable[TargetReport], now: float) -> tuple[int, int]:
+def _count_verdicts(target: Target, live: Iterable[TargetReport], now: float) -> tuple[int, int]:
     """Return for how many live factories the newest verdict is a local error, and for how many it is good."""
     horizon = now - max(float(target.backoff_seconds), VERDICT_SECONDS)
-    verdicts = [_verdict(peer, horizon) for peer in live]
+    verdicts = [_verdict(report, horizon) for report in live]
     return verdicts.count("error"), verdicts.count("good")
 
 
-def _verdict(peer: TargetReport, horizon: float) -> str:
-    error_at = peer.row.error_at if peer.row.error_at is not None else -float("inf")
-    good_at = peer.row.verdict_at if peer.row.verdict_at is not None else -float("inf")
+def _verdict(report: TargetReport, horizon: float) -> str:
+    error_at = report.row.error_at if report.row.error_at is not None else -math.inf
+    good_at = report.row.verdict_at if report.row.verdict_at is not None else -math.inf
     if max(error_at, good_at) < horizon:
         return ""
     return "error" if error_at > good_at else "good"
@@ -134,23 +134,23 @@ class Suspicion(msgspec.Struct, frozen=True):
 NOT_SUSPECTED = Suspicion()
 
 
-def peers_rate(target: Target, others: Iterable[TargetReport], now: float) -> float:
+def failure_rate(target: Target, others: Iterable[TargetReport], now: float) -> float:
     """Return how likely a machine fails on a sound host, judged by the rows of live factories."""
-    live = [peer for peer in others if peer.live and not peer.row.gone]
-    tried = sum(peer.row.tried for peer in live)
-    failed = min(tried, sum(peer.row.failed for peer in live))
-    bad, good = votes(target, live, now)
-    return max(upper(failed, tried), bad / (bad + good) if bad + good else 0.0)
+    live = [report for report in others if report.live]
+    tried = sum(report.row.tried for report in live)
+    failed = min(tried, sum(report.row.failed for report in live))
+    bad, good = _count_verdicts(target, live, now)
+    return max(wilson_upper(failed, tried), bad / (bad + good) if bad + good else 0.0)
 
 
 def nowork_rate(others: Iterable[TargetReport]) -> float:
     """Return how likely a machine finds no work on a sound host, judged by the rows of live factories."""
-    rows = [peer.row for peer in others if peer.live and not peer.row.gone]
+    rows = [report.row for report in others if report.live]
     tried = sum(row.tried for row in rows)
-    return upper(max(0.0, tried - sum(row.found for row in rows)), tried)
+    return wilson_upper(max(0.0, tried - sum(row.found for row in rows)), tried)
 
 
-def upper(failed: float, tried: float) -> float:
+def wilson_upper(failed: float, tried: float) -> float:
     """Return the upper end of Wilson's score interval for the part that failed; 1 if nothing was tried."""
     squared = DEVIATIONS**2
     part = failed / tried if tried else 0.0

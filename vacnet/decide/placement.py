@@ -28,15 +28,7 @@ from vacnet.config.model import Target
 from vacnet.config.sections import FactorySettings
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import RESERVATION_SECONDS_MAX, Reservation, TargetStatus
-from vacnet.decide.tickets import (
-    TAIL_SECONDS,
-    allowance,
-    free_tickets,
-    looking,
-    machines_left,
-    priority,
-    truncated_exponential,
-)
+from vacnet.decide.tickets import allowance, free_tickets, looking, machines_left, priority
 from vacnet.gossip.rows import TICKETS, BackoffWindow
 
 CAN_MAX = 255
@@ -109,7 +101,7 @@ def room_at(target: Target, whole: Resources, taken: Iterable[Allocation], now: 
     return at if math.isfinite(at) and fits(target, free) and has_time(target, whole, at) else None
 
 
-def comes_bit_by_bit(target: Target, whole: Resources, taken: Iterable[Allocation]) -> bool:
+def frees_gradually(target: Target, whole: Resources, taken: Iterable[Allocation]) -> bool:
     """Return whether a machine of `target` fits once all smaller machines have ended.
 
     If not, a machine at least as large has to end first, and frees its room in one piece. Reserving
@@ -216,7 +208,8 @@ FAR_SECONDS = 20.0
 If the room is ten times nearer, the wait is 4 s shorter: enough for the others to hear who reserves first.
 """
 SPREAD_EACH_SECONDS = 0.1
-"""Random delay for each live factory, up to `TAIL_SECONDS`: similar hosts should not all begin together."""
+SPREAD_SECONDS_MAX = 10.0
+"""Random delay for each live factory, and in all: similar hosts should not all begin together."""
 MARGIN_SECONDS = 60.0
 """Extra time for machines to stop after their deadline."""
 REST_SECONDS = 600.0
@@ -233,7 +226,7 @@ def patience_seconds(status: TargetStatus, *, has_free: bool = False) -> float:
     return min(PATIENCE_SECONDS_MAX, PATIENCE_SECONDS * 2.0 ** min(status.window.streak, 30))
 
 
-def will_serve(target: Target, reservation: Reservation, now: float) -> bool:
+def can_reuse(target: Target, reservation: Reservation, now: float) -> bool:
     """Return whether a probe of this target can soon use the room that is reserved for another."""
     kept_at = reservation.expires_at - RESERVATION_SECONDS_MAX
     return reservation.processors >= target.min_processors and now < kept_at + PATIENCE_SECONDS_MAX
@@ -248,10 +241,10 @@ def startable(status: TargetStatus, processors: int, factory: str) -> int:
     return sum(1 for _ in free_tickets(status, except_factory=factory))
 
 
-def allowed_by_limits(target: Target, status: TargetStatus) -> int:
+def allowed_by_limits(status: TargetStatus) -> int:
     """Return how many more machines the target's own limits allow. Reserved room does not count as used."""
     kept = sum(one.processors for one in status.reservations)
-    return machines_left(target, status, except_processors=kept)
+    return machines_left(status, except_processors=kept)
 
 
 def keeps_reservation(
@@ -266,8 +259,10 @@ def reservation_wait_seconds(room_in: float, factories: int, rng: Random) -> flo
     """Return how long a factory waits before it reserves room that comes free within `room_in` seconds."""
     near = min(max(room_in, 0.0), RESERVATION_SECONDS_MAX)
     far = FAR_SECONDS * math.log1p(near) / math.log1p(RESERVATION_SECONDS_MAX)
-    spread = min(1.0, SPREAD_EACH_SECONDS * factories / TAIL_SECONDS)
-    return far + spread * truncated_exponential(rng.random(), factories)
+    # Early times are rare, so a few go first and the rest hear of them (Nonnenmacher and Biersack 1999).
+    steepness = math.log(factories + math.e)
+    part = math.log1p(rng.random() * math.expm1(steepness)) / steepness
+    return far + part * min(SPREAD_SECONDS_MAX, SPREAD_EACH_SECONDS * factories)
 
 
 def keep_seconds(room_in: float) -> float:

@@ -1,13 +1,12 @@
 """How one target is doing across the space, added up from the rows that all factories send.
 
-`Tally` is updated row by row, so the cost of a decision depends on what has changed and not on the size of
-the space. The result is always the same as counting all rows again
-(`tests/unit/decide/test_target_status.py`).
+`TargetTotals` is updated row by row, so the cost of a decision depends on what has changed and not on the
+size of the space. The result is always the same as counting all rows again.
 
 Tickets, proofs, noworks and claims count only under the current window; running machines always count. A
-silent factory keeps its tickets for `HOLD_SECONDS`, and its machines until it is forgotten. Its free room,
-its unproven and proven machines and its uncontradicted noworks do not count: it may never be heard again,
-and known work must not wait for it.
+silent factory keeps its tickets for `TICKET_KEEP_SECONDS`, and its machines until it is forgotten. Its free
+room, its unproven and proven machines and its uncontradicted noworks do not count: it may never be heard
+again, and known work must not wait for it.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from vacnet.config.model import Target
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState, gain_of, state_of, tickets_available
 from vacnet.gossip.rows import NO_CLAIM, RESERVATION, BackoffWindow, TargetRow
 
-HOLD_SECONDS = 600.0
+TICKET_KEEP_SECONDS = 600.0
 """A factory loses its tickets after it has been silent for this long."""
 CLAIM_TAIL_SECONDS = 30.0
 """How long a claim lasts after its wait if the factory that made it sends no newer row."""
@@ -43,7 +42,7 @@ class TargetReport(msgspec.Struct, frozen=True, gc=False):
     factory: str
     live: bool
     keeps_tickets: bool
-    """Whether its tickets still count: it is live, or silent for less than `HOLD_SECONDS`."""
+    """Whether its tickets still count: it is live, or silent for less than `TICKET_KEEP_SECONDS`."""
     row: TargetRow
     weight: float = 1.0
     """The weight of each of its processors when shares are computed."""
@@ -73,81 +72,83 @@ class Maxima(NamedTuple):
     nowork_life_seconds: float = NEVER
 
 
-class Tally:
+class TargetTotals:
     """The counts of one target under one window."""
 
-    def __init__(self, identity: WindowIdentity, peers: Iterable[TargetReport] = ()) -> None:
+    def __init__(self, identity: WindowIdentity, reports: Iterable[TargetReport] = ()) -> None:
         """Count all rows."""
         self.identity = identity
-        self.peers: dict[str, TargetReport] = {peer.factory: peer for peer in peers if not peer.row.gone}
+        self.reports: dict[str, TargetReport] = {
+            report.factory: report for report in reports if not report.row.gone
+        }
         self._count_all()
 
     def _count_all(self) -> None:
-        peers = self.peers.values()
-        self.sums, self.maxima = _sums(peers, self.identity), _maxima(peers)
+        reports = self.reports.values()
+        self.sums, self.maxima = _sums(reports, self.identity), _maxima(reports)
         self.bits: dict[str, int] = {}
         """Ticket bits of the factories that hold any."""
         self.claims: dict[str, TargetReport] = {}
         self.reservations: dict[str, TargetReport] = {}
         """These count under any window."""
-        self._candidates = dict.fromkeys([peer.factory for peer in peers if _is_candidate(peer)])
+        self._candidates = dict.fromkeys([report.factory for report in reports if _is_candidate(report)])
         self._names: tuple[str, ...] | None = None
-        for peer in peers:
-            if peer.row.tickets or peer.row.claim != NO_CLAIM:
-                self._add_claim(peer)
+        for report in reports:
+            if report.row.tickets or report.row.claim != NO_CLAIM:
+                self._add_claim(report)
 
-    def enter(self, identity: WindowIdentity) -> None:
+    def set_window(self, identity: WindowIdentity) -> None:
         """Switch to another window, and count all rows again if it is new."""
         if identity != self.identity:
             self.identity = identity
             self._count_all()
 
-    def put(self, peer: TargetReport) -> None:
+    def put(self, report: TargetReport) -> None:
         """Replace a factory's row. A row that is marked as gone removes the old one."""
-        before = self.peers.get(peer.factory)
-        if before is not None and _counts_alike(before, peer):
-            self.peers[peer.factory] = peer
+        before = self.reports.get(report.factory)
+        if before is not None and _has_same_counts(before, report):
+            self.reports[report.factory] = report
             return
-        self.drop(peer.factory, successor=peer)
-        if peer.row.gone:
+        self.drop(report.factory, replacement=report)
+        if report.row.gone:
             return
-        self.peers[peer.factory] = peer
-        self.sums = Sums(*map(operator.add, self.sums, _sums((peer,), self.identity)))
-        self.maxima = Maxima(*map(max, self.maxima, _maxima((peer,))))
-        self._add_claim(peer)
-        if _is_candidate(peer) and peer.factory not in self._candidates:
-            self._candidates[peer.factory] = None
+        self.reports[report.factory] = report
+        self.sums = Sums(*map(operator.add, self.sums, _sums((report,), self.identity)))
+        self.maxima = Maxima(*map(max, self.maxima, _maxima((report,))))
+        self._add_claim(report)
+        if _is_candidate(report) and report.factory not in self._candidates:
+            self._candidates[report.factory] = None
             self._names = None
 
-    def drop(self, factory: str, *, successor: TargetReport | None = None) -> None:
-        """Remove a factory's row; `successor` is the row that will replace it, if any."""
-        before = self.peers.pop(factory, None)
+    def drop(self, factory: str, *, replacement: TargetReport | None = None) -> None:
+        """Remove a factory's row; `replacement` is the row that will replace it, if any."""
+        before = self.reports.pop(factory, None)
         if before is None:
             return
         self.sums = Sums(*map(operator.sub, self.sums, _sums((before,), self.identity)))
         for counted in (self.bits, self.claims, self.reservations):
             counted.pop(factory, None)
-        if factory in self._candidates and not (successor and _is_candidate(successor)):
+        if factory in self._candidates and not (replacement and _is_candidate(replacement)):
             del self._candidates[factory]
             self._names = None
-        after = _maxima((successor,)) if successor and not successor.row.gone else Maxima()
+        after = _maxima((replacement,)) if replacement and not replacement.row.gone else Maxima()
         if any(
             old == top > new for old, top, new in zip(_maxima((before,)), self.maxima, after, strict=True)
         ):
-            self.maxima = _maxima(self.peers.values())
+            self.maxima = _maxima(self.reports.values())
 
-    def _add_claim(self, peer: TargetReport) -> None:
-        row = peer.row
+    def _add_claim(self, report: TargetReport) -> None:
+        row = report.row
         if (
             (row.tickets or row.claim > NO_CLAIM)
-            and peer.keeps_tickets
+            and report.keeps_tickets
             and row.window.identity == self.identity
         ):
-            self.bits[peer.factory] = row.tickets
-            if peer.live and row.claim > NO_CLAIM and row.claim_at is not None:
-                self.claims[peer.factory] = peer
-        if row.claim == RESERVATION and peer.live and row.claim_at is not None:
-            self.reservations[peer.factory] = peer
+            self.bits[report.factory] = row.tickets
+            if report.live and row.claim > NO_CLAIM and row.claim_at is not None:
+                self.claims[report.factory] = report
+        if row.claim == RESERVATION and report.live and row.claim_at is not None:
+            self.reservations[report.factory] = report
 
     @property
     def candidates(self) -> tuple[str, ...]:
@@ -163,37 +164,36 @@ class Tally:
         )
 
 
-def processors_of(peer: TargetReport) -> int:
+def processors_of(report: TargetReport) -> int:
     """Return the processors of a factory's machines, and of its claim if it is live."""
-    claimed = peer.row.processors_claimed if peer.live else 0
-    return peer.row.processors_running + peer.row.processors_starting + claimed
+    claimed = report.row.processors_claimed if report.live else 0
+    return report.row.processors_running + report.row.processors_starting + claimed
 
 
-def _sums(peers: Collection[TargetReport], identity: WindowIdentity) -> Sums:
+def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
-    number, opener = identity
     unproven = successors = proven = running = starting = processors = 0
     work = 0.0
     counted: list[TargetReport] = []
-    for peer in peers:
-        row = peer.row
+    for report in reports:
+        row = report.row
         running += row.machines_running
         starting += row.machines_starting
         taken = row.processors_running + row.processors_starting
-        if peer.live:
+        if report.live:
             proven += row.proven_running
             unproven += row.unproven
             successors += row.successors
             taken += row.processors_claimed
         processors += taken
-        work += taken * peer.weight
-        if peer.keeps_tickets and (row.proofs or row.noworks or row.uncontradicted):
-            counted.append(peer)
-    counted = [p for p in counted if p.row.window.number == number and p.row.window.opener == opener]
+        work += taken * report.weight
+        if report.keeps_tickets and (row.proofs or row.noworks or row.uncontradicted):
+            counted.append(report)
+    counted = [report for report in counted if report.row.window.identity == identity]
     return Sums(
-        proofs=sum(peer.row.proofs for peer in counted),
-        noworks=sum(peer.row.noworks for peer in counted),
-        uncontradicted=sum(peer.row.uncontradicted for peer in counted if peer.live),
+        proofs=sum(report.row.proofs for report in counted),
+        noworks=sum(report.row.noworks for report in counted),
+        uncontradicted=sum(report.row.uncontradicted for report in counted if report.live),
         unproven=unproven,
         successors=successors,
         proven_running=proven,
@@ -204,8 +204,8 @@ def _sums(peers: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     )
 
 
-def _maxima(peers: Collection[TargetReport]) -> Maxima:
-    rows = [peer.row for peer in peers]
+def _maxima(reports: Collection[TargetReport]) -> Maxima:
+    rows = [report.row for report in reports]
     proofs = [at for row in rows if (at := row.proof_at) is not None]
     starts = [at for row in rows if (at := row.proof_started_at) is not None]
     return Maxima(
@@ -216,19 +216,19 @@ def _maxima(peers: Collection[TargetReport]) -> Maxima:
     )
 
 
-def _counts_alike(before: TargetReport, peer: TargetReport) -> bool:
+def _has_same_counts(before: TargetReport, report: TargetReport) -> bool:
     """Return whether a new row leaves all counts as they are.
 
     Most rows do: only their window is new, and they have nothing that counts under a window.
     """
-    was, row = before.row, peer.row
+    was, row = before.row, report.row
     if row.tickets or row.proofs or row.noworks or row.uncontradicted or row.claim != NO_CLAIM:
         return False
-    return replace(before, row=replace(was, window=row.window)) == peer
+    return replace(before, row=replace(was, window=row.window)) == report
 
 
-def _is_candidate(peer: TargetReport) -> bool:
-    return peer.live and peer.row.can_start > 0 and not peer.row.gone
+def _is_candidate(report: TargetReport) -> bool:
+    return report.live and report.row.can_start > 0 and not report.row.gone
 
 
 class Claim(msgspec.Struct, frozen=True):
@@ -253,6 +253,7 @@ class Reservation(msgspec.Struct, frozen=True):
 class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """How a target is doing across all factories at one moment."""
 
+    target: Target
     window: BackoffWindow
     state: WindowState
     available: int
@@ -288,33 +289,34 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def status_of(
-    target: Target, window: BackoffWindow, peers: Iterable[TargetReport], now: float
+    target: Target, window: BackoffWindow, reports: Iterable[TargetReport], now: float
 ) -> TargetStatus:
     """Return the status of `target` under `window`, counted from all rows, this factory's included."""
-    return status_by(target, window, Tally(window.identity, peers), now)
+    return status_from_totals(target, window, TargetTotals(window.identity, reports), now)
 
 
-def status_by(
-    target: Target, window: BackoffWindow, tally: Tally, now: float, scale: Scale = ANY_SCALE
+def status_from_totals(
+    target: Target, window: BackoffWindow, totals: TargetTotals, now: float, scale: Scale = ANY_SCALE
 ) -> TargetStatus:
-    """Return the status of `target` from a tally of all rows under `window`."""
-    proof_at, proof_started_at, proof_age_seconds, nowork_life_seconds = tally.maxima
+    """Return the status of `target` from the totals of all rows under `window`."""
+    proof_at, proof_started_at, proof_age_seconds, nowork_life_seconds = totals.maxima
     gain = gain_of(target, scale, proof_at - proof_started_at if proof_started_at > NEVER else 0.0)
-    state = state_of(window, tally.sums.proofs, gain, now)
+    state = state_of(window, totals.sums.proofs, gain, now)
     return TargetStatus(
+        target=target,
         window=window,
         state=state,
-        available=(0 if state is WindowState.BACK_OFF else tickets_available(tally.sums.proofs, gain)),
-        taken=tally.tickets_taken(),
-        claims=_claims(tally.claims.values(), target, now),
-        reservations=_reservations(tally.reservations.values(), now),
-        candidates=tally.candidates,
+        available=(0 if state is WindowState.BACK_OFF else tickets_available(totals.sums.proofs, gain)),
+        taken=totals.tickets_taken(),
+        claims=_claims(totals.claims.values(), target, now),
+        reservations=_reservations(totals.reservations.values(), now),
+        candidates=totals.candidates,
         proof_at=None if proof_at == NEVER else proof_at,
         proof_started_at=None if proof_started_at == NEVER else proof_started_at,
         proof_age_seconds=max(0.0, proof_age_seconds),
         nowork_life_seconds=max(0.0, nowork_life_seconds),
         gain=gain,
-        **tally.sums._asdict(),
+        **totals.sums._asdict(),
     )
 
 
@@ -323,23 +325,23 @@ def after_back_off(status: TargetStatus) -> TargetStatus:
     return replace(status, available=1, taken=0, claims=())
 
 
-def _claims(peers: Iterable[TargetReport], target: Target, now: float) -> tuple[Claim, ...]:
+def _claims(reports: Iterable[TargetReport], target: Target, now: float) -> tuple[Claim, ...]:
     life = target.claim_wait_seconds + CLAIM_TAIL_SECONDS
     return tuple(
-        Claim(peer.factory, peer.row.claim, peer.row.claim_at + life, peer.row.processors_claimed)
-        for peer in peers
-        if peer.row.claim_at is not None and now < peer.row.claim_at + life
+        Claim(report.factory, report.row.claim, report.row.claim_at + life, report.row.processors_claimed)
+        for report in reports
+        if report.row.claim_at is not None and now < report.row.claim_at + life
     )
 
 
-def _reservations(peers: Iterable[TargetReport], now: float) -> tuple[Reservation, ...]:
+def _reservations(reports: Iterable[TargetReport], now: float) -> tuple[Reservation, ...]:
     return tuple(
         Reservation(
-            peer.factory,
-            peer.row.processors_claimed,
-            peer.row.processors_claimed * peer.weight,
-            peer.row.claim_at + RESERVATION_SECONDS_MAX,
+            report.factory,
+            report.row.processors_claimed,
+            report.row.processors_claimed * report.weight,
+            report.row.claim_at + RESERVATION_SECONDS_MAX,
         )
-        for peer in sorted(peers, key=lambda peer: peer.factory)
-        if peer.row.claim_at is not None and now < peer.row.claim_at + RESERVATION_SECONDS_MAX
+        for report in sorted(reports, key=lambda report: report.factory)
+        if report.row.claim_at is not None and now < report.row.claim_at + RESERVATION_SECONDS_MAX
     )

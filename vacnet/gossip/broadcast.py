@@ -32,10 +32,10 @@ from vacnet.gossip.messages import Announce, Origin, Rows, Type, WireTarget
 from vacnet.gossip.rows import FactoryRow, TargetRow
 from vacnet.gossip.table import Member
 
-LOAD_STEP = 50
-"""A load that changes by less than half a process is not announced; in hundredths."""
-ROOM_STEP = 16
-"""Free memory or disk that changes by less than a sixteenth is not announced."""
+MEASURED_SECONDS = 30.0
+MEASURED_CHANGE = 0.25
+"""Load, free memory and free disk are announced when they have changed by this part, at most that often.
+Otherwise an idle space would gossip about its load all the time."""
 
 
 class ChangeSize(enum.Enum):
@@ -45,11 +45,15 @@ class ChangeSize(enum.Enum):
     MINOR = "minor"
     """Announced with the next heartbeat or major change."""
     MAJOR = "major"
-    """Announced soon, or at once if urgent."""
+    """Announced within two seconds."""
+    URGENT = "urgent"
+    """Announced at once, and relayed."""
 
 
 def compare_target_rows(before: TargetRow | None, after: TargetRow, owner: str, now: float) -> ChangeSize:
     """Compare two rows of a target; `owner` is the factory that writes them."""
+    if is_urgent(before, after, owner):
+        return ChangeSize.URGENT
     if before is None:
         return ChangeSize.MAJOR
     old, new = (codec.target_to_wire(row, 1, now) for row in (before, after))
@@ -57,6 +61,21 @@ def compare_target_rows(before: TargetRow | None, after: TargetRow, owner: str, 
         return ChangeSize.NONE
     is_copy = after.window.opener != owner and _is_same(replace(old, window=new.window), new)
     return ChangeSize.MINOR if is_copy else ChangeSize.MAJOR
+
+
+def is_urgent(before: TargetRow | None, after: TargetRow, owner: str) -> bool:
+    """Return whether other factories need this change at once.
+
+    They do if `owner` opened a window, set a hold, or changed a claim, ticket or proof. Counts, messages
+    and free room can wait and be sent together, and so can copies of another factory's window. Otherwise
+    1,000 machines that find an empty queue at the same time would cause N^2 urgent datagrams.
+    """
+    if before is None:  # a new target may be claimed at once; its window and hold can wait
+        before = TargetRow(target=after.target, window=after.window, hold=after.hold)
+    held = before.hold.identity != after.hold.identity and after.hold.author == owner
+    opened = before.window.identity != after.window.identity and after.window.opener == owner
+    taken = (before.claim, before.tickets, before.proofs) != (after.claim, after.tickets, after.proofs)
+    return not after.gone and (held or opened or taken)
 
 
 def _is_same(old: WireTarget, new: WireTarget) -> bool:
@@ -75,11 +94,12 @@ def compare_factory_rows(before: FactoryRow, after: FactoryRow, now: float) -> C
         before.deadline_at, after.deadline_at
     ):
         return ChangeSize.MAJOR
-    is_notable = (
-        abs(old.load_hundredths - new.load_hundredths) >= max(LOAD_STEP, old.load_hundredths // 4)
-        or abs(old.memory_free_mib - new.memory_free_mib) * ROOM_STEP > old.memory_free_mib
-        or abs(old.disk_free_mib - new.disk_free_mib) * ROOM_STEP > old.disk_free_mib
+    measured = (
+        (before.load, after.load),
+        (before.memory_free_bytes, after.memory_free_bytes),
+        (before.disk_free_bytes, after.disk_free_bytes),
     )
+    is_notable = any(abs(now_is - was) > MEASURED_CHANGE * max(was, 2.0) for was, now_is in measured)
     return ChangeSize.MINOR if is_notable else ChangeSize.NONE
 
 
@@ -102,7 +122,7 @@ class Broadcaster:
         self._waiting_row: FactoryRow | None = None
         self._waiting_copies: dict[str, TargetRow] = {}
         """With `_waiting_row`, the minor changes that wait for the next heartbeat."""
-        self._announced_at = -math.inf
+        self._announced_at = self._measured_at = -math.inf
         self._announce_at = math.inf
         self._heartbeat_at = core.now
         self._write_factory(core.me.row)
@@ -111,16 +131,16 @@ class Broadcaster:
         """Return when the next announcement is due."""
         return min(self._announce_at, self._heartbeat_at)
 
-    def set_factory(self, row: FactoryRow, *, urgent: bool) -> None:
+    def set_factory(self, row: FactoryRow) -> None:
         """Set the row that this factory writes about itself, and announce it if it has changed."""
         change = compare_factory_rows(self._core.me.row, row, self._core.now)
         if change is ChangeSize.MAJOR:
             self._write_factory(row)
-            self._schedule(urgent=urgent)
+            self._schedule(urgent=False)
         else:  # a minor change that was undone in the meantime need not be announced
             self._waiting_row = row if change is ChangeSize.MINOR else None
 
-    def set_target(self, row: TargetRow, *, urgent: bool) -> None:
+    def set_target(self, row: TargetRow) -> None:
         """Set the row of a target, and announce it if it has changed and there is room for it.
 
         Raises:
@@ -133,8 +153,8 @@ class Broadcaster:
         change = compare_target_rows(before, row, me.name, self._core.now)
         if change is ChangeSize.MINOR:
             self._waiting_copies[row.target] = row
-        elif change is ChangeSize.MAJOR and self._write_target(row):
-            self._schedule(urgent=urgent)
+        elif change is not ChangeSize.NONE and self._write_target(row):
+            self._schedule(urgent=change is ChangeSize.URGENT)
 
     def wake(self) -> None:
         """Send an announcement or heartbeat if one is due."""
@@ -144,7 +164,8 @@ class Broadcaster:
         copies, self._waiting_copies = self._waiting_copies, {}
         for row in copies.values():
             self._write_target(row)
-        if self._announce_at > now and self._waiting_row is not None:
+        if self._announce_at > now >= self._measured_at + MEASURED_SECONDS and self._waiting_row is not None:
+            self._measured_at = now
             self._write_factory(self._waiting_row)
         self._announce(Type.ANN)
 

@@ -14,11 +14,14 @@ limit on the step locked out a node after a year of uptime (scylla#5164).
 from __future__ import annotations
 
 import math
+from collections.abc import Collection, Iterable
 
+import msgspec
 from msgspec.structs import replace
 
 from vacnet.gossip import constants, messages, replication
 from vacnet.gossip.core import (
+    AddressGivenUp,
     AddressValidated,
     Core,
     FactoryChanged,
@@ -26,6 +29,7 @@ from vacnet.gossip.core import (
     FactoryForgotten,
     FactoryLive,
     FactorySilent,
+    GossipEvent,
     RowsChanged,
 )
 from vacnet.gossip.messages import Address, Announce, Evidence, Origin
@@ -197,3 +201,90 @@ class Membership:
             self._core.emit(LIVENESS_EVENTS[liveness](member.name))
         if liveness is not Liveness.LIVE:
             self._core.seeds.retry({member.factory_id}, self._core.now)
+
+
+class MetMember(msgspec.Struct, frozen=True):
+    """A factory, and the last address at which it answered."""
+
+    name: str
+    address: Address
+
+
+class PeerContact(msgspec.Struct, frozen=True):
+    """Which other factories this one hears, and which it should hear but does not."""
+
+    live: int
+    """Live factories besides this one."""
+    synced_at: float | None
+    """When a sync with a live peer was last complete."""
+    missing: bool = False
+    """Whether none is live, although a configured peer or a factory that never said goodbye should be."""
+    met: Collection[str] = ()
+    """If none is live: the factories that this one has met and that never said goodbye."""
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether this is the only factory: it hears no other and expects none."""
+        return not (self.live or self.missing)
+
+
+class MetMembers:
+    """The factories that have answered this one. They are saved, to be contacted after a restart."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._met: dict[str, MetMember] = {}
+        self._is_saved = True
+        self.unresolved = 0
+        """Configured peers of which no address is known."""
+
+    def restore(self, members: Iterable[MetMember]) -> None:
+        """Greet the factories that were known before this start."""
+        core, self._met = self._core, {member.name: member for member in members}
+        for member in self._met.values():
+            if member.name not in core.config.exclude and member.name != core.me.name:
+                core.seeds.add(member.address, core.now)
+
+    def take_unsaved(self) -> tuple[MetMember, ...] | None:
+        """Return all members if they have changed since the last call, otherwise None."""
+        is_saved, self._is_saved = self._is_saved, True
+        return None if is_saved else tuple(self._met.values())
+
+    def handle(self, event: GossipEvent) -> None:
+        match event:
+            case AddressValidated(name, address) if self._met.get(name) != MetMember(name, address):
+                self._met.pop(name, None)  # the newest goes last
+                members = [*self._met.values(), MetMember(name, address)][-constants.SAVED_MEMBERS_MAX :]
+                self._met, self._is_saved = {member.name: member for member in members}, False
+            case FactoryForgotten(name):
+                self._forget(name)
+            case AddressGivenUp(address):
+                for member in list(self._met.values()):
+                    if member.address == address and member.name not in self._core.table.factories:
+                        self._forget(member.name)
+
+    def _forget(self, name: str) -> None:
+        if self._met.pop(name, None):
+            self._is_saved = False
+
+    def contact(self, live: int, synced_at: float | None, now: float) -> PeerContact:
+        """Return the contact with other factories, of which `live` are live.
+
+        A factory from an earlier run that no peer list names may be gone for good. So it counts as met, but
+        not as missing.
+        """
+        if live:
+            return PeerContact(live, synced_at)
+        others = self._core.table.others()
+        departed = [member for member in others if member.departed_at is not None]
+        for member in departed:
+            if now >= (member.departed_at or 0.0) + constants.DEPARTED_COUNTED_SECONDS:
+                self._forget(member.name)
+        vacated = {address for member in departed for address in _addresses(member)}
+        met = {*self._met, *(member.name for member in others)} - {member.name for member in departed}
+        is_silent = len(departed) < len(others) or not vacated.issuperset(self._core.seeds.unanswered_peers())
+        return PeerContact(0, synced_at, is_silent or self.unresolved > 0, frozenset(met))
+
+
+def _addresses(member: Member) -> tuple[Address | None, ...]:
+    return member.address, *(member.link.sources if member.link else ())

@@ -28,7 +28,7 @@ from vacnet.gossip.broadcast import Broadcaster
 from vacnet.gossip.core import Core, Datagram, EpochRaised, GossipConfig, GossipEvent
 from vacnet.gossip.datagram_checks import ReceivedDatagram, UnknownKeySender, UnknownKeySenders, Unvalidated
 from vacnet.gossip.handshake import Handshake, NameConflictDetector
-from vacnet.gossip.membership import Membership
+from vacnet.gossip.membership import Membership, MetMember, MetMembers
 from vacnet.gossip.messages import Address, Type
 from vacnet.gossip.queries import QueryHandler
 from vacnet.gossip.rows import FactoryRow, PendingQuery, QueryResult, TargetRow
@@ -61,6 +61,7 @@ class Gossip:
         core = self._core = Core(config, epoch, keys, row, rng, now)
         self._stopped = False
         self._membership = Membership(core)
+        self.met = MetMembers(core)
         self._name_conflict = NameConflictDetector(core)
         self._unknown_keys = UnknownKeySenders(core)
         self._pulls = Pulls(core)
@@ -120,10 +121,6 @@ class Gossip:
         """Return the addresses whose datagrams are rejected because their key is unknown or wrong."""
         return self._unknown_keys.recent(now)
 
-    def unanswered_peers(self) -> list[Address]:
-        """Return the configured peers that have not answered."""
-        return self._core.seeds.unanswered_peers()
-
     def receive(self, data: bytes, address: Address, now: float) -> bool:
         """Process any datagram; return whether there are now events to handle or datagrams to send."""
         core = self._core
@@ -177,12 +174,12 @@ class Gossip:
             self._name_conflict.next_at,
         )
 
-    def set_factory_row(self, row: FactoryRow, now: float, *, urgent: bool = False) -> None:
+    def set_factory_row(self, row: FactoryRow, now: float) -> None:
         """Publish what this factory says about itself."""
         self._core.now = now
-        self._broadcaster.set_factory(row, urgent=urgent)
+        self._broadcaster.set_factory(row)
 
-    def set_target_row(self, row: TargetRow, now: float, *, urgent: bool = False) -> None:
+    def set_target_row(self, row: TargetRow, now: float) -> None:
         """Publish what this factory says about a target, unless it already offers 256 others.
 
         Raises:
@@ -190,7 +187,7 @@ class Gossip:
         """
         self._core.now = now
         epoch = self.epoch
-        self._broadcaster.set_target(row, urgent=urgent)
+        self._broadcaster.set_target(row)
         if self.epoch != epoch:
             self._greet_all()
 
@@ -200,12 +197,10 @@ class Gossip:
         addresses = [messages.canonical_address(*peer) for peer in peers]
         self._core.seeds.configure([address for address in addresses if address is not None], now)
 
-    def set_members(self, members: Sequence[tuple[str, Address]], now: float) -> None:
+    def set_members(self, members: Sequence[MetMember], now: float) -> None:
         """Greet the factories that were known before this start."""
         self._core.now = now
-        for name, address in members:
-            if name not in self._core.config.exclude and name != self._core.me.name:
-                self._core.seeds.add(address, now)
+        self.met.restore(members)
 
     def set_keys(self, keys: KeyRing, now: float) -> None:
         """Use other keys from now on."""
@@ -244,7 +239,10 @@ class Gossip:
 
     def events(self) -> list[GossipEvent]:
         """Return the events since the last call."""
-        return self._core.take_events()
+        events = self._core.take_events()
+        for event in events:
+            self.met.handle(event)
+        return events
 
     def _handle(self, data: bytes, address: Address) -> None:
         datagram, body = datagram_checks.authenticate(self._core, data, address)

@@ -53,14 +53,13 @@ FAILING_STREAK = 6
 
 def view_of(agent: Agent, now: float) -> SpaceView:
     """Return the space as this factory sees it now."""
-    return Snapshot(agent.scheduler, agent.host, agent.activity, now).view()
+    return Snapshot(agent.scheduler, agent.activity, now).view()
 
 
 class Snapshot(msgspec.Struct, frozen=True, dict=True):
     """Builds the view of one moment."""
 
     scheduler: Scheduler
-    host: Host
     activity: RecentActivity
     now: float
 
@@ -87,7 +86,7 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
         row, me = member.row, self.scheduler.table.me
         itself = member is me
         state = Liveness.LIVE if itself else member.liveness(self.now)
-        measured = self.host.facts if itself else row
+        measured = self.scheduler.host.facts if itself else row
         digests = {row.settings_digest, me.row.settings_digest}  # empty: not known
         differ = state is Liveness.LIVE and len(digests) > 1 and all(digests)
         absence = _explain_absence(member, state)
@@ -116,7 +115,7 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
     def _note(self, member: Member, *, differ: bool) -> str:
         """Return what needs attention on a live factory."""
         me = self.scheduler.table.me
-        if member is me and (reasons := self.host.conditions()):
+        if member is me and (reasons := self.scheduler.host.conditions()):
             return reasons[0].words
         notes = [self._flags_note(member)] if member is not me else []
         notes += list(self._failing(member))[:2]
@@ -178,7 +177,7 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
             tickets_taken=status.taken.bit_count(),
             here=reason.words if reason else "",
             here_rule=reason.rule if reason else "",
-            held_here=name in self.host.facts.holds,
+            held_here=name in self.scheduler.host.facts.holds,
             last_code=last.code if last else 0,
             last_ago_seconds=last.ago_seconds if last else None,
             last_factory=last.factory if last else "",
@@ -220,7 +219,7 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
         status = target.status
         tried = status.window.number or status.machines_running or status.machines_starting
         known = bool(status.candidates or tried or status.proof_at is not None)
-        engines_away = self.scheduler.capacity.facts.engines_away
+        engines_away = self.scheduler.host.facts.engines_away
         return not known and bool(engines_away.get(target.definition.machine_model))
 
     def _state(self, target: ScheduledTarget) -> tuple[str, str]:
@@ -234,19 +233,19 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
             away = f"no live factory has a working engine for machine_model {model}"
             return "no share", f"{away}, so other targets get this target's share"
         state, words = target.status.state.value, self._explain_window(target)
-        held = self.host.facts.holds.get(target.name, "")
+        held = self.scheduler.host.facts.holds.get(target.name, "")
         return state, f"{held}; state in the space: {state}, {words}" if held else words
 
     def _explain_window(self, target: ScheduledTarget) -> str:
         status = target.status
         if status.state is WindowState.BACK_OFF:
             left = duration(max(0.0, status.window.ends_at() - self.now))
-            who = first_claimant(target.name, after_back_off(status))
+            who = first_claimant(after_back_off(status))
             probes = f", then {who} probes first" if who else ""
             return f"{self._why_back_off(target)}; {left} left{probes}"
         if status.state is WindowState.PROBING:
             return _explain_probing(target)
-        cap = cap_of_space(target.definition, status)
+        cap = cap_of_space(status)
         if status.state is WindowState.GROWING:
             taken = f"{status.taken.bit_count()} of {status.available} tickets taken"
             words = f"{plural(status.proofs, 'machine')} found work, {taken}"
@@ -306,7 +305,7 @@ def _explain_probing(target: ScheduledTarget) -> str:
 
 def _next_prober(target: ScheduledTarget) -> str:
     claimed = next((claim.factory for claim in target.status.claims), "")
-    return claimed or first_claimant(target.name, target.status)
+    return claimed or first_claimant(target.status)
 
 
 def _nobody_can_probe(target: ScheduledTarget, state: str) -> bool:
@@ -336,16 +335,16 @@ class ObserverView(msgspec.Struct):
         rows = self._rows(now)
         definitions = tuple(Target(name=name, target_share=self._share(rows[name])) for name in sorted(rows))
         settings = AgentSettings(space=self.space, factory="", processors=0, targets=definitions)
-        scheduler = Scheduler(settings, table, Random(0))
+        scheduler = Scheduler(Host(settings, now), table, Random(0))
         scheduler.set_settings(settings, now)
-        for name, peers in rows.items():
+        for name, reports in rows.items():
             target = scheduler.targets[name]
             target.local.hold = functools.reduce(
-                lambda hold, peer: merge_holds(peer.row.target, hold, peer.row.hold), peers, NO_HOLD
+                lambda hold, report: merge_holds(report.row.target, hold, report.row.hold), reports, NO_HOLD
             )
-            window = merge_windows(name, [initial_window(now), *(peer.row.window for peer in peers)])
-            target.space.status = status_of(target.definition, window, peers, now)
-        view = Snapshot(scheduler, Host(settings, now), self.activity, now).view()
+            window = merge_windows(name, [initial_window(now), *(report.row.window for report in reports)])
+            target.space.status = status_of(target.definition, window, reports, now)
+        view = Snapshot(scheduler, self.activity, now).view()
         factories = tuple(factory for factory in view.factories if not factory.itself)
         targets = tuple(
             replace(target, model="", origin="", here="", here_rule="") for target in view.targets
@@ -361,11 +360,11 @@ class ObserverView(msgspec.Struct):
             for name, row in one.member.targets.items()
             if not row.gone
         }
-        return {name: members.peers(name) for name in names}
+        return {name: members.reports(name) for name in names}
 
     def _asked(self) -> str:
         return self.observer.responder.name if self.observer.responder else ""
 
-    def _share(self, peers: list[TargetReport]) -> float:
-        asked = [peer.row.share for peer in peers if peer.factory == self._asked()]
-        return max(asked or [peer.row.share for peer in peers])
+    def _share(self, reports: list[TargetReport]) -> float:
+        asked = [report.row.share for report in reports if report.factory == self._asked()]
+        return max(asked or [report.row.share for report in reports])

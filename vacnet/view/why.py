@@ -41,7 +41,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         weight=settings.weight,
     )
     lacks_room = target.reason is not None and target.reason.rule == "fit.none"
-    counts = tuple(_counts(peer, status, now) for peer in (own, *target.space.others()))
+    counts = tuple(_counts(report, status, now) for report in (own, *target.space.others()))
     return Why(
         target=name,
         factory=settings.factory,
@@ -63,16 +63,16 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
     )
 
 
-def _counts(peer: TargetReport, status: TargetStatus, now: float) -> FactoryCounts:
-    row = peer.row
-    in_window = peer.keeps_tickets and row.window.identity == status.window.identity
+def _counts(report: TargetReport, status: TargetStatus, now: float) -> FactoryCounts:
+    row = report.row
+    in_window = report.keeps_tickets and row.window.identity == status.window.identity
     return FactoryCounts(
-        factory=peer.factory,
-        live=peer.live,
-        weight=peer.weight,
+        factory=report.factory,
+        live=report.live,
+        weight=report.weight,
         machines_running=row.machines_running,
         machines_starting=row.machines_starting,
-        processors=processors_of(peer),
+        processors=processors_of(report),
         can=row.can_start,
         proven=row.proven_running,
         unproven=row.unproven,
@@ -80,8 +80,8 @@ def _counts(peer: TargetReport, status: TargetStatus, now: float) -> FactoryCoun
         noworks=row.noworks if in_window else 0,
         uncontradicted=row.uncontradicted if in_window else 0,
         tickets=tuple(bit for bit in range(TICKETS) if in_window and row.tickets >> bit & 1),
-        claim=next((claim.ticket for claim in status.claims if claim.factory == peer.factory), NO_CLAIM),
-        kept=row.processors_claimed if peer.live and row.claim == RESERVATION else 0,
+        claim=next((claim.ticket for claim in status.claims if claim.factory == report.factory), NO_CLAIM),
+        kept=row.processors_claimed if report.live and row.claim == RESERVATION else 0,
         last_code=row.message_code,
         last_ago=_ago(row.message_at, now),
         error_code=row.error_code,

@@ -5,7 +5,7 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from vacnet.agent.agent import Agent, is_urgent
+from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
     KeysChanged,
@@ -20,6 +20,7 @@ from vacnet.agent.events import (
     Woke,
 )
 from vacnet.config.model import Proof, Target
+from vacnet.gossip.broadcast import is_urgent
 from vacnet.gossip.rows import BackoffWindow, TargetRow
 from vacnet.outcomes import Ending, Policy, judge
 from vacnet.view.space import view_of

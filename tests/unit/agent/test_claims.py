@@ -6,6 +6,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from tests import wording
 from vacnet.agent.claims import OwnClaim, OwnReservation, RoomDemand, Step
 from vacnet.config.model import Target
 from vacnet.decide.placement import (
@@ -13,10 +14,11 @@ from vacnet.decide.placement import (
     MARGIN_SECONDS,
     PATIENCE_SECONDS,
     REST_SECONDS,
+    SPREAD_SECONDS_MAX,
     keeps_reservation,
 )
 from vacnet.decide.target_status import RESERVATION_SECONDS_MAX, TargetReport, status_of
-from vacnet.decide.tickets import TAIL_SECONDS, priority
+from vacnet.decide.tickets import priority
 from vacnet.gossip.rows import NO_CLAIM, BackoffWindow, TargetRow, initial_window
 
 TARGET = Target(name="t", target_share=1.0)
@@ -41,41 +43,41 @@ def status(now, claims=NO_CLAIMS, window=None):
 
 
 def review(claim, now, claims=NO_CLAIMS, *, able=True):
-    claim.review(status(now, claims), now, Random(0), able=able)
+    claim.review(status(now, claims), now, able=able)
     return claim.step
 
 
 def test_the_first_in_rank_may_claim_at_once_and_starts_after_the_wait():
-    claim = OwnClaim(TARGET, ORDER[0])
+    claim = OwnClaim(ORDER[0])
     assert review(claim, 0.0) is Step.READY_TO_CLAIM
-    claim.claim(2, 0.0)
+    claim.claim(status(0.0), 2, 1, 0.0, alone=False)
     assert review(claim, 0.9) is Step.CLAIMED
     assert (claim.ticket, claim.processors) == (0, 2)
     assert review(claim, 1.0) is Step.READY_TO_START
 
 
 def test_the_reason_tells_the_place_in_line_and_then_the_claim():
-    claim = OwnClaim(TARGET, ORDER[1])
+    claim = OwnClaim(ORDER[1])
     review(claim, 0.0)
     waiting = claim.reason(status(0.0), 0.0)
     assert waiting.rule == "ticket.waiting"
-    assert waiting.words == "this factory is number 2 of 3 in line for ticket 0"
-    claim.claim(2, 2.0)
+    assert waiting.numbers == {"ticket": 0, "rank": 1, "candidates": 3}
+    claim.claim(status(2.0), 2, 1, 2.0, alone=False)
     claimed = claim.reason(status(2.0), 2.0)
     assert claimed.rule == "ticket.claimed"
-    assert claimed.words.startswith("this factory has claimed ticket 0 and will start a machine shortly")
+    wording.check([waiting.words, claimed.words])
 
 
 def test_a_factory_that_is_alone_starts_at_once():
-    claim = OwnClaim(TARGET, ORDER[0])
+    claim = OwnClaim(ORDER[0])
     review(claim, 0.0)
-    claim.claim(2, 0.0, alone=True)
+    claim.claim(status(0.0), 2, 1, 0.0, alone=True)
     assert claim.due == 0.0
     assert review(claim, 0.0) is Step.READY_TO_START
 
 
 def test_the_second_in_rank_waits_two_seconds():
-    claim = OwnClaim(TARGET, ORDER[1])
+    claim = OwnClaim(ORDER[1])
     assert review(claim, 0.0) is Step.WAITING
     assert claim.due == 2.0
     assert review(claim, 1.9) is Step.WAITING
@@ -83,17 +85,17 @@ def test_the_second_in_rank_waits_two_seconds():
 
 
 def test_a_claim_by_another_ends_the_wait():
-    claim = OwnClaim(TARGET, ORDER[1])
+    claim = OwnClaim(ORDER[1])
     review(claim, 0.0)
     assert review(claim, 0.5, {ORDER[0]: 0}) is Step.NO_TURN
 
 
 def test_a_claim_yields_to_a_better_one_and_not_to_a_worse():
-    worse, better = OwnClaim(TARGET, ORDER[1]), OwnClaim(TARGET, ORDER[0])
+    worse, better = OwnClaim(ORDER[1]), OwnClaim(ORDER[0])
     for claim in (worse, better):
         review(claim, 5.0)
         review(claim, 10.0)
-        claim.claim(1, 10.0)
+        claim.claim(status(10.0), 1, 1, 10.0, alone=False)
     both = {ORDER[0]: 0, ORDER[1]: 0}
     assert review(worse, 10.1, both) is Step.NO_TURN
     assert review(better, 10.1, both) is Step.CLAIMED
@@ -101,33 +103,33 @@ def test_a_claim_yields_to_a_better_one_and_not_to_a_worse():
 
 
 def test_a_late_timer_claims_anew():
-    claim = OwnClaim(TARGET, ORDER[0])
+    claim = OwnClaim(ORDER[0])
     review(claim, 0.0)
-    claim.claim(1, 0.0)
+    claim.claim(status(0.0), 1, 1, 0.0, alone=False)
     assert review(claim, 1.6) is Step.CLAIMED
     assert (claim.claimed_at, claim.due) == (1.6, 2.6)
 
 
 def test_a_veto_withdraws_the_claim():
-    claim = OwnClaim(TARGET, ORDER[0])
+    claim = OwnClaim(ORDER[0])
     review(claim, 0.0)
-    claim.claim(1, 0.0)
+    claim.claim(status(0.0), 1, 1, 0.0, alone=False)
     assert review(claim, 0.5, able=False) is Step.NO_TURN
     assert (claim.ticket, claim.processors) == (NO_CLAIM, 0)
 
 
 def test_a_new_window_withdraws_the_claim():
-    claim = OwnClaim(TARGET, ORDER[0])
+    claim = OwnClaim(ORDER[0])
     review(claim, 0.0)
-    claim.claim(1, 0.0)
+    claim.claim(status(0.0), 1, 1, 0.0, alone=False)
     newer = BackoffWindow(number=1, opener="f9", opened_at=0.0, length_seconds=60.0, streak=1)
-    claim.review(status(0.5, window=newer), 0.5, Random(0), able=True)
+    claim.review(status(0.5, window=newer), 0.5, able=True)
     assert claim.step is Step.NO_TURN
 
 
 LARGE = Target(name="large", target_share=1.0, min_processors=8, max_processors=16)
-CALL = RoomDemand(window=initial_window(0.0), allowed=1, holders=(), able=False, factories=3)
-SOON = PATIENCE_SECONDS + FAR_SECONDS + TAIL_SECONDS
+CALL = RoomDemand(target=LARGE, window=initial_window(0.0), allowed=1, holders=(), able=False, factories=3)
+SOON = PATIENCE_SECONDS + FAR_SECONDS + SPREAD_SECONDS_MAX
 """By then whoever is starved keeps room."""
 BEFORE = next(f"f{n}" for n in range(50) if not keeps_reservation("large", CALL.window, "me", [f"f{n}"], 1))
 BEHIND = next(f"f{n}" for n in range(50) if keeps_reservation("large", CALL.window, "me", [f"f{n}"], 1))
@@ -139,14 +141,14 @@ def _review(reservation, now, call=CALL, room_in=300.0):
 
 
 def _kept(call=CALL, room_in=300.0):
-    reservation = OwnReservation(LARGE, "me")
+    reservation = OwnReservation("me")
     _review(reservation, 0.0, call, room_in)
     _review(reservation, SOON, call, room_in)
     return reservation
 
 
 def test_a_starved_target_gets_the_room_of_its_smallest_machine_after_a_while():
-    reservation = OwnReservation(LARGE, "me")
+    reservation = OwnReservation("me")
     assert _review(reservation, 0.0) == 0
     assert PATIENCE_SECONDS < reservation.due < SOON
     assert reservation.next_change(0.0) == reservation.due
@@ -197,14 +199,14 @@ def test_of_two_that_began_together_the_smaller_lot_stays():
 
 
 def test_when_the_other_one_is_gone_its_turn_comes_again():
-    reservation = OwnReservation(LARGE, "me")
+    reservation = OwnReservation("me")
     _review(reservation, 0.0, replace(CALL, holders=(BEFORE,)))
     _review(reservation, 500.0)
-    assert 500.0 < reservation.due < 500.0 + FAR_SECONDS + TAIL_SECONDS
+    assert 500.0 < reservation.due < 500.0 + FAR_SECONDS + SPREAD_SECONDS_MAX
 
 
 def test_room_that_is_kept_for_another_target_has_its_turn_first():
-    reservation = OwnReservation(LARGE, "me")
+    reservation = OwnReservation("me")
     waiting = replace(CALL, others_first=True)
     _review(reservation, 0.0, waiting)
     assert _review(reservation, SOON, waiting) == 0
@@ -221,7 +223,7 @@ def test_only_room_for_which_processors_stood_idle_goes_to_it_before_all_others(
 
 def test_a_probe_that_found_no_work_last_time_waits_longer_for_room():
     call = replace(CALL, patience_seconds=1800.0)
-    reservation = OwnReservation(LARGE, "me")
+    reservation = OwnReservation("me")
     _review(reservation, 0.0, call)
     assert _review(reservation, 1799.0, call) == 0
     assert _review(reservation, 1740.0 + SOON, call) == 8

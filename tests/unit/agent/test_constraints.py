@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from tests import wording
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
@@ -77,7 +78,7 @@ def test_free_processors_of_a_group_that_outlives_a_target_are_not_said_to_end_t
     target = Target(name="t", target_share=1.0, max_wallclock_seconds=3600)
     joins = Target(name="joins", target_share=1.0, min_wallclock_seconds=3600)
     words = _beside_a_machine(target, joins, size=8)
-    assert words.endswith("room and a suitable deadline for this target; the first group ends in 5h00m")
+    wording.check(words)
 
 
 def test_a_group_that_no_target_can_join_keeps_no_processors():
@@ -94,7 +95,7 @@ def test_a_limit_of_processors_is_told_with_what_one_more_machine_needs():
 def test_a_deadline_is_told_with_how_far_it_is_away():
     target = Target(name="t", target_share=1.0, min_wallclock_seconds=7200)
     words = _beside_a_machine(target, deadline_at=HOUR)
-    assert words.endswith("is in 1h00m, but a machine needs at least 2h00m")
+    wording.check(words)
 
 
 def _unmet(target, facts):
@@ -170,5 +171,6 @@ def _scheduler(*targets, processors=8, gpus=0):
 
 def test_a_claim_on_several_machines_takes_the_gpus_of_all():
     scheduler = _scheduler(Target(name="t", target_share=1.0, gpus=1), gpus=4)
-    scheduler.targets["t"].claim.claim_open(1, 0.0, machines=3)
+    target = scheduler.targets["t"]
+    target.claim.claim(target.status, 1, 3, 0.0, alone=False)
     assert scheduler.capacity.free(0.0).gpus == 1

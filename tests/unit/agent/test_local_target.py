@@ -287,8 +287,8 @@ def test_a_proof_that_is_learned_of_late_puts_none_back():
 def test_the_place_of_a_machine_that_found_work_may_be_filled_for_twice_its_life(code, successors):
     local, (machine,) = target_with(0)
     local.end(machine, outcome(code), 10.0, 100.0)
-    assert len(local.vacant(119.0)) == successors
-    assert not local.vacant(120.0)
+    assert len(local.open_vacancies(119.0)) == successors
+    assert not local.open_vacancies(120.0)
 
 
 def test_a_place_is_filled_once():
@@ -310,7 +310,7 @@ def test_the_next_window_leaves_no_place_to_fill():
     local, (machine,) = target_with(0)
     local.end(machine, outcome(200), 10.0, 100.0)
     local.adopt(BackoffWindow(1, "f1", 100.0, 10.0, 1))
-    assert not local.vacant(101.0)
+    assert not local.open_vacancies(101.0)
 
 
 def test_a_successor_is_told_until_it_has_a_verdict():

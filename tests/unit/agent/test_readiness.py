@@ -3,8 +3,8 @@
 from random import Random
 
 import pytest
-from msgspec.structs import replace
 
+from tests import wording
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
@@ -22,8 +22,9 @@ from vacnet.agent.events import (
     Stopping,
     Woke,
 )
-from vacnet.agent.readiness import ANNOUNCE_SECONDS, SETTLE_SECONDS, Host, OwnFactoryRow, PeerContact
+from vacnet.agent.readiness import SETTLE_SECONDS, Host
 from vacnet.gossip import constants
+from vacnet.gossip.membership import PeerContact
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import Flags
 
@@ -81,41 +82,6 @@ def test_after_a_stall_who_was_alone_listens_only_if_others_may_have_come(second
 
 
 SETTINGS = AgentSettings(space="s", factory="f", processors=4)
-MEASURED = HostFacts(load=1.0, memory_free_bytes=8 << 30, disk_free_bytes=9 << 30)
-
-
-def test_first_measurements_replace_what_was_told_before_any_at_once():
-    rows, host = OwnFactoryRow(b"12345678"), Host(SETTINGS, listening_since=0.0)
-    rows.current(SETTINGS, host, 4, 0.0)
-    host.facts = MEASURED
-    assert rows.current(SETTINGS, host, 4, 0.1).memory_free_bytes == 8 << 30
-
-
-def test_a_row_that_is_sent_for_another_reason_has_what_was_measured_last():
-    rows, host = OwnFactoryRow(b"12345678"), Host(SETTINGS, listening_since=0.0, facts=MEASURED)
-    rows.current(SETTINGS, host, 4, 0.0)
-    host.facts = replace(MEASURED, load=1.1)
-    assert rows.current(SETTINGS, host, 4, 1.0).load == 1.0
-    assert rows.current(SETTINGS, host, 3, 2.0).load == 1.1
-    assert rows.current(SETTINGS, host, 3, 3.0) == rows.last
-
-
-def test_measuring_alone_sends_no_row():
-    rows, host = OwnFactoryRow(b"12345678"), Host(SETTINGS, listening_since=0.0, facts=MEASURED)
-    before = rows.current(SETTINGS, host, 4, 0.0)
-    for second in range(1, 1000):
-        host.facts = replace(MEASURED, load=1.0 + second % 7 / 40)
-        assert rows.current(SETTINGS, host, 4, float(second)) == before
-
-
-def test_later_ones_are_told_seldom():
-    rows, host = OwnFactoryRow(b"12345678"), Host(SETTINGS, listening_since=0.0, facts=MEASURED)
-    rows.current(SETTINGS, host, 4, 0.0)
-    host.facts = replace(MEASURED, load=3.0)
-    assert rows.current(SETTINGS, host, 4, ANNOUNCE_SECONDS / 2).load == 1.0
-    assert rows.current(SETTINGS, host, 4, ANNOUNCE_SECONDS).load == 3.0
-
-
 KEYS = KeysChanged((("member", bytes(range(32))),))
 HERE, THERE = ("10.0.0.1", 995), ("10.0.0.2", 995)
 
@@ -246,12 +212,7 @@ def test_overload_ends_only_a_tenth_below_its_limit(load, stays):
 def test_within_the_margin_the_words_tell_when_machines_start_again():
     host = _host({"load": 9.9, "memory_free_bytes": 105}, memory_free_bytes_min=100)
     _vetoes(host, before=["host.overload", "host.memory"])
-    load, memory = (reason.words for reason in host.reasons)
-    assert "9.9, back below the limit of 10.0, but no machines will start until it falls to 9.0" in load
-    assert memory == (
-        "105 B of memory is free, but no machines will start until 110 B is free, 10% more than "
-        "memory_free_min in [factory]"
-    )
+    wording.check([reason.words for reason in host.reasons])
 
 
 def test_memory_and_disk_have_the_same_margin():

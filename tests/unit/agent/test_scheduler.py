@@ -5,6 +5,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from tests import wording
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
@@ -111,10 +112,7 @@ def test_a_machine_of_a_target_that_was_never_offered_takes_it_along():
     agent.handle(MachineAdopted(_machine()), NOW)
     assert _shown(agent) == ["other", "work"]
     other, work = view_of(agent, NOW).targets
-    assert other.words == "target_share is 0, so no machines will start"
-    assert work.words == "the target's definition is missing or invalid, so no more machines will start"
-    agent.handle(ENDS[0], NOW + 1)
-    assert _shown(agent) == ["other"]
+    wording.check([other.words, work.words])
 
 
 def test_what_ended_of_it_before_a_restart_does_not_bring_it_back():

@@ -38,7 +38,7 @@ def _free(net):
 def _status(net, later=0.0):
     """Return how the target stands for f0, also if nothing more is heard for so many seconds."""
     now = net.now + later
-    peers = members_of(net.gossip("f0").table, now).peers("work")
+    peers = members_of(net.gossip("f0").table, now).reports("work")
     window = peers[0].row.window if peers else row_of("work", now).window
     return status_of(TARGET, window, peers, now)
 

@@ -1,7 +1,5 @@
 """Windows: states, thresholds, lengths, and the fixing after a split."""
 
-from itertools import product
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -9,19 +7,16 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Target
 from vacnet.decide.backoff import (
-    TRANSITIONS,
     Scale,
-    WindowEvent,
     WindowState,
     gain_of,
     length_seconds,
     longest_back_off,
     next_window,
-    noworks_exceed,
-    opens_next,
     shortened_after_split,
     state_of,
     tickets_available,
+    too_many_noworks,
     uncontradicted_limit,
 )
 from vacnet.gossip.rows import TICKETS, BackoffWindow, initial_window
@@ -30,35 +25,35 @@ TARGET = Target(name="t", target_share=1.0, backoff_seconds=10, backoff_max_seco
 WINDOW = BackoffWindow(number=3, opener="f1", opened_at=100.0, length_seconds=20.0, streak=2)
 
 
-def test_a_target_never_tried_may_be_probed_at_once() -> None:
+def test_a_target_never_tried_may_be_probed_at_once():
     assert state_of(initial_window(50.0), proofs=0, gain=1, now=50.0) is WindowState.PROBING
 
 
-def test_a_window_younger_than_its_length_is_back_off() -> None:
+def test_a_window_younger_than_its_length_is_back_off():
     assert state_of(WINDOW, 0, 1, 119.9) is WindowState.BACK_OFF
     assert state_of(WINDOW, 0, 1, 120.0) is WindowState.PROBING
 
 
-def test_proofs_grow_tickets_until_the_target_is_open() -> None:
+def test_proofs_grow_tickets_until_the_target_is_open():
     assert [tickets_available(proofs, 1) for proofs in (0, 1, 2, 31, 32)] == [1, 3, 5, 63, TICKETS]
     assert state_of(WINDOW, 1, 1, 130.0) is WindowState.GROWING
     assert state_of(WINDOW, 32, 1, 130.0) is WindowState.OPEN
 
 
-def test_one_nowork_closes_while_probing_and_more_than_an_eighth_while_growing() -> None:
-    assert noworks_exceed(proofs=0, noworks=1)
-    assert not noworks_exceed(proofs=8, noworks=1)
-    assert noworks_exceed(proofs=7, noworks=1)
-    assert noworks_exceed(proofs=15, noworks=2)
+def test_one_nowork_closes_while_probing_and_more_than_an_eighth_while_growing():
+    assert too_many_noworks(proofs=0, noworks=1)
+    assert not too_many_noworks(proofs=8, noworks=1)
+    assert too_many_noworks(proofs=7, noworks=1)
+    assert too_many_noworks(proofs=15, noworks=2)
 
 
-def test_an_open_target_closes_at_two_an_eighth_of_the_unproven_or_a_sixteenth_of_all() -> None:
+def test_an_open_target_closes_at_two_an_eighth_of_the_unproven_or_a_sixteenth_of_all():
     assert uncontradicted_limit(unproven=0, machines=10) == 2
     assert uncontradicted_limit(unproven=100, machines=100) == 12.5
     assert uncontradicted_limit(unproven=10, machines=160) == 10
 
 
-def test_back_off_doubles_with_each_window_without_a_proof_up_to_the_maximum() -> None:
+def test_back_off_doubles_with_each_window_without_a_proof_up_to_the_maximum():
     window, lengths = initial_window(0.0), []
     for _ in range(6):
         window = next_window(TARGET, window, "f1", proved=False, longest=80.0, now=0.0)
@@ -68,44 +63,15 @@ def test_back_off_doubles_with_each_window_without_a_proof_up_to_the_maximum() -
 
 
 @given(st.integers(0, 10_000))
-def test_no_streak_makes_a_back_off_longer_than_the_maximum(streak: int) -> None:
+def test_no_streak_makes_a_back_off_longer_than_the_maximum(streak: int):
     assert 10 <= length_seconds(TARGET, streak, 80.0) <= 80
 
 
-def test_a_proof_by_a_machine_started_after_the_window_opened_shortens_it() -> None:
+def test_a_proof_by_a_machine_started_after_the_window_opened_shortens_it():
     assert shortened_after_split(WINDOW, TARGET, 99.0) == WINDOW
     assert shortened_after_split(WINDOW, TARGET, None) == WINDOW
     shortened = shortened_after_split(WINDOW, TARGET, 101.0)
     assert (shortened.length_seconds, shortened.streak) == (10.0, 1)
-
-
-def test_the_table_tells_for_every_state_what_may_happen() -> None:
-    assert {state for state, _ in TRANSITIONS} == set(WindowState)
-    assert {happens for _, happens in TRANSITIONS} == set(WindowEvent)
-
-
-def test_only_what_the_table_names_leads_to_the_next_window() -> None:
-    closing = {state: {event for event in WindowEvent if opens_next(state, [event])} for state in WindowState}
-    assert closing == {
-        WindowState.BACK_OFF: set(),
-        WindowState.PROBING: {WindowEvent.NOWORKS_EXCEED, WindowEvent.MOST_ERR},
-        WindowState.GROWING: {WindowEvent.NOWORKS_EXCEED, WindowEvent.MOST_ERR},
-        WindowState.OPEN: {WindowEvent.UNCONTRADICTED, WindowEvent.MOST_ERR},
-    }
-
-
-@given(st.integers(0, 64), st.integers(1, 4), st.floats(0, 1e6))
-def test_the_state_follows_the_table(proofs: int, gain: int, now: float) -> None:
-    """One proof more never leads to a state that the table does not name."""
-    before, after = (state_of(WINDOW, p, gain, now) for p in (proofs, proofs + 1))
-    if before is after:
-        return
-    allowed = {then for (state, _), then in TRANSITIONS.items() if state is before}
-    assert after.value in {then.value for then in allowed}
-
-
-def test_every_pair_of_the_table_is_of_known_words() -> None:
-    assert set(TRANSITIONS) <= set(product(WindowState, WindowEvent))
 
 
 @pytest.mark.parametrize(
@@ -114,12 +80,12 @@ def test_every_pair_of_the_table_is_of_known_words() -> None:
 )
 def test_proofs_let_more_machines_start_where_they_take_long_and_the_space_is_large(
     processors: int, proof_seconds: float, gain: int
-) -> None:
+):
     assert gain_of(TARGET, Scale(processors), proof_seconds) == gain
     assert gain_of(replace(TARGET, gain=9), Scale(processors), proof_seconds) == max(9, gain)
 
 
-def test_probes_that_take_room_from_others_are_further_apart() -> None:
+def test_probes_that_take_room_from_others_are_further_apart():
     large = replace(TARGET, min_processors=8, max_processors=8)
     assert longest_back_off(large, 60.0, Scale(64)) == 80
     assert longest_back_off(large, 60.0, Scale(64, is_contended=True)) == 8 * 60 / (64 / 16)

@@ -15,12 +15,14 @@ from vacnet.config.sections import GIB
 from vacnet.decide.placement import (
     FAR_SECONDS,
     MARGIN_SECONDS,
+    SPREAD_SECONDS_MAX,
     Allocation,
     Resources,
     Superslot,
-    comes_bit_by_bit,
+    can_reuse,
     deadline_at,
     fits,
+    frees_gradually,
     has_time,
     is_large,
     keep_seconds,
@@ -32,7 +34,6 @@ from vacnet.decide.placement import (
     room_at,
     startable,
     superslots,
-    will_serve,
     without,
 )
 from vacnet.decide.shares import Contender, Quota, deficit
@@ -43,7 +44,7 @@ from vacnet.decide.target_status import (
     TargetStatus,
     status_of,
 )
-from vacnet.decide.tickets import NO_CAP, TAIL_SECONDS, machines_left
+from vacnet.decide.tickets import NO_CAP, machines_left
 from vacnet.gossip.rows import RESERVATION, BackoffWindow, TargetRow, initial_window
 
 ROOM = Resources(processors=8, memory_bytes=16 * GIB, disk_bytes=100 * 10**9, gpus=0)
@@ -215,7 +216,10 @@ def test_who_has_room_earlier_waits_less(one: float, other: float, factories: in
     sooner, later = sorted((one, other))
     first = reservation_wait_seconds(sooner, factories, Random(seed))
     assert (
-        0 <= first <= reservation_wait_seconds(later, factories, Random(seed)) <= FAR_SECONDS + TAIL_SECONDS
+        0
+        <= first
+        <= reservation_wait_seconds(later, factories, Random(seed))
+        <= FAR_SECONDS + SPREAD_SECONDS_MAX
     )
 
 
@@ -268,7 +272,7 @@ def test_room_comes_bit_by_bit_only_if_machines_that_take_less_have_it(
     bit_by_bit: bool,  # noqa: FBT001
 ) -> None:
     whole = Resources(12, 16 * GIB, 0, gpus=1)
-    assert comes_bit_by_bit(target, whole, [Allocation(*one) for one in taken]) is bit_by_bit
+    assert frees_gradually(target, whole, [Allocation(*one) for one in taken]) is bit_by_bit
 
 
 @pytest.mark.parametrize(
@@ -343,10 +347,9 @@ def test_an_open_target_may_start_what_its_allowance_leaves() -> None:
 )
 def test_what_the_targets_own_limits_leave(caps: dict[str, int], left: int) -> None:
     target = Target(name="large", min_processors=8, max_processors=8, **caps)  # type: ignore[arg-type]
-    assert machines_left(target, _status(_peer("f1"))) == left
-    assert machines_left(target, _status(_peer("f1")), except_processors=8) == min(
-        left + 1, NO_CAP if not caps else 3
-    )
+    status = status_of(target, initial_window(0.0), [_peer("f1")], 10.0)
+    assert machines_left(status) == left
+    assert machines_left(status, except_processors=8) == min(left + 1, NO_CAP if not caps else 3)
 
 
 def test_nobody_waits_for_room_that_is_kept_for_another_target() -> None:
@@ -369,4 +372,4 @@ def test_a_probe_waits_for_room_that_others_keep_only_if_it_is_large_enough_and_
     processors, minutes, serves
 ):
     kept = Reservation("f1", processors, 8.0, RESERVATION_SECONDS_MAX)
-    assert will_serve(EIGHT, kept, 60.0 * minutes) == serves
+    assert can_reuse(EIGHT, kept, 60.0 * minutes) == serves

@@ -1,4 +1,4 @@
-"""A tally kept up to date row by row equals one made again of the same rows, whatever came before."""
+"""A totals kept up to date row by row equals one made again of the same rows, whatever came before."""
 
 from random import Random
 
@@ -7,7 +7,7 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from vacnet.config.model import Target
-from vacnet.decide.target_status import Tally, TargetReport, status_by
+from vacnet.decide.target_status import TargetReport, TargetTotals, status_from_totals
 from vacnet.gossip.rows import BackoffWindow, TargetRow
 
 TARGET = Target(name="t", target_share=1.0)
@@ -53,7 +53,7 @@ def _copy(peer, rng):
 def test_a_tally_kept_is_a_tally_made(seed):
     rng = Random(seed)
     window, said = _window(rng), dict[str, TargetReport]()
-    kept = Tally(window.identity)
+    kept = TargetTotals(window.identity)
     for _ in range(100):
         name = rng.choice(NAMES)
         if rng.random() < 0.1:
@@ -65,9 +65,9 @@ def test_a_tally_kept_is_a_tally_made(seed):
             kept.put(said[name])
         if rng.random() < 0.1:
             window = _window(rng)
-            kept.enter(window.identity)
-        made = Tally(window.identity, said.values())
-        found, due = (status_by(TARGET, window, tally, 6.0) for tally in (kept, made))
+            kept.set_window(window.identity)
+        made = TargetTotals(window.identity, said.values())
+        found, due = (status_from_totals(TARGET, window, totals, 6.0) for totals in (kept, made))
         assert replace(found, candidates=(), claims=()) == replace(due, candidates=(), claims=())
         assert set(found.candidates) == set(due.candidates)
         assert set(found.claims) == set(due.claims)
@@ -77,17 +77,17 @@ def test_hosts_that_vanish_while_a_target_grows_open_no_window():
     """What speaks against it goes with them, as what that is weighed against does."""
     window = BackoffWindow(1, "f0", 0.0, 10.0, 1, open=True)
     row = TargetRow(target="t", window=window, unproven=8, uncontradicted=1)
-    tally = Tally(
+    totals = TargetTotals(
         window.identity,
         [TargetReport(f"f{number}", live=number < 8, keeps_tickets=True, row=row) for number in range(16)],
     )
-    status = status_by(TARGET, window, tally, 6.0)
+    status = status_from_totals(TARGET, window, totals, 6.0)
     assert (status.unproven, status.uncontradicted) == (64, 8)
 
 
 def test_tickets_of_hosts_that_vanish_count_on():
     window = BackoffWindow(1, "f0", 0.0, 10.0, 1)
     row = TargetRow(target="t", window=window, tickets=3, proofs=1, noworks=1)
-    tally = Tally(window.identity, [TargetReport("f1", live=False, keeps_tickets=True, row=row)])
-    status = status_by(TARGET, window, tally, 6.0)
+    totals = TargetTotals(window.identity, [TargetReport("f1", live=False, keeps_tickets=True, row=row)])
+    status = status_from_totals(TARGET, window, totals, 6.0)
     assert (status.taken, status.proofs, status.noworks) == (3, 1, 1)

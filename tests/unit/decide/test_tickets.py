@@ -1,7 +1,6 @@
 """Who takes which ticket, and how many a cap leaves."""
 
 from collections import Counter
-from random import Random
 
 import pytest
 from hypothesis import given
@@ -10,9 +9,8 @@ from hypothesis import strategies as st
 from vacnet.config.model import Target
 from vacnet.decide.target_status import TargetReport, status_of
 from vacnet.decide.tickets import (
-    LOOK_AT,
-    LOOK_SECONDS_MAX,
     NO_CAP,
+    Turn,
     allowance,
     chance,
     choice_seconds,
@@ -21,7 +19,6 @@ from vacnet.decide.tickets import (
     free_tickets,
     is_capped,
     isolated_probe_delay,
-    look_seconds,
     machines_left,
     must_yield,
     priority,
@@ -56,7 +53,7 @@ def status(*peers):
 def test_ranks_of_all_candidates_are_a_permutation(count):
     names = [f"f{number}" for number in range(count)]
     here = status(*(peer(name) for name in names))
-    turns = [turn_of("t", here, name) for name in names]
+    turns = [turn_of(here, name) for name in names]
     assert sorted(turn.rank for turn in turns if turn) == list(range(count))
 
 
@@ -64,7 +61,7 @@ def test_ranks_do_not_depend_on_the_order_in_which_factories_are_known():
     names = [f"f{number}" for number in range(9)]
     one = status(*(peer(name) for name in names))
     other = status(*(peer(name) for name in reversed(names)))
-    assert [turn_of("t", one, name) for name in names] == [turn_of("t", other, name) for name in names]
+    assert [turn_of(one, name) for name in names] == [turn_of(other, name) for name in names]
 
 
 def test_taken_and_claimed_tickets_are_not_free():
@@ -73,23 +70,15 @@ def test_taken_and_claimed_tickets_are_not_free():
     assert list(free_tickets(here, except_factory="f2")) == [2, 3, 4]
 
 
-def test_with_many_free_tickets_factories_spread_over_the_lowest_eight():
-    names = [f"f{number}" for number in range(8)]
-    here = status(peer("old", can=0, proofs=20), *(peer(name) for name in names))
-    tickets = [turn.ticket for name in names if (turn := turn_of("t", here, name))]
-    assert max(tickets) < LOOK_AT
-    assert len(set(tickets)) > 3
-
-
 def test_the_better_lot_wins_a_race_and_only_one_wins():
     here = status(peer("f1", claim=0), peer("f2", claim=0), peer("f3", claim=0))
-    stays = [name for name in ("f1", "f2", "f3") if not must_yield("t", WINDOW, name, 0, here)]
+    stays = [name for name in ("f1", "f2", "f3") if not must_yield(here, name, 0)]
     assert stays == [min(("f1", "f2", "f3"), key=lambda name: priority("t", WINDOW, name, 0))]
 
 
 def test_a_claim_gives_way_to_a_bit():
     here = status(peer("f1", claim=0), peer("f2", tickets=1))
-    assert must_yield("t", WINDOW, "f1", 0, here)
+    assert must_yield(here, "f1", 0)
 
 
 def test_a_claim_that_nobody_followed_up_ends_after_its_tail():
@@ -114,29 +103,31 @@ def test_rows_under_another_window_take_no_ticket():
     assert (here.taken, here.proofs) == (0, 0)
 
 
-@given(st.integers(0, 2000), st.integers(0, 2**32))
-def test_waits_are_in_turn_up_to_rank_eight_and_bounded_beyond(rank, seed):
-    wait = wait_seconds(rank, Random(seed))
-    assert wait == 2.0 * rank if rank < 8 else 16.0 <= wait <= 26.0
+def test_with_many_free_tickets_each_factory_gets_its_own_at_once():
+    names = [f"f{number}" for number in range(30)]
+    here = status(peer("old", can=0, proofs=20), *(peer(name) for name in names))
+    assert {turn_of(here, name) for name in names} == {Turn(ticket, 0) for ticket in range(30)}
 
 
-@given(st.integers(1, 300))
-def test_who_is_first_looks_first_and_all_within_a_second(count):
-    names = [f"f{number}" for number in range(count)]
-    here = status(*(peer(name) for name in names))
-    looks = {name: look_seconds("t", WINDOW, name, count - 1) for name in names}
-    assert min(looks, key=lambda name: (looks[name], name)) == first_claimant("t", here)
-    assert all(0 <= seconds <= LOOK_SECONDS_MAX for seconds in looks.values())
+def test_a_factory_with_a_claim_holds_up_nobody_behind_it():
+    here = status(peer("old", can=0, proofs=1, tickets=1), peer("f1", claim=1), peer("f2"))
+    other = status(peer("old", can=0, proofs=1, tickets=1), peer("f1"), peer("f2", claim=1))
+    assert turn_of(here, "f2") == turn_of(other, "f1") == Turn(2, 0)
 
 
-def test_who_is_alone_looks_at_once():
-    assert look_seconds("t", WINDOW, "f1", rivals=0) == 0.0
+def test_the_first_claimant_is_the_one_whose_turn_it_is():
+    here = status(*(peer(f"f{number}") for number in range(50)))
+    assert turn_of(here, first_claimant(here)) == Turn(0, 0)
+
+
+def test_waits_are_two_seconds_apart_up_to_rank_eight_and_grow_slowly_beyond():
+    assert [wait_seconds(rank) for rank in (0, 1, 7, 8, 16, 8192)] == [0, 2, 14, 16, 17, 26]
 
 
 @pytest.mark.parametrize(("hosts", "most", "longest"), [(1, 1, 0), (2, 1, 1), (60, 1, 59), (1000, 17, 60)])
 def test_hosts_that_hear_nobody_probe_apart(hosts, most, longest):
     names = {f"f{number}" for number in range(hosts)}
-    waits = [isolated_probe_delay("t", WINDOW, name, names - {name}) for name in names]
+    waits = [isolated_probe_delay(status(), name, names - {name}) for name in names]
     assert max(waits) <= longest
     assert max(Counter(map(int, waits)).values()) <= most
 
@@ -171,15 +162,15 @@ def test_of_claims_that_all_have_heard_as_many_stay_as_the_cap_leaves(cap, runni
     stay = [
         claim.factory
         for claim in status.claims
-        if machines_left(target, status, claims_before("t", status, claim.factory, claim.ticket)) > 0
+        if machines_left(status, claims_before(status, claim.factory, claim.ticket)) > 0
     ]
     assert len(stay) == min(len(tickets), max(0, cap - running))
 
 
 def test_one_without_a_claim_counts_all_of_others():
     status = _status(_target(), GROWING, {"f1": {"claim": 3}, "f2": {"claim": 0}})
-    assert {claim.factory for claim in claims_before("t", status, "me", NO_CLAIM)} == {"f1", "f2"}
-    assert {claim.factory for claim in claims_before("t", status, "me", 2)} == {"f2"}
+    assert {claim.factory for claim in claims_before(status, "me", NO_CLAIM)} == {"f1", "f2"}
+    assert {claim.factory for claim in claims_before(status, "me", 2)} == {"f2"}
 
 
 @pytest.mark.parametrize(
@@ -206,15 +197,15 @@ def test_what_is_left_beside_machines_and_claims(caps, machines, processors):
     }
     target = _target(**{"max_processors": 2, **caps})
     status = _status(target, GROWING, rows)
-    assert machines_left(target, status) == machines
-    assert processors_left(target, status, status.claims) == processors
+    assert machines_left(status) == machines
+    assert processors_left(status, status.claims) == processors
 
 
 def test_a_claim_that_stands_behind_takes_no_processors():
     target = _target(max_processors_running=4)
     status = _status(target, GROWING, {"f1": {"claim": 5, "processors_claimed": 4}})
-    assert processors_left(target, status, status.claims) == 0
-    assert processors_left(target, status, claims_before("t", status, "me", 0)) == 4
+    assert processors_left(status, status.claims) == 0
+    assert processors_left(status, claims_before(status, "me", 0)) == 4
 
 
 def test_every_start_of_a_target_with_a_limit_in_the_space_is_claimed():
@@ -226,7 +217,7 @@ def test_every_start_of_a_target_with_a_limit_in_the_space_is_claimed():
 def test_a_claim_on_several_machines_counts_as_many():
     target = _target(max_machines_running=10, max_processors=4)
     rows = {"f1": {"claim": 0, "processors_claimed": 12}, "f2": {"claim": 0, "processors_claimed": 3}}
-    assert machines_left(target, _status(target, GROWING, rows)) == 6
+    assert machines_left(_status(target, GROWING, rows)) == 6
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,10 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
+from unittest import mock
 
 from tests.unit.gossip.tables import fingerprint
+from vacnet.gossip import broadcast
 from vacnet.gossip.constants import DATAGRAM_BYTES_MAX
 from vacnet.gossip.core import EpochRaised, GossipConfig, GossipEvent
 from vacnet.gossip.protocol import Gossip
@@ -123,7 +125,7 @@ class Net:
         return [node for node in self.nodes.values() if node.running]
 
     def set_row(self, name, row, *, urgent=False):
-        self.gossip(name).set_target_row(row, self.now, urgent=urgent)
+        publish(self.gossip(name), row, self.now, urgent=urgent)
         self.collect(self.nodes[name])
 
     def collect(self, node):
@@ -225,3 +227,9 @@ def space(count, seed=1, faults=None, targets=0):
     took = net.run(30.0, until=net.complete)
     assert took < 30.0, "the space did not form"
     return net
+
+
+def publish(gossip, row, now, *, urgent):
+    """Publish a made-up row, as urgent or not whatever is in it."""
+    with mock.patch.object(broadcast, "is_urgent", return_value=urgent):
+        gossip.set_target_row(row, now)

@@ -3,6 +3,7 @@
 from msgspec.structs import replace
 
 from tests.unit.gossip.net import row_of, space
+from vacnet.gossip.broadcast import MEASURED_SECONDS
 from vacnet.gossip.constants import TARGETS_MAX
 
 AWAY, TELLER = "f2", "f0"
@@ -87,3 +88,30 @@ def test_what_the_others_offer_of_a_target_stays_when_one_has_dropped_it():
     net.run(10.0)
     row = net.gossip(TELLER).table.factories["f1"].targets["t000"]
     assert (row.machines_running, row.gone) == (5, False)
+
+
+def _measure(net, load):
+    gossip = net.gossip("f1")
+    gossip.set_factory_row(replace(gossip.table.me.row, load=load), net.now)
+
+
+def test_a_load_that_wobbles_is_not_announced():
+    net = space(2)
+    _measure(net, 8.0)
+    net.run(10.0)
+    for second in range(200):
+        _measure(net, 8.0 + second % 7 / 4)
+        net.run(1.0)
+        assert net.gossip("f0").table.factories["f1"].row.load == 8.0
+
+
+def test_a_load_that_has_changed_is_announced_at_most_twice_a_minute():
+    net = space(2)
+    _measure(net, 1.0)
+    net.run(10.0)
+    seen = net.gossip("f0").table.factories["f1"]
+    _measure(net, 3.0)
+    net.run(MEASURED_SECONDS / 2)
+    assert seen.row.load == 1.0
+    net.run(MEASURED_SECONDS)
+    assert seen.row.load == 3.0

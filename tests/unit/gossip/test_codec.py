@@ -319,7 +319,7 @@ def test_what_people_alone_read_is_told_at_leisure_and_only_when_it_moved():
 
     assert change(load=2.3, memory_free_bytes=63 << 30) is ChangeSize.NONE
     assert change(load=3.0) is ChangeSize.MINOR
-    assert change(memory_free_bytes=50 << 30) is ChangeSize.MINOR
+    assert change(memory_free_bytes=40 << 30) is ChangeSize.MINOR
     assert change(processors_free=2) is ChangeSize.MAJOR
     assert change(deadline_at=NOW + 60) is ChangeSize.MAJOR
     assert change(flags=Flags.DRAINING) is ChangeSize.MAJOR
@@ -342,7 +342,7 @@ def test_a_copy_of_anothers_window_is_told_at_leisure_and_ones_own_window_is_new
     before = TargetRow(target="t", window=BackoffWindow(1, "f", 4000.0, 60.0, 1), processors_running=2)
     copied = structs.replace(before, window=BackoffWindow(2, "g", 4990.0, 60.0, 1))
     assert compare_target_rows(before, copied, "f", NOW) is ChangeSize.MINOR
-    assert compare_target_rows(before, copied, "g", NOW) is ChangeSize.MAJOR
+    assert compare_target_rows(before, copied, "g", NOW) is ChangeSize.URGENT
     assert compare_target_rows(before, structs.replace(copied, can_start=1), "f", NOW) is ChangeSize.MAJOR
     assert (
         compare_target_rows(

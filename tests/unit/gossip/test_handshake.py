@@ -7,6 +7,7 @@ from tests.unit.gossip.net import SECRET, SPACE, Faults, Net, row_of, space
 from vacnet.gossip import constants, messages
 from vacnet.gossip.constants import EPOCH_STEP_MAX
 from vacnet.gossip.core import AddressValidated, FactoryLive, NameConflict, VersionMismatch
+from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Hello, Origin, Rival, Type, Welcome, decode, encode
 from vacnet.gossip.security import (
     Header,
@@ -19,7 +20,7 @@ from vacnet.gossip.security import (
     seal,
 )
 from vacnet.gossip.table import Liveness
-from vacnet.view.notices import namesake_notes, namesake_reports, twins
+from vacnet.view.notices import name_conflict_addresses, name_conflict_warnings, why_unheard
 
 
 def _space_of(count):
@@ -108,7 +109,7 @@ def test_members_met_before_are_tried_after_a_restart():
     net = _space_of(5)
     met = [(h.name, h.address) for h in net.told("f3", AddressValidated)]
     assert {name for name, _ in met} == {"f0", "f1", "f2", "f4"}
-    net.add("f3", epoch=2).set_members(met, net.now)
+    net.add("f3", epoch=2).set_members([MetMember(*one) for one in met], net.now)
     net.collect(net.nodes["f3"])
     assert net.run(10.0, until=net.complete) < 3.0
 
@@ -138,7 +139,7 @@ def test_a_configured_peer_that_is_away_for_two_days_is_met_when_it_comes_back()
     net.now += 2 * 86_400.0
     net.run(30.0)
     assert "b" not in net.gossip("a").table.factories
-    assert net.gossip("a").unanswered_peers() == [net.address("b")]
+    assert net.gossip("a")._core.seeds.unanswered_peers() == [net.address("b")]
     net.add("b", epoch=2)
     assert net.run(10.0, until=net.complete) < 5.0
 
@@ -509,13 +510,13 @@ def test_every_third_factory_knows_where_both_are(name):
     net = _twins()
     known = net.gossip(name).table.factories["twin"]
     assert {known.address, known.conflict_address(net.now)} == {net.address("one"), net.address("two")}
-    (report,) = namesake_reports(net.gossip(name).table, net.now)
-    assert report.startswith(
-        "twin: two factories with this name are running, at 10.0.0.5:995 and at 10.0.0.6:995: stop one"
-    )
-    ((address, note),) = namesake_notes(net.gossip(name).table, net.now).items()
-    assert twins(net.gossip(name), net.now) == {address}
-    assert f"another factory named twin is running at {known.address[0] if known.address else ''}:995" in note
+    (warning,) = name_conflict_warnings(net.gossip(name).table, net.now)
+    ((address, problem),) = why_unheard(net.gossip(name), net.now).items()
+    assert warning.code == problem.code == "name.conflict"
+    assert "10.0.0.5:995" in warning.text
+    assert "10.0.0.6:995" in warning.text
+    assert name_conflict_addresses(net.gossip(name), net.now) == {address}
+    assert f"{known.address[0]}:995" in problem.text
 
 
 def test_it_lasts_as_long_as_both_run_and_ends_a_minute_after():
@@ -526,7 +527,7 @@ def test_it_lasts_as_long_as_both_run_and_ends_a_minute_after():
     net.stop("two")
     net.run(90.0)
     assert _conflict(net, "f1", "twin") is None
-    assert not twins(net.gossip("f1"), net.now)
+    assert not name_conflict_addresses(net.gossip("f1"), net.now)
 
 
 @pytest.mark.parametrize("host", ["10.3.3.3", "10.0.0.3"])

@@ -31,10 +31,8 @@ def test_a_table_without_a_place_in_its_document_is_an_error():
 
 def test_the_numbers_in_the_text_about_the_dashboard_are_those_of_the_code():
     text = " ".join((ROOT / "docs/dashboard.md").read_text().split())
-    assert (f"three days of snapshots of the space (about {BYTES_MAX >> 20} MiB" in text, KEPT_SECONDS) == (
-        True,
-        3 * 86_400,
-    )
+    assert f"about {BYTES_MAX >> 20} MiB" in text
+    assert ("three days" in text, KEPT_SECONDS) == (True, 3 * 86_400)
 
 
 def test_every_key_of_the_settings_has_a_meaning_of_its_own() -> None:

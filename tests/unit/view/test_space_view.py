@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from tests import wording
 from tests.unit.gossip.net import space
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
@@ -41,22 +42,19 @@ FREE = Target(name="free", target_share=1.0)
 def _seen(flags):
     """Return how f0 shows f1, whose row has these flags."""
     net = space(2)
-    net.gossip("f1").set_factory_row(
-        FactoryRow(name="f1", instance=bytes(8), flags=flags), net.now, urgent=True
-    )
+    net.gossip("f1").set_factory_row(FactoryRow(name="f1", instance=bytes(8), flags=flags), net.now)
     net.run(5.0)
     return next(one for one in _view(net.gossip("f0").table, net.now).factories if one.name == "f1")
 
 
 def _view(table, now, *targets, facts=CALM, window=OPEN):
     settings = AgentSettings(space="s", factory="f0", processors=4, targets=targets)
-    scheduler = Scheduler(settings, table, Random(0))
+    scheduler = Scheduler(Host(settings, now, facts=facts), table, Random(0))
     scheduler.set_settings(settings, now)
     for name, target in scheduler.targets.items():
-        peers = members_of(table, now).peers(name)
+        peers = members_of(table, now).reports(name)
         target.space.status = status_of(target.definition, window, peers, now)
-    host = Host(settings, now, facts=facts)
-    return Snapshot(scheduler, host, RecentActivity(), now).view()
+    return Snapshot(scheduler, RecentActivity(), now).view()
 
 
 @pytest.mark.parametrize(
@@ -84,7 +82,7 @@ def test_settings_differ_where_a_live_factory_tells_other_ones(theirs, departs, 
     net = space(2)
     for name, digest in (("f0", b"same"), ("f1", theirs)):
         row = FactoryRow(name=name, instance=bytes(8), settings_digest=digest)
-        net.gossip(name).set_factory_row(row, net.now, urgent=True)
+        net.gossip(name).set_factory_row(row, net.now)
     net.run(5.0)
     if departs:
         net.gossip("f1").goodbye(net.now)
@@ -133,10 +131,7 @@ def test_a_target_that_fails_on_another_host_is_said_to_fail_there():
 
 def test_an_open_target_at_its_cap_says_why_no_more_are_made():
     seen = _targets(_row("capped", machines_running=3, processors_running=3, proven_running=3), _row("free"))
-    cap = "the target has 3 machines in the space, and max_machines_running is 3"
-    words = f"3 running machines found work, 0 still looking; at its limit: {cap}"
-    assert seen["capped"].words == words
-    assert "at its limit" not in seen["free"].words
+    wording.check([seen["capped"].words, seen["free"].words])
 
 
 def test_a_probe_that_is_claimed_is_told_with_who_starts_it():
