@@ -8,10 +8,9 @@ from typing import Any
 
 from tools.pages.settings import meaning_of
 from vacnet.config.model import Target
-from vacnet.config.options import PIPE_CHECKS, field_of
+from vacnet.config.options import ENTRY_PREFIXES, OPTIONS, PIPE_CHECKS
 from vacnet.config.patterns import TARGET_NAME
 from vacnet.config.pipe import CACHE_SECONDS, ENTRIES_MAX
-from vacnet.config.reader import FLAT_PREFIXES, MERGED_TABLES
 from vacnet.config.values import Check, Form
 
 
@@ -50,15 +49,14 @@ def _document() -> Mapping[str, Any]:
 
 
 def _entries_of_tables() -> Iterator[tuple[str, Form]]:
-    """Yield the form of the names that Vac's flat spelling gives, and of their values."""
-    for prefix, table in FLAT_PREFIXES.items():
-        if table in PIPE_CHECKS:
-            names = PIPE_CHECKS[table].form["propertyNames"]
-            assert isinstance(names, Mapping)  # noqa: S101 - as `values.table` makes it
-            yield f"^{prefix}{str(names['pattern']).removeprefix('^')}", PIPE_CHECKS[table].entry_form
+    """Yield a pattern for the keys that set a single entry of a table, and the schema of their values."""
+    for table, check in PIPE_CHECKS.items():
+        if table in ENTRY_PREFIXES and check.entry:
+            names = check.form["propertyNames"]
+            assert isinstance(names, Mapping)  # noqa: S101 - see `values.table`
+            yield f"^{ENTRY_PREFIXES[table]}{str(names['pattern']).removeprefix('^')}", check.entry.form
 
 
 def _option(name: str, check: Check) -> Mapping[str, object]:
-    if name in MERGED_TABLES:
-        return {"description": meaning_of(Target, field_of(name)), "type": "object"}
-    return {"description": meaning_of(Target, field_of(name)), **check.form}
+    form = {"type": "object"} if name in ENTRY_PREFIXES else check.form
+    return {"description": meaning_of(Target, OPTIONS[name].field), **form}

@@ -15,12 +15,13 @@ from vacnet import __version__
 from vacnet.cli import files
 from vacnet.cli.app import CommandError, Exit, group
 from vacnet.cli.output import print_json, print_message
-from vacnet.config.model import Model, PipeSource, Problem, Settings, Target
+from vacnet.config.model import Model, PipeSource, Settings, Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.show import effective
 from vacnet.config.toml import SourceFile
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
 from vacnet.quantities import duration, plural
 
 app = group("pipe")
@@ -28,6 +29,13 @@ app = group("pipe")
 PREFIX = "pipe"
 """The prefix of target names. Each site chooses its own, so this one is removed from the output."""
 SCHEMA_NAME = "pipe.schema.json"
+
+_NO_SHARE = Problem(
+    "pipe.no_share", "target_share: missing or 0, so no machines will start", "set it to a number above 0"
+)
+_PROCESS = Problem(
+    "pipe.process", "machine_model: `process` is accepted only by sites that list it in allow_machine_models"
+)
 
 
 class EntryChecked(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,10 +84,10 @@ def check(pipe: str, /, *, as_json: Annotated[bool, Parameter(name="--json")] = 
     source = PipeSource(
         prefix=PREFIX, vacuum_pipe_url=pipe, target_share=1.0, allow_machine_models=frozenset(Model)
     )
-    reading = read_pipe(source, _fetch(pipe, settings), settings)
-    if reading.problem:
-        raise CommandError(reading.problem, Exit.BAD_SETTINGS)
-    checked = _checked(reading, settings)
+    parsed = read_pipe(source, _fetch(pipe, settings), settings, shown_prefix="PREFIX")
+    if parsed.error:
+        raise CommandError(str(parsed.error), Exit.BAD_SETTINGS)
+    checked = _checked(parsed, settings)
     if as_json:
         print_json(checked)
     else:
@@ -145,49 +153,44 @@ def _fetch(pipe: str, settings: Settings) -> bytes:
 # --- what was found ---------------------------------------------------------------------------------
 
 
-def _checked(reading: ParsedPipe, settings: Settings) -> PipeChecked:
+def _checked(parsed: ParsedPipe, settings: Settings) -> PipeChecked:
     """Return the entries of a pipe with their problems. A problem names its entry by the target's name."""
-    names = [target.name for target in reading.targets]
-    problems: dict[str, list[str]] = {name: [] for name in (*names, *reading.left_out, "")}
-    for problem in reading.quarantined:
+    names = [target.name for target in parsed.targets]
+    problems: dict[str, list[str]] = {name: [] for name in (*names, *parsed.left_out, "")}
+    for problem in parsed.quarantined:
         name, _, option = problem.key.partition(".")
-        problems[name if name in problems else ""].append(_words(problem, option if name in problems else ""))
-    taken = [_taken(target, settings, problems[target.name]) for target in reading.targets]
+        if name not in problems:
+            name, option = "", problem.key
+        problems[name].append(f"{option}: {problem.message}")
+    used = [_used_entry(target, settings, problems[target.name]) for target in parsed.targets]
     left_out = [
         EntryChecked(
             suffix=_suffix(name), taken=False, share=None, options={}, problems=tuple(problems[name])
         )
-        for name in reading.left_out
+        for name in parsed.left_out
     ]
     return PipeChecked(
         good=not left_out and not problems[""],
-        cache_seconds=reading.cache_seconds,
-        entries=(*taken, *left_out),
+        cache_seconds=parsed.cache_seconds,
+        entries=(*used, *left_out),
         problems=tuple(problems[""]),
     )
-
-
-def _words(problem: Problem, option: str) -> str:
-    message = problem.message.replace(f"[targets.{PREFIX}-", "[targets.PREFIX-")  # each site has its own
-    return f"{option or problem.key}: {message}"
 
 
 def _suffix(name: str) -> str:
     return name.removeprefix(f"{PREFIX}-")
 
 
-def _taken(target: Target, settings: Settings, problems: list[str]) -> EntryChecked:
+def _used_entry(target: Target, settings: Settings, problems: list[str]) -> EntryChecked:
     """Return an entry that sites will use, with the options that it sets."""
     start = f"targets.{target.name}."
     rows = [row for row in effective(settings, [target]) if row.key.startswith(start)]
     options = {row.key.removeprefix(start): row.value for row in rows if row.place == target.origin}
     options.pop("target_share", None)  # it is shown as a part of the pipe's share
     if not target.target_share:
-        problems.append("target_share: missing or 0, so no machines will start; set it to a number above 0")
+        problems.append(str(_NO_SHARE))
     if target.machine_model is Model.PROCESS:
-        problems.append(
-            "machine_model: `process` is accepted only by sites that list it in allow_machine_models"
-        )
+        problems.append(str(_PROCESS))
     return EntryChecked(
         suffix=_suffix(target.name),
         taken=True,
@@ -198,7 +201,7 @@ def _taken(target: Target, settings: Settings, problems: list[str]) -> EntryChec
 
 
 def _lines(pipe: str, checked: PipeChecked) -> Iterator[str]:
-    """Yield the result for people."""
+    """Format the result as text."""
     count = sum(entry.taken for entry in checked.entries)
     yield (
         f"{pipe}: {plural(count, 'entry')} used; factories fetch the pipe every "

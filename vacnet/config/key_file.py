@@ -22,9 +22,10 @@ import re
 from dataclasses import dataclass, field
 from shlex import quote
 
-from vacnet.config.model import Place, Problem
+from vacnet.config.model import EditError, FileProblem, Place
 from vacnet.config.text import decode_text
 from vacnet.config.toml import SourceFile
+from vacnet.problems import Problem
 
 ROLES = ("member", "observe")
 KEY_BYTES = 32
@@ -59,60 +60,59 @@ def format_key(secret: bytes, role: str = "member") -> str:
     return f"{role} {secret.hex()}"
 
 
-def read_keys(file: SourceFile, *, for_factory: bool = True) -> tuple[tuple[Key, ...], tuple[Problem, ...]]:
+def read_keys(
+    file: SourceFile, *, for_factory: bool = True
+) -> tuple[tuple[Key, ...], tuple[FileProblem, ...]]:
     """Return the keys in a file in their order, and the problems in other lines.
 
     If there is no member key, this is only a problem `for_factory`, because an observe key is enough to read.
     """
     if len(file.data) > FILE_BYTES_MAX:
-        words = (
-            f"the file is over {FILE_BYTES_MAX} bytes, too big for a key file; expected one line per "
-            f"key: {_EXPECTED}"
-        )
-        return (), (Problem(Place(file.name), "", words),)
+        text = f"the file is over {FILE_BYTES_MAX} bytes, too big for a key file"
+        remedy = f"expected one line per key: {_EXPECTED}"
+        return (), (FileProblem("file.too_large", text, remedy, place=Place(file.name)),)
     keys: dict[bytes, Key] = {}
-    problems: list[Problem] = []
+    problems: list[FileProblem] = []
     for number, line in enumerate(decode_text(file.data, "replace").split("\n"), start=1):
         key = _parse_line(line)
         if isinstance(key, Key) and key.secret in keys:
-            key = (
-                "this key is already listed above; remove this line, or replace the key with one from "
-                "`vacnet key new`"
-            )
+            remedy = "remove this line, or replace the key with one from `vacnet key new`"
+            key = Problem("keys.duplicate", "this key is already listed above", remedy)
         elif isinstance(key, Key) and len(keys) >= KEYS_MAX:
-            key = f"the key is ignored, because the limit is {KEYS_MAX} per file; remove unused keys"
+            text = f"the key is ignored, because the limit is {KEYS_MAX} per file"
+            key = Problem("keys.too_many", text, "remove unused keys")
         if isinstance(key, Key):
             keys[key.secret] = key
         elif key:
-            problems.append(Problem(Place(file.name, number), "", key, fatal=False))
+            problems.append(FileProblem.at(Place(file.name, number), "", key, fatal=False))
     if not keys:
         del problems[1:]  # this is not a key file, and one problem is enough to say so
     if for_factory and not any(key.role == "member" for key in keys.values()):
-        words = (
-            "the file has no member key, which a factory needs to communicate with others; copy one from "
-            "another host or, if this is the first host, make one with "
+        text = "the file has no member key, which a factory needs to communicate with others"
+        remedy = (
+            "copy one from another host or, if this is the first host, make one with "
             f"`vacnet key new | vacnet key add - --file {quote(file.name)}`"
         )
-        problems.append(Problem(Place(file.name), "", words))
+        problems.append(FileProblem("keys.no_member", text, remedy, place=Place(file.name)))
     return tuple(keys.values()), tuple(problems)
 
 
-def _parse_line(line: str) -> Key | str:
-    """Parse a line into a key or an error, which does not quote the line; empty if there is nothing on it."""
+def _parse_line(line: str) -> Key | Problem | None:
+    """Parse a line; None if there is nothing on it. Problems never quote the line."""
     words = line.partition("#")[0].split()
     if not words:
-        return ""
+        return None
     if len(words) != 2 or words[0] not in ROLES:  # noqa: PLR2004 - role and digits
-        return f"the line is not {_EXPECTED}; {_COPY_AGAIN}"
+        return Problem("keys.invalid_line", f"the line is not {_EXPECTED}", _COPY_AGAIN)
     role, digits = words
     if len(digits) != 2 * KEY_BYTES or not _HEX.fullmatch(digits):
-        return f"the key ({len(digits)} characters) is not {2 * KEY_BYTES} hexadecimal digits; {_COPY_AGAIN}"
+        text = f"the key ({len(digits)} characters) is not {2 * KEY_BYTES} hexadecimal digits"
+        return Problem("keys.invalid_key", text, _COPY_AGAIN)
     secret = bytes.fromhex(digits)
     if len(set(secret)) == 1:
-        return (
-            "the key repeats a single byte, so it is an example, not a secret; run `vacnet key new --role "
-            f"{role}` once, and use the new key on all hosts instead"
-        )
+        text = "the key repeats a single byte, so it is an example, not a secret"
+        remedy = f"run `vacnet key new --role {role}` once, and use the new key on all hosts instead"
+        return Problem("keys.example", text, remedy)
     return Key(role, secret)
 
 
@@ -123,14 +123,16 @@ def add_key(text: str, secret: bytes, role: str) -> str:
     """Add a key at the end of the file's text, unless it is already there.
 
     Raises:
-        ValueError: the role or the key is invalid, or there are too many keys.
+        EditError: there are too many keys.
     """
     added = format_key(secret, role)
     lines, keys = _parse_file(text)
     if secret in {key.secret for key in keys.values()}:
         return text
     if len(keys) >= KEYS_MAX:
-        raise ValueError(f"it already has the maximum of {KEYS_MAX} keys; remove an unused key first")
+        raise EditError(
+            "keys.too_many", f"it already has the maximum of {KEYS_MAX} keys", "remove an unused key first"
+        )
     return "".join([*lines, f"{added}\n"])
 
 
@@ -138,12 +140,12 @@ def use_key(text: str, secret: bytes) -> str:
     """Move a member key to the top of the file's text, so that it is used to send.
 
     Raises:
-        ValueError: the key is not in the file, or not a member key.
+        EditError: the key is not in the file, or not a member key.
     """
     lines, keys = _parse_file(text)
     at = _line_of(keys, secret)
     if keys[at].role != "member":
-        raise ValueError("an observe key cannot be used to send; choose a member key")
+        raise EditError("keys.observe_only", "an observe key cannot be used to send", "choose a member key")
     first = next(number for number, key in keys.items() if key.role == "member")
     lines.insert(first, lines.pop(at))
     return "".join(lines)
@@ -153,14 +155,15 @@ def drop_key(text: str, secret: bytes) -> str:
     """Remove a key from the file's text.
 
     Raises:
-        ValueError: the key is not in the file, or is the only member key.
+        EditError: the key is not in the file, or is the only member key.
     """
     lines, keys = _parse_file(text)
     at = _line_of(keys, secret)
     if [number for number, key in keys.items() if key.role == "member"] == [at]:
-        raise ValueError(
-            "the only member key cannot be dropped, because a factory needs one to communicate with others; "
-            "add another member key first"
+        raise EditError(
+            "keys.last_member",
+            "the only member key cannot be dropped, because a factory needs one to communicate with others",
+            "add another member key first",
         )
     del lines[at]
     return "".join(lines)
@@ -177,4 +180,4 @@ def _line_of(keys: dict[int, Key], secret: bytes) -> int:
     for number, key in keys.items():
         if key.secret == secret:
             return number
-    raise ValueError("the key is not in the file")
+    raise EditError("keys.not_found", "the key is not in the file")

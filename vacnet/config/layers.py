@@ -1,4 +1,4 @@
-"""Combines the layers of a target's definition: defaults, the pipe, and the site's own sections.
+"""Builds a target from the layers of its definition: defaults, the pipe, and the site's own sections.
 
 Layers are ordered from lowest to highest precedence, and for each option the highest one counts. For
 user_data options and files, this is decided separately for each name. Both replace
@@ -11,15 +11,25 @@ accept ``min_processors = 2`` alone, because the built-in `max_processors` is 1.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from types import MappingProxyType
 
 import msgspec
 
-from vacnet.config.contradictions import find_contradictions
-from vacnet.config.model import Place, Problem, Settings, Target
-from vacnet.config.options import field_of
-from vacnet.config.reader import Values, merge_value
+from vacnet.config.model import (
+    KIND_OF_MODEL,
+    FileProblem,
+    Metadata,
+    Model,
+    Network,
+    Place,
+    Proof,
+    Settings,
+    Target,
+)
+from vacnet.config.options import OPTIONS
+from vacnet.config.reader import Values, merge_value, show_value
+from vacnet.problems import Problem
 
 BACKOFF_MAX_FACTOR = 8
 """The default of `backoff_max_seconds` is this many times `backoff_seconds`."""
@@ -33,23 +43,11 @@ MIN_AND_MAX = (
 ONE_OF_TWO = (("token_file", "token_command"), ("token_command", "token_file"))
 """If a layer sets the first option, the second one is removed from lower layers."""
 
-DERIVED_FROM: Mapping[str, str] = MappingProxyType(
-    {
-        "max_processors": "min_processors",
-        "max_wallclock_seconds": "min_wallclock_seconds",
-        "min_wallclock_seconds": "max_wallclock_seconds",
-        "backoff_max_seconds": "backoff_seconds",
-        "group": "accounting_fqan",
-    }
-)
-"""For each option whose default depends on another option, that other option."""
-
-HOST_GIVES = ("memory_per_processor", "disk_gb_per_processor")
-"""Options whose default comes from `[factory]`. They can differ between hosts without being reported."""
+_FROM_FACTORY = {key: option.field for key, option in OPTIONS.items() if option.from_factory}
 
 
 class Layer(msgspec.Struct, frozen=True):
-    """What one section or pipe says about a target."""
+    """The options that one section or pipe sets for a target."""
 
     values: Mapping[str, object] = msgspec.field(default_factory=dict)
     """Converted values by option."""
@@ -76,8 +74,7 @@ def base_layers(settings: Settings, folder: str) -> list[Layer]:
     user_data = {"user_data_options": settings.user_data_options, "user_data_files": settings.user_data_files}
     from_factory = {
         "files_directory": f"{settings.files_directory}/{folder}",
-        "memory_per_processor": settings.factory.memory_bytes_per_processor,
-        "disk_gb_per_processor": settings.factory.disk_gb_per_processor,
+        **{key: getattr(settings.factory, field) for key, field in _FROM_FACTORY.items()},
     }
     return [
         Layer(from_factory),
@@ -125,7 +122,7 @@ def _number(values: Mapping[str, object], name: str) -> int:
 class Contradiction(msgspec.Struct, frozen=True):
     """A contradiction between options of a target."""
 
-    problem: Problem
+    problem: FileProblem
     options: frozenset[str]
     """All options involved. If one of them is invalid, the contradiction is not reported."""
 
@@ -142,24 +139,142 @@ def build_target(
         section: Where the target is defined.
         may_run_processes: False if `machine_model` process would run as root.
     """
-    fields = {field_of(option): value for option, value in _complete(values).items()}
-    fields["host_gives"] = frozenset(field_of(option) for option in HOST_GIVES if option not in places)
+    fields = {OPTIONS[option].field: value for option, value in _complete(values).items()}
+    fields["host_gives"] = frozenset(field for key, field in _FROM_FACTORY.items() if key not in places)
     target = Target(name=name, origin=str(section), places=MappingProxyType(dict(places)), **fields)  # type: ignore[arg-type] # each was converted by its option's check
-    found = find_contradictions(target, may_run_processes=may_run_processes)
+    found = _find_contradictions(target, may_run_processes=may_run_processes)
     return target, tuple(
         Contradiction(
-            Problem(places.get(option, section), f"{name}.{option}", words), frozenset((option, *others))
+            FileProblem.at(places.get(options[0], section), f"{name}.{options[0]}", problem),
+            frozenset(options),
         )
-        for option, others, words in found
+        for options, problem in found
     )
 
 
 def _complete(values: Values) -> Values:
-    """Add defaults that depend on other options (`DERIVED_FROM`)."""
+    """Add defaults that depend on other options (see `Setting.follows`)."""
     done = dict(values)
     done.setdefault("max_processors", max(1, _number(done, "min_processors")))
     done.setdefault("max_wallclock_seconds", max(86400, _number(done, "min_wallclock_seconds")))
     done.setdefault("min_wallclock_seconds", done["max_wallclock_seconds"])
+    if "accounting_fqan" in done:
+        done.setdefault("group", done["accounting_fqan"])
     if "backoff_seconds" in done:
         done.setdefault("backoff_max_seconds", BACKOFF_MAX_FACTOR * _number(done, "backoff_seconds"))
     return done
+
+
+# --- contradictions between options -----------------------------------------------------------------
+
+_Found = tuple[tuple[str, ...], Problem]
+"""The options involved, and the problem, which is reported at the first of them."""
+
+_CONTAINERS = frozenset({Model.DOCKER, Model.APPTAINER})
+_MOUNT_NAME_MAX = 36
+"""QEMU's limit for the name under which a guest mounts a directory of the host."""
+_CLOUD_IMAGES = frozenset({Model.VM, Model.VM_RAW})
+"""Models whose images support seed disks. CernVMs load their operating system over the network instead."""
+
+
+def _find_contradictions(target: Target, *, may_run_processes: bool) -> Iterator[_Found]:
+    """Yield all contradictions. `may_run_processes` is False if `machine_model` process would run as root."""
+    yield from _check_ranges(target)
+    yield from _check_payload(target)
+    yield from _check_virtual_machine(target)
+    yield from _check_network(target)
+    yield from _check_tokens(target)
+    if target.machine_model is Model.PROCESS and not may_run_processes:
+        text = (
+            "machine_model is process, but this factory runs as root and process_user is not set, so "
+            "payloads would run as root"
+        )
+        yield (
+            ("machine_model",),
+            Problem("target.runs_as_root", text, "set process_user in [runtimes.process]"),
+        )
+
+
+def _check_ranges(target: Target) -> Iterator[_Found]:
+    for least, most in MIN_AND_MAX:
+        low, high = getattr(target, least), getattr(target, most)
+        if high < low and least == "min_wallclock_seconds":  # the maximum is the one that people mean
+            text = f"{least} ({low}) is greater than {most} ({high})"
+            yield (least, most), Problem("target.min_above_max", text, f"lower {least} or raise {most}")
+        elif high < low:
+            text = f"{most} ({high}) is less than {least} ({low})"
+            yield (most, least), Problem("target.max_below_min", text, f"raise {most} or lower {least}")
+
+
+def _check_payload(target: Target) -> Iterator[_Found]:
+    model = target.machine_model
+    if model is not Model.PROCESS and not target.root_image:
+        text = f"{model} machines need an image, but root_image is not set"
+        yield ("root_image", "machine_model"), Problem("target.no_image", text, "set root_image")
+    if target.root_image.startswith("docker://") and model not in _CONTAINERS:
+        text = (
+            f"root_image {show_value(target.root_image)} is a container image, but machine_model is {model}"
+        )
+        other = 'set root_image to ""' if model is Model.PROCESS else "choose another image"
+        remedy = f"set machine_model to docker or apptainer, or {other}"
+        yield ("root_image", "machine_model"), Problem("target.container_image", text, remedy)
+    runs_user_data = target.container_command == "/user_data" or model is Model.PROCESS
+    if runs_user_data and KIND_OF_MODEL[model] != "VM" and not target.user_data:
+        text = f"user_data is not set, so {model} machines have nothing to run"
+        other = ", or set container_command to a program in the image" if model in _CONTAINERS else ""
+        problem = Problem("target.no_user_data", text, f"set user_data{other}")
+        yield ("user_data", "machine_model", "container_command"), problem
+    if target.proof is Proof.HEARTBEAT and not target.heartbeat_file:
+        text = "proof is heartbeat, but heartbeat_file is not set"
+        remedy = "set heartbeat_file, or choose another proof"
+        yield ("proof", "heartbeat_file"), Problem("target.no_heartbeat_file", text, remedy)
+
+
+def _check_virtual_machine(target: Target) -> Iterator[_Found]:
+    model = target.machine_model
+    if KIND_OF_MODEL[model] != "VM":
+        return
+    for mount in target.mounts:
+        name = mount.removesuffix(":ro").rpartition(":")[2]
+        if len(name) > _MOUNT_NAME_MAX:
+            text = f"the mount path {name} in the virtual machine is longer than {_MOUNT_NAME_MAX} characters"
+            remedy = "write SOURCE:PATH with a shorter PATH"
+            yield ("mounts", "machine_model"), Problem("target.mount_too_long", text, remedy)
+    if target.metadata is Metadata.SEED and model not in _CLOUD_IMAGES:
+        text = f"metadata is seed, but {model} machines boot from their own CD-ROM and get metadata over HTTP"
+        remedy = "set metadata to http, or machine_model to vm or vm-raw"
+        yield ("metadata", "machine_model"), Problem("target.seed_unsupported", text, remedy)
+
+
+def _check_network(target: Target) -> Iterator[_Found]:
+    if target.network is not Network.NONE:
+        return
+    if target.machine_model not in _CLOUD_IMAGES:
+        text = "network is none, but only vm and vm-raw machines can run without a network"
+        remedy = "set network to nat, or machine_model to vm or vm-raw"
+        yield ("network", "machine_model"), Problem("target.model_needs_network", text, remedy)
+    if target.heartbeat_file:
+        text = (
+            "heartbeat_file is set, but network is none: without a network a machine cannot update the file "
+            "and would be stopped"
+        )
+        remedy = 'set network to nat, or heartbeat_file to ""'
+        yield ("heartbeat_file", "network"), Problem("target.heartbeat_needs_network", text, remedy)
+    if target.proof is not Proof.FIZZLE:
+        text = (
+            f"proof is {target.proof}, but network is none: without a network a machine cannot report that "
+            "it has found work"
+        )
+        remedy = "set network to nat, or proof to fizzle"
+        yield ("proof", "network"), Problem("target.proof_needs_network", text, remedy)
+
+
+def _check_tokens(target: Target) -> Iterator[_Found]:
+    if target.token_file and target.token_command:
+        text = "token_command and token_file cannot both be set"
+        yield ("token_command", "token_file"), Problem("target.two_tokens", text, "remove one of them")
+    if target.has_token and target.network is Network.NONE:
+        option = "token_file" if target.token_file else "token_command"
+        text = f"{option} is set, but network is none: a virtual machine gets its tokens over the network"
+        remedy = f'set network to nat, or {option} to ""'
+        yield (option, "network"), Problem("target.token_needs_network", text, remedy)

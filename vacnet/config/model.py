@@ -1,25 +1,27 @@
 """The structs for validated settings: `Settings`, `Target` and `PipeSource`.
 
-Options have the same names as in Vacuum Pipes or Vac's configuration. Text values such as ``"2 GiB"`` are
-stored as numbers, in fields with the unit in their name. `docs/settings.md` is generated from the docstrings
-of the fields.
+Each setting is declared at its field; see `values.Setting`. Options have the same names as in Vacuum Pipes or
+Vac's configuration. Sizes such as ``"2 GiB"`` are stored as numbers, in fields with the unit in their name.
 """
 
-from __future__ import annotations
-
 import enum
-import functools
-import hashlib
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Any
+from typing import Annotated, Any, Self
 
 import msgspec
 
 from vacnet import problems
+from vacnet.config import patterns, values
+from vacnet.config.digest import changed_fields, digest_of
+from vacnet.config.patterns import OPTIONAL_PATH
 from vacnet.config.sections import (
+    DISK_GB,
     EMPTY,
     GIB,
+    GPUS,
+    MEMORY,
+    PROCESSORS,
     AccountingSettings,
     ApptainerSettings,
     ControlSettings,
@@ -35,13 +37,26 @@ from vacnet.config.sections import (
     VacQuerySettings,
 )
 from vacnet.config.text import clean
+from vacnet.config.values import (
+    Setting,
+    at_least,
+    boolean,
+    choice,
+    declared_in,
+    integer,
+    line,
+    list_of,
+    named_values,
+    number,
+    or_empty,
+)
 
 PROXY_OPTION = "x509_proxy"
 """The user_data option for the proxy, `##user_data_option_x509_proxy##`, as in Vac."""
 
 
 class Model(enum.StrEnum):
-    """`machine_model`: what kind of machine a target is made as."""
+    """`machine_model`: the kind of machine."""
 
     CERNVM3 = "cernvm3"
     CERNVM4 = "cernvm4"
@@ -69,7 +84,7 @@ MODEL_ALIASES: Mapping[str, Model] = MappingProxyType({"singularity": Model.APPT
 
 
 class Proof(enum.StrEnum):
-    """`proof`: what shows that a machine found work, besides its own 2xx message."""
+    """`proof`: what shows that a machine found work, in addition to its own 2xx message."""
 
     JOB_STARTED = "job_started"
     HEARTBEAT = "heartbeat"
@@ -77,7 +92,7 @@ class Proof(enum.StrEnum):
 
 
 class Metadata(enum.StrEnum):
-    """`metadata`: where a virtual machine finds what it is told."""
+    """`metadata`: how a virtual machine gets its metadata."""
 
     HTTP = "http"
     SEED = "seed"
@@ -120,7 +135,7 @@ class FileProblem(problems.Problem, frozen=True, kw_only=True):
         return clean(f"{self.place}: {self.key + ': ' if self.key else ''}{self.message}")
 
     @classmethod
-    def at(cls, place: Place, key: str, problem: problems.Problem, *, fatal: bool = True) -> FileProblem:
+    def at(cls, place: Place, key: str, problem: problems.Problem, *, fatal: bool = True) -> Self:
         """Attach a place and a key to a problem."""
         return cls(problem.code, problem.text, problem.remedy, place=place, key=key, fatal=fatal)
 
@@ -133,120 +148,176 @@ Problem: Any = _without_code
 """Deprecated: use `FileProblem`."""
 
 
+class EditError(problems.ProblemError, ValueError):
+    """The key file or the peers file cannot be changed in this way."""
+
+
+DAY_SECONDS = 86400
+USER_DATA_OPTIONS = named_values(
+    values.secret_text(1 << 16)
+)  # long, because certificates are passed this way
+USER_DATA_FILES = named_values(patterns.SITE_FILE)
+_MODEL = choice(Model, MODEL_ALIASES)
+_SECONDS = integer(0, DAY_SECONDS)
+_WALLCLOCK = at_least(60, 366 * DAY_SECONDS)
+_LIMIT = integer(0, 1_000_000)
+
+
 class Target(msgspec.Struct, frozen=True, kw_only=True):
-    """One kind of machine that a site supports; Vac's machinetype. Options as in the Vacuum Pipe."""
+    """One kind of machine that a site supports; Vac's machinetype.
+
+    Pipes must never be able to set limits, groups, directories of the host, network access, devices,
+    privileges or the site's credentials. Only the site decides on those, and a pipe's value would override
+    `[defaults]`.
+    """
 
     name: str
-    target_share: float = 0.0
+    target_share: Annotated[float, Setting(number(0, 1e6), pipe=True, vital=True, in_digest=False)] = 0.0
     """Share of the processors, as a weight relative to the other targets."""
-    group: str = ""
+    group: Annotated[
+        str,
+        Setting(
+            or_empty(patterns.TARGET_GROUP),
+            alias="machinegroup",
+            follows="accounting_fqan",
+            vac=("machinegroup",),
+        ),
+    ] = ""
     """Targets of a group have one share together, divided among them; default: `accounting_fqan`, or the
     target alone."""
-    machine_model: Model = Model.DOCKER
+    machine_model: Annotated[
+        Model, Setting(_MODEL, pipe=True, vital=True, vac=("vm_model", "machine_model"))
+    ] = Model.DOCKER
     """Kind of machine: virtual machine, container or process."""
-    root_image: str = ""
+    root_image: Annotated[
+        str, Setting(or_empty(patterns.SITE_IMAGE), pipe=patterns.PIPE_IMAGE, vital=True, required=True)
+    ] = ""
     """Image of a container or virtual machine: `docker://NAME:TAG`, a path, or a URL."""
-    user_data: str = ""
+    user_data: Annotated[
+        str,
+        Setting(or_empty(patterns.SITE_USER_DATA), pipe=patterns.PIPE_USER_DATA, vital=True, required=True),
+    ] = ""
     """Program or cloud-config of the machine: a URL, a path, or a file below `files_directory`."""
-    container_command: str = "/user_data"
+    container_command: Annotated[str, Setting(patterns.COMMAND, pipe=True, vital=True)] = "/user_data"
     """Program that a container or process runs; `/user_data` is the user_data itself."""
-    cvmfs_repositories: tuple[str, ...] = ()
+    cvmfs_repositories: Annotated[
+        tuple[str, ...], Setting(list_of(patterns.REPOSITORY, 64), pipe=True, vital=True)
+    ] = ()
     """CernVM-FS repositories that a container needs; without them it does not start."""
-    tmp_binds: tuple[str, ...] = ()
+    tmp_binds: Annotated[tuple[str, ...], Setting(list_of(patterns.TMP_BIND, 16), pipe=True, vital=True)] = ()
     """Paths inside a container that get an empty, writable directory."""
-    mounts: tuple[str, ...] = ()
+    mounts: Annotated[tuple[str, ...], Setting(list_of(patterns.MOUNT, 16))] = ()
     """Directories of the host that machines see: `SOURCE`, `SOURCE:INSIDE` or
     `SOURCE:INSIDE:ro`."""
-    root_device: str = "vda"
+    root_device: Annotated[str, Setting(patterns.DEVICE, pipe=True)] = "vda"
     """Device name of a virtual machine's root disk."""
-    scratch_device: str = "vdb"
+    scratch_device: Annotated[str, Setting(patterns.DEVICE, pipe=True)] = "vdb"
     """Device name of a virtual machine's scratch disk."""
-    metadata: Metadata = Metadata.HTTP
+    metadata: Annotated[Metadata, Setting(choice(Metadata), pipe=True)] = Metadata.HTTP
     """How a virtual machine gets its metadata: `http`, or `seed`: a CD-ROM."""
-    network: Network = Network.NAT
+    network: Annotated[Network, Setting(choice(Network))] = Network.NAT
     """`nat`: a virtual machine reaches the network through its host; `none`: it has no network card."""
-    min_processors: int = 1
+    min_processors: Annotated[int, Setting(PROCESSORS, pipe=True)] = 1
     """Minimum number of processors of a machine."""
-    max_processors: int = 1
+    max_processors: Annotated[int, Setting(PROCESSORS, pipe=True, follows="min_processors")] = 1
     """Maximum number of processors of a machine; it gets whatever is free between the two."""
-    memory_bytes_per_processor: int = 2 * GIB
+    memory_bytes_per_processor: Annotated[
+        int, Setting(MEMORY, key="memory_per_processor", pipe=True, from_factory=True)
+    ] = 2 * GIB
     """Memory for each processor of a machine; a machine that uses more is killed."""
-    disk_gb_per_processor: int = 0
+    disk_gb_per_processor: Annotated[int, Setting(DISK_GB, pipe=True, from_factory=True)] = 0
     """Disk for each processor of a machine, in 10^9 bytes; 0: no limit. A pipe gets at most that of
     `[factory]`."""
-    gpus: int = 0
+    gpus: Annotated[int, Setting(GPUS)] = 0
     """GPUs of a machine; they are not shared."""
-    allow_new_privileges: bool = False
+    allow_new_privileges: Annotated[bool, Setting(boolean())] = False
     """Containers: allow programs such as sudo to gain privileges."""
-    allow_containers: bool = False
+    allow_containers: Annotated[bool, Setting(boolean())] = False
     """Let machines start containers of their own with Apptainer, as many pilots do."""
-    max_wallclock_seconds: int = 86400
+    max_wallclock_seconds: Annotated[int, Setting(_WALLCLOCK, pipe=True, follows="min_wallclock_seconds")] = (
+        86400
+    )
     """How long a machine may run; it is told this deadline, and ended when it passes."""
-    min_wallclock_seconds: int = 86400
+    min_wallclock_seconds: Annotated[int, Setting(_WALLCLOCK, pipe=True, follows="max_wallclock_seconds")] = (
+        86400
+    )
     """A machine is started only if this much time is left before the host's deadline."""
-    backoff_seconds: int = 10
+    backoff_seconds: Annotated[int, Setting(at_least(1, DAY_SECONDS), pipe=True)] = 10
     """How long all factories pause the target when it has no work."""
-    backoff_max_seconds: int = 80
+    backoff_max_seconds: Annotated[
+        int, Setting(integer(1, 8 * DAY_SECONDS), pipe=True, follows="backoff_seconds")
+    ] = 80
     """The back-off doubles each time there is still no work, up to this."""
-    fizzle_seconds: int = 600
+    fizzle_seconds: Annotated[int, Setting(at_least(1, DAY_SECONDS), pipe=True)] = 600
     """A machine that ends earlier without a message has failed; with `proof = "fizzle"`, one that runs longer
     has found work."""
-    heartbeat_file: str = ""
+    heartbeat_file: Annotated[str, Setting(or_empty(patterns.FILE_NAME), pipe=True)] = ""
     """File in joboutputs that a machine has to touch regularly; empty: none."""
-    heartbeat_seconds: int = 0
+    heartbeat_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """A machine whose heartbeat file is older is ended; 0: the file only has to exist."""
-    proof: Proof = Proof.FIZZLE
+    proof: Annotated[Proof, Setting(choice(Proof), pipe=True)] = Proof.FIZZLE
     """What shows that a machine found work, besides a `200` message."""
-    proof_seconds: int = 0
+    proof_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """How long a machine may take to find work; 0: twice the longest run of one without work, at most 2 h."""
-    gain: int = 1
+    gain: Annotated[int, Setting(integer(1, 16), pipe=True)] = 1
     """How many more machines each one that found work lets start; more in a large space if it takes long."""
-    claim_wait_seconds: float = 1.0
+    claim_wait_seconds: Annotated[float, Setting(number(0.1, 60))] = 1.0
     """How long a factory waits for competing claims before it uses a ticket."""
-    exit_codes: Mapping[int, int] = MappingProxyType({})
+    exit_codes: Annotated[Mapping[int, int], Setting(values.exit_codes(), pipe=True)] = MappingProxyType({})
     """What exit codes mean if the payload writes no message: `{ "0" = 200, "3" = 300 }`."""
-    max_machines_running: int = 0
+    max_machines_running: Annotated[int, Setting(_LIMIT)] = 0
     """Maximum number of machines across the space; 0: no limit."""
-    max_processors_running: int = 0
+    max_processors_running: Annotated[int, Setting(_LIMIT)] = 0
     """Maximum number of processors across the space; 0: no limit."""
-    max_machines_per_factory: int = 0
+    max_machines_per_factory: Annotated[int, Setting(_LIMIT)] = 0
     """Maximum number of machines on each factory; 0: no limit."""
-    machines_dir_days: float = 3.0
+    machines_dir_days: Annotated[
+        float, Setting(number(0, 3650), vac=("machineoutputs_days", "machines_dir_days"))
+    ] = 3.0
     """Days that the directory of an ended machine is kept, or less on a nearly full disk; 0: for ever."""
-    accounting_fqan: str = ""
+    accounting_fqan: Annotated[str, Setting(or_empty(patterns.FQAN), pipe=True)] = ""
     """VOMS group that the work is accounted to."""
-    image_sha256: str = ""
+    image_sha256: Annotated[str, Setting(or_empty(values.hexadecimal(64)), pipe=True, vital=True)] = ""
     """SHA-256 that a virtual machine's image must have, as 64 hexadecimal digits; empty: any."""
-    image_sha512: str = ""
+    image_sha512: Annotated[str, Setting(or_empty(values.hexadecimal(128)), pipe=True, vital=True)] = ""
     """SHA-512 that a virtual machine's image must have, as 128 hexadecimal digits; empty: any."""
-    image_signing_dn: str = ""
+    image_signing_dn: Annotated[
+        str, Setting(line(512), pipe=True, vital=True, vac=("cernvm_signing_dn", "image_signing_dn"))
+    ] = ""
     """Pattern for the name of the signer of a virtual machine's image, as for CernVM; empty: no check."""
-    user_data_proxy: bool = False
+    user_data_proxy: Annotated[bool, Setting(boolean(), pipe=True)] = False
     """Give each machine an X.509 proxy until its deadline, in `##user_data_option_x509_proxy##`."""
-    legacy_proxy: bool = False
+    legacy_proxy: Annotated[bool, Setting(boolean(), pipe=True)] = False
     """Make the proxy as before RFC 3820, for old software."""
-    user_data_proxy_cert: str = ""
+    user_data_proxy_cert: Annotated[str, Setting(OPTIONAL_PATH)] = ""
     """Certificate that signs the proxies; default: `x509cert.pem` in the directory above
     `files_directory`."""
-    user_data_proxy_key: str = ""
+    user_data_proxy_key: Annotated[str, Setting(OPTIONAL_PATH)] = ""
     """Key of `user_data_proxy_cert`; default: in the same file, or `x509key.pem` beside `x509cert.pem`."""
-    token_file: str = ""
+    token_file: Annotated[str, Setting(OPTIONAL_PATH)] = ""
     """File with a bearer token for the target's machines, which can always read the newest one."""
-    token_command: str = ""
+    token_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
     """Program that prints a bearer token, in place of `token_file`; it runs without a shell."""
-    user_data_options: Mapping[str, str] = EMPTY
+    user_data_options: Annotated[
+        Mapping[str, str], Setting(USER_DATA_OPTIONS, pipe=True, prefix="user_data_option_")
+    ] = EMPTY
     """Text for `##user_data_option_NAME##` in user_data; `user_data_option_NAME` sets one."""
-    user_data_files: Mapping[str, str] = EMPTY
+    user_data_files: Annotated[
+        Mapping[str, str],
+        Setting(USER_DATA_FILES, pipe=named_values(patterns.FILE_NAME), vital=True, prefix="user_data_file_"),
+    ] = EMPTY
     """File whose contents replace `##user_data_option_NAME##`; `user_data_file_NAME` sets one."""
-    files_directory: str = ""
+    files_directory: Annotated[
+        str, Setting(patterns.HOST_PATH, in_digest=False, vac=("machinetype_path",))
+    ] = ""
     """Where relative file names are looked up; default: `files/NAME` beside `vacnet.toml`, with the
     name of the target or the prefix of its pipe."""
     origin: str = ""
-    """`file:line` of the section, or the pipe's URL: for people, and never compared."""
+    """`file:line` of the section, or the pipe's URL; only for display."""
     places: Mapping[str, Place] = MappingProxyType({})
-    """Option to where its value stands; options not here have their built-in value. For people too."""
+    """Where each option is set, for display. Other options have their built-in value."""
     host_gives: frozenset[str] = frozenset()
-    """Fields of which no definition says anything: their values are this host's own (`[factory]`)."""
+    """The fields that no definition sets, and whose values come from this host's `[factory]`."""
 
     @property
     def seeded(self) -> bool:
@@ -278,33 +349,42 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         """Return an 8-byte digest, with which factories check whether their definitions are the same.
 
         Values that come from the host are ignored. So is `target_share`, which is sent together with the
-        digest.
+        digest. Options with their built-in value are left out; see `changed_fields`.
         """
-        ignored = {"origin", "places", "files_directory", "target_share", "host_gives", *self.host_gives}
-        return digest_of(b"vacnet-target", _set_fields(self, ignored))
+        return digest_of(b"vacnet-target", changed_fields(self, _NOT_IN_DIGEST | self.host_gives))
+
+
+_NOT_IN_DIGEST = {"origin", "places", "host_gives"} | {
+    option.field for option in declared_in(Target).values() if not option.in_digest
+}
 
 
 class PipeSource(msgspec.Struct, frozen=True, kw_only=True):
-    """A `[pipes.PREFIX]` section: where targets come from and what the site lets them be."""
+    """A `[pipes.PREFIX]` section: where targets come from, and what the site allows for them."""
 
     prefix: str
-    vacuum_pipe_url: str
+    vacuum_pipe_url: Annotated[str, Setting(patterns.PIPE_ADDRESS, required=True)]
     """Where the pipe is published: an address, or the path of a file."""
     target_share: float = 0.0
     """Weight of all its targets together, divided as the pipe says."""
-    allow_machine_models: frozenset[Model] = frozenset(Model) - {Model.PROCESS}
+    allow_machine_models: Annotated[
+        frozenset[Model], Setting(list_of(_MODEL, len(Model) + len(MODEL_ALIASES)))
+    ] = frozenset(Model) - {Model.PROCESS}
     """Models that the pipe's targets may have; `process` is allowed only if it is listed here."""
-    allow_images: tuple[str, ...] = ()
+    allow_images: Annotated[tuple[str, ...], Setting(list_of(line(1024), 256))] = ()
     """Patterns of images that the pipe may use, such as `docker://registry.example.org/*`; empty: all."""
     options: Mapping[str, object] = MappingProxyType({})
-    """Target options of the section, checked and converted: they stand above what the pipe says."""
+    """The section's target options, checked and converted. They override the pipe's values."""
     places: Mapping[str, Place] = MappingProxyType({})
-    """Option to where its value stands."""
+    """Where each option is set."""
     place: Place = Place("")
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything one factory was told, checked and complete."""
+    """All settings of a factory, checked and complete.
+
+    A field that holds a struct is the section with that name, or `[runtimes.NAME]` for a `RuntimeSettings`.
+    """
 
     space: SpaceSettings
     factory: FactorySettings
@@ -319,30 +399,32 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     accounting: AccountingSettings = AccountingSettings()
     vacquery: VacQuerySettings = VacQuerySettings()
     downtime: DowntimeSettings = DowntimeSettings()
-    state_directory: str
+    state_directory: Annotated[str, Setting(patterns.HOST_PATH, restart=True)]
     """Directory of the record, the machines and the control socket; default: `/var/lib/vacnet`. Drain the
     host before you change it: running machines are known only there."""
     targets: tuple[Target, ...] = ()
-    """Targets of `[targets.NAME]` that no pipe prefix owns."""
+    """The targets in `[targets.NAME]` that do not belong to a pipe."""
     pipes: tuple[PipeSource, ...] = ()
     target_overrides: Mapping[str, Mapping[str, object]] = MappingProxyType({})
-    """`[targets.PREFIX-SUFFIX]` of targets that come from pipes: they stand above all else."""
+    """`[targets.PREFIX-SUFFIX]` for targets from pipes. These options override all others."""
     defaults: Mapping[str, object] = MappingProxyType({})
-    """`[defaults]`: below what a pipe says, above the built-in."""
-    user_data_options: Mapping[str, str] = EMPTY
+    """`[defaults]`, which override only the built-in values."""
+    user_data_options: Annotated[
+        Mapping[str, str], Setting(USER_DATA_OPTIONS, prefix="user_data_option_")
+    ] = EMPTY
     """Text for `##user_data_option_NAME##` in the user_data of all targets."""
-    user_data_files: Mapping[str, str] = EMPTY
+    user_data_files: Annotated[Mapping[str, str], Setting(USER_DATA_FILES, prefix="user_data_file_")] = EMPTY
     """File whose contents replace `##user_data_option_NAME##`, in the user_data of all targets."""
     sources: tuple[str, ...] = ()
     """The files read, in the order of their precedence, lowest first."""
     files_directory: str = ""
-    """`files_directory` of a target is below it unless said: a folder of the target's name or prefix."""
+    """By default, a target's `files_directory` is the folder in here with the target's name or prefix."""
     runs_as_root: bool = False
     """True when the factory is root: then process machines need a `process_user`."""
     override_active: bool = False
     """True while `/run/vacnet/override.toml` is in force."""
     places: Mapping[str, Place] = MappingProxyType({})
-    """Dotted key to where its value stands; keys not here have their built-in value.
+    """Where each dotted key is set. Other keys have their built-in value.
 
     Keys are canonical: `user_data_options.XXX` also where Vac's `user_data_option_XXX` is written.
     """
@@ -356,52 +438,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         """Return an 8-byte digest of the settings that a site's factories should share (targets, pipes)."""
         common = {
             "targets": [(target.digest().hex(), target.target_share) for target in self.targets],
-            "pipes": [_set_fields(pipe, {"places", "place"}) for pipe in self.pipes],
+            "pipes": [changed_fields(pipe, {"places", "place"}) for pipe in self.pipes],
             "target_overrides": self.target_overrides,
             "defaults": self.defaults,
             "user_data_options": self.user_data_options,
         }
         return digest_of(b"vacnet-settings", common)
-
-
-def _set_fields(value: msgspec.Struct, ignored: set[str]) -> dict[str, object]:
-    """Return the fields that differ from their built-in value, except `ignored`.
-
-    So if a release adds an option, digests only change where it is used.
-    """
-    built_in = _built_in(type(value))
-    fields = {name: getattr(value, name) for name in built_in if name not in ignored}
-    return {name: value for name, value in fields.items() if value != built_in[name]}
-
-
-@functools.cache  # msgspec takes a millisecond, and a pipe may have hundreds of targets
-def _built_in(kind: type[msgspec.Struct]) -> Mapping[str, object]:
-    """Return the built-in values of a struct's fields."""
-    return {field.name: field.default for field in msgspec.structs.fields(kind)}
-
-
-def digest_of(kind: bytes, content: object) -> bytes:
-    """Return an 8-byte digest that is the same on all factories if the content is.
-
-    It is a BLAKE2b hash (RFC 7693) of JSON with sorted keys, so the order of a table does not matter. 64 bits
-    are enough to tell a few hundred definitions apart; the digest is not used for security.
-
-    Args:
-        kind: What is digested, at most 16 bytes. Equal contents of different kinds have different digests.
-        content: Structs, mappings, sequences, sets, strings and numbers.
-    """
-    encoded = msgspec.json.encode(_plain(content), order="sorted")
-    return hashlib.blake2b(encoded, digest_size=8, person=kind).digest()
-
-
-def _plain(value: object) -> object:
-    """Convert a value for JSON: keys of mappings become strings, and sets become sorted lists."""
-    if isinstance(value, msgspec.Struct):
-        return {name: _plain(getattr(value, name)) for name in value.__struct_fields__}
-    if isinstance(value, Mapping):
-        return {str(key): _plain(inner) for key, inner in value.items()}
-    if isinstance(value, frozenset | set):
-        return sorted((_plain(inner) for inner in value), key=str)
-    if isinstance(value, list | tuple):
-        return [_plain(inner) for inner in value]
-    return value

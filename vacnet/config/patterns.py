@@ -1,11 +1,15 @@
-"""Checks for names, paths, images, commands and web addresses."""
+"""Checks for names, paths, images, commands and addresses."""
 
 from __future__ import annotations
 
+import ipaddress
 import shlex
-from dataclasses import replace
+from functools import partial
 
-from vacnet.config.values import Check, RefusedError, as_text, line, pattern
+from msgspec.structs import replace
+
+from vacnet.config.text import ADDRESS_FORM, OFF, PORT_DEFAULT, format_address, parse_address, parse_ip
+from vacnet.config.values import HIDDEN, Check, RefusedError, as_text, line, or_empty, pattern
 
 NAME_MAX = 255
 """Maximum length of a file name in bytes on common file systems (POSIX NAME_MAX)."""
@@ -55,6 +59,7 @@ def _without_fragment(check: Check) -> Check:
 FILE_NAME = pattern("a valid file name (letters, digits and ._+=@,-)", _FILE_NAME, longest=NAME_MAX)
 _PATH_RULES = "(no //, /./, /../ or trailing /)"
 HOST_PATH = pattern(f"a valid absolute path {_PATH_RULES}", _HOST_PATH)
+OPTIONAL_PATH = or_empty(HOST_PATH)
 CONTROL_SOCKET = pattern(
     f"a valid absolute path of at most {SOCKET_PATH_MAX - len(UNFINISHED_SOCKET_SUFFIX)} bytes {_PATH_RULES}",
     _HOST_PATH,
@@ -127,8 +132,15 @@ def _command_line(value: object) -> str:
     return text
 
 
+def _without_arguments(command: str) -> str:
+    program, *arguments = shlex.split(command)
+    return f"{program} {HIDDEN}" if arguments else command
+
+
 COMMAND_LINE = Check(
-    "a command that begins with an absolute path and has balanced quotes", _command_line, secret=True
+    "a command that begins with an absolute path and has balanced quotes",
+    _command_line,
+    mask=_without_arguments,
 )
 REPOSITORY = pattern(
     "a CernVM-FS repository name in lower case, such as atlas.cern.ch",
@@ -152,6 +164,13 @@ FACTORY_NAME = pattern(
 SPACE_NAME = pattern(
     "a valid space name (letters, digits, . _ and -, beginning with a letter or digit)", _FREE_NAME
 )
+MACHINE_NAME = pattern(
+    "a valid pattern with {number}, such as {host}-{number:02d}{domain} (lower-case letters, digits, "
+    ". _ and -)",
+    r"(?=.*\{number)(?:[a-z0-9._-]|\{host\}|\{domain\}|\{number(?::0[1-6]d)?\})+",
+)
+TARGET_GROUP = pattern("a valid name (letters, digits and _ . / = -)", r"[A-Za-z0-9_./=-]{1,253}")
+FQAN = pattern("a VOMS FQAN such as /atlas/Role=pilot", r"/[A-Za-z0-9_./=-]{1,253}")
 
 _CLEAN_PATH = pattern("", rf"(?:/{_PART})+")
 
@@ -169,3 +188,41 @@ TMP_BIND = Check(
     _tmp_bind,
     form=_CLEAN_PATH.form,
 )
+
+# --- network addresses ------------------------------------------------------------------------------
+
+VACQUERY_PORT = 995
+"""UDP port to which Vac 3 sends its queries."""
+
+
+def _address(value: object, *, only_ip: bool = False) -> str:
+    """Normalise an address, and add the default port if it has none."""
+    found = parse_address(value) if isinstance(value, str) else None
+    if found is None or (only_ip and parse_ip(found[0]) is None):
+        raise RefusedError
+    return format_address(*found)
+
+
+def _listen_address(port: int) -> Check:
+    """Check for an address to listen on; `port` is only used for the example in messages."""
+    return Check(
+        f'an IP address of this host with a port (1 to 65535), such as "0.0.0.0:{port}" or "[::]:{port}"',
+        partial(_address, only_ip=True),
+    )
+
+
+ADDRESS = Check(ADDRESS_FORM, _address)
+LISTEN_ADDRESS = _listen_address(PORT_DEFAULT)
+VACQUERY_ADDRESS = _listen_address(VACQUERY_PORT)
+ADDRESS_OR_OFF = Check(f'{ADDRESS_FORM}, or "{OFF}"', lambda value: OFF if value == OFF else _address(value))
+
+
+def _network(value: object) -> str:
+    """Normalise a network, with the host bits set to zero."""
+    try:
+        return str(ipaddress.ip_network(str(value) if isinstance(value, str) else "", strict=False))
+    except ValueError:
+        raise RefusedError from None
+
+
+NETWORK = Check("an IP address or network, such as 192.0.2.1 or 2001:db8::/64", _network)

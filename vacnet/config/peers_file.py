@@ -19,10 +19,11 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from vacnet.config.model import FileProblem, Place, Problem
+from vacnet.config.model import EditError, FileProblem, Place
 from vacnet.config.reader import show_value, unknown_name
 from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
 from vacnet.config.toml import SourceFile, read_toml
+from vacnet.problems import Problem
 
 if TYPE_CHECKING:
     from tomlkit import TOMLDocument
@@ -46,15 +47,14 @@ class Peer(msgspec.Struct, frozen=True):
         return format_address(self.host, self.port)
 
 
-def read_peers(file: SourceFile) -> tuple[tuple[Peer, ...], tuple[Problem, ...]]:
+def read_peers(file: SourceFile) -> tuple[tuple[Peer, ...], tuple[FileProblem, ...]]:
     """Return the peers in a file without duplicates, and the problems in other lines."""
     read = read_toml(file)
     if isinstance(read, FileProblem):
         return (), (read,)
     problems = [
-        msgspec.structs.replace(
-            unknown_name(Place(file.name, read.lines[(key,)]), key, "key in the peers file", ["peers"]),
-            fatal=False,
+        unknown_name(
+            Place(file.name, read.lines[(key,)]), key, "key in the peers file", ["peers"], fatal=False
         )
         for key in read.table
         if key != "peers"
@@ -62,26 +62,27 @@ def read_peers(file: SourceFile) -> tuple[tuple[Peer, ...], tuple[Problem, ...]]
     entries = read.table.get("peers", [])
     place = Place(file.name, read.lines.get(("peers",), 0))
     if not isinstance(entries, list):
-        words = f"{show_value(entries)} is not a list; write peers = [ ... ]"
-        return (), (*problems, Problem(place, "peers", words))
+        return (), (*problems, FileProblem.at(place, "peers", _not_a_list(show_value(entries))))
     peers: dict[tuple[str, int], Peer] = {}
     for number, entry in enumerate(entries[:PEERS_MAX]):
         if address := _address(entry):
             peers.setdefault(address, Peer(str(entry), *address))
         else:
-            words = (
-                f"{show_value(entry)} is not {ADDRESS_FORM}; correct or remove it (the other peers are "
-                "unaffected)"
+            text = f"{show_value(entry)} is not {ADDRESS_FORM}"
+            problem = Problem(
+                "peers.invalid_address", text, "correct or remove it (the other peers are unaffected)"
             )
             line = Place(file.name, read.lines["peers", number])
-            problems.append(Problem(line, f"peers[{number}]", words, fatal=False))
+            problems.append(FileProblem.at(line, f"peers[{number}]", problem, fatal=False))
     if len(entries) > PEERS_MAX:
-        words = (
-            f"the list has {len(entries)} peers, but only the first {PEERS_MAX} are used; a few peers are "
-            "enough, because factories find the others automatically"
-        )
-        problems.append(Problem(place, "peers", words, fatal=False))
+        text = f"the list has {len(entries)} peers, but only the first {PEERS_MAX} are used"
+        remedy = "a few peers are enough, because factories find the others automatically"
+        problems.append(FileProblem("peers.too_many", text, remedy, place=place, key="peers", fatal=False))
     return tuple(peers.values()), tuple(problems)
+
+
+def _not_a_list(shown: str) -> Problem:
+    return Problem("peers.not_a_list", f"{shown} is not a list", "write peers = [ ... ]")
 
 
 def _address(entry: object) -> tuple[str, int] | None:
@@ -92,7 +93,8 @@ def add_peer(text: str, peer: str) -> str:
     """Add a peer to the file's text, on a new line, unless it is already listed.
 
     Raises:
-        ValueError: the peer is not a valid address, or the text is not valid TOML.
+        EditError: the peer is not a valid address.
+        ValueError: the text is not valid TOML.
     """
     import tomlkit  # imported late to save memory: factories only read the file
     from tomlkit.items import Array
@@ -102,7 +104,7 @@ def add_peer(text: str, peer: str) -> str:
         document["peers"] = tomlkit.array().multiline(multiline=True)
     array = document["peers"]
     if not isinstance(array, Array):
-        raise ValueError(f"peers = {show_value(array)} is not a list; write peers = [ ... ]")  # noqa: TRY004 - a file's fault
+        raise EditError(_not_a_list(f"peers = {show_value(array)}"))
     if any(_address(entry) == address for entry in array):
         return text
     written = array.as_string()
@@ -118,7 +120,8 @@ def remove_peer(text: str, peer: str) -> str:
     """Remove a peer from the file's text, even if its address is written in another way.
 
     Raises:
-        ValueError: the peer is not a valid address, or the text is not valid TOML.
+        EditError: the peer is not a valid address.
+        ValueError: the text is not valid TOML.
     """
     import tomlkit
     from tomlkit.items import Array
@@ -138,5 +141,5 @@ def _parse(text: str, peer: str) -> tuple[tuple[str, int], TOMLDocument]:
 
     address = parse_address(peer)
     if address is None:
-        raise ValueError(f"{show_value(peer)} is not {ADDRESS_FORM}")
+        raise EditError("peers.invalid_address", f"{show_value(peer)} is not {ADDRESS_FORM}")
     return address, tomlkit.parse(text)

@@ -22,12 +22,13 @@ from fnmatch import fnmatchcase
 import msgspec
 
 from vacnet.config.layers import Layer, base_layers, build_target, layer_at, stack
-from vacnet.config.model import Model, PipeSource, Place, Problem, Settings, Target
-from vacnet.config.options import OPTIONS, PIPE_CHECKS
+from vacnet.config.model import FileProblem, Model, PipeSource, Place, Settings, Target
+from vacnet.config.options import ENTRY_PREFIXES, OPTIONS, PIPE_CHECKS
 from vacnet.config.patterns import TARGET_NAME
-from vacnet.config.reader import FLAT_PREFIXES, Section, canonical, read_section, show_value, unknown_name
+from vacnet.config.reader import UNKNOWN_KEY, ParsedTable, canonical, read_section, show_value, unknown_name
 from vacnet.config.text import WHITESPACE, decode_text, explain_decode_error, strip_whitespace
 from vacnet.config.values import RefusedError, as_text, integer
+from vacnet.problems import Problem
 
 CACHE_SECONDS_DEFAULT = 3600
 """Vac's default, which all real pipes use."""
@@ -54,27 +55,30 @@ class ParsedPipe(msgspec.Struct, frozen=True, kw_only=True):
     """The content of a pipe."""
 
     targets: tuple[Target, ...] = ()
-    quarantined: tuple[Problem, ...] = ()
+    quarantined: tuple[FileProblem, ...] = ()
     """Why entries were left out or keys ignored. Each `key` begins with a target's name."""
     left_out: tuple[str, ...] = ()
     """The names of targets that were left out."""
     cache_seconds: int = CACHE_SECONDS_DEFAULT
+    error: Problem | None = None
+    """Why the document is not a pipe."""
     problem: str = ""
-    """Why the document is not a pipe; empty if it is one."""
+    """Deprecated: `error` as text."""
 
 
-def read_pipe(source: PipeSource, data: bytes, settings: Settings) -> ParsedPipe:
+def read_pipe(source: PipeSource, data: bytes, settings: Settings, *, shown_prefix: str = "") -> ParsedPipe:
     """Read a pipe's document.
 
     Args:
         source: The pipe's section in the settings.
         data: The document.
         settings: The factory's settings, with overrides and defaults for targets.
+        shown_prefix: What remedies call the pipe's prefix, if they are not meant for a particular site.
     """
-    document = read_document(data, settings.fetch.pipe_bytes_max)
-    if isinstance(document, str):
-        return ParsedPipe(problem=f"{show_value(source.vacuum_pipe_url)} {document}")
-    return _PipeReader(source, settings, document).read()
+    document = read_document(data, settings.fetch.pipe_bytes_max, show_value(source.vacuum_pipe_url))
+    if isinstance(document, Problem):
+        return ParsedPipe(error=document, problem=str(document))
+    return _PipeReader(source, settings, document, shown_prefix or source.prefix).read()
 
 
 # --- the document -----------------------------------------------------------------------------------
@@ -84,26 +88,28 @@ _KEPT = re.compile(rf'"(?:[^"\\]+|\\.)*"?|[^"{WHITESPACE}]+', re.DOTALL)
 _BYTE = re.compile(r" \(byte (\d+)\)")
 
 
-def read_document(data: bytes, bytes_max: int) -> dict[str, object] | str:
-    """Parse a document, or explain why it is not a pipe. The message continues after its address."""
+def read_document(data: bytes, bytes_max: int, name: str) -> dict[str, object] | Problem:
+    """Parse a document, or explain why it is not a pipe. The message begins with `name`."""
     if len(data) > bytes_max:
-        return f"is larger than {bytes_max} bytes; check the address, or raise pipe_bytes_max in [fetch]"
-    text = "".join(_KEPT.findall(decode_text(data, "replace")))
-    if not text:
-        return "is empty; check the address, or have the pipe corrected"
-    if text.lstrip()[:1] == "<":
-        return "is a web page (perhaps a login or error page), not a pipe; check the address"
+        remedy = "check the address, or raise pipe_bytes_max in [fetch]"
+        return Problem("pipe.too_large", f"{name} is larger than {bytes_max} bytes", remedy)
+    remedy = "check the address, or have the pipe corrected"
+    json = "".join(_KEPT.findall(decode_text(data, "replace")))
+    if not json:
+        return Problem("pipe.empty", f"{name} is empty", remedy)
+    if json.lstrip()[:1] == "<":
+        text = f"{name} is a web page (perhaps a login or error page), not a pipe"
+        return Problem("pipe.web_page", text, "check the address")
     try:
         decode_text(data)
-        document = msgspec.json.decode(text)
+        document = msgspec.json.decode(json)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-        reason = _explain_json_error(text, error)
-        return f"is not valid JSON ({reason}); check the address, or have the pipe corrected"
-    if not isinstance(document, dict) or not isinstance(document.get("machinetypes"), list):
-        return (
-            'is JSON but not a pipe, because it has no "machinetypes" list; check the address, or have the '
-            "pipe corrected"
+        return Problem(
+            "pipe.not_json", f"{name} is not valid JSON ({_explain_json_error(json, error)})", remedy
         )
+    if not isinstance(document, dict) or not isinstance(document.get("machinetypes"), list):
+        text = f'{name} is JSON but not a pipe, because it has no "machinetypes" list'
+        return Problem("pipe.no_machinetypes", text, remedy)
     return document
 
 
@@ -111,13 +117,13 @@ def _explain_json_error(text: str, error: Exception) -> str:
     """Explain a syntax error, with its line and the character there, which may be invisible."""
     if isinstance(error, UnicodeDecodeError):
         return f"line {explain_decode_error(error)[0]} is not UTF-8 text"
-    words = str(error)[:120]
-    found = _BYTE.search(words)
+    reason = str(error)[:120]
+    found = _BYTE.search(reason)
     if not found:
-        return words
+        return reason
     before = text.encode(errors="replace")[: int(found[1])].decode(errors="ignore")
     at = text[len(before) : len(before) + 1]
-    return f"{_BYTE.sub('', words)} at {at!a} in line {before.count(chr(10)) + 1}"
+    return f"{_BYTE.sub('', reason)} at {at!a} in line {before.count(chr(10)) + 1}"
 
 
 # --- the entries ------------------------------------------------------------------------------------
@@ -126,16 +132,18 @@ def _explain_json_error(text: str, error: Exception) -> str:
 class _PipeReader:
     """Reads the entries of one document, and collects problems."""
 
-    def __init__(self, source: PipeSource, settings: Settings, document: Mapping[str, object]) -> None:
+    def __init__(
+        self, source: PipeSource, settings: Settings, document: Mapping[str, object], shown_prefix: str
+    ) -> None:
+        self.shown_prefix = shown_prefix
         self.source = source
         self.settings = settings
         self.document = document
         self.place = Place(source.vacuum_pipe_url)
-        self.problems: list[Problem] = []
+        self.problems: list[FileProblem] = []
         self.left_out: list[str] = []
 
     def read(self) -> ParsedPipe:
-        """Read the whole document."""
         cache_seconds = self.cache_seconds()
         entries = dict(self.entries())
         total = sum(_share(section) for section in entries.values())
@@ -154,13 +162,12 @@ class _PipeReader:
         try:
             return max(CACHE_SECONDS_MIN, int(str(CACHE_SECONDS(value, lenient=True))))
         except RefusedError:
-            wrong = f"{show_value(value)} is not {CACHE_SECONDS.expected}"
-            self.add_problem(
-                "cache_seconds", f"{wrong}; using the default of {CACHE_SECONDS_DEFAULT} seconds"
-            )
+            text = f"{show_value(value)} is not {CACHE_SECONDS.expected}"
+            effect = f"using the default of {CACHE_SECONDS_DEFAULT} seconds"
+            self.add_problem("cache_seconds", Problem("value.invalid", text, effect))
             return CACHE_SECONDS_DEFAULT
 
-    def entries(self) -> Iterator[tuple[str, Section]]:
+    def entries(self) -> Iterator[tuple[str, ParsedTable]]:
         """Yield the target name and converted values of each entry with a valid, unique suffix."""
         entries = self.document["machinetypes"]
         assert isinstance(entries, list)  # noqa: S101 - checked by `read_document`
@@ -172,56 +179,58 @@ class _PipeReader:
             ending = text.lower() if isinstance(text, str) else ""
             name = f"{self.source.prefix}-{ending}"
             if suffix is None:
-                lacks = "has no suffix" if isinstance(entry, dict) else "is not an object with a suffix"
-                self.add_problem(f"machinetypes[{number}].suffix", f"the entry {lacks}; {ENTRY_LEFT_OUT}")
-                continue
-            if not TARGET_NAME.accepts(ending):
-                wrong = f"is not {TARGET_NAME.expected}; {ENTRY_LEFT_OUT}"
+                wrong = "has no suffix" if isinstance(entry, dict) else "is not an object with a suffix"
+                problem = Problem("suffix.missing", f"the entry {wrong}", ENTRY_LEFT_OUT)
+            elif not TARGET_NAME.accepts(ending):
+                text = f"{show_value(suffix)} is not {TARGET_NAME.expected}"
+                problem = Problem("suffix.invalid", text, ENTRY_LEFT_OUT)
             elif not TARGET_NAME.accepts(name):
-                wrong = (
-                    "makes the target's name longer than 63 characters; shorten the suffix, or the site's "
-                    "prefix for this pipe ([pipes.PREFIX])"
-                )
+                text = f"{show_value(suffix)} makes the target's name longer than 63 characters"
+                remedy = "shorten the suffix, or the site's prefix for this pipe ([pipes.PREFIX])"
+                problem = Problem("suffix.too_long", text, remedy)
             elif name in names:
-                wrong = (
-                    "is already used by an earlier entry (suffixes are not case-sensitive); "
-                    "this entry is ignored"
+                text = (
+                    f"{show_value(suffix)} is already used by an earlier entry (suffixes are not "
+                    "case-sensitive)"
                 )
+                problem = Problem("suffix.duplicate", text, "this entry is ignored")
             else:
                 names.add(name)
                 yield name, read_section(values, PIPE_CHECKS, lenient=True)
                 continue
-            self.add_problem(f"machinetypes[{number}].suffix", f"{show_value(suffix)} {wrong}")
+            self.add_problem(f"machinetypes[{number}].suffix", problem)
         if len(entries) > ENTRIES_MAX:
-            words = (
-                f"the list has {len(entries)} entries, but only the first {ENTRIES_MAX} are used; put the "
-                "rest in a second pipe"
+            text = f"the list has {len(entries)} entries, but only the first {ENTRIES_MAX} are used"
+            self.add_problem(
+                "machinetypes", Problem("pipe.too_many_entries", text, "put the rest in a second pipe")
             )
-            self.add_problem("machinetypes", words)
 
-    def target(self, name: str, section: Section, total: float) -> Target | None:
+    def target(self, name: str, section: ParsedTable, total: float) -> Target | None:
         """Build the target of an entry; None if it has to be left out."""
         began = len(self.problems)
         if self.add_faults(name, section):
             self.left_out.append(name)
             return None
         values, places = stack(self.layers(name, section, total))
-        if fqan := values.get("accounting_fqan"):
-            values.setdefault("group", fqan)
         target, contradictions = build_target(
             name, values, places, self.place, may_run_processes=self.settings.may_run_processes
         )
         problem = contradictions[0].problem if contradictions else self.not_allowed(target)
         if problem:
             self.left_out.append(name)
-            where = f"; a site can override the pipe's values in [targets.{name}]" if contradictions else ""
-            words = f"{problem.message}. Until then, the target is left out{where}"
-            self.add_problem(problem.key, words, problem.place)
-            self.problems.insert(began, self.problems.pop())  # before less important problems of this target
+            remedy = f"{problem.remedy}. Until then, the target is left out"
+            if contradictions:
+                override = self.shown_prefix + name.removeprefix(self.source.prefix)
+                remedy += f"; a site can override the pipe's values in [targets.{override}]"
+            # It goes before the less important problems of this target.
+            first = FileProblem(
+                problem.code, problem.text, remedy, place=problem.place, key=problem.key, fatal=False
+            )
+            self.problems.insert(began, first)
             return None
         return target
 
-    def layers(self, name: str, section: Section, total: float) -> list[Layer]:
+    def layers(self, name: str, section: ParsedTable, total: float) -> list[Layer]:
         """Return the layers of a target's definition, from lowest to highest precedence."""
         share = self.source.target_share * _share(section) / total if total else 0.0
         override = self.settings.target_overrides.get(name, {})
@@ -233,7 +242,7 @@ class _PipeReader:
             layer_at(self.settings.places, f"targets.{name}", override),
         ]
 
-    def own_layer(self, section: Section) -> Layer:
+    def own_layer(self, section: ParsedTable) -> Layer:
         """Return the layer of the entry itself. As in Vac, it cannot get more disk than the host provides."""
         values = dict(section.values)
         asked, given = values.get(_DISK), self.settings.factory.disk_gb_per_processor
@@ -242,67 +251,67 @@ class _PipeReader:
         written = (name for name in section.written if name.partition(".")[0] in values)
         return Layer(values, dict.fromkeys(written, self.place))
 
-    def not_allowed(self, target: Target) -> Problem | None:
+    def not_allowed(self, target: Target) -> FileProblem | None:
         """Explain why the site does not allow a target's model or image; None if it does."""
         section, model, image = f"[pipes.{self.source.prefix}]", target.machine_model, target.root_image
         if model not in self.source.allow_machine_models:
             models = show_value(sorted({*self.source.allow_machine_models, model}))
-            words = f"is not allowed; to allow it, set allow_machine_models = {models} in {section}"
-            return Problem(self.place, f"{target.name}.machine_model", f"{show_value(model)} {words}")
+            remedy = f"to allow it, set allow_machine_models = {models} in {section}"
+            text, key = f"{show_value(model)} is not allowed", f"{target.name}.machine_model"
+            return FileProblem("pipe.model_not_allowed", text, remedy, place=self.place, key=key)
         patterns = self.source.allow_images
         spellings = (image, image.removeprefix("docker://"))
         is_allowed = any(fnmatchcase(spelling, pattern) for spelling in spellings for pattern in patterns)
         if model is not Model.PROCESS and patterns and not is_allowed:
-            words = f"is not allowed; add it to allow_images in {section} to allow it"
-            return Problem(self.place, f"{target.name}.root_image", f"{show_value(image)} {words}")
+            remedy = f"add it to allow_images in {section} to allow it"
+            text, key = f"{show_value(image)} is not allowed", f"{target.name}.root_image"
+            return FileProblem("pipe.image_not_allowed", text, remedy, place=self.place, key=key)
         return None
 
-    def add_faults(self, name: str, section: Section) -> bool:
+    def add_faults(self, name: str, section: ParsedTable) -> bool:
         """Report an entry's errors, beginning with vital ones; return whether it has to be left out."""
-        vital = [fault for fault in section.faults if fault.words and OPTIONS[canonical(fault.key)[0]].vital]
+        invalid = (fault for fault in section.faults if fault.code != UNKNOWN_KEY)
+        vital = [fault for fault in invalid if OPTIONS[canonical(fault.key)[0]].vital]
         for fault in sorted(section.faults, key=lambda fault: fault not in vital)[:FAULTS_MAX]:
             key = f"{name}.{fault.key}"
-            if fault.words:
-                self.add_problem(key, f"{fault.words}; {ENTRY_LEFT_OUT if fault in vital else VALUE_IGNORED}")
+            if fault.code != UNKNOWN_KEY:
+                problem = Problem(fault.code, fault.text, ENTRY_LEFT_OUT if fault in vital else VALUE_IGNORED)
             elif fault.key in OPTIONS:
-                self.add_problem(key, f"only the site can set this; {OPTION_IGNORED}")
+                problem = Problem("key.site_only", "only the site can set this", OPTION_IGNORED)
             else:
-                unknown = unknown_name(self.place, key, "option", PIPE_CHECKS, OPTION_IGNORED)
-                self.add_problem(key, unknown.message)
+                problem = unknown_name(self.place, key, "option", PIPE_CHECKS, OPTION_IGNORED)
+            self.add_problem(key, problem)
         return bool(vital)
 
-    def add_problem(self, key: str, message: str, place: Place | None = None) -> None:
+    def add_problem(self, key: str, problem: Problem, place: Place | None = None) -> None:
         """Report a problem that does not affect the rest of the pipe. By default, its place is the pipe."""
-        self.problems.append(Problem(place or self.place, key, message, fatal=False))
+        self.problems.append(FileProblem.at(place or self.place, key, problem, fatal=False))
 
-    def check_overrides(self, names: Mapping[str, Section]) -> None:
+    def check_overrides(self, names: Mapping[str, ParsedTable]) -> None:
         """Report each ``[targets.PREFIX-SUFFIX]`` section whose suffix is not in this pipe."""
         for name in self.settings.target_overrides:
             if name.startswith(self.source.prefix + "-") and name not in names:
                 place = self.settings.places.get(f"targets.{name}", Place(self.source.place.file))
                 url = show_value(self.source.vacuum_pipe_url)
                 suffix = name.removeprefix(f"{self.source.prefix}-")
-                words = (
-                    f"the pipe {url} has no target with the suffix {suffix}; correct the name or remove the "
-                    "section"
-                )
-                self.problems.append(Problem(place, f"targets.{name}", words, fatal=False))
+                text = f"the pipe {url} has no target with the suffix {suffix}"
+                problem = Problem("suffix.not_in_pipe", text, "correct the name or remove the section")
+                self.add_problem(f"targets.{name}", problem, place)
 
 
-_FLAT_PREFIX_OF = {table: prefix for prefix, table in FLAT_PREFIXES.items()}
-_MAY_BE_EMPTY = _FLAT_PREFIX_OF["user_data_options"]
+_MAY_BE_EMPTY = ENTRY_PREFIXES["user_data_options"]
 
 
 def _flat_values(entry: Mapping[str, object]) -> Iterator[tuple[str, object]]:
     """Convert an entry to Vac's spelling: lower case, no empty values, and a key for each item of a table."""
     for written, value in entry.items():
         key = strip_whitespace(written).lower()
-        if key in _FLAT_PREFIX_OF and isinstance(value, Mapping):
-            yield from _flat_values({f"{_FLAT_PREFIX_OF[key]}{name}": inner for name, inner in value.items()})
+        if key in ENTRY_PREFIXES and isinstance(value, Mapping):
+            yield from _flat_values({f"{ENTRY_PREFIXES[key]}{name}": inner for name, inner in value.items()})
         elif value is not None and (key.startswith(_MAY_BE_EMPTY) or as_text(value) != ""):
             yield key, value
 
 
-def _share(section: Section) -> float:
+def _share(section: ParsedTable) -> float:
     share = section.values.get("target_share", 0.0)
     return share if isinstance(share, float) else 0.0

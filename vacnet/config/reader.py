@@ -1,4 +1,4 @@
-"""Validates tables: returns the converted values and a message for every error.
+"""Validates tables: returns the converted values and a problem for every error.
 
 A message says in one line what is wrong, what was expected and what to do. All errors are reported, not only
 the first. Vac's spellings (aliases, and keys such as ``user_data_option_XXX``) are converted to canonical
@@ -15,11 +15,20 @@ from types import MappingProxyType
 
 import msgspec
 
-from vacnet.config.model import Place, Problem
-from vacnet.config.options import SECTIONS, SITE_CHECKS
+from vacnet.config.model import FileProblem, Place
+from vacnet.config.options import (
+    ALIASES,
+    ENTRY_PREFIXES,
+    HOST_SETTINGS,
+    OPTIONS,
+    PIPE_SETTINGS,
+    SECTIONS,
+    SITE_CHECKS,
+)
 from vacnet.config.patterns import TARGET_NAME
-from vacnet.config.toml import NAMES_IN_VAC, Merged, Path
-from vacnet.config.values import NAME, OR_EMPTY, VALUE_OF, Check, RefusedError, RefusedPartError
+from vacnet.config.toml import Merged, Path
+from vacnet.config.values import HIDDEN as HIDDEN  # noqa: PLC0414 - re-exported
+from vacnet.config.values import Check, RefusedError, RefusedPartError
 
 Values = dict[str, object]
 
@@ -31,11 +40,10 @@ PROBLEMS_MAX = 1000
 NAMES_MAX = 20
 """If there are more valid names than this, messages do not list them."""
 
-CORRECT_IT = "correct the value, or remove the setting to use the default"
+CORRECT_OR_REMOVE = "correct the value, or remove the setting to use the default"
 CORRECT_VALUE = "correct the value"
 CORRECT_NAME = "correct the name, or remove it"
 
-HIDDEN = "(not shown)"
 SECRET_FORMS = (
     re.compile(r"\beyJ[\w-]+\.[\w-]+\.[\w-]*"),
     re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*-----|\Z)", re.DOTALL),
@@ -80,9 +88,27 @@ def show_value(value: object) -> str:
     return text if len(text) <= SHOWN_MAX else text[: SHOWN_MAX - 1] + "…"
 
 
+def _names_in_vac() -> Iterator[tuple[str, str]]:
+    for full_key, setting in (*HOST_SETTINGS.items(), *OPTIONS.items()):
+        section, _, key = full_key.rpartition(".")
+        yield from ((old, f"{key} in [{section}]" if section else key) for old in setting.vac if old != key)
+
+
+NAMES_IN_VAC = dict(_names_in_vac()) | {
+    "settings": "[space] and [factory]",
+    "machinetype": "[targets.NAME]",
+    "vmtype": "[targets.NAME]",
+    "vacuum_pipe": "[pipes.PREFIX]",
+    "factories": "the peers file",
+    "mb_per_processor": 'memory_per_processor = "2 GiB"',
+    "hs06_per_processor": "benchmark = { HS06 = 10.0 } in [factory]",
+}
+"""Names in Vac 3, and what to use instead."""
+
+
 def unknown_name(
-    place: Place, key: str, what: str, known: Iterable[str], remedy: str = CORRECT_NAME
-) -> Problem:
+    place: Place, key: str, what: str, known: Iterable[str], effect: str = "", *, fatal: bool = True
+) -> FileProblem:
     """Report an unknown name, and suggest the name that was probably meant.
 
     Args:
@@ -90,64 +116,56 @@ def unknown_name(
         key: Its dotted key, which ends with the name.
         what: What the name should have been, such as ``key in [factory]``.
         known: All valid names.
-        remedy: What to do about it.
+        effect: What happens to the value. If empty, the message asks for the name to be corrected.
+        fatal: As in `FileProblem`.
     """
     name, names = key.rpartition(".")[2], sorted(known)
     near = difflib.get_close_matches(name, names, n=1, cutoff=0.6)
+    ending = effect or CORRECT_NAME
     if name in NAMES_IN_VAC:
         hint = f"use {NAMES_IN_VAC[name]} instead of Vac's `{name}`"
-        if remedy == CORRECT_NAME:
-            return Problem(place, key, f"unknown {what}; {hint}")
-        hint += ";"
+        remedy = f"{hint}; {effect}" if effect else hint
     elif near:
-        hint = f"did you mean `{near[0]}`?"
+        remedy = f"did you mean `{near[0]}`? {ending[0].upper()}{ending[1:]}"
+    elif len(names) <= NAMES_MAX:
+        remedy = f"expected {', '.join(f'`{name}`' for name in names)}; {ending}"
     else:
-        hint = f"expected {', '.join(f'`{name}`' for name in names)};" if len(names) <= NAMES_MAX else ""
-    remedy = remedy[0].upper() + remedy[1:] if hint.endswith("?") else remedy
-    return Problem(place, key, " ".join(filter(None, (f"unknown {what};", hint, remedy))))
+        remedy = ending
+    return FileProblem(UNKNOWN_KEY, f"unknown {what}", remedy, place=place, key=key, fatal=fatal)
 
 
 # --- one table --------------------------------------------------------------------------------------
 
-ALIASES: Mapping[str, str] = MappingProxyType({"machinegroup": "group"})
+MERGED_TABLES = frozenset(ENTRY_PREFIXES)
 
-FLAT_PREFIXES: Mapping[str, str] = MappingProxyType(
-    {
-        "user_data_option_": "user_data_options",
-        "user_data_file_": "user_data_files",
-        "machinefeatures_option_": "machinefeatures_options",
-    }
-)
-"""Vac sets each entry of these tables with a key of its own, which begins with this prefix."""
-
-MERGED_TABLES = frozenset(FLAT_PREFIXES.values())
-"""Tables with free names. If several layers set one, their entries are merged; other values are replaced."""
+UNKNOWN_KEY = "key.unknown"
+INVALID_NAME = "name.invalid"
+_PARTS = {"name": "the name ", "value": "the value of ", "item": ""}
 
 
-class Fault(msgspec.Struct, frozen=True):
-    """An error in one key."""
+class KeyFault(msgspec.Struct, frozen=True):
+    """An error in one key. The caller adds the place and the remedy, which depend on the kind of file."""
 
     key: str
     """The key as written."""
-    words: str
-    """``VALUE is not EXPECTED``, or empty for an unknown key."""
-    is_name: bool = False
-    """The name of an entry is wrong, not its value."""
+    code: str
+    text: str = ""
+    """``VALUE is not EXPECTED``; empty for an unknown key."""
 
 
-class Section(msgspec.Struct, frozen=True):
+class ParsedTable(msgspec.Struct, frozen=True):
     """The result of reading one table."""
 
     values: Values
     """Converted values by canonical name."""
     written: Mapping[str, str]
     """The key as written, by canonical name (``user_data_options.XXX`` for an entry)."""
-    faults: tuple[Fault, ...]
+    faults: tuple[KeyFault, ...]
 
 
 def read_section(
     table: Mapping[str, object], checks: Mapping[str, Check], *, lenient: bool = False
-) -> Section:
+) -> ParsedTable:
     """Convert the values of a table, and find all errors in it.
 
     Args:
@@ -157,12 +175,12 @@ def read_section(
     """
     values: Values = {}
     written: dict[str, str] = {}
-    faults: list[Fault] = []
+    faults: list[KeyFault] = []
     for key, value in table.items():
         name, given = canonical(key, value)
         check = checks.get(name)
         if check is None:
-            faults.append(Fault(key, ""))
+            faults.append(KeyFault(key, UNKNOWN_KEY))
             continue
         try:
             converted = check(given, lenient=lenient)
@@ -173,27 +191,27 @@ def read_section(
         written[name] = key
         if name in MERGED_TABLES and isinstance(given, Mapping):
             written |= {f"{name}.{entry}": f"{key}.{entry}" if key == name else key for entry in given}
-    return Section(values, written, tuple(faults))
+    return ParsedTable(values, written, tuple(faults))
 
 
-def _fault(key: str, value: object, check: Check, refused: RefusedError, *, is_entry: bool) -> Fault:
+def _fault(key: str, value: object, check: Check, refused: RefusedError, *, is_entry: bool) -> KeyFault:
     """Describe why a value was refused. With `is_entry`, the key sets a single entry of a table."""
-    if isinstance(refused, RefusedPartError) and not (is_entry and refused.what == VALUE_OF):
-        words = f"{refused.what}{show_value(refused.part)} is not {refused.expected}"
-        return Fault(key, words, is_name=refused.what == NAME)
-    shown = "the value (not shown here)" if check.secret else show_value(value)
+    if isinstance(refused, RefusedPartError) and not (is_entry and refused.part == "value"):
+        text = f"{_PARTS[refused.part]}{show_value(refused.shown)} is not {refused.expected}"
+        return KeyFault(key, INVALID_NAME if refused.part == "name" else "value.invalid", text)
+    shown = "the value (not shown here)" if check.mask else show_value(value)
     if type(value) is int and check.accepts(str(value)):
-        return Fault(key, f"{shown} needs quotes")
+        return KeyFault(key, "value.needs_quotes", f"{shown} needs quotes")
     meant = check.from_pipe(value)
     if isinstance(value, str) and isinstance(meant, int | float) and check.accepts(meant):
-        return Fault(key, f"{shown} must not have quotes")
-    expected = check.entry if is_entry else check.expected.removesuffix(OR_EMPTY)
-    return Fault(key, f"{shown} is not {expected}{refused.why}")
+        return KeyFault(key, "value.has_quotes", f"{shown} must not have quotes")
+    expected = (check.entry if is_entry and check.entry else check).expected
+    return KeyFault(key, "value.invalid", f"{shown} is not {expected}{refused.why}")
 
 
 def canonical(key: str, value: object = None) -> tuple[str, object]:
     """Convert Vac's spelling of a key, and its value, to the canonical form."""
-    for prefix, name in FLAT_PREFIXES.items():
+    for name, prefix in ENTRY_PREFIXES.items():
         if key.startswith(prefix) and key != name:
             return name, {key.removeprefix(prefix): value}
     return ALIASES.get(key, key), value
@@ -208,11 +226,6 @@ def merge_value(name: str, below: object, above: object) -> object:
 
 # --- all files --------------------------------------------------------------------------------------
 
-WITHOUT_DEFAULT: Mapping[Path, tuple[str, ...]] = MappingProxyType(
-    {("space",): ("name",), ("pipes",): ("vacuum_pipe_url",), ("targets",): ("root_image", "user_data")}
-)
-"""Keys that are usually required in a section, by its table. Messages do not suggest removing them."""
-
 
 class Reader(msgspec.Struct):
     """Reads sections from the merged files, and collects problems and places."""
@@ -220,7 +233,7 @@ class Reader(msgspec.Struct):
     merged: Merged
     main_file: str
     """The file named in messages about missing keys."""
-    problems: list[Problem] = msgspec.field(default_factory=list)
+    problems: list[FileProblem] = msgspec.field(default_factory=list)
     places: dict[str, Place] = msgspec.field(default_factory=dict)
 
     def place(self, path: Path) -> Place:
@@ -236,7 +249,7 @@ class Reader(msgspec.Struct):
         if isinstance(value, dict):
             return value
         remedy = f"write a [{dotted(path)}] section instead, or remove this setting"
-        self.add_problem(path, f"{show_value(value)} is not a table; {remedy}")
+        self.add_problem(path, "section.not_a_table", f"{show_value(value)} is not a table", remedy)
         return {}
 
     def section(self, path: Path, checks: Mapping[str, Check], tables: Sequence[str] = ()) -> Values:
@@ -249,42 +262,50 @@ class Reader(msgspec.Struct):
             self.places[dotted((*path, name))] = self.place((*path, *key.split(".")))
         return read.values
 
-    def _problem(self, path: Path, fault: Fault, known: Sequence[str]) -> Problem:
-        """Turn a fault in the table at a path into a message with a remedy."""
+    def _problem(self, path: Path, fault: KeyFault, known: Sequence[str]) -> FileProblem:
+        """Add the place and a remedy to a fault in the table at a path."""
         place, key = self.place((*path, fault.key)), dotted((*path, fault.key))
-        if fault.words:
-            has_default = fault.key not in WITHOUT_DEFAULT.get(path[:1], ())
-            remedy = CORRECT_IT if has_default else CORRECT_VALUE
-            return Problem(place, key, f"{fault.words}; {CORRECT_NAME if fault.is_name else remedy}")
+        if fault.code == INVALID_NAME:
+            return FileProblem(fault.code, fault.text, CORRECT_NAME, place=place, key=key)
+        if fault.code != UNKNOWN_KEY:
+            remedy = CORRECT_VALUE if _is_required(path, fault.key) else CORRECT_OR_REMOVE
+            return FileProblem(fault.code, fault.text, remedy, place=place, key=key)
         what = f"key in [{dotted(path)}]" if path else "section or key"
         if sections := _sections_with(canonical(fault.key)[0]):
             longer = [f"`{name}`" for name in known if name.endswith(f"_{fault.key}")]
             other = f"use {' or '.join(longer)}" if longer else "correct the name"
-            return Problem(
-                place, key, f"unknown {what}; move {fault.key} to {' or '.join(sections)}, or {other}"
-            )
+            remedy = f"move {fault.key} to {' or '.join(sections)}, or {other}"
+            return FileProblem("key.misplaced", f"unknown {what}", remedy, place=place, key=key)
         return unknown_name(place, key, what, known)
 
-    def add_problem(self, path: Path, message: str) -> None:
+    def add_problem(self, path: Path, code: str, text: str = "", remedy: str = "") -> None:
         """Report a problem with the value at a path."""
-        self.problems.append(Problem(self.place(path), dotted(path), message))
+        self.problems.append(
+            FileProblem(code, text or code, remedy, place=self.place(path), key=dotted(path))
+        )
 
     def names(self, path: Path, what: str) -> Iterator[str]:
         """Yield the names of the tables at a path, and report invalid names and other values."""
         for name, value in self.table(path).items():
-            self.places[dotted((*path, name))] = self.place((*path, name))
+            inner = (*path, name)
+            self.places[dotted(inner)] = self.place(inner)
             if isinstance(value, list) and any(isinstance(part, dict) for part in value):
-                section = f"[{dotted((*path, name))}]"
-                words = f"this is a list of tables; write {section} instead, with single brackets"
-                self.add_problem((*path, name), words)
+                remedy = f"write [{dotted(inner)}] instead, with single brackets"
+                self.add_problem(inner, "section.is_a_list", "this is a list of tables", remedy)
             elif not isinstance(value, dict):
-                section = f"[{dotted(path)}.NAME]"
-                self.add_problem((*path, name), f"this key belongs in {section}; move it there, or remove it")
+                text = f"this key belongs in [{dotted(path)}.NAME]"
+                self.add_problem(inner, "key.misplaced", text, "move it there, or remove it")
             elif TARGET_NAME.accepts(name):
                 yield name
             else:
-                words = f"{show_value(name)} cannot be {what}: expected {TARGET_NAME.expected}"
-                self.add_problem((*path, name), words)
+                text = f"{show_value(name)} cannot be {what}: expected {TARGET_NAME.expected}"
+                self.add_problem(inner, INVALID_NAME, text)
+
+
+def _is_required(path: Path, key: str) -> bool:
+    named = {"targets": OPTIONS, "pipes": PIPE_SETTINGS}.get(dotted(path[:1]))
+    setting = named.get(key) if named else HOST_SETTINGS.get(dotted((*path, key)))
+    return setting is not None and setting.required
 
 
 def _sections_with(key: str) -> list[str]:

@@ -1,24 +1,87 @@
-"""The structs for those sections of `vacnet.toml` that are about the host, with their built-in values.
+"""The sections of `vacnet.toml` that describe the host.
 
-`docs/settings.md` is generated from the docstrings of the fields. Text values such as ``"2 GiB"`` are stored
-as numbers, in fields with the unit in their name.
+Each setting is declared at its field; see `values.Setting`. Sizes such as ``"2 GiB"`` are stored as numbers,
+in fields with the unit in their name.
 """
-
-from __future__ import annotations
 
 import enum
 from collections.abc import Mapping
 from types import MappingProxyType
+from typing import Annotated, Protocol, runtime_checkable
 
 import msgspec
 
+from vacnet.config import patterns, values
+from vacnet.config.patterns import OPTIONAL_PATH
+from vacnet.config.values import (
+    Check,
+    Setting,
+    boolean,
+    choice,
+    integer,
+    line,
+    list_of,
+    named_values,
+    number,
+    or_empty,
+    size,
+)
+
 EMPTY: Mapping[str, str] = MappingProxyType({})
 
-GIB = 1 << 30
+MIB, GIB, TIB = 1 << 20, 1 << 30, 1 << 40
+TIME_MAX = 1 << 40
+"""Latest time in Unix seconds; rejects times in milliseconds."""
+BENCHMARKS = ("HEPscore23", "HS06")
+
+PROCESSORS = integer(1, 4096)
+GPUS = integer(0, 64)
+MEMORY = size(MIB, 4 * TIB)
+DISK_GB = integer(0, 100_000)
+
+
+@runtime_checkable
+class _Instant(Protocol):
+    """A date and time from tomllib. `datetime` must not be imported here, because it can read the clock."""
+
+    def timestamp(self) -> float:
+        """Return Unix seconds."""
+
+    def utcoffset(self) -> object:
+        """Return None if there is no time zone."""
+
+
+def _unix_seconds(value: object) -> int:
+    if isinstance(value, _Instant) and value.utcoffset() is not None:
+        return int(value.timestamp())
+    if type(value) is not int or not 0 <= value <= TIME_MAX:
+        raise values.RefusedError
+    return value
+
+
+def _benchmark(value: object) -> tuple[str, object]:
+    if value == {}:
+        return "", 0.0
+    if not isinstance(value, dict) or len(value) != 1:
+        raise values.RefusedError
+    ((name, score),) = value.items()
+    if name not in BENCHMARKS:
+        raise values.RefusedError
+    return name, number(0.01, 10_000)(score)
+
+
+_UNIX_TIME = Check(
+    "a Unix timestamp, or a date and time with a time zone, such as 2026-12-24T18:00:00Z (unquoted)",
+    _unix_seconds,
+    integer(0, TIME_MAX).from_pipe,
+)
+_BENCHMARK = Check(
+    "a table with the HEPscore23 or HS06 score, such as { HEPscore23 = 17.2 }, or {} for none", _benchmark
+)
 
 
 class PullPolicy(enum.StrEnum):
-    """`pull_policy`: when a container image is asked for at its registry."""
+    """`pull_policy`: when a container image is pulled from its registry."""
 
     MISSING = "missing"
     ALWAYS = "always"
@@ -26,7 +89,7 @@ class PullPolicy(enum.StrEnum):
 
 
 class AccountingFormat(enum.StrEnum):
-    """`format` of `[accounting]`: what the files of the spool directory are written for."""
+    """`format` of `[accounting]`: the format of the files in the spool directory."""
 
     APEL = "apel"
     APEL_04 = "apel-0.4"
@@ -34,184 +97,201 @@ class AccountingFormat(enum.StrEnum):
 
 
 class SpaceSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """`[space]`: who the factory shares outcomes with."""
+    """`[space]`: the factories that work together."""
 
-    name: str
+    name: Annotated[str, Setting(patterns.SPACE_NAME, restart=True, required=True, vac=("vac_space",))]
     """Name of the space, the same on all hosts; required."""
-    key_file: str
+    key_file: Annotated[str, Setting(patterns.HOST_PATH)]
     """File with the secret keys of the space; default: `space.key` beside `vacnet.toml`."""
-    peers_file: str
+    peers_file: Annotated[str, Setting(patterns.HOST_PATH)]
     """File with the list of peers; default: `peers.toml` beside `vacnet.toml`."""
-    listen: tuple[str, ...]
+    listen: Annotated[tuple[str, ...], Setting(list_of(patterns.LISTEN_ADDRESS, 16, least=1), restart=True)]
     """`address:port` to bind for gossip, UDP; default: port 8885 on all addresses (IPv4)."""
-    advertise: str = ""
+    advertise: Annotated[str, Setting(or_empty(patterns.ADDRESS))] = ""
     """`address:port` that others should send to, a host name as this host knows it; empty: what they see."""
-    exclude: tuple[str, ...] = ()
+    # Not `FACTORY_NAME`, because other factories can have any name.
+    exclude: Annotated[tuple[str, ...], Setting(list_of(line(253), 1024))] = ()
     """Names of factories that are ignored, whatever key they have."""
 
 
 class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
-    """`[factory]`: what this hypervisor gives."""
+    """`[factory]`: the resources that this host offers."""
 
-    name: str
+    name: Annotated[str, Setting(patterns.FACTORY_NAME, restart=True)]
     """Name of this factory, unique in the space; default: the host's name. Another name needs another
     `state_directory`."""
-    processors: int
+    processors: Annotated[int, Setting(PROCESSORS, vac=("cpu_total", "total_processors"))]
     """Processors for all machines together; default: all of the host's."""
-    memory_bytes_per_processor: int = 2 * GIB
+    memory_bytes_per_processor: Annotated[
+        int, Setting(MEMORY, key="memory_per_processor", vac=("mb_per_cpu", "mb_per_processor"))
+    ] = 2 * GIB
     """Memory for machines, for each of the factory's `processors`."""
-    disk_gb_per_processor: int = 0
+    disk_gb_per_processor: Annotated[
+        int, Setting(DISK_GB, vac=("scratch_gb", "disk_gb_per_cpu", "disk_gb_per_processor"))
+    ] = 0
     """Disk for machines, for each of the factory's `processors`, in 10^9 bytes; 0: no limit."""
-    gpus: int = 0
+    gpus: Annotated[int, Setting(GPUS)] = 0
     """GPUs for all machines together."""
-    processors_per_superslot: int = 1
+    processors_per_superslot: Annotated[
+        int, Setting(PROCESSORS, vac=("processors_per_superslot", "vcpu_per_machine", "cpu_per_machine"))
+    ] = 1
     """Machines share a deadline, and end together, in groups of this many processors; 1: each has its own."""
-    overload_per_processor: float = 1.25
+    overload_per_processor: Annotated[
+        float, Setting(number(0.1, 1000), vac=("overload_per_cpu", "overload_per_processor"))
+    ] = 1.25
     """Nothing starts while the load average, divided by all processors of the host, is higher."""
-    disk_free_bytes_min: int = GIB
+    disk_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="disk_free_min")] = GIB
     """Nothing starts while the state directory's disk has less free."""
-    memory_free_bytes_min: int = GIB // 2
+    memory_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="memory_free_min")] = GIB // 2
     """Nothing starts while the host has less free memory."""
-    shutdown_time: int = 0
+    shutdown_time: Annotated[int, Setting(_UNIX_TIME, vac=("shutdown_time",))] = 0
     """Time by which all machines have to end, in Unix seconds; 0: none."""
-    draining: bool = False
+    draining: Annotated[bool, Setting(boolean(), vac=("draining",))] = False
     """Start nothing new while this is true, as after `vacnet drain`."""
-    machine_name_pattern: str = "{host}-{number:02d}{domain}"
+    machine_name_pattern: Annotated[str, Setting(patterns.MACHINE_NAME)] = "{host}-{number:02d}{domain}"
     """Names of machines, made of the host's name, its domain and a number."""
-    benchmark_name: str = ""
+    benchmark_name: Annotated[
+        str, Setting(_BENCHMARK, key="benchmark", vac=("hs06_per_cpu", "hs06_per_processor"))
+    ] = ""
     """Benchmark of one processor and its score (HEPscore23 or HS06), for accounting and payloads."""
     benchmark_per_processor: float = 0.0
     """HEPscore23 or HS06 of one processor; 0: not given."""
-    site: str = ""
+    site: Annotated[str, Setting(line(253), vac=("gocdb_sitename",))] = ""
     """Name of the site, for accounting and payloads."""
-    machinefeatures_options: Mapping[str, str] = EMPTY
+    machinefeatures_options: Annotated[
+        Mapping[str, str], Setting(named_values(values.lines()), prefix="machinefeatures_option_")
+    ] = EMPTY
     """More machine features for payloads, by name."""
 
 
-class ProcessSettings(msgspec.Struct, frozen=True, kw_only=True):
+class RuntimeSettings(msgspec.Struct, frozen=True):
+    """Base class of the sections below `[runtimes]`."""
+
+
+class ProcessSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`[runtimes.process]`."""
 
-    process_user: str = ""
+    process_user: Annotated[str, Setting(or_empty(patterns.USER_NAME), vac=("singularity_user",))] = ""
     """User that processes and Apptainer containers run as when the factory is root; never root."""
-    sandbox: str = "auto"
+    sandbox: Annotated[str, Setting(choice(("auto", "bwrap", "none")))] = "auto"
     """For processes of all targets: `bwrap`: they see the host's files read-only, except for their `mounts`;
     `none`: no sandbox; `auto`: `bwrap` where it works."""
 
 
-class ApptainerSettings(msgspec.Struct, frozen=True, kw_only=True):
+class ApptainerSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`[runtimes.apptainer]`. Its containers run as `process_user` of `[runtimes.process]`."""
 
-    auth_file: str = ""
+    auth_file: Annotated[str, Setting(OPTIONAL_PATH)] = ""
     """File with credentials for registries, like Docker's config.json; empty: that of the factory's user."""
-    images_bytes_max: int = 50 * GIB
+    images_bytes_max: Annotated[int, Setting(size(MIB, 1024 * TIB), key="images_max")] = 50 * GIB
     """Size of the cache of pulled images; the least recently used is removed first."""
 
 
-class DockerSettings(msgspec.Struct, frozen=True, kw_only=True):
+class DockerSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`[runtimes.docker]`."""
 
-    socket: str = "unix:///var/run/docker.sock"
+    socket: Annotated[str, Setting(patterns.ENGINE_SOCKET, restart=True)] = "unix:///var/run/docker.sock"
     """Socket of the Engine API; Podman's works too."""
-    pull_policy: PullPolicy = PullPolicy.MISSING
+    pull_policy: Annotated[PullPolicy, Setting(choice(PullPolicy))] = PullPolicy.MISSING
     """When to pull an image: when it is missing, always, or never. With `always`, the copy on the host is
     used while the registry is away."""
-    auth_file: str = ""
+    auth_file: Annotated[str, Setting(OPTIONAL_PATH)] = ""
     """File with credentials for registries, like Docker's config.json; empty: that of the factory's user."""
-    log_bytes_max: int = 10 << 20
+    log_bytes_max: Annotated[int, Setting(size(MIB, TIB), key="log_max")] = 10 << 20
     """How much of a container's output the engine keeps."""
-    pids_limit_per_processor: int = 4096
+    pids_limit_per_processor: Annotated[int, Setting(integer(16, 1 << 22))] = 4096
     """Maximum number of processes and threads of a container, for each of its processors."""
-    stop_grace_seconds: int = 10
+    stop_grace_seconds: Annotated[int, Setting(integer(0, 600))] = 10
     """Time that a container gets to end by itself when it exceeds its disk limit or the engine stops."""
 
 
-class LibvirtSettings(msgspec.Struct, frozen=True, kw_only=True):
+class LibvirtSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`[runtimes.libvirt]`."""
 
-    uri: str = ""
+    uri: Annotated[str, Setting(or_empty(patterns.LIBVIRT_URI), restart=True)] = ""
     """Address of libvirt; empty: `qemu:///system` as root, else `qemu:///session`."""
-    domain_type: str = "auto"
+    domain_type: Annotated[str, Setting(choice(("auto", "kvm", "qemu")))] = "auto"
     """`kvm`: the host's processors; `qemu`: emulated, much slower; `auto`: kvm where it works."""
-    network: str = "auto"
+    network: Annotated[str, Setting(choice(("auto", "own", "user")))] = "auto"
     """`own`: a network of the factory; `user`: user-mode networking; `auto`: `own` where it works."""
 
 
 class FetchSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """`[fetch]`: how things are got over HTTP."""
+    """`[fetch]`: downloads over HTTP."""
 
-    proxy: str = ""
+    proxy: Annotated[str, Setting(or_empty(patterns.WEB_ADDRESS))] = ""
     """Web proxy for pipes, user_data and images of virtual machines; empty: none."""
-    ca_file: str = ""
+    ca_file: Annotated[str, Setting(OPTIONAL_PATH)] = ""
     """Certificate authorities to trust besides the system's: a PEM file, or a directory made by `openssl
     rehash`."""
-    timeout_seconds: float = 30.0
+    timeout_seconds: Annotated[float, Setting(number(0.1, 600))] = 30.0
     """How long a server may take to answer; for images, how long a download may stand still."""
-    pipe_bytes_max: int = 1 << 20
+    pipe_bytes_max: Annotated[int, Setting(integer(1024, 64 * MIB))] = 1 << 20
     """Largest pipe that is accepted."""
-    user_data_bytes_max: int = 1 << 20
+    user_data_bytes_max: Annotated[int, Setting(integer(1024, 64 * MIB))] = 1 << 20
     """Largest user_data that is accepted."""
-    image_bytes_max: int = 64 * GIB
+    image_bytes_max: Annotated[int, Setting(size(MIB, 64 * TIB), key="image_max")] = 64 * GIB
     """Largest image of a virtual machine that is accepted."""
-    images_bytes_max: int = 200 * GIB
+    images_bytes_max: Annotated[int, Setting(size(MIB, 1024 * TIB), key="images_max")] = 200 * GIB
     """Size of the cache of images; the least recently used is removed first, but never one that is in use."""
 
 
 class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[control]`: the socket that commands talk to."""
 
-    socket: str
+    socket: Annotated[str, Setting(patterns.CONTROL_SOCKET, restart=True)]
     """Path of the control socket; default: `/run/vacnet/control.sock`, or in a `state_directory` that is
     set."""
-    group: str = "vacnet"
+    group: Annotated[str, Setting(patterns.GROUP_NAME, restart=True)] = "vacnet"
     """Group whose members may use all commands, like root and the user that runs the factory."""
 
 
 class MetricsSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[metrics]`: numbers for Prometheus."""
 
-    listen: str = ""
+    listen: Annotated[str, Setting(or_empty(patterns.ADDRESS_OR_OFF), restart=True)] = ""
     """`address:port` of the metrics (HTTP), `off` for none; default: 127.0.0.1 and the port of gossip."""
 
 
 class AccountingSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[accounting]`: files about machines that have ended, for a program that sends them on."""
 
-    spool: str = ""
+    spool: Annotated[str, Setting(OPTIONAL_PATH)] = ""
     """Directory that gets a file every hour about the machines that have ended since; empty: none."""
-    format: AccountingFormat = AccountingFormat.APEL
+    format: Annotated[AccountingFormat, Setting(choice(AccountingFormat))] = AccountingFormat.APEL
     """`apel`: job records 0.3, as ssmsend takes them with `path_type: dirq`; `apel-0.4`; or `auditor`."""
 
 
 class MetadataSettings(msgspec.Struct, frozen=True, kw_only=True):
-    """`[metadata]`: what the site tells every virtual machine."""
+    """`[metadata]`: site-wide metadata for virtual machines."""
 
-    vendor_data_file: str = ""
+    vendor_data_file: Annotated[str, Setting(OPTIONAL_PATH)] = ""
     """cloud-config of the site; a target's user_data takes precedence; empty: none."""
-    root_public_key: str = ""
+    root_public_key: Annotated[str, Setting(OPTIONAL_PATH, vac=("root_public_key",))] = ""
     """File with the ssh key that may log in to virtual machines as root; empty: none."""
 
 
 class VacQuerySettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[vacquery]`: answers to the commands and monitors of Vac 3."""
 
-    listen: str = ""
+    listen: Annotated[str, Setting(or_empty(patterns.VACQUERY_ADDRESS), restart=True)] = ""
     """UDP `address:port` for queries from Vac, which always uses port 995; empty: no answers."""
-    allow: tuple[str, ...] = ("127.0.0.0/8", "::1/128")
+    allow: Annotated[tuple[str, ...], Setting(list_of(patterns.NETWORK, 256))] = ("127.0.0.0/8", "::1/128")
     """Networks that get answers; default: only this host."""
-    space: str = ""
+    space: Annotated[str, Setting(or_empty(patterns.SPACE_NAME))] = ""
     """Vac's `vac_space`; empty: the name in `[space]`."""
-    factory: str = ""
+    factory: Annotated[str, Setting(or_empty(patterns.FACTORY_NAME))] = ""
     """Name of this host in Vac's `factories`; empty: the name in `[factory]`."""
 
 
 class DowntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[downtime]`: drains that follow the downtimes of the site in GOCDB."""
 
-    gocdb_url: str = ""
+    gocdb_url: Annotated[str, Setting(or_empty(patterns.WEB_FOLDER))] = ""
     """Address of GOCDB's interface, such as `https://goc.egi.eu/gocdbpi/public/`; empty: no downtimes."""
-    site: str = ""
+    site: Annotated[str, Setting(line(253))] = ""
     """Name of the site in GOCDB; empty: `site` in `[factory]`."""
-    services: tuple[str, ...] = ("uk.ac.gridpp.vac",)
+    services: Annotated[tuple[str, ...], Setting(list_of(line(253), 256))] = ("uk.ac.gridpp.vac",)
     """Service types or host names in GOCDB whose outages drain this host, as do those of the whole site."""
-    hours_before: float = 24.0
+    hours_before: Annotated[float, Setting(number(0, 720))] = 24.0
     """Nothing new starts from this many hours before an outage."""

@@ -9,17 +9,17 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
+from msgspec.structs import replace
 
-from vacnet.config.layers import DERIVED_FROM
 from vacnet.config.model import Place, Settings, Target
-from vacnet.config.options import OPTIONS, SECTIONS, SIZES, field_of
-from vacnet.config.reader import HIDDEN, MERGED_TABLES, SECRET_FORMS
+from vacnet.config.options import FILE_SECTIONS, HOST_SETTINGS, OPTIONS, PIPE_SETTINGS, SIZES, dotted_key
+from vacnet.config.reader import SECRET_FORMS
 from vacnet.config.settings import HostDefaults
 from vacnet.config.text import PORT_DEFAULT, format_size
+from vacnet.config.values import HIDDEN, Setting
 
 BUILT_IN = "built-in"
 
@@ -44,61 +44,51 @@ def effective(settings: Settings, targets: Iterable[Target]) -> tuple[EffectiveV
 
 
 def _rows(settings: Settings, targets: Iterable[Target]) -> Iterator[EffectiveValue]:
-    for section, keys in SECTIONS.items():
-        prefix = f"{section}." if section else ""
-        for key in keys:
-            yield from _rows_of(prefix, key, _value(settings, section, key), settings.places, prefix)
+    for key, setting in HOST_SETTINGS.items():
+        yield from _rows_of("", key, setting, _value(settings, key), settings.places)
     for pipe in settings.pipes:
-        own = ("vacuum_pipe_url", "target_share", "allow_machine_models", "allow_images")
-        for key, value in [*((key, getattr(pipe, key)) for key in own), *pipe.options.items()]:
-            yield from _rows_of(f"pipes.{pipe.prefix}.", key, value, pipe.places)
+        own = dict.fromkeys(("vacuum_pipe_url", "target_share", *PIPE_SETTINGS))
+        for key, value in ({key: getattr(pipe, key) for key in own} | dict(pipe.options)).items():
+            setting = PIPE_SETTINGS.get(key) or OPTIONS[key]
+            yield from _rows_of(f"pipes.{pipe.prefix}", key, setting, value, pipe.places)
     for target in targets:
-        for option in OPTIONS:
-            source = DERIVED_FROM.get(option, "")
-            is_derived = option not in target.places and source in target.places
-            value = getattr(target, field_of(option))
-            for row in _rows_of(f"targets.{target.name}.", option, value, target.places):
-                yield EffectiveValue(row.key, row.value, f"follows from {source}") if is_derived else row
+        for key, option in OPTIONS.items():
+            is_derived = key not in target.places and option.follows in target.places
+            places = {key: f"follows from {option.follows}"} if is_derived else target.places
+            yield from _rows_of(f"targets.{target.name}", key, option, getattr(target, option.field), places)
 
 
 def _rows_of(
-    prefix: str, key: str, value: object, places: Mapping[str, Place], places_prefix: str = ""
+    section: str, key: str, setting: Setting, value: object, places: Mapping[str, Place | str]
 ) -> Iterator[EffectiveValue]:
     """Yield one row for a key, or for each entry if it is a table with free names."""
-    entries = value if key in MERGED_TABLES and isinstance(value, Mapping) else {}
-    for name, inner in entries.items():
-        text = toml_text(key, inner)
-        has_secret_name = SECRET_NAME.search(name) and key != "user_data_files"
-        is_secret = has_secret_name or any(form.search(str(inner)) for form in SECRET_FORMS)
-        shown = HIDDEN if is_secret else text
-        yield EffectiveValue(
-            f"{prefix}{key}.{name}", shown, str(places.get(f"{places_prefix}{key}.{name}", BUILT_IN))
-        )
-    if not entries:
-        yield EffectiveValue(
-            prefix + key,
-            toml_text(key, _without_secrets(key, value)),
-            str(places.get(places_prefix + key, BUILT_IN)),
-        )
+    entries = value if setting.prefix and isinstance(value, Mapping) else {}
+    rows = {f"{key}.{name}": _entry_text(setting, name, inner) for name, inner in entries.items()}
+    for name, text in (rows or {key: toml_text(setting.key, _without_secrets(setting, value))}).items():
+        yield EffectiveValue(dotted_key(section, name), text, str(places.get(name, BUILT_IN)))
 
 
-def _without_secrets(key: str, value: object) -> object:
-    """Hide arguments of commands and query values of addresses, which may be tokens."""
-    if not isinstance(value, str):
+def _entry_text(setting: Setting, name: str, value: object) -> str:
+    has_secret_name = SECRET_NAME.search(name) and setting.key != "user_data_files"
+    is_secret = has_secret_name or any(form.search(str(value)) for form in SECRET_FORMS)
+    return HIDDEN if is_secret else toml_text("", value)
+
+
+def _without_secrets(setting: Setting, value: object) -> object:
+    """Hide secret values, and the query values of addresses, which may be tokens."""
+    if not isinstance(value, str) or not value:
         return value
-    if key == "token_command":
-        program, *arguments = shlex.split(value) or [""]
-        return f"{program} {HIDDEN}" if arguments else value
+    if setting.check.mask:
+        return setting.check.mask(value)
     return _QUERY_VALUE.sub(r"\1***", value) if value.startswith(("http://", "https://")) else value
 
 
-def _value(settings: Settings, section: str, key: str) -> object:
-    """Return the effective value of a key in a section."""
-    values = getattr(settings, section.removeprefix("runtimes.")) if section else settings
-    if key == "benchmark":
+def _value(settings: Settings, key: str) -> object:
+    """Return the effective value of a dotted key."""
+    if key == "factory.benchmark":
         name = settings.factory.benchmark_name
         return {name: settings.factory.benchmark_per_processor} if name else {}
-    return getattr(values, field_of(key))
+    return getattr(FILE_SECTIONS[key.rpartition(".")[0]].values_in(settings), HOST_SETTINGS[key].field)
 
 
 def toml_text(key: str, value: object) -> str:
@@ -122,18 +112,7 @@ def _key(name: str) -> str:
 
 # --- what needs a restart ---------------------------------------------------------------------------
 
-NEEDS_RESTART = (
-    "state_directory",
-    "space.name",
-    "space.listen",
-    "factory.name",
-    "control.socket",
-    "control.group",
-    "metrics.listen",
-    "vacquery.listen",
-    "runtimes.docker.socket",
-    "runtimes.libvirt.uri",
-)
+NEEDS_RESTART = tuple(key for key, setting in HOST_SETTINGS.items() if setting.restart)
 """Keys that a running factory cannot change: its names, sockets and connections."""
 
 
@@ -145,28 +124,21 @@ def bracketed(key: str) -> str:
 
 def restart_values(settings: Settings) -> dict[str, str]:
     """Return the values of all keys that need a restart, formatted as TOML."""
-    return {key: toml_text(key, _value_at(settings, key)) for key in NEEDS_RESTART}
+    return {key: toml_text(key, _value(settings, key)) for key in NEEDS_RESTART}
 
 
 def waiting_for_restart(running: Settings, edited: Settings) -> tuple[str, ...]:
     """List the changed keys that need a restart."""
-    return tuple(key for key in NEEDS_RESTART if _value_at(running, key) != _value_at(edited, key))
+    return tuple(key for key in NEEDS_RESTART if _value(running, key) != _value(edited, key))
 
 
 def until_restart(running: Settings, edited: Settings) -> Settings:
     """Return the edited settings, but keep the running values of keys that need a restart."""
     for key in NEEDS_RESTART:
-        section, _, name = key.removeprefix("runtimes.").rpartition(".")
-        value = _value_at(running, key)
-        if section:
-            value = msgspec.structs.replace(getattr(edited, section), **{name: value})
-        edited = msgspec.structs.replace(edited, **{section or name: value})
+        section = FILE_SECTIONS[key.rpartition(".")[0]]
+        kept = replace(section.values_in(edited), **{HOST_SETTINGS[key].field: _value(running, key)})
+        edited = kept if isinstance(kept, Settings) else replace(edited, **{section.field: kept})
     return edited
-
-
-def _value_at(settings: Settings, key: str) -> object:
-    section, _, name = key.rpartition(".")
-    return _value(settings, section, name)
 
 
 # --- example files ----------------------------------------------------------------------------------

@@ -14,6 +14,8 @@ from collections.abc import Mapping
 from json import detect_encoding
 from types import MappingProxyType
 
+from vacnet.problems import Problem
+
 WHITESPACE = "".join(map(chr, (0xA0, *range(0x2000, 0x200C), 0x202F, 0x2060, 0x3000, 0xFEFF)))
 """Characters that are blank or invisible, but that parsers reject; text copied from web pages has them."""
 
@@ -37,10 +39,11 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
     return data.decode(detect_encoding(data), errors)
 
 
-def explain_decode_error(error: UnicodeDecodeError) -> tuple[int, str]:
-    """Return the line number of the first invalid byte, starting at 1, and a message."""
+def explain_decode_error(error: UnicodeDecodeError) -> tuple[int, Problem]:
+    """Return the line number of the first invalid byte, starting at 1, and the problem."""
     line = error.object.count(b"\n", 0, error.start) + 1
-    return line, f"byte {error.start + 1} of the file is not valid UTF-8; save the file as UTF-8"
+    text = f"byte {error.start + 1} of the file is not valid UTF-8"
+    return line, Problem("file.not_utf8", text, "save the file as UTF-8")
 
 
 def strip_whitespace(text: str) -> str:
@@ -127,12 +130,19 @@ OFF = "off"
 HOST_MAX = 253
 """Maximum length of a host name in bytes (RFC 1035)."""
 
+_NO_ADDRESS = Problem(
+    "dns.no_address", "the name is in DNS, but has no address", "check its A and AAAA records"
+)
 _RESOLVER_ERRORS = {
-    -2: "the name is not in DNS or /etc/hosts; check its spelling",
-    -3: "this host's DNS server is not answering or returned an error; check /etc/resolv.conf",
-    -4: "this host's DNS server returned an error; check /etc/resolv.conf",
-    -5: "the name is in DNS, but has no address; check its A and AAAA records",
-    -9: "the name is in DNS, but has no address; check its A and AAAA records",
+    -2: Problem("dns.unknown_name", "the name is not in DNS or /etc/hosts", "check its spelling"),
+    -3: Problem(
+        "dns.no_answer",
+        "this host's DNS server is not answering or returned an error",
+        "check /etc/resolv.conf",
+    ),
+    -4: Problem("dns.server_error", "this host's DNS server returned an error", "check /etc/resolv.conf"),
+    -5: _NO_ADDRESS,
+    -9: _NO_ADDRESS,
 }
 """The keys are EAI_NONAME, AGAIN, FAIL, NODATA and ADDRFAMILY in Linux's netdb.h; see getaddrinfo(3)."""
 
@@ -185,8 +195,14 @@ def _is_host(text: str) -> bool:
     return not looks_like_ipv4 or parse_ip(text) is not None
 
 
-def explain_resolver_error(error: OSError | UnicodeError) -> str:
-    """Explain to an admin why a name could not be resolved."""
+def resolver_problem(error: OSError | UnicodeError) -> Problem:
+    """Explain why a name could not be resolved."""
     if isinstance(error, UnicodeError):
-        return "this is not a valid host name"
-    return _RESOLVER_ERRORS.get(error.errno or 0, f"the name cannot be resolved ({error.strerror or error})")
+        return Problem("dns.invalid_name", "this is not a valid host name")
+    other = Problem("dns.failed", f"the name cannot be resolved ({error.strerror or error})")
+    return _RESOLVER_ERRORS.get(error.errno or 0, other)
+
+
+def explain_resolver_error(error: OSError | UnicodeError) -> str:
+    """Return `resolver_problem` as text. Deprecated."""
+    return str(resolver_problem(error))

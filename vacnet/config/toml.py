@@ -15,12 +15,12 @@ import re
 import shlex
 import tomllib
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
 
 import msgspec
 
 from vacnet.config.model import FileProblem, Place
 from vacnet.config.text import WHITESPACE, decode_text, explain_decode_error
+from vacnet.problems import Problem
 
 Path = tuple[str | int, ...]
 """The keys and array indexes that lead to a value in the result of ``tomllib``."""
@@ -48,13 +48,13 @@ class Toml(msgspec.Struct, frozen=True):
 def read_toml(file: SourceFile) -> Toml | FileProblem:
     """Parse a file, or explain why it is not valid TOML."""
     if len(file.data) > FILE_BYTES_MAX:
-        words = f"the file has at least {len(file.data)} bytes, but the limit is {FILE_BYTES_MAX}; shorten it"
-        return FileProblem("file.too_large", words, place=Place(file.name))
+        text = f"the file has at least {len(file.data)} bytes, but the limit is {FILE_BYTES_MAX}"
+        return FileProblem("file.too_large", text, "shorten it", place=Place(file.name))
     try:
         text = decode_text(file.data)
     except UnicodeDecodeError as error:
-        line, words = explain_decode_error(error)
-        return FileProblem("file.not_utf8", words, place=Place(file.name, line))
+        line, problem = explain_decode_error(error)
+        return FileProblem.at(Place(file.name, line), "", problem)
     try:
         return Toml(tomllib.loads(text), key_lines(text))
     except (ValueError, RecursionError) as error:
@@ -111,25 +111,6 @@ def _merge(below: dict[str, object], above: Mapping[str, object]) -> None:
 
 # --- explaining syntax errors -----------------------------------------------------------------------
 
-NAMES_IN_VAC: Mapping[str, str] = MappingProxyType(
-    {
-        "settings": "[space] and [factory]",
-        "machinetype": "[targets.NAME]",
-        "vmtype": "[targets.NAME]",
-        "vacuum_pipe": "[pipes.PREFIX]",
-        "vac_space": "name in [space]",
-        "factories": "the peers file",
-        "total_processors": "processors in [factory]",
-        "mb_per_processor": 'memory_per_processor = "2 GiB"',
-        "hs06_per_processor": "benchmark = { HS06 = 10.0 } in [factory]",
-        "gocdb_sitename": "site in [factory]",
-        "singularity_user": "process_user in [runtimes.process]",
-        "cernvm_signing_dn": "image_signing_dn",
-        "vm_model": "machine_model",
-    }
-)
-"""Names in Vac 3, and what to use instead."""
-
 LINE_MAX = 4096
 """Longer lines are not searched for missing quotes, because nobody writes them by hand."""
 
@@ -144,43 +125,51 @@ _UNQUOTED = re.compile(
 
 
 _DEFINED_TWICE = re.compile(r"Cannot (?:declare|mutate immutable namespace|redefine namespace) (\(.*\)).*")
-_CORRECT = "Correct the line; the format is described at https://toml.io"
-_NO_QUOTE = "a string has no closing quote", "Add it"
+_CORRECT = "correct the line; the format is described at https://toml.io"
+_NO_QUOTE = Problem("toml.unclosed_string", "a string has no closing quote", "add it")
 _UNCLOSED = {'Expected "\'"': "'", "Expected \"'''\"": "'''", "Unterminated string": '"'}
 """Errors that the parser reports at the end of the text, with the quote that opens the unclosed string."""
-_OVERWRITTEN = "Cannot overwrite a value"
+_OVERWRITTEN, _INVALID_VALUE, _UNCLOSED_ARRAY = "Cannot overwrite a value", "Invalid value", "Unclosed array"
 _EXPLAINED = {
-    _OVERWRITTEN: ("this key is already set above", "Remove one of the two lines"),
-    "Unclosed array": ("missing comma or closing ] in a list", "Add it"),
-    r"Illegal character '\n'": _NO_QUOTE,
-    "Invalid statement": ("the line begins with neither a key nor a [section]", _CORRECT),
-    "Invalid initial character for a key part": (
-        "a key is missing, or begins with a character that needs quotes",
-        "Correct the line; a table in { } must be on one line, with no trailing comma",
+    _OVERWRITTEN: Problem(
+        "toml.duplicate_key", "this key is already set above", "remove one of the two lines"
     ),
-    "Unclosed inline table": ("missing comma or closing } in an inline table", "Add it"),
-    r"Unescaped '\' in a string": (r'\ has a special meaning in "..."', r"Write \\ in its place"),
-    "Expected newline or end of document after a statement": (
-        "there is extra text at the end of the line",
-        _CORRECT,
+    _UNCLOSED_ARRAY: Problem("toml.unclosed_list", "missing comma or closing ] in a list", "add it"),
+    r"Illegal character '\n'": _NO_QUOTE,
+    "Invalid statement": Problem(
+        "toml.invalid_line", "the line begins with neither a key nor a [section]", _CORRECT
+    ),
+    "Invalid initial character for a key part": Problem(
+        "toml.invalid_key",
+        "a key is missing, or begins with a character that needs quotes",
+        "correct the line; a table in { } must be on one line, with no trailing comma",
+    ),
+    "Unclosed inline table": Problem(
+        "toml.unclosed_table", "missing comma or closing } in an inline table", "add it"
+    ),
+    r"Unescaped '\' in a string": Problem(
+        "toml.backslash", r'\ has a special meaning in "..."', r"write \\ in its place"
+    ),
+    "Expected newline or end of document after a statement": Problem(
+        "toml.extra_text", "there is extra text at the end of the line", _CORRECT
     ),
     **dict.fromkeys(_UNCLOSED, _NO_QUOTE),
 }
-"""A clearer explanation and a remedy for each of the parser's messages that needs one."""
+"""Clearer explanations for some of the parser's messages."""
 _VALUE_ENDS = r"[ \t\r]*(?:[,\]}#]|$)"
-_MEANT = (
-    (re.compile(rf"=[ \t]*(?:True|False|TRUE|FALSE){_VALUE_ENDS}"), "write true or false in lower case"),
-    (re.compile(r"[=\[,][ \t]*[\u2018-\u201f]"), 'use straight quotes, "like this"'),
-    (
-        re.compile(rf"=[ \t]*[+-]?(?:\.\d+|\d+\.|0\d+|\d+(?:,\d+)+|[\d_]+_){_VALUE_ENDS}"),
-        "write numbers like 1000 or 0.5",
+_COMMON_MISTAKES = {
+    rf"=[ \t]*(?:True|False|TRUE|FALSE){_VALUE_ENDS}": Problem(
+        "toml.boolean", "write true or false in lower case"
     ),
-    (
-        re.compile(rf"=[ \t]*\d+[-:/]\d[-:/.\d TZ+]*{_VALUE_ENDS}"),
-        "write a date and time like 2026-12-24T18:00:00Z",
+    r"[=\[,][ \t]*[\u2018-\u201f]": Problem("toml.curly_quotes", 'use straight quotes, "like this"'),
+    rf"=[ \t]*[+-]?(?:\.\d+|\d+\.|0\d+|\d+(?:,\d+)+|[\d_]+_){_VALUE_ENDS}": Problem(
+        "toml.number", "write numbers like 1000 or 0.5"
     ),
-)
-"""Common mistakes in a line, and what to do about them."""
+    rf"=[ \t]*\d+[-:/]\d[-:/.\d TZ+]*{_VALUE_ENDS}": Problem(
+        "toml.date", "write a date and time like 2026-12-24T18:00:00Z"
+    ),
+}
+"""Patterns for common mistakes in a line."""
 _NUMBER_OR_DATE = re.compile(r"(?!\d+(?:\.\d+){3})[+-]?[\d.][\d.eE_+-]*|\d+[-:/]\d[-:/.\d TZ+]*")
 """Invalid numbers and dates, which should not be quoted. IP addresses do not match."""
 
@@ -189,12 +178,12 @@ class TooDeepError(ValueError):
     """The text is valid TOML, but nested too deeply."""
 
 
-def _explain(words: str) -> tuple[str, str]:
-    """Return an explanation of a parser's message, and a remedy."""
-    if found := _DEFINED_TWICE.fullmatch(words):
-        section = f"[{'.'.join(ast.literal_eval(found[1]))}]"
-        return f"{section} is already defined above", "Merge the two definitions"
-    return _EXPLAINED.get(words, (words, _CORRECT))
+def _explain(reason: str) -> Problem:
+    """Explain a message of the parser."""
+    if found := _DEFINED_TWICE.fullmatch(reason):
+        text = f"[{'.'.join(ast.literal_eval(found[1]))}] is already defined above"
+        return Problem("toml.duplicate_section", text, "merge the two definitions")
+    return _EXPLAINED.get(reason, Problem("toml.syntax", reason, _CORRECT))
 
 
 def _syntax_problem(name: str, text: str, error: Exception) -> FileProblem:
@@ -205,53 +194,52 @@ def _syntax_problem(name: str, text: str, error: Exception) -> FileProblem:
     """
     if _VAC_SECTION.search(text):
         directory = posixpath.dirname(name) or "."
-        is_among_others = (
-            posixpath.basename(directory) == "conf.d"
-        )  # where a peers file would be read as settings
-        folder = f"{name}.d" if is_among_others else directory
+        in_conf_d = posixpath.basename(directory) == "conf.d"  # where a peers file would be read as settings
+        folder = f"{name}.d" if in_conf_d else directory
         old, moved, folder = map(shlex.quote, (name, f"{name}.vac", folder))
-        words = (
-            f"this is a Vac configuration file; convert it with `mv {old} {moved} && vacnet config import "
-            f"{moved} --to {folder}`"
-        )
-        if is_among_others:
-            words += f", and move what you need from {folder} to {shlex.quote(directory)}"
-        return FileProblem("toml.vac_file", words, place=Place(name))
-    words, line = _position(error, text)
+        remedy = f"convert it with `mv {old} {moved} && vacnet config import {moved} --to {folder}`"
+        if in_conf_d:
+            remedy += f", and move what you need from {folder} to {shlex.quote(directory)}"
+        return FileProblem("toml.vac_file", "this is a Vac configuration file", remedy, place=Place(name))
+    reason, line = _position(error, text)
     if isinstance(error, RecursionError | TooDeepError):
-        limit = f"keys and values can be nested at most {DEPTH_MAX} levels deep; use fewer levels"
-        return FileProblem("toml.too_deep", limit, place=Place(name, line))
-    told = _meant(words, text, line) or ". ".join(_explain(words))
-    return FileProblem("toml.syntax", f"this is not valid TOML: {told}", place=Place(name, line))
+        limit = f"keys and values can be nested at most {DEPTH_MAX} levels deep"
+        return FileProblem("toml.too_deep", limit, "use fewer levels", place=Place(name, line))
+    problem = _common_mistake(reason, text, line) or _explain(reason)
+    return FileProblem.at(Place(name, line), "", problem.about("this is not valid TOML"))
 
 
-def _meant(words: str, text: str, line: int) -> str:
-    """Suggest how to correct a line; empty if its mistake is not a common one."""
-    if words == _OVERWRITTEN or _DEFINED_TWICE.fullmatch(words):
-        return ""  # there is nothing wrong with the line itself
+def _common_mistake(reason: str, text: str, line: int) -> Problem | None:
+    if reason == _OVERWRITTEN or _DEFINED_TWICE.fullmatch(reason):
+        return None  # there is nothing wrong with the line itself
     written = "".join(text.split("\n")[line - 1 : line])
     if blank := re.search(f"[{WHITESPACE}]", written):
-        return f"the line contains an invisible character (U+{ord(blank[0]):04X}); type the line again"
-    quotes = 'put text in quotes, "like this"' if _lacks_quotes(text, line) else ""
-    return next((remedy for form, remedy in _MEANT if form.search(written)), quotes)
+        invisible = f"the line contains an invisible character (U+{ord(blank[0]):04X})"
+        return Problem("toml.invisible_character", invisible, "type the line again")
+    for form, problem in _COMMON_MISTAKES.items():
+        if re.search(form, written):
+            return problem
+    return (
+        Problem("toml.needs_quotes", 'put text in quotes, "like this"') if _needs_quotes(text, line) else None
+    )
 
 
 def _position(error: Exception, text: str) -> tuple[str, int]:
     """Split a parser's message into text and line number, which is 0 if there is none."""
-    words = str(error)
-    match = _POSITION.search(words)
+    reason = str(error)
+    match = _POSITION.search(reason)
     if match is None:
-        return words, 0
-    words = _POSITION.sub("", words)
+        return reason, 0
+    reason = _POSITION.sub("", reason)
     if match[1]:
-        return words, int(match[1])
-    if words == "Invalid value" and text.rstrip().endswith((",", "[")):
-        words = "Unclosed array"
-    end = text.rfind(_UNCLOSED[words]) if words in _UNCLOSED else len(text)
-    return words, text.count("\n", 0, end) + 1
+        return reason, int(match[1])
+    if reason == _INVALID_VALUE and text.rstrip().endswith((",", "[")):
+        reason = _UNCLOSED_ARRAY
+    end = text.rfind(_UNCLOSED[reason]) if reason in _UNCLOSED else len(text)
+    return reason, text.count("\n", 0, end) + 1
 
 
-def _lacks_quotes(text: str, line: int) -> bool:
+def _needs_quotes(text: str, line: int) -> bool:
     """Whether a line becomes valid if quotes are added to its values."""
     lines = text.split("\n")
     if not 0 < line <= len(lines) or len(lines[line - 1]) > LINE_MAX:

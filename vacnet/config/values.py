@@ -1,4 +1,4 @@
-"""Checks for single values: a `Check` converts a value from a file, or refuses it.
+"""Declares settings: a `Setting` describes a field, and its `Check` converts a value or refuses it.
 
 A check does not know the key or the file; its caller adds them to the message. Values in the site's files
 must have the right type. Pipes are read with ``lenient=True``: Vac passed every value through ``str()``, so
@@ -12,12 +12,15 @@ elsewhere. The site's own files can contain more than pipes, such as paths on th
 
 from __future__ import annotations
 
+import functools
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import Any
+from typing import Any, Literal
+
+import msgspec
+from msgspec.structs import replace
 
 from vacnet.config.text import SIZE_FORM, WHITESPACE, format_size, parse_size, strip_whitespace
 
@@ -27,6 +30,8 @@ NO_FORM: Form = MappingProxyType({})
 
 TEXT_MAX = 4096
 """Maximum length of most values. Longer content belongs in user_data files."""
+
+HIDDEN = "(not shown)"
 
 _NUMBER = re.compile(r"[+-]?[0-9]{1,15}(?:\.[0-9]{0,15})?(?:[eE][+-]?[0-9]{1,2})?", re.ASCII)
 
@@ -54,27 +59,27 @@ class RefusedError(Exception):
         self.why = why
 
 
-NAME, VALUE_OF, ITEM = "the name ", "the value of ", ""
-"""How a message begins if a part of a table or list is refused, before the name or the item."""
+Part = Literal["name", "value", "item"]
+"""The name or the value of an entry in a table, or an item in a list."""
 
 
 class RefusedPartError(RefusedError):
     """One part of a table or list is not what the check expects."""
 
-    def __init__(self, what: str, part: object, expected: str) -> None:
-        """`what` is `NAME`, `VALUE_OF` or `ITEM`, and `expected` completes "PART is not ..."."""
+    def __init__(self, part: Part, shown: object, expected: str) -> None:
+        """`shown` is the entry's name or the item, and `expected` completes "SHOWN is not ..."."""
         super().__init__()
-        self.what = what
         self.part = part
+        self.shown = shown
         self.expected = expected
 
 
-def _convert_part(what: str, part: object, value: object, check: Check) -> object:
+def _convert_part(part: Part, shown: object, value: object, check: Check) -> object:
     """Convert a part's value; if it is refused, the error names the part."""
     try:
         return check(value)
     except RefusedError as refused:
-        raise RefusedPartError(what, part, f"{check.expected}{refused.why}") from None
+        raise RefusedPartError(part, shown, f"{check.expected}{refused.why}") from None
 
 
 def as_text(value: object) -> object:
@@ -82,8 +87,7 @@ def as_text(value: object) -> object:
     return strip_whitespace(str(value)) if isinstance(value, str) or type(value) is int else value
 
 
-@dataclass(frozen=True, slots=True)
-class Check:
+class Check(msgspec.Struct, frozen=True, eq=False):
     """Checks and converts one kind of value."""
 
     expected: str
@@ -92,13 +96,15 @@ class Check:
     """Returns the converted value, or raises `RefusedError`."""
     from_pipe: Callable[[object], object] = as_text
     """Called before `convert` for values from pipes, which often have the wrong type."""
-    secret: bool = False
-    """Messages must not show the value."""
-    entry: str = ""
-    """For tables: `expected` for a single entry, which Vac sets with a key of its own."""
-    form: Form = field(default_factory=dict, compare=False)
-    entry_form: Form = field(default_factory=dict, compare=False)
-    """For tables: `form` for a single entry."""
+    mask: Callable[[str], str] | None = None
+    """For secrets: returns what `vacnet config show` prints instead. Messages never show the value."""
+    entry: Check | None = None
+    """For tables: the check for a single entry, which Vac sets with a key of its own."""
+    form: Form = NO_FORM
+    allows_empty: bool = False
+    """An empty string is valid too, although `expected` does not mention it."""
+    is_size: bool = False
+    """The value is written as ``"2 GiB"``, and stored in bytes."""
 
     def __call__(self, value: object, *, lenient: bool = False) -> object:
         """Check and convert a value. With `lenient`, strings are accepted for numbers and so on, as in pipes.
@@ -115,6 +121,56 @@ class Check:
         except RefusedError:
             return False
         return True
+
+
+class Setting(msgspec.Struct, frozen=True, eq=False):
+    """A setting, as metadata of its field: `name: Annotated[TYPE, Setting(CHECK)] = DEFAULT`.
+
+    The reader, `vacnet config show`, `vacnet config import`, the JSON Schema of pipes and `docs/settings.md`
+    are derived from this, the default and the field's docstring. Limits should be generous: they only catch
+    mistakes, such as milliseconds instead of seconds.
+    """
+
+    check: Check
+    key: str = ""
+    """The name in files, if it is not the name of the field."""
+    alias: str = ""
+    """Another name that is accepted in files."""
+    prefix: str = ""
+    """For tables: each entry can also be set with a key of its own, which begins with this."""
+    vac: tuple[str, ...] = ()
+    """The names in Vac 3, highest precedence first. A target option needs them only if they differ."""
+    required: bool = False
+    """It usually has to be set, so messages do not suggest removing it."""
+    restart: bool = False
+    """A running factory cannot change it."""
+    pipe: Check | bool = False
+    """Target options: whether pipes can set it, or a stricter check for them."""
+    vital: bool = False
+    """Target options: if a pipe's value is invalid, the target is left out instead of using a default."""
+    from_factory: bool = False
+    """Target options: the default is the field of the same name in `[factory]`, and can differ by host."""
+    follows: str = ""
+    """Target options: the option from which `layers` computes the default."""
+    in_digest: bool = True
+    """Target options: whether factories compare it. They never do while it has its built-in value."""
+    field: str = ""
+    """Filled in by `declared_in`."""
+
+
+def declared_in(kind: type[msgspec.Struct]) -> Mapping[str, Setting]:
+    """Return the settings of a struct by key, in the order of its fields.
+
+    The struct's module must not postpone its annotations, because evaluating them later slows every command.
+    """
+    return {
+        setting.key or name: replace(setting, key=setting.key or name, field=name)
+        for name, annotation in kind.__annotations__.items()
+        for setting in getattr(annotation, "__metadata__", ())
+    }
+
+
+# --- checks -----------------------------------------------------------------------------------------
 
 
 def accept(
@@ -146,8 +202,9 @@ def integer(low: int, high: int) -> Check:
     )
 
 
-def at_least(check: Check, least: int) -> Check:
-    """Raise smaller numbers in pipes to `least`, because Vac accepted any number, even 0."""
+def at_least(least: int, high: int) -> Check:
+    """Check for an integer. Smaller numbers in pipes are raised to `least`, because Vac accepted even 0."""
+    check = integer(least, high)
 
     def from_pipe(value: object) -> object:
         found = check.from_pipe(value)
@@ -197,7 +254,7 @@ def size(low: int, high: int) -> Check:
 
     limits = f"from {format_size(low)} to {format_size(high)}"
     form = {"type": "string", "pattern": _anchored(SIZE_FORM)}
-    return Check(f'a valid size with a unit, such as "2 GiB" ({limits})', convert, form=form)
+    return Check(f'a valid size with a unit, such as "2 GiB" ({limits})', convert, form=form, is_size=True)
 
 
 def pattern(expected: str, *forms: str, longest: int = TEXT_MAX) -> Check:
@@ -208,12 +265,13 @@ def pattern(expected: str, *forms: str, longest: int = TEXT_MAX) -> Check:
         forms: The expressions, in ASCII mode.
         longest: Maximum length in bytes, which is how the kernel counts.
     """
-    form = re.compile("|".join(f"(?:{form})" for form in forms), re.ASCII)
+    # Compiled when first used, because most commands check only a few settings.
+    compiled = functools.cache(lambda: re.compile("|".join(f"(?:{form})" for form in forms), re.ASCII))
 
     def is_good(value: object) -> bool:
         if not isinstance(value, str) or len(value.encode(errors="replace")) > longest:
             return False
-        return form.fullmatch(value) is not None
+        return compiled().fullmatch(value) is not None
 
     return accept(
         expected, is_good, form={"type": "string", "pattern": _anchored(*forms), "maxLength": longest}
@@ -279,7 +337,7 @@ def list_of(each: Check, most: int, least: int = 0) -> Check:
         items = value.split() if isinstance(value, str) else value
         if not isinstance(items, list) or not least <= len(items) <= most:
             raise RefusedError
-        return tuple(dict.fromkeys(_convert_part(ITEM, item, item, each) for item in items))
+        return tuple(dict.fromkeys(_convert_part("item", item, item, each) for item in items))
 
     def from_pipe(value: object) -> object:
         items = strip_whitespace(value).split() if isinstance(value, str) else value
@@ -290,24 +348,23 @@ def list_of(each: Check, most: int, least: int = 0) -> Check:
     return Check(f"{each.expected}, or a list of {many} such values", convert, from_pipe, form=form)
 
 
-def table(names: str, names_in_words: str, each: Check, most: int) -> Check:
+def table(names: str, names_expected: str, each: Check, most: int) -> Check:
     """Check for a table with free names. Entries are sorted, so that their order makes no difference.
 
     Args:
         names: A regular expression for the names.
-        names_in_words: Describes the expression to an admin.
+        names_expected: Describes the expression to an admin.
         each: The check for every value.
         most: The maximum number of entries.
     """
-    name_form = re.compile(names, re.ASCII)
 
     def convert(value: object) -> Mapping[str, object]:
         if not isinstance(value, Mapping) or len(value) > most:
             raise RefusedError
         for name in value:
-            if not isinstance(name, str) or not name_form.fullmatch(name):
-                raise RefusedPartError(NAME, name, names_in_words)
-        converted = {name: _convert_part(VALUE_OF, name, value[name], each) for name in sorted(value)}
+            if not isinstance(name, str) or not re.fullmatch(names, name, re.ASCII):
+                raise RefusedPartError("name", name, names_expected)
+        converted = {name: _convert_part("value", name, value[name], each) for name in sorted(value)}
         return MappingProxyType(converted)
 
     def from_pipe(value: object) -> object:
@@ -315,20 +372,51 @@ def table(names: str, names_in_words: str, each: Check, most: int) -> Check:
             return value
         return {name: each.from_pipe(inner) for name, inner in value.items()}
 
-    expected = f"a table of at most {most} entries (name: {names_in_words}; value: {each.expected})"
+    expected = f"a table of at most {most} entries (name: {names_expected}; value: {each.expected})"
     form = {
         "type": "object",
         "propertyNames": {"pattern": _anchored(names)},
         "additionalProperties": each.form,
         "maxProperties": most,
     }
-    return Check(
-        expected, convert, from_pipe, secret=each.secret, entry=each.expected, form=form, entry_form=each.form
-    )
+    return Check(expected, convert, from_pipe, mask=each.mask, entry=each, form=form)
 
 
-OR_EMPTY = ', or ""'
-"""Ends `expected` for checks made by `or_empty`. Messages about wrong values leave it out."""
+def named_values(each: Check) -> Check:
+    """Check for a table of values that payloads look up by name."""
+    return table(r"[a-z0-9_]{1,64}", "1 to 64 lower-case letters, digits or underscores", each, 256)
+
+
+def exit_codes() -> Check:
+    """Check for ``{ "0" = 200, "3" = 300 }``, and convert the exit codes to numbers."""
+    names = r"[0-9]|[1-9][0-9]|1[0-9]{2}|2[0-4][0-9]|25[0-5]"
+    codes = table(names, "an exit code from 0 to 255", integer(100, 999), 64)
+
+    def convert(value: object) -> Mapping[int, object]:
+        return MappingProxyType({int(code): outcome for code, outcome in dict(codes(value)).items()})  # type: ignore[call-overload] # a table
+
+    expected = 'a table of exit codes (0 to 255) and their outcomes (100 to 999), such as { "0" = 200 }'
+    return replace(codes, expected=expected, convert=convert)
+
+
+def secret(check: Check) -> Check:
+    """Hide the value in messages and in `vacnet config show`."""
+    return replace(check, mask=lambda _: HIDDEN)
+
+
+def secret_text(longest: int) -> Check:
+    """Check for text that may be secret. Like Vac, it accepts numbers, and in pipes also booleans."""
+    text = lines(longest)
+
+    def convert(value: object) -> object:
+        is_number = isinstance(value, int | float) and not isinstance(value, bool)
+        return text(str(value) if is_number else value)
+
+    def from_pipe(value: object) -> object:
+        return str(value) if isinstance(value, bool) else value
+
+    form = {**text.form, "type": ["string", "number", "boolean"]}
+    return secret(Check(text.expected, convert, from_pipe, form=form))
 
 
 def or_empty(check: Check) -> Check:
@@ -338,4 +426,4 @@ def or_empty(check: Check) -> Check:
         return value if value == "" else check.convert(value)
 
     form = {"anyOf": [{"const": ""}, check.form]}
-    return replace(check, expected=f"{check.expected}{OR_EMPTY}", convert=convert, form=form)
+    return replace(check, convert=convert, form=form, allows_empty=True)

@@ -10,29 +10,23 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from vacnet.config.model import Model, Place, Problem
-from vacnet.config.options import PIPE, SECTIONS, SITE_CHECKS
+from vacnet.config.model import FileProblem, Model, Place
+from vacnet.config.options import ENTRY_PREFIXES, HOST_SETTINGS, OPTIONS, PIPE_SECTION, SECTIONS, SITE_CHECKS
 from vacnet.config.patterns import TARGET_NAME
-from vacnet.config.reader import FLAT_PREFIXES, MERGED_TABLES, SHOWN_MAX, read_section, unknown_name
+from vacnet.config.reader import INVALID_NAME, SHOWN_MAX, read_section, unknown_name
 from vacnet.config.show import toml_text
 from vacnet.config.text import parse_address
 from vacnet.config.toml import SourceFile
-from vacnet.config.vac.files import Option, Section, VacFiles, read_vac_files
-from vacnet.config.vac.options import (
-    MACHINETYPE,
-    MACHINETYPE_GONE,
-    SECTIONS_GONE,
-    SETTINGS,
-    SETTINGS_GONE,
-    Move,
-)
-from vacnet.config.values import Check
+from vacnet.config.vac.files import VacFiles, VacOption, VacSection, read_vac_files
+from vacnet.config.vac.options import CONVERSIONS, DROPPED_OPTIONS, DROPPED_SECTIONS, DROPPED_SETTINGS
+from vacnet.config.values import Check, Setting
+from vacnet.problems import Problem
 
 MACHINETYPES = "/var/lib/vac/machinetypes"
 """Vac's directory for the files of each machinetype, and of each pipe under its prefix."""
 
 _DISK = "disk_gb_per_processor"
-_FLAT_PREFIX_OF = {table: prefix for prefix, table in FLAT_PREFIXES.items()}
+_UNKNOWN_SECTION = Problem("vac.unknown_section", "Vac ignored this unknown section, so it was not imported")
 
 
 class Converted(msgspec.Struct, frozen=True):
@@ -44,7 +38,7 @@ class Converted(msgspec.Struct, frozen=True):
     """The text of `peers.toml`; empty if Vac's files do not list factories."""
     is_empty: bool
     """Nothing could be converted."""
-    problems: tuple[Problem, ...]
+    problems: tuple[FileProblem, ...]
     """What was left out and why. Problems are fatal if vacnet has the option, but refuses its value."""
 
 
@@ -57,12 +51,11 @@ class _Given(msgspec.Struct):
     """Options by their key in vacnet, not yet checked."""
 
     values: dict[str, object] = msgspec.field(default_factory=dict)
-    names: dict[str, tuple[str, Place]] = msgspec.field(default_factory=dict)
-    """For each key, its name in Vac and where it is set."""
+    names: dict[str, str] = msgspec.field(default_factory=dict)
+    """For each key, its name in Vac."""
 
-    def put(self, key: str, value: object, name: str, place: Place) -> None:
-        """Add an option, with its name and place in Vac's files."""
-        self.values[key], self.names[key] = value, (name, place)
+    def put(self, key: str, value: object, name: str) -> None:
+        self.values[key], self.names[key] = value, name
 
 
 class _Converter:
@@ -90,21 +83,21 @@ class _Converter:
         for title, section in self.vac.sections.items():
             kind, _, name = title.partition(" ")
             if kind == "vacuum_pipe":
-                parts.append(self.named(title, f"pipes.{name}", name, section, PIPE))
+                parts.append(self.named(title, f"pipes.{name}", name, section, PIPE_SECTION))
             elif kind == "machinetype":
                 parts.append(self.named(title, f"targets.{name}", name, section, SITE_CHECKS))
             elif title != "settings":
-                self.unknown_section(title)
+                self.report(title, "", DROPPED_SECTIONS.get(title, _UNKNOWN_SECTION))
         settings = "\n\n".join([heading, *filter(None, parts)]) + "\n"
         factories = self.vac.sections.get("settings", {}).get("factories")
         others = self.others(factories) if factories else []
         peers = _peers_file(others, factories.place) if factories else ""
         return Converted(settings, peers, not (any(parts) or others), tuple(self.problems))
 
-    def unknown_section(self, title: str) -> None:
-        """Report a section that Vac did not use."""
-        words = SECTIONS_GONE.get(title, "Vac ignored this unknown section, so it was not imported")
-        self.problems.append(Problem(self.vac.places[title], _key(title), words, fatal=False))
+    def report(self, title: str, name: str, problem: Problem, *, fatal: bool = False) -> None:
+        """Report a problem with an option of a section, or with the section itself if `name` is empty."""
+        place = self.vac.sections[title][name].place if name else self.vac.places[title]
+        self.problems.append(FileProblem.at(place, _key(title, name), problem, fatal=fatal))
 
     # --- [settings] ---
 
@@ -115,48 +108,47 @@ class _Converter:
             for name, option in self.vac.sections.get("settings", {}).items()
             if name != "factories"
         }
-        known = {name for move in SETTINGS for name in move.spellings}
-        given = self.moved("settings", section, SETTINGS, SETTINGS_GONE, known)
+        known = {name for setting in HOST_SETTINGS.values() for name in setting.vac}
+        given = self.renamed("settings", section, HOST_SETTINGS, DROPPED_SETTINGS, known)
         self.disk = _number(given.values.get(f"factory.{_DISK}"))
         for name, checks in SECTIONS.items():
             prefix = f"{name}." if name else ""
             own = _Given()
             for key in given.values:
                 if key.startswith(prefix) and "." not in key.removeprefix(prefix):
-                    own.put(key.removeprefix(prefix), given.values[key], *given.names[key])
+                    own.put(key.removeprefix(prefix), given.values[key], given.names[key])
             if lines := self.checked("settings", own, checks, name):
                 yield "\n".join([f"[{name}]", *lines] if name else lines)
 
-    def moved(
+    def renamed(
         self,
         title: str,
-        section: Section,
-        moves: Iterable[Move],
-        gone: Mapping[str, str],
+        section: VacSection,
+        settings: Mapping[str, Setting],
+        dropped: Mapping[str, Problem],
         known: Iterable[str],
     ) -> _Given:
         """Rename a section's options to their keys in vacnet, and report those that have none."""
         given, rest = _Given(), dict(section)
-        for move in moves:
-            names = [name for name in move.spellings if rest.get(name)]
+        for key, setting in settings.items():
+            spellings = setting.vac or ((key,) if key in CONVERSIONS else ())
+            names = [name for name in spellings if rest.pop(name, None)]
             for name in names[1:]:
-                self.note(title, name, rest[name], f"{names[0]} is also set and takes precedence, as in Vac")
+                text = f"{names[0]} is also set and takes precedence, as in Vac"
+                self.report(title, name, Problem("vac.overridden", text))
             if names:
-                option = rest[names[0]]
-                given.put(move.key, move.convert(option.text), names[0], option.place)
-            for name in move.spellings:
-                rest.pop(name, None)
+                given.put(key, CONVERSIONS.get(key, str)(section[names[0]].text), names[0])
         for name, option in rest.items():
-            if name in gone:
-                self.note(title, name, option, gone[name])
+            if name in dropped:
+                self.report(title, name, dropped[name])
             elif title == "settings" and name.startswith("machinefeatures_option_"):
-                given.put(f"factory.{name}", option.text, name, option.place)
+                given.put(f"factory.{name}", option.text, name)
             elif name in known or name.startswith(("user_data_option_", "user_data_file_")):
-                given.put(name, option.text, name, option.place)
+                given.put(name, option.text, name)
             else:
-                others = {*known, *gone}
+                others = {*known, *dropped}
                 unknown = unknown_name(option.place, name, "option in this section", others, "Vac ignored it")
-                self.note(title, name, option, unknown.message)
+                self.report(title, name, unknown)
         return given
 
     def checked(self, title: str, given: _Given, checks: Mapping[str, Check], section_name: str) -> list[str]:
@@ -164,45 +156,34 @@ class _Converter:
         read = read_section(given.values, checks, lenient=True)
         where = f"in [{section_name}]" if section_name else "above the first [section]"
         for fault in read.faults:
-            name, place = given.names[fault.key]
-            remedy = "set it under a valid name" if fault.is_name else f"set {fault.key}"
-            words = f"{fault.words}; the value was not imported; {remedy} {where} yourself"
-            self.problems.append(Problem(place, _key(title, name), words))
+            action = "set it under a valid name" if fault.code == INVALID_NAME else f"set {fault.key}"
+            problem = Problem(
+                fault.code, fault.text, f"the value was not imported; {action} {where} yourself"
+            )
+            self.report(title, given.names[fault.key], problem, fatal=True)
         return [line for key in checks if key in read.values for line in _lines(key, read.values[key])]
-
-    def note(self, title: str, name: str, option: Option, words: str) -> None:
-        """Report an option that is left out."""
-        self.problems.append(Problem(option.place, _key(title, name), words, fatal=False))
 
     # --- pipes and targets ---
 
     def named(
-        self, title: str, section_name: str, name: str, section: Section, checks: Mapping[str, Check]
+        self, title: str, section_name: str, name: str, section: VacSection, checks: Mapping[str, Check]
     ) -> str:
         """Return the section for a pipe or a target; empty if its name is not valid in vacnet."""
         place = self.vac.places[title]
         if not TARGET_NAME.accepts(name):
-            words = (
-                f"this section was not imported: its name must be {TARGET_NAME.expected}; "
-                "rename it and import again with --force"
-            )
-            self.problems.append(Problem(place, _key(title), words))
+            text = f"this section was not imported: its name must be {TARGET_NAME.expected}"
+            problem = Problem(INVALID_NAME, text, "rename it and import again with --force")
+            self.report(title, "", problem, fatal=True)
             return ""
-        given = self.moved(title, section, MACHINETYPE, MACHINETYPE_GONE, checks)
+        given = self.renamed(title, section, OPTIONS, DROPPED_OPTIONS, checks)
         if self.disk and _number(given.values.get(_DISK)) > self.disk:
-            words = (
-                f"Vac ignored this value, because [settings] allows only {self.disk} GB per processor; the "
-                "value was not imported"
-            )
-            self.note(title, _DISK, section[_DISK], words)
+            text = f"Vac ignored this value, because [settings] allows only {self.disk} GB per processor"
+            self.report(title, _DISK, Problem("vac.disk_too_large", text, "the value was not imported"))
             del given.values[_DISK]
         owner = next((prefix for prefix in self.pipes if name.startswith(f"{prefix}-")), "")
         if owner and "user_data" in section:
-            words = (
-                f"this section takes effect only if the pipe {owner} has a target named {name}; if it "
-                "does not, rename the section"
-            )
-            self.problems.append(Problem(place, _key(title), words, fatal=False))
+            text = f"this section takes effect only if the pipe {owner} has a target named {name}"
+            self.report(title, "", Problem("vac.pipe_override", text, "if it does not, rename the section"))
         if not owner:
             if checks is SITE_CHECKS:
                 given.values.setdefault("machine_model", Model.CERNVM3)
@@ -213,16 +194,15 @@ class _Converter:
 
     # --- peers ---
 
-    def others(self, option: Option) -> list[str]:
+    def others(self, option: VacOption) -> list[str]:
         """Return the host names in `factories`, except this host's own."""
         domain = self.node_name.partition(".")[2]
         words = dict.fromkeys(option.text.lower().split())
         names = [word if "." in word or not domain else f"{word}.{domain}" for word in words if word != "."]
         for name in names:
             if parse_address(name) is None:
-                self.note(
-                    "settings", "factories", option, f"{name!a} is not a host name, so it was not imported"
-                )
+                text = f"{name!a} is not a host name, so it was not imported"
+                self.report("settings", "factories", Problem("vac.invalid_factory", text))
         return [name for name in names if parse_address(name) and name != self.node_name.lower()]
 
 
@@ -246,9 +226,9 @@ def _number(text: object) -> int:
 
 def _lines(key: str, value: object) -> Iterator[str]:
     """Format an option as TOML, with one line for each entry of a table with free names."""
-    if key in MERGED_TABLES and isinstance(value, Mapping):
+    if key in ENTRY_PREFIXES and isinstance(value, Mapping):
         for name, text in value.items():
-            yield f"{_FLAT_PREFIX_OF[key]}{name} = {toml_text('', text)}"
+            yield f"{ENTRY_PREFIXES[key]}{name} = {toml_text('', text)}"
     elif key == "benchmark" and isinstance(value, tuple):
         yield f"{key} = {toml_text('', dict([value]))}"
     else:

@@ -13,9 +13,10 @@ from collections.abc import Iterable
 
 import msgspec
 
-from vacnet.config.model import Place, Problem
+from vacnet.config.model import FileProblem, Place
 from vacnet.config.text import decode_text, strip_whitespace
 from vacnet.config.toml import FILE_BYTES_MAX, SourceFile
+from vacnet.problems import Problem
 
 _HEADER = re.compile(r"\[([^]]+)\]")
 _OPTION = re.compile(r"([^:=\s][^:=]*?)\s*[:=](.*)", re.DOTALL)
@@ -23,27 +24,33 @@ _COMMENT = re.compile(r"[#;]|rem(?:\s|$)", re.IGNORECASE)
 _COMMENT_BEHIND = re.compile(r"^([^;]*\s);.*", re.DOTALL)
 """Only the first ``;`` in a value can begin a comment, because lists of proxies contain them."""
 
+_LATIN_1 = Problem(
+    "vac.latin_1",
+    "the file is not UTF-8 text and was read as Latin-1 in this line",
+    "check its accented letters",
+)
+
 KIND, OLD_KIND = "machinetype ", "vmtype "
 
 
-class Option(msgspec.Struct, frozen=True):
+class VacOption(msgspec.Struct, frozen=True):
     """The value of an option, and where it is set."""
 
     text: str
     place: Place
 
 
-Section = dict[str, Option]
+VacSection = dict[str, VacOption]
 
 
 class VacFiles(msgspec.Struct):
     """The merged content of all files."""
 
-    sections: dict[str, Section] = msgspec.field(default_factory=dict)
+    sections: dict[str, VacSection] = msgspec.field(default_factory=dict)
     """The keys are names in lower case with single spaces, such as ``machinetype lhcb-prod``."""
     places: dict[str, Place] = msgspec.field(default_factory=dict)
     """Where each section begins."""
-    problems: list[Problem] = msgspec.field(default_factory=list)
+    problems: list[FileProblem] = msgspec.field(default_factory=list)
 
 
 def read_vac_files(files: Iterable[SourceFile]) -> VacFiles:
@@ -51,16 +58,18 @@ def read_vac_files(files: Iterable[SourceFile]) -> VacFiles:
     read = VacFiles()
     for file in files:
         if len(file.data) > FILE_BYTES_MAX:
-            words = f"the file is {len(file.data)} bytes, but the limit is {FILE_BYTES_MAX}; split the file"
-            read.problems.append(Problem(Place(file.name), "", words))
+            text = f"the file is {len(file.data)} bytes, but the limit is {FILE_BYTES_MAX}"
+            read.problems.append(
+                FileProblem("file.too_large", text, "split the file", place=Place(file.name))
+            )
         else:
-            _Reader(read, file.name).read(_decode(file, read.problems))
+            _VacReader(read, file.name).read(_decode(file, read.problems))
     common = read.sections.pop("default", {})
     read.sections = {name: {**common, **section} for name, section in read.sections.items()}
     return read
 
 
-def _decode(file: SourceFile, problems: list[Problem]) -> str:
+def _decode(file: SourceFile, problems: list[FileProblem]) -> str:
     """Decode a file. Vac accepted any bytes, so those that are not UTF-8 are read as Latin-1."""
     try:
         return decode_text(file.data)
@@ -68,10 +77,7 @@ def _decode(file: SourceFile, problems: list[Problem]) -> str:
         text = file.data.decode("utf-8-sig", _AS_LATIN_1)
     for number, line in enumerate(file.data.split(b"\n"), start=1):
         if line.decode(errors="ignore").encode() != line:
-            words = (
-                "the file is not UTF-8 text and was read as Latin-1 in this line; check its accented letters"
-            )
-            problems.append(Problem(Place(file.name, number), "", words, fatal=False))
+            problems.append(FileProblem.at(Place(file.name, number), "", _LATIN_1, fatal=False))
     return text
 
 
@@ -85,13 +91,13 @@ _AS_LATIN_1 = "vacnet-latin-1"
 codecs.register_error(_AS_LATIN_1, _read_as_latin_1)
 
 
-class _Reader:
+class _VacReader:
     """Reads one file, and merges it into the earlier ones."""
 
     def __init__(self, into: VacFiles, name: str) -> None:
         self.into = into
         self.name = name
-        self.section: Section | None = None
+        self.section: VacSection | None = None
         self.option = ""
         """The option that an indented line continues."""
 
@@ -103,7 +109,7 @@ class _Reader:
                 continue
             if line[0].isspace() and self.section is not None and self.option:
                 before = self.section[self.option]
-                self.section[self.option] = Option(
+                self.section[self.option] = VacOption(
                     f"{before.text}\n{strip_whitespace(line)}".strip(), before.place
                 )
             elif header := _HEADER.match(line):
@@ -124,11 +130,10 @@ class _Reader:
         found = _OPTION.match(line)
         if found is None or self.section is None:
             wrong = "is not an option" if found is None else "is above the first [section]"
-            words = (
-                f"this line {wrong}, so it was not imported; if you need it, add the setting to vacnet.toml"
-            )
-            self.into.problems.append(Problem(place, "", words))
+            text = f"this line {wrong}, so it was not imported"
+            remedy = "if you need it, add the setting to vacnet.toml"
+            self.into.problems.append(FileProblem("vac.invalid_line", text, remedy, place=place))
             return
         self.option = found[1].lower()
         text = strip_whitespace(_COMMENT_BEHIND.sub(r"\1", found[2]))
-        self.section[self.option] = Option("" if text == '""' else text, place)
+        self.section[self.option] = VacOption("" if text == '""' else text, place)
