@@ -13,13 +13,15 @@ from cyclopts import Parameter
 
 from vacnet import __version__
 from vacnet.cli import files
-from vacnet.cli.app import CommandError, Exit, group
+from vacnet.cli.app import group
+from vacnet.cli.errors import CommandError
 from vacnet.cli.output import print_json, print_message
 from vacnet.config.model import Model, PipeSource, Settings, Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.show import effective
 from vacnet.config.toml import SourceFile
+from vacnet.exits import Exit
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 from vacnet.quantities import duration, plural
@@ -86,7 +88,7 @@ def check(pipe: str, /, *, as_json: Annotated[bool, Parameter(name="--json")] = 
     )
     parsed = read_pipe(source, _fetch(pipe, settings), settings, shown_prefix="PREFIX")
     if parsed.error:
-        raise CommandError(str(parsed.error), Exit.BAD_SETTINGS)
+        raise CommandError(parsed.error, exit_code=Exit.BAD_SETTINGS)
     checked = _checked(parsed, settings)
     if as_json:
         print_json(checked)
@@ -147,7 +149,7 @@ def _fetch(pipe: str, settings: Settings) -> bytes:
         try:
             return asyncio.run(get(Path(cache)))
         except UnavailableError as error:
-            raise CommandError(str(error)) from error
+            raise CommandError(error.problem) from error
 
 
 # --- what was found ---------------------------------------------------------------------------------

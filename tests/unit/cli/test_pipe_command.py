@@ -7,7 +7,8 @@ import threading
 
 import pytest
 
-from vacnet.cli.app import Exit
+from tests import wording
+from vacnet.exits import Exit
 
 GOOD = {
     "suffix": "prod",
@@ -33,23 +34,7 @@ def test_each_entry_is_told_with_what_is_taken_ignored_and_left_out(vacnet, publ
     path = publish({**GOOD, "fizle_seconds": 3, "gpus": 1}, BAD, cache_seconds=7200)
     done = vacnet("pipe", "check", path)
     assert done.returncode == Exit.BAD_SETTINGS
-    assert (
-        done.stdout
-        == f"""\
-{path}: 1 entry used; factories fetch the pipe every 2h00m
-
-prod: used, with 75% of the pipe's share
-  root_image = "a.iso"
-  user_data = "ud"
-  max_processors = 8
-  ! fizle_seconds: unknown option; did you mean `fizzle_seconds`? The option is ignored
-  ! gpus: only the site can set this; the option is ignored
-
-test: left out
-  ! machine_model: "qemu" is not one of cernvm3, cernvm4, vm-raw, vm, docker, apptainer, process, \
-singularity; the target is left out until the pipe's publisher corrects this
-"""
-    )
+    wording.check(done.stdout)
 
 
 def test_as_json_a_good_pipe_has_its_options_and_shares(vacnet, publish):
@@ -58,23 +43,26 @@ def test_as_json_a_good_pipe_has_its_options_and_shares(vacnet, publish):
     assert (done.returncode, answer["good"], answer["problems"]) == (0, True, [])
     first, second = answer["entries"]
     assert (first["suffix"], first["share"], first["options"]["max_processors"]) == ("prod", 1.0, "8")
-    assert second["problems"] == [
-        "target_share: missing or 0, so no machines will start; set it to a number above 0"
-    ]
+    wording.check(second["problems"])
 
 
 def test_a_process_is_taken_also_where_root_asks(vacnet, publish):
     done = vacnet("pipe", "check", publish({**GOOD, "machine_model": "process", "root_image": ""}))
     assert done.returncode == 0
-    assert (
-        "! machine_model: `process` is accepted only by sites that list it in allow_machine_models"
-    ) in done.stdout
+    assert "allow_machine_models" in done.stdout
+    wording.check(done.stdout)
+
+
+def test_a_remedy_for_sites_does_not_assume_their_prefix(vacnet, publish):
+    done = vacnet("pipe", "check", publish({**GOOD, "min_processors": 9}))
+    assert "[targets.PREFIX-prod]" in done.stdout
 
 
 def test_an_entry_without_a_name_is_told_by_its_number(vacnet, publish):
     done = vacnet("pipe", "check", publish(GOOD, {"suffix": "a_b"}))
     assert done.returncode == Exit.BAD_SETTINGS
-    assert '\n! machinetypes[1].suffix: "a_b" is not 1 to 63 lower-case letters' in done.stdout
+    assert "machinetypes[1].suffix" in done.stdout
+    wording.check(done.stdout)
 
 
 def test_a_published_pipe_is_read_at_its_address(vacnet, publish):
@@ -89,7 +77,7 @@ def test_a_published_pipe_is_read_at_its_address(vacnet, publish):
         found, missing = (vacnet("pipe", "check", f"{address}/{name}.pipe") for name in ("vo", "none"))
         server.shutdown()
     assert (found.returncode, missing.returncode) == (0, Exit.FAILED)
-    assert "prod: used" in found.stdout
+    assert "a.iso" in found.stdout
     assert (missing.stdout, "404" in missing.stderr) == ("", True)
 
 
@@ -100,7 +88,7 @@ def test_what_is_no_pipe_or_not_there_is_told_in_one_line(vacnet, publish, tmp_p
     path.write_text("<html>")
     done = vacnet("pipe", "check", path)
     assert (done.returncode, done.stderr.count("\n")) == (Exit.BAD_SETTINGS, 1)
-    assert "is a web page (perhaps a login or error page), not a pipe" in done.stderr
+    wording.check(done.stderr)
 
 
 def test_the_schema_is_json(vacnet):

@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import wording
 from vacnet.config.key_file import KEYS_MAX, Key, add_key, drop_key, format_key, read_keys, use_key
 from vacnet.config.peers_file import add_peer, remove_peer
 from vacnet.config.toml import SourceFile
@@ -18,26 +19,24 @@ def test_keys_are_read_in_order_and_written_as_they_are_read():
 
 
 BAD_KEYS = [
-    ("members " + TWO.hex(), "the line is not `member` or `observe` followed by"),
-    (TWO.hex(), "the line is not `member`"),
-    ("member " + TWO.hex()[:-1], "the key (63 characters) is not 64 hexadecimal digits"),
-    ("member " + TWO.hex()[:-1] + "g", "the key (64 characters) is not 64 hexadecimal"),
-    ("member " + TWO.hex() + " x", "the line is not `member`"),
-    ("member " + "00" * 32, "the key repeats a single byte, so it is an example, not a secret"),
-    ("observe " + ONE.hex(), "this key is already listed above"),
-    ("member " + "é" * 64, "is not 64 hexadecimal digits"),
+    ("members " + TWO.hex(), "keys.invalid_line"),
+    (TWO.hex(), "keys.invalid_line"),
+    ("member " + TWO.hex()[:-1], "keys.invalid_key"),
+    ("member " + TWO.hex()[:-1] + "g", "keys.invalid_key"),
+    ("member " + TWO.hex() + " x", "keys.invalid_line"),
+    ("member " + "00" * 32, "keys.example"),
+    ("observe " + ONE.hex(), "keys.duplicate"),
+    ("member " + "é" * 64, "keys.invalid_key"),
 ]
 
 
-@pytest.mark.parametrize(("line", "expected"), BAD_KEYS, ids=[expected for _, expected in BAD_KEYS])
-def test_a_bad_line_is_told_without_its_key_and_the_others_stand(line, expected):
+@pytest.mark.parametrize(("line", "code"), BAD_KEYS, ids=range(len(BAD_KEYS)))
+def test_a_bad_line_is_told_without_its_key_and_the_others_stand(line, code):
     keys, problems = read_keys(SourceFile("k", f"member {ONE.hex()}\n{line}\n".encode()))
     assert keys == (Key("member", ONE),)
-    told = str(problems[0])
-    assert told.startswith("k:2: ")
-    assert expected in told
-    assert TWO.hex()[:16] not in told
-    assert "; copy the line again from another host" in told or "`vacnet key new" in told
+    assert [(problem.code, problem.place.line) for problem in problems] == [(code, 2)]
+    assert TWO.hex()[:16] not in str(problems[0])
+    wording.check(problems)
 
 
 # What str.splitlines takes for the end of a line, beside "\n".
@@ -70,16 +69,18 @@ def test_of_a_file_that_is_something_else_the_first_line_is_told():
 
 def test_a_ring_without_a_member_key_is_fatal():
     _, problems = read_keys(SourceFile("/a b/k", f"observe {ONE.hex()}\n".encode()))
-    assert [problem.fatal for problem in problems] == [True]
-    assert "the file has no member key, which a factory needs to communicate with others" in str(problems[0])
-    assert str(problems[0]).endswith("`vacnet key new | vacnet key add - --file '/a b/k'`")
+    assert [(problem.code, problem.fatal) for problem in problems] == [("keys.no_member", True)]
+    assert "--file '/a b/k'" in problems[0].remedy
+    wording.check(problems)
 
 
 def test_a_ring_is_bounded():
     text = "\n".join(format_key(bytes([number]) + ONE[1:]) for number in range(1, KEYS_MAX + 2))
     keys, problems = read_keys(SourceFile("k", text.encode()))
-    assert (len(keys), len(problems)) == (KEYS_MAX, 1)
-    assert "expected one line per key" in str(read_keys(SourceFile("k", b"x" * 70_000))[1][0])
+    assert len(keys) == KEYS_MAX
+    problems += read_keys(SourceFile("k", b"x" * 70_000))[1]
+    assert [problem.code for problem in problems] == ["keys.too_many", "file.too_large"]
+    wording.check(problems)
 
 
 @given(st.binary(max_size=300))
@@ -89,7 +90,7 @@ def test_any_bytes_are_keys_or_problems(data):
 
 
 def test_only_whole_keys_of_a_known_role_are_written():
-    with pytest.raises(ValueError, match="got 'member' and 31 bytes"):
+    with pytest.raises(ValueError, match="31"):
         format_key(ONE[:31])
-    with pytest.raises(ValueError, match="member or observe"):
+    with pytest.raises(ValueError, match="admin"):
         format_key(ONE, "admin")

@@ -6,6 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import wording
+from vacnet.config.model import EditError
 from vacnet.config.peers_file import Peer, add_peer, read_peers, remove_peer
 from vacnet.config.text import PORT_DEFAULT, format_address, parse_address
 from vacnet.config.toml import SourceFile
@@ -36,24 +38,20 @@ def test_a_bad_line_is_told_and_the_others_stand():
     text = 'peers = [\n  "a",\n  "b:99999",\n  3,\n  "a:8885",\n  "c",\n]\n'
     peers, problems = read_peers(SourceFile("p", text.encode()))
     assert [peer.host for peer in peers] == ["a", "c"]
-    told = [str(problem) for problem in problems]
-    assert told[0] == (
-        'p:3: peers[1]: "b:99999" is not a host name or IP address with an optional port (1 to 65535), such '
-        'as "wn1.example.org:8885" or "[2001:db8::1]:8885"; '
-        "correct or remove it (the other peers are unaffected)"
-    )
-    assert told[1].startswith("p:4: peers[2]: 3 is not ")
+    assert [(problem.key, problem.place.line) for problem in problems] == [("peers[1]", 3), ("peers[2]", 4)]
+    wording.check(problems)
     assert not any(problem.fatal for problem in problems)
 
 
 def test_a_file_that_is_no_list_of_peers_says_so():
-    for text, expected in (
-        ("peers = [", "p:1: this is not valid TOML"),
-        ("peers = 3", "p:1: peers: 3 is not a list; write peers = [ ... ]"),
-        ("\npeer = []", "p:2: peer: unknown key in the peers file; did you mean `peers`?"),
+    for text, code in (
+        ("peers = [", "toml.unclosed_list"),
+        ("peers = 3", "peers.not_a_list"),
+        ("\npeer = []", "key.unknown"),
     ):
         _, problems = read_peers(SourceFile("p", text.encode()))
-        assert str(problems[0]).startswith(expected)
+        assert problems[0].code == code
+        wording.check(problems)
 
 
 def test_adding_and_removing_keep_comments_order_and_indent():
@@ -83,9 +81,9 @@ def test_a_peer_is_the_same_however_its_name_is_written(one, other):
 
 
 def test_a_peer_that_is_no_address_is_not_written():
-    with pytest.raises(ValueError, match='"a b" is not a host name'):
+    with wording.raises(EditError, "peers.invalid_address"):
         add_peer(PEERS, "a b")
-    with pytest.raises(ValueError, match="peers = 3 is not a list"):
+    with wording.raises(EditError, "peers.not_a_list"):
         add_peer("peers = 3\n", "a")
 
 

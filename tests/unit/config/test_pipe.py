@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import wording
+from tests.builders import make_settings
 from vacnet.config.model import Model
-from vacnet.config.pipe import ENTRIES_MAX, read_pipe
+from vacnet.config.pipe import ENTRIES_MAX, VALUE_IGNORED, read_pipe
 from vacnet.config.sections import GIB
-from vacnet.config.settings import HostDefaults, read_settings
-from vacnet.config.toml import SourceFile
 
 URL = "https://vo.example.org/vo.pipe"
 ENTRY = {
@@ -22,48 +22,44 @@ ENTRY = {
 }
 
 
-def settings(text="", *, runs_as_root=False, top=""):
+def settings(text="", *, runs_as_root=False):
     """Return settings with a pipe `vo`, whose section goes on with `text`."""
-    host = HostDefaults(
-        node_name="f1",
-        processors=4,
-        state_directory="/s",
-        runtime_directory="/r",
-        config_directory="/c",
-        runs_as_root=runs_as_root,
-    )
-    toml = f'{top}\n[space]\nname = "s"\n[pipes.vo]\nvacuum_pipe_url = "{URL}"\ntarget_share = 8\n{text}\n'
-    reading = read_settings([SourceFile("t", toml.encode())], host)
-    assert reading.settings is not None, [str(problem) for problem in reading.problems]
-    return reading.settings
+    section = f'[pipes.vo]\nvacuum_pipe_url = "{URL}"\ntarget_share = 8\n{text}\n'
+    return make_settings(section, runs_as_root=runs_as_root, config_directory="/c")
 
 
-def read(*entries, told=None, **document):
-    held = told or settings()
+def read(*entries, site=None, **document):
+    held = site or settings()
     data = json.dumps({"machinetypes": list(entries), **document}).encode()
     return read_pipe(held.pipes[0], data, held)
 
 
-def one(told=None, **options):
-    reading = read({**ENTRY, **options}, told=told)
+def one(site=None, **options):
+    reading = read({**ENTRY, **options}, site=site)
     assert [str(problem) for problem in reading.quarantined] == []
     return reading.targets[0]
 
 
-def refusal(told=None, **options):
+def refusal(site=None, **options):
     """Return why an entry is left out, having seen that its neighbour stands."""
     neighbour = {**ENTRY, "suffix": "good"}
-    reading = read({**ENTRY, **options}, neighbour, told=told)
+    reading = read({**ENTRY, **options}, neighbour, site=site)
     assert [target.name for target in reading.targets] == ["vo-good"]
     assert reading.left_out == ("vo-a",)
     assert not any(problem.fatal for problem in reading.quarantined)
-    return "\n".join(str(problem) for problem in reading.quarantined)
+    return reading.quarantined
 
 
-def test_why_an_entry_is_left_out_is_told_before_what_is_only_ignored():
-    first, *others = refusal(machine_model="process", fizzle_seconds="soon").splitlines()
-    assert "Until then, the target is left out" in first
-    assert len(others) == 1
+def check(problems, code, key):
+    """Expect a single problem, and check its wording."""
+    assert [(problem.code, problem.key) for problem in problems] == [(code, key)]
+    wording.check(problems)
+
+
+def test_why_an_entry_is_left_out_is_reported_before_what_is_only_ignored():
+    problems = refusal(machine_model="process", fizzle_seconds="soon")
+    assert [problem.code for problem in problems] == ["target.container_image", "value.invalid"]
+    wording.check(problems)
 
 
 def test_a_target_is_named_by_prefix_and_suffix_and_says_where_it_is_from():
@@ -94,13 +90,13 @@ def test_a_pipe_asks_for_a_proxy_and_the_site_may_give_its_own_or_none():
     (target,) = read(asking).targets
     assert target.needs_proxy
     for way in ('user_data_file_x509_proxy = "/etc/proxy.pem"', "user_data_proxy = false"):
-        assert [one.needs_proxy for one in read(asking, told=settings(way)).targets] == [False]
+        assert [one.needs_proxy for one in read(asking, site=settings(way)).targets] == [False]
 
 
 def test_what_signs_for_the_site_is_never_named_by_a_pipe():
     reading = read({**ENTRY, "user_data_proxy_key": "/etc/grid-security/hostkey.pem"})
     assert [target.user_data_proxy_key for target in reading.targets] == [""]
-    assert "user_data_proxy_key: only the site can set this" in str(reading.quarantined[0])
+    check(reading.quarantined, "key.site_only", "vo-a.user_data_proxy_key")
 
 
 def test_what_a_pipe_says_of_memory_and_disk_is_no_hosts_own():
@@ -118,8 +114,8 @@ def test_lists_may_be_words_between_blanks():
 def test_an_entry_without_machine_model_is_cernvm3_as_it_always_was():
     entry = {**ENTRY, "root_image": "https://cernvm.example.org/ucernvm.iso"}
     del entry["machine_model"]
-    told = settings()
-    assert read(entry, told=told).targets[0].machine_model is Model.CERNVM3
+    site = settings()
+    assert read(entry, site=site).targets[0].machine_model is Model.CERNVM3
 
 
 def test_singularity_is_apptainer():
@@ -127,21 +123,21 @@ def test_singularity_is_apptainer():
 
 
 def test_the_site_stands_above_the_pipe_and_the_pipe_above_the_defaults():
-    told = settings(
+    site = settings(
         'fizzle_seconds = 2\nuser_data_option_b = "section"\nmemory_per_processor = "4 GiB"\n'
         '[targets.vo-a]\nfizzle_seconds = 1\nuser_data_option_c = "target"\n'
         "[defaults]\nfizzle_seconds = 4\nheartbeat_seconds = 4\ngain = 4\n"
         '[user_data_options]\na = "site"\nb = "site"\nc = "site"\nd = "site"\n'
     )
     options = {f"user_data_option_{name}": "pipe" for name in "abc"}
-    target = one(told, fizzle_seconds=3, heartbeat_seconds=3, memory_per_processor="1 GiB", **options)
+    target = one(site, fizzle_seconds=3, heartbeat_seconds=3, memory_per_processor="1 GiB", **options)
     assert (target.fizzle_seconds, target.heartbeat_seconds, target.gain) == (1, 3, 4)
     assert target.memory_bytes_per_processor == 4 * GIB
     assert target.user_data_options == {"a": "pipe", "b": "section", "c": "target", "d": "site"}
     places = {
         option: str(target.places[option]) for option in ("fizzle_seconds", "heartbeat_seconds", "gain")
     }
-    assert places == {"fizzle_seconds": "t:11", "heartbeat_seconds": URL, "gain": "t:16"}
+    assert places == {"fizzle_seconds": "vacnet.toml:8", "heartbeat_seconds": URL, "gain": "vacnet.toml:13"}
 
 
 def test_the_site_sets_the_share_of_one_target_outright():
@@ -149,9 +145,8 @@ def test_the_site_sets_the_share_of_one_target_outright():
 
 
 def test_the_least_of_a_pipe_does_not_lift_the_most_of_the_site():
-    assert "vo-a.max_processors: max_processors (4) is less than min_processors (8)" in refusal(
-        settings("[targets.vo-a]\nmax_processors = 4"), min_processors=8
-    )
+    problems = refusal(settings("[targets.vo-a]\nmax_processors = 4"), min_processors=8)
+    check(problems, "target.max_below_min", "vo-a.max_processors")
     assert one(settings("[defaults]\nmax_processors = 4"), min_processors=8).max_processors == 8
 
 
@@ -163,7 +158,7 @@ def test_entries_of_one_fqan_are_a_group_unless_the_site_says_otherwise():
     assert one(settings('[targets.vo-a]\naccounting_fqan = "/a"'), accounting_fqan="/vo").group == "/a"
     reading = read({**ENTRY, "group": "atlas"})
     assert reading.targets[0].group == ""
-    assert "vo-a.group: only the site can set this; the option is ignored" in str(reading.quarantined[0])
+    assert [problem.code for problem in reading.quarantined] == ["key.site_only"]
 
 
 DISKS = [(0, 50, 50, False), (20, 10, 10, False), (20, 50, 20, True), (20, 0, 20, True), (20, None, 20, True)]
@@ -202,12 +197,10 @@ def test_what_only_the_site_may_say_changes_nothing_in_a_pipe(key):
     assert [problem.key for problem in reading.quarantined] == [f"vo-a.{key}"]
 
 
-def test_an_unknown_key_is_told_and_the_entry_stands():
+def test_an_unknown_key_is_reported_and_the_entry_stands():
     reading = read({**ENTRY, "fizle_seconds": 3})
     assert reading.targets[0].fizzle_seconds == 600
-    assert str(reading.quarantined[0]) == (
-        f"{URL}: vo-a.fizle_seconds: unknown option; did you mean `fizzle_seconds`? The option is ignored"
-    )
+    check(reading.quarantined, "key.unknown", "vo-a.fizle_seconds")
 
 
 HOSTILE = [
@@ -285,10 +278,9 @@ WRONG = [
 def test_a_bad_value_that_can_be_done_without_costs_no_more_than_itself(key, value):
     reading = read({**ENTRY, key: value})
     assert [target.digest() for target in reading.targets] == [one().digest()]
-    (told,) = map(str, reading.quarantined)
-    assert told.startswith(f"{URL}: vo-a.{key}: ")
-    assert told.endswith("; the value is ignored")
-    assert told.isprintable()
+    (problem,) = reading.quarantined
+    assert (problem.place.file, problem.key, problem.remedy) == (URL, f"vo-a.{key}", VALUE_IGNORED)
+    assert str(problem).isprintable()
 
 
 MEANT = [
@@ -346,19 +338,15 @@ def test_a_bad_option_of_user_data_leaves_the_others():
 def test_a_bad_value_leaves_out_its_own_entry_with_the_reason(key, value):
     reading = read({**ENTRY, key: value}, {**ENTRY, "suffix": "good"})
     assert [target.name for target in reading.targets] == ["vo-good"]
-    assert len(reading.quarantined) == 1
-    told = str(reading.quarantined[0])
-    assert key in told
-    assert "is not" in told or "makes the target's name longer than 63" in told
-    assert told.isprintable()
-    assert len(told) < 600
+    (problem,) = reading.quarantined
+    assert problem.key.endswith(key)
+    assert problem.code in {"value.invalid", "suffix.invalid", "suffix.too_long"}
+    assert str(problem).isprintable()
+    assert len(str(problem)) < 600
 
 
 def test_the_reason_of_an_unknown_model_names_those_that_are_known():
-    assert refusal(machine_model="qemu") == (
-        f'{URL}: vo-a.machine_model: "qemu" is not one of cernvm3, cernvm4, vm-raw, vm, docker, apptainer, '
-        "process, singularity; the target is left out until the pipe's publisher corrects this"
-    )
+    check(refusal(machine_model="qemu"), "value.invalid", "vo-a.machine_model")
 
 
 GOOD = [
@@ -433,60 +421,56 @@ def test_processes_need_to_be_named_by_the_site():
     entry = {key: ENTRY[key] for key in ENTRY if key != "root_image"} | {"machine_model": "process"}
     reading = read(entry)
     assert reading.targets == ()
-    assert str(reading.quarantined[0]) == (
-        f'{URL}: vo-a.machine_model: "process" is not allowed; '
-        'to allow it, set allow_machine_models = ["apptainer", "cernvm3", "cernvm4", "docker", "process", '
-        '"vm", "vm-raw"] in [pipes.vo]. Until then, the target is left out'
-    )
-    assert read(entry, told=settings(ALLOWED)).targets[0].machine_model is Model.PROCESS
+    check(reading.quarantined, "pipe.model_not_allowed", "vo-a.machine_model")
+    assert read(entry, site=settings(ALLOWED)).targets[0].machine_model is Model.PROCESS
 
 
 def test_processes_of_a_factory_that_is_root_need_a_user_besides():
     entry = {key: ENTRY[key] for key in ENTRY if key != "root_image"} | {"machine_model": "process"}
-    reading = read(entry, told=settings(ALLOWED, runs_as_root=True))
-    assert "runs as root and process_user is not set" in str(reading.quarantined[0])
+    reading = read(entry, site=settings(ALLOWED, runs_as_root=True))
+    assert reading.quarantined[0].code == "target.runs_as_root"
     assert not reading.quarantined[0].fatal
-    assert read(entry, told=settings(ALLOWED + USER, runs_as_root=True)).targets != ()
+    assert read(entry, site=settings(ALLOWED + USER, runs_as_root=True)).targets != ()
 
 
 def test_an_entry_that_leaves_files_is_left_out_where_the_site_gives_it_no_network():
-    told = settings('network = "none"')
+    site = settings('network = "none"')
     vm = {"machine_model": "vm", "root_image": "https://images.example.org/disk"}
-    assert one(told, **vm).seeded
-    beating = read({**ENTRY, **vm, "heartbeat_file": "beat"}, told=told)
-    assert "vo-a.heartbeat_file: heartbeat_file is set, but network is none" in str(beating.quarantined[0])
+    assert one(site, **vm).seeded
+    beating = read({**ENTRY, **vm, "heartbeat_file": "beat"}, site=site)
+    assert beating.quarantined[0].code == "target.heartbeat_needs_network"
     assert beating.left_out == ("vo-a",)
 
 
 def test_images_are_taken_from_where_the_site_allows():
-    told = settings('allow_images = ["registry.example.org/vo/*"]')
-    assert one(told).root_image.endswith("worker:1")
-    assert (
-        f'{URL}: vo-a.root_image: "docker://elsewhere/worker" is not allowed; '
-        "add it to allow_images in [pipes.vo] to allow it. Until then, the target is left out"
-    ) == refusal(told, root_image="docker://elsewhere/worker")
+    site = settings('allow_images = ["registry.example.org/vo/*"]')
+    assert one(site).root_image.endswith("worker:1")
+    check(refusal(site, root_image="docker://elsewhere/worker"), "pipe.image_not_allowed", "vo-a.root_image")
 
 
 NO_PIPES = [
-    (b"<!DOCTYPE html><html>login</html>", "is a web page (perhaps a login or error page"),
-    (b"  \n<html>", "is a web page"),
-    (b"x" * (1 << 20) + b"x", "is larger than 1048576 bytes; check the address, or raise pipe_bytes_max"),
-    (b"", "is empty; check the address"),
-    (b'{"machinetypes": [', "is not valid JSON"),
-    (b"[" * 200_000, "is not valid JSON"),
-    (b"\xff\xfe", "is empty"),
-    (b"[]", 'is JSON but not a pipe, because it has no "machinetypes" list'),
-    (b'{"machinetypes": {}}', "is JSON but not a pipe"),
-    (b"null", "is JSON but not a pipe"),
-    (b'{"machinetypes": [{"suffix": "\\ud800"}]}', "is not valid JSON"),
+    (b"<!DOCTYPE html><html>login</html>", "pipe.web_page"),
+    (b"  \n<html>", "pipe.web_page"),
+    (b"x" * (1 << 20) + b"x", "pipe.too_large"),
+    (b"", "pipe.empty"),
+    (b'{"machinetypes": [', "pipe.not_json"),
+    (b"[" * 200_000, "pipe.not_json"),
+    (b"\xff\xfe", "pipe.empty"),
+    (b"[]", "pipe.no_machinetypes"),
+    (b'{"machinetypes": {}}', "pipe.no_machinetypes"),
+    (b"null", "pipe.no_machinetypes"),
+    (b'{"machinetypes": [{"suffix": "\\ud800"}]}', "pipe.not_json"),
 ]
 
 
-@pytest.mark.parametrize(("data", "expected"), NO_PIPES, ids=[text for _, text in NO_PIPES])
-def test_a_document_that_is_no_pipe_says_what_it_is_instead(data, expected):
+@pytest.mark.parametrize(("data", "code"), NO_PIPES, ids=[text for _, text in NO_PIPES])
+def test_a_document_that_is_no_pipe_says_what_it_is_instead(data, code):
     held = settings()
     reading = read_pipe(held.pipes[0], data, held)
-    assert reading.problem.startswith(f'"{URL}" {expected}')
+    assert reading.error.code == code
+    assert URL in reading.error.text
+    if code != "pipe.not_json":  # the reason depends on the version of the parser
+        wording.check_named(f"test_pipe: {code}", str(reading.error))
     assert (reading.targets, reading.quarantined) == ((), ())
 
 
@@ -496,7 +480,7 @@ def test_how_long_a_pipe_may_be_kept_is_bounded():
     assert read(ENTRY, cache_seconds=0).cache_seconds == 5
     reading = read(ENTRY, cache_seconds="soon")
     assert (reading.cache_seconds, len(reading.targets)) == (3600, 1)
-    assert 'cache_seconds: "soon" is not a whole number' in str(reading.quarantined[0])
+    check(reading.quarantined, "value.invalid", "cache_seconds")
 
 
 def test_entries_without_a_suffix_of_their_own_are_left_out():
@@ -505,26 +489,22 @@ def test_entries_without_a_suffix_of_their_own_are_left_out():
     assert [problem.key for problem in reading.quarantined] == [
         f"machinetypes[{n}].suffix" for n in range(1, 5)
     ]
+    wording.check(reading.quarantined)
 
 
 def test_a_suffix_in_capitals_is_the_same():
-    told = [str(problem) for problem in read(ENTRY, {**ENTRY, "suffix": "A"}).quarantined]
-    assert len(told) == 1
-    assert '"A" is already used by an earlier entry' in told[0]
+    check(read(ENTRY, {**ENTRY, "suffix": "A"}).quarantined, "suffix.duplicate", "machinetypes[1].suffix")
 
 
 def test_no_more_entries_are_read_than_any_site_could_want():
     reading = read(*({**ENTRY, "suffix": f"s{number}"} for number in range(ENTRIES_MAX + 1)))
     assert len(reading.targets) == ENTRIES_MAX
-    assert "the list has 201 entries, but only the first 200 are used" in str(reading.quarantined[0])
+    check(reading.quarantined, "pipe.too_many_entries", "machinetypes")
 
 
-def test_a_section_for_a_suffix_that_the_pipe_lacks_is_told():
-    reading = read(ENTRY, told=settings("[targets.vo-typo]\ngain = 2"))
-    assert str(reading.quarantined[0]) == (
-        f't:7: targets.vo-typo: the pipe "{URL}" has no target with the suffix typo; '
-        "correct the name or remove the section"
-    )
+def test_a_section_for_a_suffix_that_the_pipe_lacks_is_reported():
+    reading = read(ENTRY, site=settings("[targets.vo-typo]\ngain = 2"))
+    check(reading.quarantined, "suffix.not_in_pipe", "targets.vo-typo")
 
 
 JSON = st.recursive(

@@ -8,10 +8,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Place, digest_of
+from tests import wording
+from tests.builders import HOST
+from vacnet.config.digest import digest_of
+from vacnet.config.model import Model, Place
 from vacnet.config.peers_file import read_peers
+from vacnet.config.reader import CORRECT_VALUE
 from vacnet.config.sections import GIB, PullPolicy
-from vacnet.config.settings import HostDefaults, read_settings
+from vacnet.config.settings import read_settings
 from vacnet.config.show import (
     NEEDS_RESTART,
     effective,
@@ -22,14 +26,9 @@ from vacnet.config.show import (
     waiting_for_restart,
 )
 from vacnet.config.toml import SourceFile, read_toml
+from vacnet.config.values import HIDDEN
 
-HOST = HostDefaults(
-    node_name="f1.example.org",
-    processors=4,
-    state_directory="/var/lib/vacnet",
-    runtime_directory="/run/vacnet",
-    config_directory="/etc/vacnet",
-)
+ROOT = replace(HOST, runs_as_root=True)
 SPACE = '[space]\nname = "vac01"\n'
 OWN = 'root_image = "docker://debian:12"\nuser_data = "run.sh"\n'
 
@@ -44,10 +43,28 @@ def good(*texts, host=HOST):
     return reading.settings
 
 
-def words(*texts, host=HOST):
+def messages(*texts, host=HOST):
     reading = read(*texts, host=host)
     assert reading.settings is None
     return "\n".join(str(problem) for problem in reading.problems)
+
+
+def codes(*texts, host=HOST):
+    return [problem.code for problem in read(*texts, host=host).problems]
+
+
+def problem_of(code, *texts, host=HOST):
+    parsed = read(*texts, host=host)
+    assert parsed.settings is None
+    (problem,) = (problem for problem in parsed.problems if problem.code == code)
+    return problem
+
+
+def refused(code, *texts, host=HOST):
+    """Return the one problem with this code, and check its wording."""
+    problem = problem_of(code, *texts, host=host)
+    wording.check(problem)
+    return problem
 
 
 def target(text, head=SPACE, host=HOST):
@@ -65,10 +82,7 @@ def test_a_name_of_a_space_is_all_that_a_factory_needs():
 
 
 def test_a_missing_space_name_says_what_to_add_and_where():
-    assert words("") == (
-        "/etc/vacnet/vacnet.toml: space.name: the space name is missing; "
-        "set name in [space] to the same value on all hosts"
-    )
+    refused("space.no_name", "")
 
 
 def test_later_files_add_to_tables_and_replace_values_with_their_places():
@@ -79,7 +93,7 @@ def test_later_files_add_to_tables_and_replace_values_with_their_places():
 
 
 def test_a_value_in_place_of_a_table_is_where_the_keys_of_the_table_are_missing():
-    assert "1.toml:1: space.name: the space name is missing" in words(SPACE, "space = 3\n")
+    assert problem_of("space.no_name", SPACE, "space = 3\n").place == Place("1.toml", 1)
 
 
 def test_the_override_file_is_known_by_its_name():
@@ -98,87 +112,48 @@ def test_all_problems_of_all_files_are_told_at_once_in_the_order_of_the_lines():
 
 
 REFUSED = [
-    (
-        "[factory]\nprocesors = 1",
-        "4: factory.procesors: unknown key in [factory]; did you mean `processors`?",
-    ),
-    (
-        "[factory]\ntotal_processors = 1",
-        "unknown key in [factory]; use processors in [factory] instead of Vac's `total_processors`",
-    ),
-    (
-        "[factory]\nstate_directory = '/srv/a'",
-        "unknown key in [factory]; move state_directory to the top of the file, above the first [section]",
-    ),
-    (
-        "[factory]\nlisten = '[::]:1'",
-        "move listen to [space] or [metrics] or [vacquery], or correct the name",
-    ),
-    ("[factory]\nfizzle_seconds = 3", "move fizzle_seconds to [targets.NAME]"),
-    (
-        "[machinetype.x]\na = 1",
-        "3: machinetype: unknown section or key; use [targets.NAME] instead of Vac's `machinetype`",
-    ),
-    ("[factory]\nprocessors = '8'", '4: factory.processors: "8" must not have quotes; correct'),
-    ("[factory]\nprocessors = true", "4: factory.processors: true is not a whole number"),
-    ("[factory]\nprocessors = 0", "4: factory.processors: 0 is not a whole number from 1 to 4096"),
-    (
-        "[factory]\noverload_per_processor = inf",
-        "4: factory.overload_per_processor: Infinity is not a number",
-    ),
-    ("[factory]\nmemory_per_processor = 2048", '2048 is not a valid size with a unit, such as "2 GiB"'),
-    ("[factory]\nmemory_per_processor = '2 GiBi'", '"2 GiBi" is not a valid size with a unit'),
-    (
-        "[factory]\nshutdown_time = 2030-01-01T00:00:00",
-        (
-            "factory.shutdown_time: 2030-01-01T00:00:00 is not a Unix timestamp, "
-            "or a date and time with a time zone"
-        ),
-    ),
-    ("[factory]\nbenchmark = { SPEC = 1.0 }", "is not a table with the HEPscore23 or HS06"),
-    ("[factory]\nmachine_name_pattern = '{number:0999999999d}'", "factory.machine_name_pattern"),
-    ("[factory]\nmachine_name_pattern = '{host.__class__}{number}'", "factory.machine_name_pattern"),
-    ("[factory]\nmachine_name_pattern = 'same'", "with {number}, such as {host}-{number:02d}{domain}"),
-    (
-        "[runtimes.process]\nprocess_user = 'root'",
-        '"root" is not a valid name for an unprivileged user (lower-case letters, digits, _ and -)',
-    ),
-    ("[runtimes.dcoker]\na = 1", "runtimes.dcoker: unknown runtime; did you mean `docker`?"),
-    (
-        "[runtimes.docker]\nsocket = 'tcp://10.0.0.1:2375'",
-        '"tcp://10.0.0.1:2375" is not a unix:// socket address on this host, such as unix:///',
-    ),
-    ("[runtimes.docker]\npull_policy = 'newest'", '"newest" is not one of missing, always, never'),
-    ("[runtimes.docker]\nlog_max = 10", "runtimes.docker.log_max: 10 is not a valid size with a unit"),
-    ("[control]\nsocket = '/" + "x" * 107 + "'", "is not a valid absolute path of at most 103 bytes"),
-    ("[control]\nsocket = '/run/'", "or trailing /)"),
-    ("[fetch]\nca_file = '/etc/../x'", '"/etc/../x" is not a valid absolute path (no //, /./, /../'),
-    ("[defaults]\nroot_image = 'a b'", "4: defaults.root_image:"),
-    ("factory = 3", "a table; write a [factory] section instead"),
-    ("pipes = 3", "a table; write a [pipes] section instead"),
-    (
-        "[[pipes.vo]]\nx = 3",
-        "pipes.vo: this is a list of tables; write [pipes.vo] instead, with single brackets",
-    ),
-    ("[pipes]\nx = 3", "this key belongs in [pipes.NAME]; move it there, or remove it"),
-    (
-        "[targets.Own]\n",
-        '"Own" cannot be a target\'s name: expected 1 to 63 lower-case letters, digits or hyphens',
-    ),
-    ("[pipes.vo]\ntarget_share = 1", "3: pipes.vo: the pipe has no vacuum_pipe_url; set vacuum_pipe_url to"),
-    ("[pipes.vo]\nvacuum_pipe_url = 'ftp://x'", 'pipes.vo.vacuum_pipe_url: "ftp://x" is not a valid http://'),
-    ("[pipes.vo]\nvacuum_pipe_url = '/x'\ntarget_share = -1", "-1 is not a number from 0 to 1000000"),
-    ("[pipes.vo]\nvacuum_pipe_url = '/x'\nallow_machine_models = ['qemu']", '"qemu" is not one of cernvm3'),
-    (
-        "[pipes.a]\nvacuum_pipe_url = '/x'\n[pipes.a-b]\nvacuum_pipe_url = '/y'",
-        "5: pipes.a-b: targets from pipes a and a-b could get the same name, because one prefix",
-    ),
+    ("[factory]\nprocesors = 1", "key.unknown"),
+    ("[factory]\ntotal_processors = 1", "key.unknown"),
+    ("[factory]\nstate_directory = '/srv/a'", "key.misplaced"),
+    ("[factory]\nlisten = '[::]:1'", "key.misplaced"),
+    ("[factory]\nfizzle_seconds = 3", "key.misplaced"),
+    ("[machinetype.x]\na = 1", "key.unknown"),
+    ("[factory]\nprocessors = '8'", "value.has_quotes"),
+    ("[factory]\nprocessors = true", "value.invalid"),
+    ("[factory]\nprocessors = 0", "value.invalid"),
+    ("[factory]\noverload_per_processor = inf", "value.invalid"),
+    ("[factory]\nmemory_per_processor = 2048", "value.invalid"),
+    ("[factory]\nmemory_per_processor = '2 GiBi'", "value.invalid"),
+    ("[factory]\nshutdown_time = 2030-01-01T00:00:00", "value.invalid"),
+    ("[factory]\nbenchmark = { SPEC = 1.0 }", "value.invalid"),
+    ("[factory]\nmachine_name_pattern = '{number:0999999999d}'", "value.invalid"),
+    ("[factory]\nmachine_name_pattern = '{host.__class__}{number}'", "value.invalid"),
+    ("[factory]\nmachine_name_pattern = 'same'", "value.invalid"),
+    ("[runtimes.process]\nprocess_user = 'root'", "value.invalid"),
+    ("[runtimes.dcoker]\na = 1", "key.unknown"),
+    ("[runtimes.docker]\nsocket = 'tcp://10.0.0.1:2375'", "value.invalid"),
+    ("[runtimes.docker]\npull_policy = 'newest'", "value.invalid"),
+    ("[runtimes.docker]\nlog_max = 10", "value.invalid"),
+    ("[control]\nsocket = '/" + "x" * 107 + "'", "value.invalid"),
+    ("[control]\nsocket = '/run/'", "value.invalid"),
+    ("[fetch]\nca_file = '/etc/../x'", "value.invalid"),
+    ("[defaults]\nroot_image = 'a b'", "value.invalid"),
+    ("factory = 3", "section.not_a_table"),
+    ("pipes = 3", "section.not_a_table"),
+    ("[[pipes.vo]]\nx = 3", "section.is_a_list"),
+    ("[pipes]\nx = 3", "key.misplaced"),
+    ("[targets.Own]\n", "name.invalid"),
+    ("[pipes.vo]\ntarget_share = 1", "pipe.no_url"),
+    ("[pipes.vo]\nvacuum_pipe_url = 'ftp://x'", "value.invalid"),
+    ("[pipes.vo]\nvacuum_pipe_url = '/x'\ntarget_share = -1", "value.invalid"),
+    ("[pipes.vo]\nvacuum_pipe_url = '/x'\nallow_machine_models = ['qemu']", "value.invalid"),
+    ("[pipes.a]\nvacuum_pipe_url = '/x'\n[pipes.a-b]\nvacuum_pipe_url = '/y'", "pipe.prefix_overlaps"),
 ]
 
 
-@pytest.mark.parametrize(("text", "expected"), REFUSED, ids=[text for text, _ in REFUSED])
-def test_a_mistake_is_refused_with_its_line_its_value_and_what_was_expected(text, expected):
-    assert expected in words(SPACE + text if text.startswith("[") else f"{text}\n{SPACE}")
+@pytest.mark.parametrize(("text", "code"), REFUSED, ids=[text for text, _ in REFUSED])
+def test_a_mistake_is_refused_with_its_line_its_value_and_what_was_expected(text, code):
+    refused(code, SPACE + text if text.startswith("[") else f"{text}\n{SPACE}")
 
 
 @pytest.mark.parametrize(
@@ -195,130 +170,111 @@ def test_a_mistake_is_refused_with_its_line_its_value_and_what_was_expected(text
     ],
 )
 def test_a_text_without_quotes_is_told_to_have_them(line):
-    told = words(f"{SPACE}[factory]\n{line}\n")
-    assert told == '0.toml:4: this is not valid TOML: put text in quotes, "like this"'
-    assert line.rsplit(maxsplit=1)[-1] not in told
+    (problem,) = read(f"{SPACE}[factory]\n{line}\n").problems
+    assert (problem.code, problem.place.line) == ("toml.needs_quotes", 4)
+    assert line.rsplit(maxsplit=1)[-1] not in str(problem)
+    wording.check_named("test_settings: a value without quotes", str(problem))
 
 
 @pytest.mark.parametrize(
     "line", ["name = ", 'name = "vac', 'name "vac"', "[a b]", 'name = "a" "b"', "x = a" + " " * 5000]
 )
 def test_quotes_are_no_remedy_for_what_they_do_not_mend(line):
-    told = words(f"[factory]\n{line}\n{SPACE}")
-    assert "is not valid TOML: " in told
-    assert "quotes" not in told
+    (code,) = codes(f"[factory]\n{line}\n{SPACE}")
+    assert code.startswith("toml.")
+    assert code != "toml.needs_quotes"
 
 
 @pytest.mark.parametrize(
-    ("text", "line", "expected"),
+    ("text", "line", "code"),
     [
-        ("draining = True", 4, "write true or false in lower case"),
-        ("name = 'vac\nprocessors = 1", 4, "a string has no closing quote. Add it"),
-        ('name = """vac\nprocessors = 1', 4, "a string has no closing quote. Add it"),
-        ('x = ["a"\n"b"]', 5, "missing comma or closing ] in a list. Add it"),
-        ('x = [\n"a",', 6, "missing comma or closing ] in a list. Add it"),
+        ("draining = True", 4, "toml.boolean"),
+        ("name = 'vac\nprocessors = 1", 4, "toml.unclosed_string"),
+        ('name = """vac\nprocessors = 1', 4, "toml.unclosed_string"),
+        ('x = ["a"\n"b"]', 5, "toml.unclosed_list"),
+        ('x = [\n"a",', 6, "toml.unclosed_list"),
     ],
 )
-def test_what_is_not_closed_is_told_where_it_begins(text, line, expected):
-    told = words(f'[space]\nname = "vac01"\n[factory]\n{text}\n')
-    assert told == f"0.toml:{line}: this is not valid TOML: {expected}"
+def test_what_is_not_closed_is_told_where_it_begins(text, line, code):
+    assert refused(code, f"{SPACE}[factory]\n{text}\n").place.line == line
 
 
 @pytest.mark.parametrize(
-    ("line", "expected"),
+    ("line", "code"),
     [
-        ("overload_per_processor = .5", "write numbers like 1000 or 0.5"),
-        ("processors = 1_000_ # many", "write numbers like 1000 or 0.5"),
-        ("shutdown_time = 2026-13-01", "write a date and time like 2026-12-24T18:00:00Z"),
-        ("site = \u201cA\u201d", 'use straight quotes, "like this"'),
-        (r'site = "A\B"', r'\ has a special meaning in "...". Write \\ in its place'),
-        (
-            'site = "A" B',
-            "there is extra text at the end of the line. Correct the line; the format is described at https://toml.io",
-        ),
+        ("overload_per_processor = .5", "toml.number"),
+        ("processors = 1_000_ # many", "toml.number"),
+        ("shutdown_time = 2026-13-01", "toml.date"),
+        ("site = \u201cA\u201d", "toml.curly_quotes"),
+        (r'site = "A\B"', "toml.backslash"),
+        ('site = "A" B', "toml.extra_text"),
     ],
 )
-def test_what_is_nearly_toml_is_told_how_it_is_written(line, expected):
-    assert words(f"{SPACE}[factory]\n{line}\n") == f"0.toml:4: this is not valid TOML: {expected}"
+def test_what_is_nearly_toml_is_told_how_it_is_written(line, code):
+    assert refused(code, f"{SPACE}[factory]\n{line}\n").place.line == 4
 
 
 def test_a_good_date_that_is_there_twice_is_not_told_how_it_is_written():
     line = "shutdown_time = 2026-12-24T18:00:00Z\n"
-    assert "this key is already set above" in words(f"{SPACE}[factory]\n{line}{line}")
+    assert codes(f"{SPACE}[factory]\n{line}{line}") == ["toml.duplicate_key"]
 
 
 def test_a_key_of_another_section_may_be_half_of_one_of_this():
-    told = words(f"{SPACE}[targets.own]\n{OWN}processors = 4\n")
-    assert "move processors to [factory], or use `min_processors` or `max_processors`" in told
+    refused("key.misplaced", f"{SPACE}[targets.own]\n{OWN}processors = 4\n")
 
 
 def test_a_key_for_the_top_of_the_file_or_a_target_is_told_both():
-    told = words('[space]\nname = "a"\nuser_data_option_x = "1"\n')
-    assert (
-        "move user_data_option_x to [targets.NAME] or the top of the file, above the first [section]" in told
-    )
+    refused("key.misplaced", f'{SPACE}user_data_option_x = "1"\n')
 
 
 def test_the_example_of_an_address_for_queries_has_their_port():
-    assert 'such as "0.0.0.0:995"' in words(f'{SPACE}[vacquery]\nlisten = "localhost"\n')
+    assert "0.0.0.0:995" in refused("value.invalid", f'{SPACE}[vacquery]\nlisten = "localhost"\n').text
 
 
 def test_a_long_list_of_names_is_not_told():
-    assert words(f"{SPACE}[defaults]\nqqq = 1") == (
-        "0.toml:4: defaults.qqq: unknown key in [defaults]; correct the name, or remove it"
-    )
+    assert "root_image" not in str(refused("key.unknown", f"{SPACE}[defaults]\nqqq = 1"))
 
 
 def test_a_target_of_a_pipe_with_a_mistake_is_no_second_one():
-    told = words(f"{SPACE}[pipes.vo]\nvacuum_pipe_url = 'ftp://x'\n[targets.vo-a]\ntarget_share = 1\n")
-    assert told.startswith("0.toml:4: pipes.vo.vacuum_pipe_url: ")
-    assert "targets.vo-a" not in told
+    text = f"{SPACE}[pipes.vo]\nvacuum_pipe_url = 'ftp://x'\n[targets.vo-a]\ntarget_share = 1\n"
+    assert [problem.key for problem in read(text).problems] == ["pipes.vo.vacuum_pipe_url"]
 
 
 def test_what_is_there_twice_is_told_without_the_words_of_the_parser():
-    told = words(f"{SPACE}[space]\nlisten = '0.0.0.0:1'\n")
-    assert told.endswith("[space] is already defined above. Merge the two definitions")
-    assert words(f"{SPACE}name = 'b'\n").endswith("is already set above. Remove one of the two lines")
+    refused("toml.duplicate_section", f"{SPACE}[space]\nlisten = '0.0.0.0:1'\n")
+    refused("toml.duplicate_key", f"{SPACE}name = 'b'\n")
 
 
 @pytest.mark.parametrize(
     ("line", "sign"), [('name =\u00a0"vac"', "U+00A0"), ('\u200bname = "vac"', "U+200B")]
 )
 def test_a_sign_that_nobody_sees_is_named(line, sign):
-    told = words(f"{SPACE}[factory]\n{line}\n")
-    hint = f"the line contains an invisible character ({sign}); type the line again"
-    assert told == f"0.toml:4: this is not valid TOML: {hint}"
+    assert sign in refused("toml.invisible_character", f"{SPACE}[factory]\n{line}\n").text
 
 
 def test_a_configuration_of_vac_is_known_for_what_it_is():
     vac = "[settings]\nvac_space = vac01.example.org\nfactories = wn01 wn02\n[vacuum_pipe atlas]\n"
-    told = (
-        "0.toml: this is a Vac configuration file; convert it with `mv 0.toml 0.toml.vac && vacnet config "
-        "import 0.toml.vac --to .`"
-    )
-    assert (words(vac), words("[machinetype hello]\nuser_data = x\n")) == (told, told)
-    inside = read_toml(SourceFile("/etc/vacnet/conf.d/vac.toml", vac.encode()))
-    assert str(inside).endswith("what you need from /etc/vacnet/conf.d/vac.toml.d to /etc/vacnet/conf.d")
+    assert read("[machinetype hello]\nuser_data = x\n").problems == (refused("toml.vac_file", vac),)
+    wording.check(read_toml(SourceFile("/etc/vacnet/conf.d/vac.toml", vac.encode())))
 
 
 def test_a_password_in_an_address_is_not_repeated():
-    told = words(SPACE + "[pipes.vo]\nvacuum_pipe_url = 'https://me:hunter2@vo.example.org/p'\n")
-    assert "hunter2" not in told
-    assert "https://***@vo.example.org/p" in told
+    shown = messages(SPACE + "[pipes.vo]\nvacuum_pipe_url = 'https://me:hunter2@vo.example.org/p'\n")
+    assert "hunter2" not in shown
+    assert "https://***@vo.example.org/p" in shown
 
 
 @pytest.mark.parametrize("secret", ["eyJhbGciOi.eyJzdWIiOi.c2ln", "0aF1" * 16])
 @pytest.mark.parametrize("before", ["", "member ", "\tmember\t", "\n"])
 def test_a_secret_in_place_of_its_file_is_not_repeated(secret, before):
-    told = words(SPACE.replace("[space]", f"[space]\nkey_file = '''{before}{secret}'''"))
-    assert "space.key_file" in told
-    assert secret not in told
+    shown = messages(SPACE.replace("[space]", f"[space]\nkey_file = '''{before}{secret}'''"))
+    assert "space.key_file" in shown
+    assert secret not in shown
 
 
 def test_the_value_of_a_user_data_option_is_not_repeated():
-    told = words(f'{SPACE}[targets.own]\n{OWN}user_data_option_password = "hunter2\\u0000"\n')
-    assert "hunter2" not in told
-    assert "0.toml:6: targets.own.user_data_option_password: the value (not shown here) is not" in told
+    text = f'{SPACE}[targets.own]\n{OWN}user_data_option_password = "hunter2\\u0000"\n'
+    assert "hunter2" not in str(refused("value.invalid", text))
 
 
 @pytest.mark.parametrize(
@@ -326,33 +282,29 @@ def test_the_value_of_a_user_data_option_is_not_repeated():
     ['user_data_file_Foo = "/srv/x"', 'user_data_option_Foo = "x"', 'user_data_files = { Foo = "/srv/x" }'],
 )
 def test_of_a_good_value_with_a_bad_name_the_name_is_told(line):
-    told = words(f"{SPACE}[targets.own]\n{OWN}{line}\n")
-    assert 'the name "Foo" is not 1 to 64 lower-case letters, digits or underscores; correct the name' in told
+    assert "Foo" in refused("name.invalid", f"{SPACE}[targets.own]\n{OWN}{line}\n").text
 
 
 @pytest.mark.parametrize(
-    ("line", "told"),
+    ("line", "code"),
     [
-        ('processors = "8"', 'factory.processors: "8" must not have quotes; correct'),
-        ('draining = "true"', 'factory.draining: "true" must not have quotes; correct'),
-        ("site = 3", "factory.site: 3 needs quotes; correct"),
-        ('processors = "0"', '"0" is not a whole number from 1 to 4096'),
-        ("name = -1", "-1 is not a valid factory name"),
+        ('processors = "8"', "value.has_quotes"),
+        ('draining = "true"', "value.has_quotes"),
+        ("site = 3", "value.needs_quotes"),
+        ('processors = "0"', "value.invalid"),
+        ("name = -1", "value.invalid"),
     ],
 )
-def test_quotes_are_told_where_only_they_are_wrong(line, told):
-    assert told in words(f"{SPACE}[factory]\n{line}\n")
+def test_quotes_are_told_where_only_they_are_wrong(line, code):
+    refused(code, f"{SPACE}[factory]\n{line}\n")
 
 
 def test_of_a_list_the_bad_item_is_told():
-    told = words(f"{SPACE}[targets.own]\n{OWN}cvmfs_repositories = ['atlas.cern.ch', 'A']\n")
-    wrong = 'cvmfs_repositories: "A" is not a CernVM-FS repository name in lower case, such as atlas.cern.ch'
-    assert f"{wrong}; correct" in told
+    refused("value.invalid", f"{SPACE}[targets.own]\n{OWN}cvmfs_repositories = ['atlas.cern.ch', 'A']\n")
 
 
 def test_of_many_entries_the_bad_one_is_told():
-    told = words(f"{SPACE}[targets.own]\n{OWN}exit_codes = {{ '0' = 200, '3' = 30 }}\n")
-    assert 'exit_codes: the value of "3" is not a whole number from 100 to 999; correct the value' in told
+    refused("value.invalid", f"{SPACE}[targets.own]\n{OWN}exit_codes = {{ '0' = 200, '3' = 30 }}\n")
 
 
 def test_a_problem_of_a_later_file_leaves_no_settings_at_all():
@@ -360,14 +312,13 @@ def test_a_problem_of_a_later_file_leaves_no_settings_at_all():
 
 
 def test_bytes_that_are_no_text_are_told_with_their_line():
-    reading = read_settings([SourceFile("a", b"[space]\nname = '\xff'\n")], HOST)
-    assert "a:2: byte 17 of the file is not valid UTF-8; save the file as UTF-8" in [
-        str(problem) for problem in reading.problems
-    ]
+    (problem,) = read_settings([SourceFile("a", b"[space]\nname = '\xff'\n")], HOST).problems
+    assert (problem.code, problem.place.line) == ("file.not_utf8", 2)
+    wording.check(problem)
 
 
 def test_a_file_too_large_is_refused_unread():
-    assert "but the limit is 1048576" in words("#" * (1 << 20) + "\n")
+    refused("file.too_large", "#" * (1 << 20) + "\n")
 
 
 def test_a_byte_order_mark_and_windows_line_ends_are_no_mistake():
@@ -452,42 +403,24 @@ def test_the_group_is_the_fqan_unless_named():
 
 ALONE = "machine_model = 'vm'\nnetwork = 'none'\n"
 CONTRADICTIONS = [
-    (
-        "min_processors = 4\nmax_processors = 2",
-        "targets.own.max_processors: max_processors (2) is less than min_processors (4)",
-    ),
-    (
-        "min_wallclock_seconds = 90\nmax_wallclock_seconds = 60",
-        "(90) is greater than max_wallclock_seconds (60)",
-    ),
-    (
-        "backoff_seconds = 9\nbackoff_max_seconds = 5",
-        "(5) is less than backoff_seconds (9); raise backoff_max_seconds or",
-    ),
-    ("machine_model = 'vm'", "is a container image, but machine_model is vm; set machine_model to docker"),
-    ("machine_model = 'process'", 'set machine_model to docker or apptainer, or set root_image to ""'),
-    (
-        "machine_model = 'vm'\nmounts = ['/srv/a-directory-with-a-long-name/queue']",
-        "mounts: the mount path /srv/a-directory-with-a-long-name/queue in the virtual machine is",
-    ),
-    ("proof = 'heartbeat'", "proof is heartbeat, but heartbeat_file is not set; set heartbeat_file, or"),
-    ("machine_model = 'cernvm4'\nmetadata = 'seed'", "metadata is seed, but cernvm4 machines boot"),
-    ("machine_model = 'cernvm3'\nnetwork = 'none'", "network is none, but only vm"),
-    ("network = 'none'", "network is none, but only vm and vm-raw machines can run without a network; set"),
-    (
-        ALONE + "heartbeat_file = 'beat'",
-        "heartbeat_file: heartbeat_file is set, but network is none: without a network a machine can",
-    ),
-    (
-        ALONE + "proof = 'job_started'",
-        "proof: proof is job_started, but network is none: without a network a machine can",
-    ),
+    ("min_processors = 4\nmax_processors = 2", "target.max_below_min"),
+    ("min_wallclock_seconds = 90\nmax_wallclock_seconds = 60", "target.min_above_max"),
+    ("backoff_seconds = 9\nbackoff_max_seconds = 5", "target.max_below_min"),
+    ("machine_model = 'vm'", "target.container_image"),
+    ("machine_model = 'process'", "target.container_image"),
+    ("machine_model = 'vm'\nmounts = ['/srv/a-directory-with-a-long-name/queue']", "target.mount_too_long"),
+    ("proof = 'heartbeat'", "target.no_heartbeat_file"),
+    ("machine_model = 'cernvm4'\nmetadata = 'seed'", "target.seed_unsupported"),
+    ("machine_model = 'cernvm3'\nnetwork = 'none'", "target.model_needs_network"),
+    ("network = 'none'", "target.model_needs_network"),
+    (ALONE + "heartbeat_file = 'beat'", "target.heartbeat_needs_network"),
+    (ALONE + "proof = 'job_started'", "target.proof_needs_network"),
 ]
 
 
-@pytest.mark.parametrize(("text", "expected"), CONTRADICTIONS, ids=[text for text, _ in CONTRADICTIONS])
-def test_options_that_contradict_each_other_are_refused(text, expected):
-    assert expected in words(f"{SPACE}[targets.own]\n{OWN}{text}\n")
+@pytest.mark.parametrize(("text", "code"), CONTRADICTIONS, ids=[text for text, _ in CONTRADICTIONS])
+def test_options_that_contradict_each_other_are_refused(text, code):
+    refused(code, f"{SPACE}[targets.own]\n{OWN}{text}\n")
 
 
 def test_only_virtual_machines_of_clouds_are_told_by_a_disk():
@@ -499,27 +432,15 @@ def test_only_virtual_machines_of_clouds_are_told_by_a_disk():
 
 
 def test_a_target_without_image_or_anything_to_run_is_refused():
-    assert "root_image: docker machines need an image" in words(SPACE + "[targets.own]\n")
-    told = words(SPACE + "[targets.own]\nroot_image = 'debian'\n")
-    assert "user_data: user_data is not set, so docker machines have nothing to run; set user_data" in told
+    refused("target.no_image", SPACE + "[targets.own]\n")
+    refused("target.no_user_data", SPACE + "[targets.own]\nroot_image = 'debian'\n")
 
 
 def test_processes_never_run_as_root():
-    root = HostDefaults(
-        node_name="f1",
-        processors=1,
-        state_directory="/s",
-        runtime_directory="/r",
-        config_directory="/c",
-        runs_as_root=True,
-    )
     text = f"{SPACE}[targets.own]\nmachine_model = 'process'\nuser_data = 'run.sh'\n"
-    assert (
-        "runs as root and process_user is not set, so payloads would run as root; set process_user"
-        in words(text, host=root)
-    )
+    refused("target.runs_as_root", text, host=ROOT)
     user = "[runtimes.process]\nprocess_user = 'vacwork'\n"
-    assert good(text + user, host=root).targets[0].machine_model is Model.PROCESS
+    assert good(text + user, host=ROOT).targets[0].machine_model is Model.PROCESS
     assert good(text).targets[0].machine_model is Model.PROCESS
 
 
@@ -557,15 +478,22 @@ def test_what_a_host_gives_is_no_part_of_a_digest_and_what_a_target_asks_is(opti
     assert good(SPACE + f"[targets.own]\n{OWN}").digest() == good(rich + f"[targets.own]\n{OWN}").digest()
 
 
+def test_digests_stay_the_same_between_releases():
+    settings = good(f"{SPACE}[targets.own]\n{OWN}gain = 2\n[pipes.vo]\nvacuum_pipe_url = '/p'\n")
+    assert (settings.digest().hex(), settings.targets[0].digest().hex()) == (
+        "00e7b445f0b55e7a",
+        "163107137082a20f",
+    )
+
+
 def test_digests_do_not_see_the_order_of_a_table():
     one, other = ({"x": 1, "y": frozenset({"b", "a"})}, {"y": frozenset({"a", "b"}), "x": 1})
     assert digest_of(b"test", one) == digest_of(b"test", other) != digest_of(b"other", one)
 
 
 def test_a_mistake_in_the_defaults_is_told_once_and_not_again_by_each_target():
-    told = words(SPACE + "[defaults]\nuser_data = 'a b'\n[targets.own]\nroot_image = 'debian'\n")
-    assert told.startswith('0.toml:4: defaults.user_data: "a b" is not a valid http')
-    assert told.count("\n") == 0
+    text = SPACE + "[defaults]\nuser_data = 'a b'\n[targets.own]\nroot_image = 'debian'\n"
+    assert [problem.key for problem in read(text).problems] == ["defaults.user_data"]
 
 
 def test_the_example_is_in_force_as_written_and_with_every_line_uncommented():
@@ -597,8 +525,8 @@ def test_what_is_shown_says_who_said_it():
     assert rows["fetch.timeout_seconds"] == ("30.0", "built-in")
     assert rows["targets.own.max_processors"] == ("2", "follows from min_processors")
     assert rows["targets.own.user_data_options.a"] == ('"1"', "0.toml:11")
-    assert rows["targets.own.user_data_options.my_secret"] == ("(not shown)", "0.toml:4")
-    assert rows["user_data_options.my_secret"] == ("(not shown)", "0.toml:4")
+    assert rows["targets.own.user_data_options.my_secret"] == (HIDDEN, "0.toml:4")
+    assert rows["user_data_options.my_secret"] == (HIDDEN, "0.toml:4")
 
 
 def test_what_may_be_a_token_in_a_command_or_address_is_not_shown():
@@ -607,7 +535,7 @@ def test_what_may_be_a_token_in_a_command_or_address_is_not_shown():
         '[pipes.vo]\nvacuum_pipe_url = "https://vo.example/a?v=1&sig=hunter2"\ntoken_command = "/bin/plain"\n'
     )
     rows = {row.key: row.value for row in effective(settings, settings.targets)}
-    assert rows["targets.own.token_command"] == '"/bin/oidc (not shown)"'
+    assert rows["targets.own.token_command"] == f'"/bin/oidc {HIDDEN}"'
     assert rows["pipes.vo.token_command"] == '"/bin/plain"'
     assert rows["pipes.vo.vacuum_pipe_url"] == '"https://vo.example/a?v=***&sig=***"'
 
@@ -615,8 +543,8 @@ def test_what_may_be_a_token_in_a_command_or_address_is_not_shown():
 @pytest.mark.parametrize(
     ("value", "shown"),
     [
-        ("-----BEGIN PRIVATE KEY-----\\nMIIE\\n-----END PRIVATE KEY-----", "(not shown)"),
-        ("a token:\\neyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJhIn0.sig", "(not shown)"),
+        ("-----BEGIN PRIVATE KEY-----\\nMIIE\\n-----END PRIVATE KEY-----", HIDDEN),
+        ("a token:\\neyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJhIn0.sig", HIDDEN),
         ("hello", '"hello"'),
     ],
 )
@@ -678,42 +606,36 @@ def test_any_value_under_any_key_gives_settings_or_problems(name, key, value):
 
 
 def test_a_target_with_a_fault_is_told_what_else_it_lacks_in_the_same_round():
-    told = words(f'{SPACE}[targets.own]\nmax_processors = "two"\nnonsense = 1\nproof = "heartbeat"\n')
-    for part in (
-        "max_processors: ",
-        "nonsense: unknown",
-        "root_image: docker machines need an image",
-        "user_data: user_data is not set",
-    ):
-        assert part in told
-    assert "proof: proof is heartbeat, but heartbeat_file is not set" in told
+    found = codes(f'{SPACE}[targets.own]\nmax_processors = "two"\nnonsense = 1\nproof = "heartbeat"\n')
+    assert found == [
+        "target.no_image",
+        "target.no_user_data",
+        "value.invalid",
+        "key.unknown",
+        "target.no_heartbeat_file",
+    ]
 
 
 def test_what_follows_from_a_refused_value_alone_is_not_told():
-    assert "is not set" not in words(f"{SPACE}[targets.own]\nroot_image = 3\nuser_data = 4\n")
-    assert "is not set" not in words(f"{SPACE}[defaults]\nroot_image = 3\nuser_data = 4\n[targets.own]\n")
-    root = _as_root('process_user = "root"\n')
-    assert "process_user is not set" not in root
-
-
-def _as_root(line):
-    own = f'{SPACE}[runtimes.process]\n{line}[targets.own]\nmachine_model = "process"\nuser_data = "x"\n'
-    return words(own, host=replace(HOST, runs_as_root=True))
+    invalid = "root_image = 3\nuser_data = 4\n"
+    assert codes(f"{SPACE}[targets.own]\n{invalid}") == ["value.needs_quotes"] * 2
+    assert codes(f"{SPACE}[defaults]\n{invalid}[targets.own]\n") == ["value.needs_quotes"] * 2
+    own = '[targets.own]\nmachine_model = "process"\nuser_data = "x"\n'
+    assert codes(f'{SPACE}[runtimes.process]\nprocess_user = "root"\n{own}', host=ROOT) == ["value.invalid"]
 
 
 def test_a_bad_value_is_a_mistake_also_where_a_later_file_overrides_it():
     bad = '[runtimes.process]\nprocess_user = "root"\n'
-    told = words(SPACE, bad, '[runtimes.process]\nprocess_user = "nobody"\n')
-    assert told.startswith('1.toml:2: runtimes.process.process_user: "root" is not')
-    assert len(told.splitlines()) == 1
+    (problem,) = read(SPACE, bad, '[runtimes.process]\nprocess_user = "nobody"\n').problems
+    assert (problem.place, problem.key) == (Place("1.toml", 2), "runtimes.process.process_user")
 
 
 def test_a_bad_value_is_told_once_in_one_of_several_files():
-    assert len(words(SPACE, "[factory]\nprocessors = 0\nnone = 1\n[targets.A_B]\n").splitlines()) == 3
+    assert len(messages(SPACE, "[factory]\nprocessors = 0\nnone = 1\n[targets.A_B]\n").splitlines()) == 3
 
 
 def test_what_has_no_default_is_not_told_to_be_left_to_it():
-    assert words('[space]\nname = "a b"\n').endswith("; correct the value")
+    assert refused("value.invalid", '[space]\nname = "a b"\n').remedy == CORRECT_VALUE
 
 
 HELD_EDITS = {
@@ -747,19 +669,16 @@ def test_networks_are_kept_as_they_are_usually_written():
 
 
 @pytest.mark.parametrize(
-    ("lines", "told"),
+    ("lines", "code"),
     [
-        ('[vacquery]\nallow = ["everybody"]', "is not an IP address or network, such as"),
-        ("[vacquery]\nallow = [3]", "is not an IP address or network, such as"),
-        ('[downtime]\ngocdb_url = "https://a/?b"', "(no spaces, password, question mark or /../)"),
-        (
-            '[downtime]\ngocdb_url = "https://a/"',
-            "downtime.site: the site name is missing; set site in [downtime] or [factory]",
-        ),
+        ('[vacquery]\nallow = ["everybody"]', "value.invalid"),
+        ("[vacquery]\nallow = [3]", "value.invalid"),
+        ('[downtime]\ngocdb_url = "https://a/?b"', "value.invalid"),
+        ('[downtime]\ngocdb_url = "https://a/"', "downtime.no_site"),
     ],
 )
-def test_sections_for_other_systems_are_checked(lines, told):
-    assert told in words(SPACE + lines)
+def test_sections_for_other_systems_are_checked(lines, code):
+    refused(code, SPACE + lines)
 
 
 def test_the_site_of_the_factory_is_that_of_its_downtimes():
@@ -778,19 +697,16 @@ def test_a_target_has_its_token_from_a_file_or_a_command_and_the_closer_one_coun
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "code"),
     [
-        (
-            "token_file = '/a'\ntoken_command = '/b'",
-            "token_command: token_command and token_file cannot both be set",
-        ),
-        ("token_command = 'oidc-token'", "is not a command that begins with an absolute path"),
-        ('token_command = "/bin/x \'"', "is not a command that begins with an absolute path"),
-        (f"{ALONE}token_file = '/a'", "token_file: token_file is set, but network is none"),
+        ("token_file = '/a'\ntoken_command = '/b'", "target.two_tokens"),
+        ("token_command = 'oidc-token'", "value.invalid"),
+        ('token_command = "/bin/x \'"', "value.invalid"),
+        (f"{ALONE}token_file = '/a'", "target.token_needs_network"),
     ],
 )
-def test_a_token_that_could_not_be_given_is_refused(text, told):
-    assert told in words(f"{SPACE}[targets.own]\n{OWN.replace('docker://debian:12', '/d.img')}{text}")
+def test_a_token_that_could_not_be_given_is_refused(text, code):
+    refused(code, f"{SPACE}[targets.own]\n{OWN.replace('docker://debian:12', '/d.img')}{text}")
 
 
 @pytest.mark.parametrize(
@@ -801,9 +717,9 @@ def test_a_token_that_could_not_be_given_is_refused(text, told):
     ],
 )
 def test_a_table_in_a_wrong_place_is_told_without_its_texts(text):
-    told = words(SPACE + text)
-    assert "…" in told
-    assert "hunter2" not in told
+    shown = messages(SPACE + text)
+    assert "…" in shown
+    assert "hunter2" not in shown
 
 
 @pytest.mark.parametrize(
@@ -819,7 +735,7 @@ def test_twice_the_lines_take_no_four_times_the_work(line):
 
         sys.setprofile(seen)
         try:
-            words("".join(line.format(number) for number in range(count)))
+            messages("".join(line.format(number) for number in range(count)))
         finally:
             sys.setprofile(None)
         return calls
@@ -832,6 +748,11 @@ def test_an_option_may_have_any_letter_or_emoji(text):
     assert good(f'{SPACE}[user_data_options]\na = "{text}"\n').user_data_options["a"] == text
 
 
+def test_defaults_that_do_not_suit_the_host_are_reported():
+    refused("factory.invalid_host_name", SPACE, host=replace(HOST, node_name="(none)"))
+    refused("control.invalid_default_socket", SPACE, host=replace(HOST, runtime_directory="/" + "x" * 99))
+
+
 def test_a_character_that_is_refused_is_named():
-    told = words(f'{SPACE}[user_data_options]\na = """one\ntwo \\u202e"""\n')
-    assert "(no control characters), but has U+202E in line 2; correct" in told
+    text = f'{SPACE}[user_data_options]\na = """one\ntwo \\u202e"""\n'
+    assert "U+202E" in refused("value.invalid", text).text

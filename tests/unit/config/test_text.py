@@ -33,7 +33,7 @@ READ = {
     "settings": (read_toml, '[space]\nname = "größe"\n'),
     "peers": (read_peers, 'peers = [\n  "f1.example.org", # für alle\n]\n'),
     "key": (read_keys, f"# für alle\nmember {'0123456789abcdef' * 4}\n"),
-    "pipe": (lambda file: read_document(file.data, 1 << 20), '{"machinetypes":\n [{"suffix": "ä"}]}\n'),
+    "pipe": (lambda file: read_document(file.data, 1 << 20, "it"), '{"machinetypes":\n [{"suffix": "ä"}]}\n'),
 }
 
 
@@ -93,12 +93,12 @@ WRONG_JSON = {
 
 @pytest.mark.parametrize("data", WRONG_JSON)
 def test_a_document_that_is_no_json_says_where_and_what_stands_there(data):
-    assert WRONG_JSON[data] in str(read_document(data, 1 << 20))
+    assert WRONG_JSON[data] in str(read_document(data, 1 << 20, "it"))
 
 
 def test_blanks_of_a_web_page_are_blanks_between_values_and_stay_within_them():
     document = '{\n\u00a0\u00a0"machinetypes":\u2003["a\u00a0\\"\u00a0b"]\u200b}'
-    assert read_document(document.encode(), 1 << 20) == {"machinetypes": ['a\u00a0"\u00a0b']}
+    assert read_document(document.encode(), 1 << 20, "it") == {"machinetypes": ['a\u00a0"\u00a0b']}
 
 
 ADDRESSES = [

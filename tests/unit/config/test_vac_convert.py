@@ -6,33 +6,23 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import wording
+from tests.builders import make_settings
 from vacnet.config.model import Model
 from vacnet.config.sections import GIB
-from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.toml import SourceFile
 from vacnet.config.vac.convert import convert
 
-HOST = HostDefaults(
-    node_name="wn01.example.org",
-    processors=4,
-    state_directory="/s",
-    runtime_directory="/r",
-    config_directory="/c",
-    runs_as_root=True,
-)
-
 
 def made(text):
-    return convert([SourceFile("/etc/vac.conf", text.encode())], HOST.node_name)
+    return convert([SourceFile("/etc/vac.conf", text.encode())], "wn01.example.org")
 
 
 def settings(text):
     """Return the settings of a converted text that lost nothing."""
     got = made(f"[settings]\nvac_space = s\n{text}")
     assert [str(problem) for problem in got.problems] == []
-    reading = read_settings([SourceFile("vacnet.toml", got.settings.encode())], HOST)
-    assert [str(problem) for problem in reading.problems] == []
-    return reading.settings
+    return make_settings(got.settings, runs_as_root=True)
 
 
 SETTINGS = [
@@ -62,7 +52,7 @@ SETTINGS = [
 @pytest.mark.parametrize(("text", "path", "value"), SETTINGS, ids=[row[0] for row in SETTINGS])
 def test_settings_mean_what_they_meant(text, path, value):
     got = made(f"[settings]\nvac_space = s\n{text}")
-    found = read_settings([SourceFile("vacnet.toml", got.settings.encode())], HOST).settings
+    found = make_settings(got.settings)
     for name in path.split("."):
         found = getattr(found, name)
     assert found == value
@@ -111,43 +101,41 @@ def test_factories_are_the_peers_but_for_this_host():
         '"wn02.example.org",',
         '"wn03.example.net",',
     ]
-    assert "'b@d.example.org' is not a host name" in str(got.problems[0])
+    assert [problem.code for problem in got.problems] == ["vac.invalid_factory"]
+    wording.check(got.problems)
     assert made("[settings]\nvac_space = s").peers == ""
 
 
 LOST = [
-    ("[settings]\nvolume_group = vg", "[settings] volume_group: virtual machine disks are files", False),
-    ("[settings]\noverload_per_cpus = 2", "did you mean `overload_per_cpu`? Vac ignored it", False),
-    (
-        "[settings]\ntotal_processors = many",
-        '"many" is not a whole number from 1 to 4096; the value was not imported',
-        True,
-    ),
-    ("[settings]\nuser_data_file_a = b//c", "set user_data_file_a above the first [section] yourself", True),
-    ("[machinetype a]\nrootpublickey = x", "set root_public_key in [metadata]", False),
-    ("[machinetype a]\ncontainer_command = sh -c x", '"sh -c x" is not a valid command', True),
-    ("[machinetype a]\nuser_data_option_key = \x1b", "the value (not shown here) is not", True),
-    ("[machinetype a]\nuser_data_option_a-b = x", "set it under a valid name in [targets.a] yourself", True),
-    ("[machinetype a_b]\nuser_data = x", "its name must be 1 to 63", True),
+    ("[settings]\nvolume_group = vg", "vac.unsupported", False),
+    ("[settings]\noverload_per_cpus = 2", "key.unknown", False),
+    ("[settings]\ntotal_processors = many", "value.invalid", True),
+    ("[settings]\nuser_data_file_a = b//c", "value.invalid", True),
+    ("[machinetype a]\nrootpublickey = x", "vac.ignored", False),
+    ("[machinetype a]\ncontainer_command = sh -c x", "value.invalid", True),
+    ("[machinetype a]\nuser_data_option_key = \x1b", "value.invalid", True),
+    ("[machinetype a]\nuser_data_option_a-b = x", "name.invalid", True),
+    ("[machinetype a_b]\nuser_data = x", "name.invalid", True),
     (
         "[settings]\n[machinetype a]\ndisk_gb_per_processor = 50\n[settings]\nscratch_gb = 20",
-        "Vac ignored this value, because [settings] allows only 20",
+        "vac.disk_too_large",
         False,
     ),
     (
         "[machinetype vo-test]\nuser_data = x\n[vacuum_pipe vo]\nvacuum_pipe_url = /p",
-        "this section takes effect only if the pipe vo has a target named vo-test",
+        "vac.pipe_override",
         False,
     ),
-    ("[targetshares]\na = 1", "set target_share in each [targets.NAME]", False),
-    ("[virtualmachine a]\nb = 1", "Vac ignored this unknown section", False),
+    ("[targetshares]\na = 1", "vac.rejected_section", False),
+    ("[virtualmachine a]\nb = 1", "vac.unknown_section", False),
 ]
 
 
-@pytest.mark.parametrize(("text", "words", "fatal"), LOST, ids=[row[1][:30] for row in LOST])
-def test_what_is_left_out_is_told_with_its_line_and_what_to_do(text, words, fatal):
+@pytest.mark.parametrize(("text", "code", "fatal"), LOST, ids=[row[0] for row in LOST])
+def test_what_is_left_out_is_told_with_its_line_and_what_to_do(text, code, fatal):
     (problem,) = made(text).problems
-    assert words in str(problem)
+    assert problem.code == code
+    wording.check(problem)
     assert problem.place.file == "/etc/vac.conf"
     assert problem.place.line in {1, 2, 3}
     assert problem.fatal == fatal

@@ -4,6 +4,7 @@ import codecs
 
 import pytest
 
+from tests import wording
 from vacnet.config.toml import SourceFile
 from vacnet.config.vac.files import read_vac_files
 
@@ -71,9 +72,9 @@ def test_files_may_have_marks_and_windows_line_ends(data):
 def test_another_encoding_is_read_and_told():
     found = read(TEXT.encode("latin-1"))
     assert found.sections["settings"]["description"].text == "Universität"
-    (told,) = found.problems
-    assert str(told).startswith("1.conf:2: the file is not UTF-8 text and was read as Latin-1")
-    assert not told.fatal
+    (problem,) = found.problems
+    assert (problem.code, problem.place.line, problem.fatal) == ("vac.latin_1", 2, False)
+    wording.check(problem)
 
 
 def test_a_stray_byte_changes_no_other_letter():
@@ -87,3 +88,4 @@ def test_lines_that_vac_refused_are_told_and_the_others_stand():
     assert found.sections["settings"]["a"].text == "1"
     assert [problem.place.line for problem in found.problems] == [1, 3]
     assert all(problem.fatal for problem in found.problems)
+    wording.check(found.problems)
