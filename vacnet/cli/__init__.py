@@ -11,6 +11,7 @@ import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from cyclopts import (
     CoercionError,
@@ -23,6 +24,10 @@ from cyclopts import (
 
 from vacnet.cli.app import build
 from vacnet.exits import Exit
+
+if TYPE_CHECKING:
+    from vacnet.cli.errors import CommandError
+    from vacnet.problems import Problem
 
 MONITORING_COMMAND = "health"
 
@@ -62,11 +67,11 @@ def _report(error: Exception, words: Sequence[str]) -> int:
 
         code = report_unknown(error, words)
     else:
-        explained = explain_failure(error)
-        if explained is None:
+        failure = _as_command_error(error)
+        if failure is None:
             raise error
-        print(f"vacnet: {explained[0]}", file=sys.stderr)
-        code = explained[1]
+        print(f"vacnet: {failure}", file=sys.stderr)
+        code = failure.exit_code
     try:
         sys.stdout.flush()
     except OSError:  # the interpreter would try again at exit
@@ -79,48 +84,57 @@ def _discard_stdout() -> None:
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
-_PATH_ERRORS: dict[type[OSError], str] = {
-    IsADirectoryError: "{path} is a directory, not a file",
-    FileExistsError: "{path} already exists and will not be overwritten; choose another name",
-}
-
-
 def explain_failure(error: BaseException) -> tuple[str, int] | None:
-    """Return the line for stderr and the exit code, or None if the error is a bug in vacnet."""
-    from vacnet.cli.errors import CommandError  # late: only failures need them
-    from vacnet.cli.files import no_such_file, or_sudo
+    failure = _as_command_error(error)
+    return (str(failure), failure.exit_code) if failure else None
+
+
+def _as_command_error(error: BaseException) -> CommandError | None:
+    """Return any error as the problem to print with its exit code, or None if it is a bug in vacnet."""
+    from vacnet.cli.errors import CommandError, UsageError  # late: only failures need them
     from vacnet.factory.api.client import ClientError
 
-    explained: tuple[str, int]
     match error:
-        case CommandError():
-            explained = error.words, error.code
-        case ClientError():
-            explained = error.words, error.exit_code
+        case CommandError() | ClientError():
+            return CommandError(error.problem, exit_code=error.exit_code)
         case CycloptsError():
-            explained = _explain_wrong_use(error), Exit.WRONG_USE
-        case PermissionError():
-            words = f"{error.filename}: {error.strerror}; {or_sudo('choose another path')}"
-            explained = words, Exit.NO_PERMISSION
-        case FileNotFoundError():
-            explained = no_such_file(str(error.filename)), Exit.NO_INPUT
-        case NotADirectoryError():
-            path = Path(str(error.filename))
-            file = next((one for one in (path, *path.parents) if one.is_file()), path)
-            explained = f"{file} is a file, not a directory", Exit.FAILED
-        case OSError() if type(error) in _PATH_ERRORS:
-            explained = _PATH_ERRORS[type(error)].format(path=error.filename or error), Exit.FAILED
+            command = " ".join(("vacnet", *(error.command_chain or ())))
+            message = _explain_wrong_use(error)
+            if message.endswith("?"):
+                return UsageError("usage.misspelt", f"{message} See `{command} --help`")
+            return UsageError("usage.invalid", message.rstrip("."), f"see `{command} --help`")
         case OSError():
-            explained = f"{error.filename or 'output'}: {error.strerror or error}", Exit.FAILED
-        case _:
-            return None
-    return explained
+            problem = _explain_os_error(error)
+            codes = {PermissionError: Exit.NO_PERMISSION, FileNotFoundError: Exit.NO_INPUT}
+            return CommandError(problem, exit_code=codes.get(type(error), Exit.FAILED))
+    return None
+
+
+def _explain_os_error(error: OSError) -> Problem:
+    from vacnet.cli.files import no_such_file, or_sudo  # late: only failures need them
+    from vacnet.problems import Problem
+
+    name = str(error.filename or error)
+    match error:
+        case PermissionError():
+            return Problem("file.no-permission", f"{name}: {error.strerror}", or_sudo("choose another path"))
+        case FileNotFoundError():
+            return Problem("file.missing", no_such_file(name))
+        case NotADirectoryError():
+            file = next((one for one in (Path(name), *Path(name).parents) if one.is_file()), name)
+            return Problem("file.not-a-directory", f"{file} is a file, not a directory")
+        case IsADirectoryError():
+            return Problem("file.is-directory", f"{name} is a directory, not a file")
+        case FileExistsError():
+            text = f"{name} already exists and will not be overwritten"
+            return Problem("file.exists", text, "choose another name")
+    return Problem("file.failed", f"{error.filename or 'output'}: {error.strerror or error}")
 
 
 # --- incorrect usage: the message of cyclopts, and what to type instead ----------------------------
 
 _NUMBERS: dict[object, str] = {int: "a whole number", float: "a number"}
-_OPTIONS_OF_OTHER_COMMANDS = {
+_OPTION_HINTS = {
     "--peer": (
         "only `space`, `machines`, `factories`, `targets` and `peers check` can ask another host, so run "
         "your command on that host"
@@ -143,29 +157,24 @@ _HINTS = {
 
 def _explain_wrong_use(error: CycloptsError) -> str:
     error.verbose = False
-    words = " ".join(str(error).split())
-    words = words[:1].lower() + words[1:]
+    message = " ".join(str(error).split())
+    message = message[:1].lower() + message[1:]
+    unused = next(iter(error.unused_tokens or ()), "")
     match error:
         case UnusedCliTokensError():
-            unused = next(iter(error.unused_tokens or ()), "")
-            command = " ".join(error.command_chain or ())
-            hint = _HINTS.get(command) or _HINTS.get(command.partition(" ")[0], "")
-            words = f"unexpected argument {unused!r}{hint}"
+            chain = error.command_chain or ("",)
+            return f"unexpected argument {unused!r}{_HINTS.get(' '.join(chain)) or _HINTS.get(chain[0], '')}"
+        case UnknownCommandError() if unused.startswith("-"):
+            return f"expected a command before the option {unused}"
         case UnknownCommandError():
-            unused = next(iter(error.unused_tokens or ()), "")
-            words = words.partition(" Available commands")[0]
-            if unused.startswith("-"):
-                words = f"expected a command before the option {unused}"
-        case UnknownOptionError():
-            for option, hint in _OPTIONS_OF_OTHER_COMMANDS.items():
-                if f"option: {option}." in words:
-                    words = f"unknown option {option}; {hint}"
+            return message.partition(" Available commands")[0]
+        case UnknownOptionError(token=token) if (option := token.keyword or token.value) in _OPTION_HINTS:
+            return f"unknown option {option}; {_OPTION_HINTS[option]}"
         case MissingArgumentError():
-            words = _explain_missing(error) or words
-        case CoercionError(token=token, target_type=wanted) if token is not None and wanted in _NUMBERS:
-            words = f'{token.keyword or "the value"} "{token.value}" is not {_NUMBERS[wanted]}'
-    command = " ".join(("vacnet", *(error.command_chain or ())))
-    return f"{words.rstrip('.')}{' See' if words.endswith('?') else '; see'} `{command} --help`"
+            message = _explain_missing(error) or message
+        case CoercionError(token=given, target_type=wanted) if given is not None and wanted in _NUMBERS:
+            message = f'{given.keyword or "the value"} "{given.value}" is not {_NUMBERS[wanted]}'
+    return message
 
 
 def _explain_missing(error: MissingArgumentError) -> str:
@@ -180,5 +189,5 @@ def _explain_missing(error: MissingArgumentError) -> str:
     help_text = next(
         (" ".join((one.parameter.help or "").split()) for one in known if one.name == argument.name), ""
     )
-    meaning = help_text.partition("; ")[0].rstrip(".")
+    meaning = help_text.rstrip(".")
     return f"{argument.name} is required" + (f" ({meaning[:1].lower()}{meaning[1:]})" if meaning else "")

@@ -1,4 +1,4 @@
-"""The tree of commands, the options that they share, and their exit codes.
+"""The tree of commands, and the options that they share.
 
 The module of a command is imported only when the command is used. `vacnet --help`
 needs none of them, because the help line of each command is in `COMMANDS`.
@@ -22,6 +22,7 @@ from vacnet.exits import Exit as Exit  # noqa: PLC0414
 if TYPE_CHECKING:
     from cyclopts.completion import CompletionContext
 
+    from vacnet.cli.connect import NameKind
     from vacnet.cli.errors import CommandError as CommandError  # noqa: PLC0414
     from vacnet.cli.errors import list_names as list_names  # noqa: PLC0414
     from vacnet.cli.errors import suggest as suggest  # noqa: PLC0414
@@ -36,18 +37,15 @@ def __getattr__(name: str) -> object:
     return getattr(errors, name)
 
 
-NamesOf = Literal["targets", "machines", "factories", "peers"]
-
-
-def _completer(kind: NamesOf) -> Parameter:
+def _completer(kind: NameKind) -> Parameter:
     """Return a parameter that the shell completes with names from the running factory."""
 
     def names(context: CompletionContext) -> tuple[str, ...]:
-        from vacnet.cli.completion import live_names  # late: only when Tab is pressed
+        from vacnet.cli.connect import live_names  # late: only when Tab is pressed
 
         given = [context.get(name) for name in ("socket", "config")]
         socket, config = (Path(one.raw).expanduser() if one and one.raw else None for one in given)
-        return live_names(kind, FactoryOptions(socket=socket, config=config))
+        return live_names(kind, socket, config)
 
     return Parameter(completer=names)
 
@@ -117,63 +115,82 @@ COMMAND_EPILOGUE = "Exit codes: 0 done; `vacnet --help` lists the others."
 HEALTH_EPILOGUE = "Exit codes: 0 OK, 1 WARNING, 2 CRITICAL (also if no factory answers), 3 UNKNOWN."
 
 COMMANDS = {
-    "run": "Run the factory on this host; machines keep running when the factory stops.",
-    "space": "Show the whole space: targets with their shares and outcomes, factories with their load.",
-    "machines": "List this factory's machines, or another's (--factory, --peer).",
-    "targets": "List the targets, their shares, and why their machines are or are not starting.",
-    "factories": "List the factories in the space, with their load and what needs attention.",
-    "history": "Summarise how this factory's machines ended, and how long they ran.",
-    "accounting": "Show machine resource usage, or export it for spreadsheets, APEL and AUDITOR.",
-    "why": "Explain why this factory is or is not starting machines, and what would help.",
-    "simulate": "Simulate a site: target shares, idle processors, and machines that find no work.",
-    "logs": "Show a machine's console output or, if no machine is given, the factory's events.",
-    "events": "Show this factory's events: machines, peers, settings, drains, holds, warnings.",
-    "health": "Print this factory's health on one line, for Nagios, Icinga and others.",
+    "run": ("app:run", "Run the factory on this host; machines keep running when the factory stops."),
+    "space": (
+        "space:space",
+        "Show the whole space: targets with their shares and outcomes, factories with their load.",
+    ),
+    "machines": ("lists:machines", "List this factory's machines, or another's (--factory, --peer)."),
+    "targets": (
+        "lists:targets",
+        "List the targets, their shares, and why their machines are or are not starting.",
+    ),
+    "factories": (
+        "lists:factories",
+        "List the factories in the space, with their load and what needs attention.",
+    ),
+    "history": ("history:history", "Summarise how this factory's machines ended, and how long they ran."),
+    "accounting": (
+        "history:accounting",
+        "Show machine resource usage, or export it for spreadsheets, APEL and AUDITOR.",
+    ),
+    "why": ("lists:why", "Explain why this factory is or is not starting machines, and what would help."),
+    "simulate": (
+        "simulate:simulate",
+        "Simulate a site: target shares, idle processors, and machines that find no work.",
+    ),
+    "logs": (
+        "logs:logs",
+        "Show a machine's console output or, if no machine is given, the factory's events.",
+    ),
+    "events": (
+        "logs:events",
+        "Show this factory's events: machines, peers, settings, drains, holds, warnings.",
+    ),
+    "health": ("health:health", "Print this factory's health on one line, for Nagios, Icinga and others."),
     "doctor": (
-        "Check the host, settings, key, disk, clock, ports, factory and peers, and say how to fix each "
-        "problem."
+        "health:doctor",
+        (
+            "Check the host, settings, key, disk, clock, ports, factory and peers, and say how to fix each "
+            "problem."
+        ),
     ),
     "support": (
-        "Write an archive for a bug report: settings, versions, status, events and what `vacnet doctor` "
-        "finds."
+        "support:support",
+        (
+            "Write an archive for a bug report: settings, versions, status, events and what `vacnet doctor` "
+            "finds."
+        ),
     ),
-    "stop": "Stop one machine on this host; this does not count as a failure.",
+    "stop": ("orders:stop", "Stop one machine on this host; this does not count as a failure."),
     "drain": (
-        "Start no new machines on this host; let running ones finish, or stop them now or at a deadline."
+        "orders:drain",
+        "Start no new machines on this host; let running ones finish, or stop them now or at a deadline.",
     ),
-    "undrain": "End a drain: start machines here again, and give running ones their original deadlines back.",
-    "files": "List, print or copy the files that come with vacnet: systemd unit, alert rules, examples.",
-    "completion": "Print a shell script that completes commands, options and names.",
-    "man": "Print a command's manual page, or write all manual pages to a directory.",
-    "target": "Hold a target (start no new machines for it), or release it.",
-    "config": "Create, check and show the settings.",
-    "pipe": "Check a pipe you publish, or print the JSON Schema for pipes.",
-    "key": "Create and change a space's secret keys.",
-    "peers": "List, check, add and remove peers.",
-    "gossip": "Record and replay gossip, the datagrams that factories exchange.",
+    "undrain": (
+        "orders:undrain",
+        "End a drain: start machines here again, and give running ones their original deadlines back.",
+    ),
+    "files": (
+        "files:files",
+        "List, print or copy the files that come with vacnet: systemd unit, alert rules, examples.",
+    ),
+    "completion": (
+        "completion:completion",
+        "Print a shell script that completes commands, options and names.",
+    ),
+    "man": ("completion:man", "Print a command's manual page, or write all manual pages to a directory."),
+    "target": ("orders:app", "Hold a target (start no new machines for it), or release it."),
+    "config": ("config:app", "Create, check and show the settings."),
+    "pipe": ("pipe:app", "Check a pipe you publish, or print the JSON Schema for pipes."),
+    "key": ("key:app", "Create and change a space's secret keys."),
+    "peers": ("peers:app", "List, check, add and remove peers."),
+    "gossip": ("logs:app", "Record and replay gossip, the datagrams that factories exchange."),
 }
-"""The help line of each command, in the order of `vacnet --help`."""
+"""The `module:function` and help line of each command, in the order of `vacnet --help`.
 
-MODULES = {
-    "app": ("run",),
-    "completion": ("completion", "man"),
-    "config": ("config",),
-    "files": ("files",),
-    "health": ("health", "doctor"),
-    "history": ("history", "accounting"),
-    "key": ("key",),
-    "lists": ("machines", "targets", "factories", "why"),
-    "logs": ("logs", "events", "gossip"),
-    "orders": ("stop", "drain", "undrain", "target"),
-    "peers": ("peers",),
-    "pipe": ("pipe",),
-    "simulate": ("simulate",),
-    "space": ("space",),
-    "support": ("support",),
-}
-"""The commands in each module. A command is a function of the same name, a group of commands is `app`."""
-
-GROUPS = frozenset({"target", "config", "pipe", "key", "peers", "gossip"})
+A group of commands is the `app` of its module.
+"""
 
 
 def build(*, overview: bool = False) -> App:
@@ -187,19 +204,17 @@ def build(*, overview: bool = False) -> App:
         result_action="return_value",
         default_parameter=Parameter(negative="", show_default=False),
     )
-    places = {name: f"vacnet.cli.{module}" for module, names in MODULES.items() for name in names}
-    for order, (name, line) in enumerate(COMMANDS.items()):
+    for order, (name, (place, line)) in enumerate(COMMANDS.items()):
         options = {"help": line} if overview else {}
-        if name not in GROUPS:  # a group has its own epilogue
+        if not place.endswith(":app"):  # a group has its own epilogue
             options["help_epilogue"] = HEALTH_EPILOGUE if name == "health" else COMMAND_EPILOGUE
-        function = "app" if name in GROUPS else name
-        app.command(f"{places[name]}:{function}", name=name, sort_key=order, **options)
+        app.command(f"vacnet.cli.{place}", name=name, sort_key=order, **options)
     return app
 
 
 def group(name: str) -> App:
     """Return an empty group; its module adds the commands."""
-    return App(name=name, help=COMMANDS[name], help_epilogue=COMMAND_EPILOGUE)
+    return App(name=name, help=COMMANDS[name][1], help_epilogue=COMMAND_EPILOGUE)
 
 
 def run(

@@ -1,37 +1,26 @@
 """`vacnet completion` and `vacnet man`, both generated from the tree of commands.
 
 cyclopts writes the completion script. When the user presses Tab, the script runs
-vacnet to get names from the running factory. The user is waiting, so the answer may
-take at most 0.3 s, and after an error there are simply no names. A manual page has the
-same texts as `--help`, in the order of man-pages(7).
+vacnet to get names from the running factory. A manual page has the same
+texts as `--help`, in the order of man-pages(7).
 """
 
 from __future__ import annotations
 
 import inspect
 import re
-import signal
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, NoReturn, get_args
+from typing import TYPE_CHECKING, Literal, get_args
 
 import msgspec
 from cyclopts import App, Parameter
 
 from vacnet import __version__
-from vacnet.cli.app import (
-    COMMAND_EPILOGUE,
-    EPILOGUE,
-    HELP,
-    CommandError,
-    Exit,
-    FactoryOptions,
-    NamesOf,
-    build,
-)
-from vacnet.cli.output import client_for
-from vacnet.factory.api.client import Client, ClientError
+from vacnet.cli.app import COMMAND_EPILOGUE, EPILOGUE, HELP, build
+from vacnet.cli.connect import NameKind, live_names
+from vacnet.cli.errors import UsageError
+from vacnet.exits import Exit
 
 if TYPE_CHECKING:
     from cyclopts.argument import Argument
@@ -41,7 +30,7 @@ def completion(
     shell: Literal["bash", "zsh", "fish"] | None = None,
     /,
     *,
-    names: NamesOf | None = None,
+    names: NameKind | None = None,
     socket: Path | None = None,
     config: Path | None = None,
 ) -> None:
@@ -66,59 +55,14 @@ def completion(
         config: Settings, as for other commands.
     """
     if names:
-        for name in live_names(names, FactoryOptions(socket=socket, config=config)):
+        for name in live_names(names, socket, config):
             print(name)
     elif shell:
         print(build().generate_completion(shell=shell), end="")
     else:
-        raise CommandError(
-            "choose a shell: bash, zsh or fish; see `vacnet completion --help`", Exit.WRONG_USE
+        raise UsageError(
+            "usage.no-shell", "choose a shell: bash, zsh or fish", "see `vacnet completion --help`"
         )
-
-
-# --- names that the factory knows -------------------------------------------------------------------
-
-TIMEOUT_SECONDS = 0.3
-ENDED_MACHINES = 20
-"""How many ended machines are completed by their ids, for `vacnet logs ID`."""
-
-
-def live_names(kind: NamesOf, options: FactoryOptions) -> tuple[str, ...]:
-    """Return the names of one kind from the running factory; none if it does not answer in time."""
-    with suppress(ClientError, CommandError, OSError), _time_limit():
-        found = _names(kind, client_for(options, TIMEOUT_SECONDS))
-        return tuple(name for name in dict.fromkeys(found) if name.isprintable() and " " not in name)
-    return ()
-
-
-def _names(kind: NamesOf, client: Client) -> Iterable[str]:
-    match kind:
-        case "targets":
-            return [target.name for target in client.space().targets]
-        case "factories":
-            return [factory.name for factory in client.space().factories]
-        case "machines":  # ended ones by id, because their names are used again
-            machines = client.machines(ENDED_MACHINES).machines
-            return [machine.name if machine.ended is None else machine.id for machine in machines]
-        case "peers":
-            peers = client.peers().peers
-            return [peer.name if peer.configured else peer.address or peer.name for peer in peers]
-
-
-@contextmanager
-def _time_limit() -> Iterator[None]:
-    """Raise TimeoutError if the whole block takes too long, even if data keeps arriving."""
-
-    def late(*_: object) -> NoReturn:
-        raise TimeoutError
-
-    before = signal.signal(signal.SIGALRM, late)
-    signal.setitimer(signal.ITIMER_REAL, TIMEOUT_SECONDS)
-    try:
-        yield
-    finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, before)
 
 
 # --- manual pages -----------------------------------------------------------------------------------
@@ -143,7 +87,9 @@ def man(*command: str, directory: Path | None = None) -> None:
         return
     chosen = next((page for page in found if page.words == command), None)
     if chosen is None:
-        raise CommandError(f"there is no command {' '.join(command)!r}; see `vacnet --help`", Exit.WRONG_USE)
+        raise UsageError(
+            "usage.unknown-command", f"there is no command {' '.join(command)!r}", "see `vacnet --help`"
+        )
     print(chosen.roff(found), end="")
 
 
@@ -153,7 +99,7 @@ VALUES: dict[object, str] = {int: "INT", float: "FLOAT", Path: "PATH"}
 """The placeholder for the value of an option, by its type; `--help` has the same ones."""
 
 
-class Page(msgspec.Struct, frozen=True):
+class ManualPage(msgspec.Struct, frozen=True):
     """The manual page of one command."""
 
     words: tuple[str, ...]
@@ -170,7 +116,7 @@ class Page(msgspec.Struct, frozen=True):
         """Return the first paragraph of the help as one line."""
         return " ".join((_paragraphs(self.app) or [HELP])[0].split()).rstrip(".")
 
-    def roff(self, all_pages: tuple[Page, ...]) -> str:
+    def roff(self, all_pages: tuple[ManualPage, ...]) -> str:
         """Return the page in the format of man(7)."""
         depth = len(self.words)
         below = [one for one in all_pages if len(one.words) == depth + 1 and one.words[:depth] == self.words]
@@ -230,10 +176,10 @@ class Page(msgspec.Struct, frozen=True):
             yield from (".SH EXIT STATUS", _escape(" ".join(epilogue.split())))
 
 
-def pages(app: App, words: tuple[str, ...] = ()) -> tuple[Page, ...]:
+def pages(app: App, words: tuple[str, ...] = ()) -> tuple[ManualPage, ...]:
     """Return the pages of a command and of all its subcommands."""
     below = [pages(app[name], (*words, name)) for name in app if not name.startswith("-")]
-    return (Page(words, app), *(page for some in below for page in some))
+    return (ManualPage(words, app), *(page for some in below for page in some))
 
 
 def arguments(app: App) -> list[Argument]:
@@ -258,8 +204,8 @@ def _term(argument: Argument) -> str:
 
 def _meaning(argument: Argument) -> str:
     choices = argument.get_choices()
-    words = argument.parameter.help or ""
-    return f"{words} One of {', '.join(choices)}." if choices else words
+    text = argument.parameter.help or ""
+    return f"{text} One of {', '.join(choices)}." if choices else text
 
 
 def _paragraphs(app: App) -> list[str]:
@@ -273,8 +219,8 @@ def _paragraphs(app: App) -> list[str]:
 def _table(title: str, rows: list[tuple[str, str]]) -> Iterator[str]:
     if rows:
         yield f".SH {title}"
-    for term, words in rows:
-        yield from (".TP", f".B {_escape(term)}", _escape(words))
+    for term, meaning in rows:
+        yield from (".TP", f".B {_escape(term)}", _escape(meaning))
 
 
 def _escape(text: str) -> str:

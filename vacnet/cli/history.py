@@ -13,13 +13,14 @@ import msgspec
 from vacnet.accounting.spool import FILE_FORMATS, FILE_MACHINES_MAX, new_name, publish, write
 from vacnet.accounting.sums import Sum, as_csv, sums
 from vacnet.cli import output
-from vacnet.cli.app import LOCAL, TARGET, CommandError, Exit, FactoryOptions
+from vacnet.cli.app import LOCAL, TARGET, FactoryOptions
+from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.lists import unknown_target
 from vacnet.config.sections import AccountingFormat
 from vacnet.console.accounting import accounting_view
 from vacnet.console.history import HOUR, heard, history_view
 from vacnet.factory.api.client import Client
-from vacnet.factory.api.types import HISTORY_SECONDS_MAX, SCHEMA, History
+from vacnet.factory.api.types import HISTORY_SECONDS_MAX, SCHEMA
 from vacnet.quantities import plural
 from vacnet.view.types import AccountedMachine, AccountingOwner
 
@@ -57,11 +58,10 @@ def history(
         by: What each row stands for.
         options: Whom to ask and how to print.
     """
-    begin = output.past_time_option("--since", since)
+    begin = output.time_option("--since", since)
     if time.time() - begin > HISTORY_SECONDS_MAX + 1:
         days = HISTORY_SECONDS_MAX // 86_400
-        words = f"--since {since!r} is too long ago: the limit is {days} days"
-        raise CommandError(words, Exit.WRONG_USE)
+        raise UsageError("time.too-old", f"--since {since!r} is too long ago: the limit is {days} days")
     client = output.client_for(options, ANSWER_SECONDS)
     with output.Waiting("counting ended machines"):
         if by == "factory":
@@ -71,24 +71,21 @@ def history(
             counted = client.history(int(begin))
     end = math.inf
     if until:
-        end = math.ceil(output.past_time_option("--until", until) / HOUR) * HOUR
-        counted = msgspec.structs.replace(
-            counted, tallies=tuple(tally for tally in counted.tallies if tally.hour < end)
-        )
-    answer = _only_ended(counted, target, client)
+        end = math.ceil(output.time_option("--until", until) / HOUR) * HOUR
+    _check_targets(target, {tally.target for tally in counted.tallies}, client)
+    chosen = (one for one in counted.tallies if one.hour < end and (not target or one.target in target))
+    answer = msgspec.structs.replace(counted, tallies=tuple(chosen))
     output.print_table(answer, lambda state: history_view(state, time.time(), by, begin, end), options)
 
 
-def _only_ended(counted: History, names: tuple[str, ...], client: Client) -> History:
-    """Return the history of only the named targets, or all of it if no names are given."""
-    known = {tally.target for tally in counted.tallies}
-    if not known.issuperset(names):
-        known |= {target.name for target in client.space().targets}
+def _check_targets(names: tuple[str, ...], recorded: set[str], client: Client) -> None:
+    """Raise CommandError for a target that is neither among the recorded ones nor known to the factory."""
+    if recorded.issuperset(names):
+        return
+    known = recorded | {target.name for target in client.space().targets}
     for name in names:
         if name not in known:
-            raise CommandError(unknown_target(name, known), Exit.NO_INPUT)
-    chosen = tuple(tally for tally in counted.tallies if not names or tally.target in names)
-    return msgspec.structs.replace(counted, tallies=chosen)
+            raise unknown_target(name, known)
 
 
 # --- accounting ---------------------------------------------------------------------------------------
@@ -140,8 +137,8 @@ def accounting(
         spool: Write the records for APEL or AUDITOR into this directory, instead of printing them.
         options: Whom to ask and how to print.
     """
-    begin = output.past_time_option("--since", since)
-    end = output.past_time_option("--until", until) if until else time.time()
+    begin = output.time_option("--since", since)
+    end = output.time_option("--until", until) if until else time.time()
     client = output.client_for(options, ANSWER_SECONDS)
     with output.Waiting("adding up resource usage"):
         owner, machines = _machines(client, begin, end, target)
@@ -149,7 +146,7 @@ def accounting(
         _write_records(machines, owner, AccountingFormat(format), spool)
         return
     if spool is not None:
-        raise CommandError("--spool needs --format apel, apel-0.4 or auditor", Exit.WRONG_USE)
+        raise UsageError("usage.needs-option", "--spool needs --format apel, apel-0.4 or auditor")
     each, totals = (machines if by == "machine" else []), sums(machines, by)
     if format == "csv":
         print(as_csv(each, AccountedMachine) if by == "machine" else as_csv(totals, Sum), end="")
@@ -167,12 +164,7 @@ def _machines(
     # Round up, to include machines that ended within the current second.
     answers = list(client.accounting(int(begin), math.ceil(end)))
     machines = [machine for answer in answers for machine in answer.machines]
-    known = {machine.target for machine in machines}
-    if not known.issuperset(targets):
-        known |= {target.name for target in client.space().targets}
-    for name in targets:
-        if name not in known:
-            raise CommandError(unknown_target(name, known), Exit.NO_INPUT)
+    _check_targets(targets, {machine.target for machine in machines}, client)
     return answers[0].owner, [one for one in machines if not targets or one.target in targets]
 
 
@@ -196,6 +188,6 @@ def _write_records(
             publish(waiting / name, spool / file_format.path(name))
         waiting.rmdir()
     except OSError as error:
-        words = f"--spool {spool}: {error.strerror}; choose another directory"
-        raise CommandError(words) from error
+        text = f"--spool {spool}: {error.strerror}"
+        raise CommandError("spool.unwritable", text, "choose another directory") from error
     print(f"wrote records for {plural(len(machines), 'machine')} to {plural(len(starts), 'file')} in {spool}")

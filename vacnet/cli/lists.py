@@ -8,33 +8,41 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from datetime import datetime
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from vacnet.cli import output
-from vacnet.cli.app import (
-    FACTORY,
-    LOCAL,
-    NO_PEERS,
-    TARGET,
-    CommandError,
-    Exit,
-    FactoryOptions,
-    RemoteOptions,
-    suggest,
-    suggest_similar,
-)
+from vacnet.cli.app import FACTORY, LOCAL, NO_PEERS, TARGET, FactoryOptions, RemoteOptions
+from vacnet.cli.errors import CommandError, UsageError, suggest, suggest_similar
 from vacnet.config.text import PORT_DEFAULT, format_address, parse_address
 from vacnet.console.factories import by_name, factories_view
 from vacnet.console.machines import machines_view
 from vacnet.console.model import clean
 from vacnet.console.targets import targets_view
+from vacnet.exits import Exit
 from vacnet.factory.api.client import Client, ClientError
-from vacnet.factory.api.types import ENDED_AFAR_MAX, ENDED_MAX, HISTORY_SECONDS_MAX, Machines, SpaceState
+from vacnet.factory.api.types import ENDED_MAX, HISTORY_SECONDS_MAX, REMOTE_ENDED_MAX, Machines, SpaceState
+from vacnet.problems import Problem
 from vacnet.view.types import FactoryState
+
+if TYPE_CHECKING:
+    from vacnet.cli.remote import SpaceReader
+
+
+@contextmanager
+def space_source(remote: RemoteOptions, options: FactoryOptions) -> Iterator[Client | SpaceReader]:
+    """Connect to a factory that can show the space: this host's or, with --peer, another over the network."""
+    output.check_remote(remote)
+    if not remote.peer:
+        yield output.client_for(options)
+        return
+    from vacnet.cli.remote import SpaceReader, access_for  # late: they need the gossip protocol
+
+    with SpaceReader(access_for(remote, options.config), output.ANSWER_SECONDS) as reader:
+        yield reader
 
 
 def targets(
@@ -52,29 +60,33 @@ def targets(
         remote: Whom to ask over the network, in place of this host's factory.
         options: Whom to ask and how to print.
     """
-    with output.space_source(remote, options) as source:
-        state = _only(source.space(), target)
+    with space_source(remote, options) as source:
+        state = _only_targets(source.space(), target)
     output.print_table(state, lambda state: targets_view(state, time.time()), options)
 
 
-def _only(state: SpaceState, names: tuple[str, ...]) -> SpaceState:
+def _only_targets(state: SpaceState, names: tuple[str, ...]) -> SpaceState:
     """Return the space with only the named targets, or with all targets if no names are given."""
     known = {target.name: target for target in state.targets}
     for name in names:
-        if name not in known:
-            refused = next((one.words for one in state.refused if one.name == name), "")
-            pipes = [one.words for one in state.bad_pipes if f"{name}-".startswith(f"{one.name}-")]
-            raise CommandError(refused or "; ".join([unknown_target(name, known), *pipes]), Exit.NO_INPUT)
+        if name in known:
+            continue
+        if refused := next((one for one in state.refused if one.name == name), None):
+            problem = refused.problem or Problem("target.refused", refused.words)
+            raise CommandError(problem, exit_code=Exit.NO_INPUT)
+        pipes = [one.words for one in state.bad_pipes if f"{name}-".startswith(f"{one.name}-")]
+        raise unknown_target(name, known, *pipes)
     shown = tuple(known[name] for name in dict.fromkeys(names)) or state.targets
     return msgspec.structs.replace(state, targets=shown)
 
 
-def unknown_target(name: str, known: Iterable[str]) -> str:
-    """Return the message for an unknown target; it suggests a similar name if there is one."""
+def unknown_target(name: str, known: Iterable[str], *causes: str) -> CommandError:
+    """Return the error for an unknown target; it suggests a similar name if there is one."""
     hint = suggest(name, known) or (
         "`vacnet targets` lists all targets" if known else "no targets are defined"
     )
-    return f"there is no target {name!r}; {hint}"
+    remedy = "; ".join((hint, *causes))
+    return CommandError("target.unknown", f"there is no target {name!r}", remedy, exit_code=Exit.NO_INPUT)
 
 
 Format = Literal["table", "prometheus-sd", "squid"]
@@ -92,7 +104,7 @@ def suggest_target(client: Client, name: str) -> Iterator[None]:
         hint = suggest_similar(name, (target.name for target in client.space().targets))
         if not hint:
             raise
-        raise CommandError(f"{error.words.partition(';')[0]}; {hint}", Exit.NO_INPUT) from error
+        raise CommandError(error.problem.code, error.problem.text, hint, exit_code=Exit.NO_INPUT) from error
 
 
 def factories(
@@ -125,10 +137,10 @@ def factories(
         options: Whom to ask and how to print.
     """
     if options.json and form != "table":
-        raise CommandError(f"use --json or --format {form}, not both", Exit.WRONG_USE)
+        raise UsageError("usage.conflict", f"use --json or --format {form}, not both")
     if port is not None and form != "prometheus-sd":
-        raise CommandError("--port works only with --format prometheus-sd", Exit.WRONG_USE)
-    with output.space_source(remote, options) as source:
+        raise UsageError("usage.needs-option", "--port works only with --format prometheus-sd")
+    with space_source(remote, options) as source:
         state = source.space()
     if form == "table":
         output.print_table(state, lambda state: factories_view(state, time.time()), options)
@@ -179,9 +191,9 @@ def machines(
         options: Whom to ask and how to print.
     """
     if factory is not None and remote.peer:
-        raise CommandError("use --factory or --peer, not both", Exit.WRONG_USE)
+        raise UsageError("usage.conflict", "use --factory or --peer, not both")
     if factory == "":
-        raise CommandError("--factory is empty; `vacnet factories` lists the names", Exit.WRONG_USE)
+        raise UsageError("usage.empty", "--factory is empty", "`vacnet factories` lists the names")
     output.check_remote(remote)
     ended = ENDED_MAX if every else ended
     with output.Waiting(f"asking {factory or 'the factory'}"):
@@ -193,14 +205,14 @@ def machines(
             answer = output.client_for(options, REMOTE_ANSWER_SECONDS).machines_of(factory, ended)
         else:
             answer = output.client_for(options).machines(ended)
-    _say_if_cut(answer, ended, from_afar=bool(factory or remote.peer))
+    _warn_if_truncated(answer, ended, is_remote=bool(factory or remote.peer))
     output.print_table(answer, lambda state: machines_view(state, time.time()), options)
 
 
-def _say_if_cut(answer: Machines, wanted: int, *, from_afar: bool) -> None:
+def _warn_if_truncated(answer: Machines, wanted: int, *, is_remote: bool) -> None:
     """Print a message if the factory may have more ended machines than it sent."""
     received = sum(machine.ended is not None for machine in answer.machines)
-    if from_afar and received == ENDED_AFAR_MAX < wanted:
+    if is_remote and received == REMOTE_ENDED_MAX < wanted:
         here = f"run `vacnet machines --ended {wanted}` on {answer.factory}"
         output.print_message(
             f"other factories report only their last {received} ended machines; for more, {here}"
@@ -255,8 +267,8 @@ def why(
         _explain(client, each.name, options, full=full)
     missing = [one.words for one in state.bad_pipes]
     missing += [f"{one.name} cannot be used: {one.words}" for one in state.refused]
-    for words in missing or ([] if state.targets else [NO_TARGET]):
-        (output.print_message if options.json else print)(clean(words))  # only JSON may go to stdout
+    for line in missing or ([] if state.targets else [NO_TARGET]):
+        (output.print_message if options.json else print)(clean(line))  # only JSON may go to stdout
 
 
 def _explain(client: Client, target: str, options: FactoryOptions, *, full: bool) -> None:
@@ -267,15 +279,15 @@ def _explain(client: Client, target: str, options: FactoryOptions, *, full: bool
     if options.json:
         output.print_json(state)
         return
-    words = (reasons.proof if full else reasons.answer)(state.why, _width())
-    for paragraph in (words, *map(clean, state.flaws)):
+    text = (reasons.proof if full else reasons.answer)(state.why, _width())
+    for paragraph in (text, *map(clean, state.flaws)):
         print(paragraph, end="\n\n")
 
 
 def _explain_past(client: Client, target: str, at: str, options: FactoryOptions) -> None:
     from vacnet.console import why as reasons  # late: see above
 
-    moment = output.past_time_option("--at", at)
+    moment = output.time_option("--at", at)
     meant = datetime.fromtimestamp(moment).astimezone()
     if meant.date() != datetime.now().astimezone().date():  # in the morning, `23:00` means yesterday
         output.print_message(f"vacnet: --at {at} means {meant:%Y-%m-%d %H:%M}")

@@ -21,33 +21,24 @@ from cyclopts.validators import Number
 
 from vacnet import __version__
 from vacnet.cli import output
-from vacnet.cli.app import (
-    DEFAULT_OUTPUT,
-    LOCAL,
-    MACHINE,
-    TARGET,
-    CommandError,
-    Exit,
-    FactoryOptions,
-    OutputOptions,
-    group,
-    suggest,
-    suggest_similar,
-)
+from vacnet.cli.app import DEFAULT_OUTPUT, LOCAL, MACHINE, TARGET, FactoryOptions, OutputOptions, group
+from vacnet.cli.errors import CommandError, UsageError, suggest, suggest_similar
 from vacnet.cli.files import load_config, read_named_keys, shell_path
-from vacnet.cli.orders import explain_unknown_machine
+from vacnet.cli.orders import check_machine_name
 from vacnet.console.machines import event_line
 from vacnet.console.model import clean
 from vacnet.console.space import space_view
+from vacnet.exits import Exit
 from vacnet.factory.api.client import Client
 from vacnet.factory.api.types import SpaceState
 from vacnet.gossip.security import key_id
+from vacnet.problems import Problem
 from vacnet.quantities import plural
 from vacnet.view.space import view_of
 from vacnet.view.types import EventState
 
 if TYPE_CHECKING:
-    from vacnet.factory.api.recording_format import Replayed as Run
+    from vacnet.factory.api.recording_format import Replay
 
 EVENTS_SHOWN = 100
 """How many events are shown without --tail."""
@@ -55,9 +46,11 @@ EVENTS_PER_PAGE = 1000
 
 NO_EVENTS = "no events have been recorded"
 NO_SUCH_EVENTS = "no recorded events match"
-NOTHING_TO_SHOW = "--tail 0 shows nothing; use 1 or more, or add -f to show only new lines"
+NOTHING_TO_SHOW = Problem(
+    "usage.tail-zero", "--tail 0 shows nothing", "use 1 or more, or add -f to show only new lines"
+)
 
-_Thing = TypeVar("_Thing")
+_Item = TypeVar("_Item")
 
 
 class EventLine(msgspec.Struct, frozen=True, kw_only=True):
@@ -101,26 +94,26 @@ def logs(
     """
     client = output.client_for(options)
     if tail == 0 and not follow:
-        raise CommandError(NOTHING_TO_SHOW, Exit.WRONG_USE)
+        raise UsageError(NOTHING_TO_SHOW)
     if machine is None:
         found = select_events(client, EventFilter(), EVENTS_SHOWN if tail is None else tail, follow=follow)
-        _print_events(_or_say(found, lambda: NO_EVENTS), options, full=full)
+        _print_events(_explain_if_empty(found, lambda: NO_EVENTS), options, full=full)
         return
-    nothing = "nothing more" if tail == 0 else "nothing"
-    words = f"{machine} has written {nothing} to its console"
-    chunks = client.log(machine, tail=tail, follow=follow)
-    with explain_unknown_machine(client, machine, f"logs {machine}"):
-        _print_log(machine, _or_say(chunks, lambda: words), options)
+    check_machine_name(machine)
+    message = f"{machine} has written {'nothing more' if tail == 0 else 'nothing'} to its console"
+    _print_log(
+        machine, _explain_if_empty(client.log(machine, tail=tail, follow=follow), lambda: message), options
+    )
 
 
-def _or_say(things: Iterable[_Thing], why_none: Callable[[], str]) -> Iterator[_Thing]:
-    """Yield all things. If there are none, say why on stderr, because silence could also mean an error."""
-    some = False
-    for thing in things:
-        some = True
-        yield thing
-    if not some:
-        output.print_message(why_none())
+def _explain_if_empty(items: Iterable[_Item], explain: Callable[[], str]) -> Iterator[_Item]:
+    """Yield all items. If there are none, say why on stderr, because silence could also mean an error."""
+    empty = True
+    for item in items:
+        empty = False
+        yield item
+    if empty:
+        output.print_message(explain())
 
 
 def _print_log(machine: str, chunks: Iterator[bytes], options: FactoryOptions) -> None:
@@ -162,7 +155,6 @@ class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
     """Unix seconds."""
 
     def matches(self, event: EventState) -> bool:
-        """Return whether an event matches."""
         fields = event.fields
         return (
             event.time >= self.since
@@ -205,19 +197,19 @@ def events(
         options: Whom to ask and how to print.
     """
     if tail == 0 and not follow:
-        raise CommandError(NOTHING_TO_SHOW, Exit.WRONG_USE)
+        raise UsageError(NOTHING_TO_SHOW)
     wanted = EventFilter(
         target=target,
         machine=machine,
         names=names,
         warnings=level == "warning",
-        since=output.past_time_option("--since", since) if since else 0.0,
+        since=output.time_option("--since", since) if since else 0.0,
     )
     if tail is None and not since:
         tail = EVENTS_SHOWN
     client = output.client_for(options)
     found = select_events(client, wanted, tail, follow=follow)
-    _print_events(_or_say(found, lambda: _why_no_events(client, wanted)), options, full=full)
+    _print_events(_explain_if_empty(found, lambda: _why_no_events(client, wanted)), options, full=full)
 
 
 def select_events(
@@ -267,14 +259,6 @@ def _last_serial(client: Client) -> int:
     return client.events(after=low, limit=EVENTS_PER_PAGE).events[-1].serial
 
 
-def _recorded_events(client: Client) -> Iterator[EventState]:
-    """Yield all recorded events, oldest first."""
-    serial = 0
-    while page := client.events(after=serial, limit=EVENTS_PER_PAGE).events:
-        yield from page
-        serial = page[-1].serial
-
-
 def _print_events(found: Iterable[EventState], options: FactoryOptions, *, full: bool) -> None:
     """Print each event as it comes."""
     if options.json:
@@ -296,7 +280,7 @@ def _why_no_events(client: Client, wanted: EventFilter) -> str:
     """
     if wanted == EventFilter():
         return NO_EVENTS
-    recorded = list(_recorded_events(client))
+    recorded = list(select_events(client, EventFilter(), None, follow=False))
     targets = {target.name for target in client.space().targets}
     _check_known("target", wanted.target, targets | _field_values(recorded, "target"))
     _check_known(
@@ -315,7 +299,8 @@ def _field_values(recorded: Iterable[EventState], field: str) -> set[str]:
 def _check_known(what: str, name: str, known: Collection[str]) -> None:
     if name and name not in known:
         hint = suggest(name, known) or f"`vacnet {what}s` lists the current {what}s"
-        raise CommandError(f"no events have been recorded for {what} {name!r}; {hint}", Exit.NO_INPUT)
+        text = f"no events have been recorded for {what} {name!r}"
+        raise CommandError(f"{what}.unknown", text, hint, exit_code=Exit.NO_INPUT)
 
 
 # --- recordings of gossip ---------------------------------------------------------------------------
@@ -329,7 +314,7 @@ class Recorded(msgspec.Struct, frozen=True, kw_only=True):
     bytes: int
 
 
-class Facts(msgspec.Struct, frozen=True, kw_only=True):
+class ReplayFacts(msgspec.Struct, frozen=True, kw_only=True):
     """A recording's contents and the replay's result."""
 
     factory: str
@@ -346,10 +331,10 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Replayed(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet gossip replay` saw."""
+    """The result of `vacnet gossip replay`."""
 
     schema: int = 1
-    replayed: Facts
+    replayed: ReplayFacts
     space: SpaceState
 
 
@@ -393,11 +378,11 @@ def record(
                 out.write(piece)
                 out.flush()
                 written += len(piece)
-    words = (
+    text = (
         f"wrote {written / 1024:.0f} KiB to {file}; to replay the recording, run `vacnet gossip replay "
         f"{shell_path(file)}`"
     )
-    output.print_result(Recorded(file=str(file), bytes=written), words, options)
+    output.print_result(Recorded(file=str(file), bytes=written), text, options)
 
 
 @app.command
@@ -427,7 +412,7 @@ def replay(
     state = output.space_state(view_of(run.agent, run.now), header.space, header.factory, run.wall)
     state = msgspec.structs.replace(state, version=header.version)
     if options.json:
-        facts = Facts(
+        facts = ReplayFacts(
             factory=header.factory,
             space=header.space,
             version=header.version,
@@ -445,15 +430,15 @@ def replay(
     output.print_view(space_view(state, state.time), options)
 
 
-def _replay(file: Path, key: Path | None, until: float) -> Run:
-    from vacnet.factory.api.recording_format import DivergedError, RecordingError, ThawError, entries, replay
+def _replay(file: Path, key: Path | None, until: float) -> Replay:
+    from vacnet.factory.api.recording_format import RecordingError, entries, replay
 
     keys = (*load_config(None).keys, *(read_named_keys(key) if key else ()))
     secrets = {key_id(one.secret): one.secret for one in keys}
     try:
         return replay(entries(_read(file)), secrets, __version__, until)
-    except (RecordingError, ThawError, DivergedError) as error:
-        raise CommandError(f"{file}: {error}") from error
+    except RecordingError as error:
+        raise CommandError(error.problem.about(str(file))) from error
 
 
 def _read(file: Path) -> Iterator[bytes]:

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
-from datetime import datetime
 from typing import Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from vacnet.cli import output
-from vacnet.cli.app import LOCAL, MACHINE, TARGET, CommandError, Exit, FactoryOptions, group
+from vacnet.cli.app import LOCAL, MACHINE, TARGET, FactoryOptions, group
+from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.lists import suggest_target
 from vacnet.console import orders
+from vacnet.exits import Exit
 from vacnet.factory.api.client import Client, ClientError
 from vacnet.factory.api.types import DrainOrder, DrainState, HoldOrder, StopOrder
 
@@ -50,23 +49,20 @@ def drain(
         options: Whom to ask and how to print.
     """
     if by and now:
-        raise CommandError("use --by or --now, not both", Exit.WRONG_USE)
+        raise UsageError("usage.conflict", "use --by or --now, not both")
     if timeout is not None and not wait:
-        raise CommandError("--timeout needs --wait", Exit.WRONG_USE)
-    try:
-        deadline = output.parse_time(by, datetime.now().astimezone(), past=False) if by else None
-    except ValueError as error:
-        raise CommandError(f"--by {error}", Exit.WRONG_USE) from error
+        raise UsageError("usage.needs-option", "--timeout needs --wait")
+    deadline = output.time_option("--by", by, past=False) if by else None
     client = output.client_for(options, DRAIN_ANSWER_SECONDS)
     order = DrainOrder(reason=reason, by=deadline, now=now, until_reboot=until_reboot, who=sudo_user())
     with output.Waiting("asking the engines what is running"):
         state = client.drain(order)
-    words = orders.drained(state)
+    text = orders.drained(state)
     if wait and not orders.is_over(state):
-        output.print_message(words)
+        output.print_message(text)
         state = wait_until_drained(client, timeout, orders.left(state))
-        words = orders.over(state)
-    output.print_result(state, words, options)
+        text = orders.over(state)
+    output.print_result(state, text, options)
 
 
 def wait_until_drained(client: Client, timeout_seconds: float | None, printed: str) -> DrainState:
@@ -84,27 +80,24 @@ def wait_until_drained(client: Client, timeout_seconds: float | None, printed: s
     with output.Waiting("waiting"):
         for answer in output.poll(client.drain_state, timeout_seconds):
             if isinstance(answer, ClientError):
-                state, words, more = None, answer.words, "; trying again"
+                state, status, more = None, str(answer), "; trying again"
             else:
-                state, words, more = answer, orders.left(answer), ""
+                state, status, more = answer, orders.left(answer), ""
                 if state.draining and orders.is_over(state):
                     return state
-            if words != printed:
-                output.print_message(f"{words}{more}")
-            printed = words
+            if status != printed:
+                output.print_message(f"{status}{more}")
+            printed = status
             if state is not None and not state.draining:
-                raise CommandError(f"{state.factory} is no longer draining, because somebody ended the drain")
+                text = f"{state.factory} is no longer draining, because somebody ended the drain"
+                raise CommandError("drain.cancelled", text)
     if state is None:
-        words = f"after {timeout_seconds:g} s, it is still unclear whether the drain has finished: {printed}"
-        raise CommandError(words, Exit.TOO_SLOW)
-    ends = (
-        "; to stop the remaining machines now, run `vacnet drain --now --reason TEXT`"
-        if state.left and not state.now
-        else ""
-    )
-    raise CommandError(
-        f"the drain is still in progress after {timeout_seconds:g} s: {printed}{ends}", Exit.TOO_SLOW
-    )
+        text = f"after {timeout_seconds:g} s, it is still unclear whether the drain has finished: {printed}"
+        raise CommandError("drain.unconfirmed", text, exit_code=Exit.TOO_SLOW)
+    text = f"the drain is still in progress after {timeout_seconds:g} s: {printed}"
+    stop_now = "to stop the remaining machines now, run `vacnet drain --now --reason TEXT`"
+    remedy = stop_now if state.left and not state.now else ""
+    raise CommandError("drain.timeout", text, remedy, exit_code=Exit.TOO_SLOW)
 
 
 def undrain(*, options: FactoryOptions = LOCAL) -> None:
@@ -121,7 +114,7 @@ def undrain(*, options: FactoryOptions = LOCAL) -> None:
     elif not state.in_settings:
         print(orders.undrained(state))
     if state.in_settings:
-        raise CommandError(orders.still_drained(state))
+        raise CommandError(orders.why_still_draining(state))
 
 
 def sudo_user() -> str:
@@ -144,42 +137,18 @@ def stop(machine: Annotated[str, MACHINE], /, *, reason: str, options: FactoryOp
         reason: Why the machine is stopped; shown in tables and logs.
         options: Whom to ask and how to print.
     """
-    client = output.client_for(options)
-    with explain_unknown_machine(client, machine, f"stop {machine} --reason TEXT"):
-        done = client.stop(machine, StopOrder(reason=reason, who=sudo_user()))
-    words = (
+    check_machine_name(machine)
+    done = output.client_for(options).stop(machine, StopOrder(reason=reason, who=sudo_user()))
+    text = (
         f"{done.name} ({done.id}) is {done.state} and will be stopped within {done.grace_seconds:g} s; "
         f"after that, `vacnet events --machine {done.id}` shows how it ended"
     )
-    output.print_result(done, words, options)
+    output.print_result(done, text, options)
 
 
-@contextmanager
-def explain_unknown_machine(client: Client, machine: str, command: str) -> Iterator[None]:
-    """If the machine belongs to another factory, raise an error that says on which host to run `command`."""
+def check_machine_name(machine: str) -> None:
     if not machine:
-        raise CommandError("MACHINE is empty; `vacnet machines` lists names and ids", Exit.WRONG_USE)
-    try:
-        yield
-    except ClientError as error:
-        owner = _owner(client, machine) if error.exit_code == Exit.NO_INPUT else ""
-        if not owner:
-            raise
-        raise CommandError(
-            f"{machine} is not on this host; judging by its name, it belongs to {owner}, so run `vacnet "
-            f"{command}` there (`vacnet machines --factory {owner}` lists that host's machines)",
-            Exit.NO_INPUT,
-        ) from error
-
-
-def _owner(client: Client, machine: str) -> str:
-    """Return the other factory to which a machine belongs, judging by its name; empty if there is none."""
-    for factory in client.space().factories:
-        host, dot, domain = factory.name.partition(".")
-        number = machine.removeprefix(f"{host}-").removesuffix(f"{dot}{domain}")
-        if not factory.itself and machine == f"{host}-{number}{dot}{domain}" and number.isdecimal():
-            return factory.name
-    return ""
+        raise UsageError("usage.empty", "MACHINE is empty", "`vacnet machines` lists names and ids")
 
 
 app = group("target")

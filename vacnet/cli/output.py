@@ -12,23 +12,25 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import Self, TypeVar
 
 import msgspec
 
 from vacnet import __version__
-from vacnet.cli.app import CommandError, Exit, FactoryOptions, OutputOptions, RemoteOptions
+from vacnet.cli.app import FactoryOptions, OutputOptions, RemoteOptions
+from vacnet.cli.connect import find_socket
+from vacnet.cli.errors import CommandError, UsageError
 from vacnet.console.model import View
-from vacnet.factory.api.client import Client, ClientError, default_socket
+from vacnet.exits import Exit
+from vacnet.factory.api.client import Client, ClientError
 from vacnet.factory.api.types import SpaceState
+from vacnet.problems import ProblemError
 from vacnet.quantities import duration
 from vacnet.view.types import SpaceView
 
-if TYPE_CHECKING:
-    from vacnet.cli.remote import SpaceReader
 _Answer = TypeVar("_Answer")
 
 # --- asking a factory -------------------------------------------------------------------------------
@@ -39,44 +41,20 @@ ANSWER_SECONDS = 5.0
 
 def client_for(options: FactoryOptions, timeout_seconds: float = ANSWER_SECONDS) -> Client:
     """Return a client of the factory that the options name."""
-    return Client(_socket(options), timeout_seconds)
+    if options.config and not options.socket and (named := os.environ.get("VACNET_SOCKET")):
+        _warn_if_overridden(options.config, Path(named))
+    return Client(find_socket(options.socket, options.config), timeout_seconds)
 
 
-def _socket(options: FactoryOptions) -> Path | None:
-    """Return the control socket from --socket, VACNET_SOCKET or --config, in this order; None: the usual."""
-    if options.socket is not None:
-        return options.socket
-    named = os.environ.get("VACNET_SOCKET")
-    if options.config is None and (named or default_socket().exists()):
-        return None
+def _warn_if_overridden(config: Path, socket: Path) -> None:
     from vacnet.cli.files import control_socket  # late: it reads the settings
 
-    if options.config is None:  # the settings of this host may name another socket
-        with suppress(CommandError):
-            return control_socket(None)
-        return None
-    if not named:
-        return control_socket(options.config)
     with suppress(CommandError):  # there are no settings at --config
-        configured = control_socket(options.config)
-        if configured is not None and configured != Path(named) and configured.exists():
+        configured = control_socket(config)
+        if configured is not None and configured != socket and configured.exists():
             print_message(
-                f"vacnet: using the socket {named}, because VACNET_SOCKET takes precedence over --config"
+                f"vacnet: using the socket {socket}, because VACNET_SOCKET takes precedence over --config"
             )
-    return None
-
-
-@contextmanager
-def space_source(remote: RemoteOptions, options: FactoryOptions) -> Iterator[Client | SpaceReader]:
-    """Connect to a factory that can show the space: this host's or, with --peer, another over the network."""
-    check_remote(remote)
-    if not remote.peer:
-        yield client_for(options)
-        return
-    from vacnet.cli.remote import SpaceReader, access_for  # late: they need the gossip protocol
-
-    with SpaceReader(access_for(remote, options.config), ANSWER_SECONDS) as reader:
-        yield reader
 
 
 def space_state(
@@ -96,7 +74,7 @@ def space_state(
 def check_remote(remote: RemoteOptions) -> None:
     """Raise CommandError if --key or --name is given without --peer, which alone uses them."""
     if not remote.peer and (remote.key or remote.name):
-        raise CommandError("--key and --name need --peer", Exit.WRONG_USE)
+        raise UsageError("usage.needs-option", "--key and --name need --peer")
 
 
 def ask_if_running(
@@ -106,7 +84,7 @@ def ask_if_running(
     try:
         return question(client_for(options))
     except ClientError as error:
-        print_message(f"vacnet: {without}: {error.words}")
+        print_message(f"vacnet: {without}: {error}")
         return None
 
 
@@ -141,12 +119,12 @@ def print_table(answer: _Answer, view: Callable[[_Answer], View], options: Facto
         print_view(view(answer), options)
 
 
-def print_result(answer: object, words: str, options: FactoryOptions | OutputOptions) -> None:
-    """Print an answer as JSON if the options ask for it, otherwise print `words`."""
+def print_result(answer: object, text: str, options: FactoryOptions | OutputOptions) -> None:
+    """Print an answer as JSON if the options ask for it, otherwise print `text`."""
     if options.json:
         print_json(answer)
     else:
-        print(words)
+        print(text)
 
 
 def print_json(answer: object) -> None:
@@ -159,16 +137,14 @@ def print_json(answer: object) -> None:
 
 
 def print_view(view: View, options: FactoryOptions | OutputOptions) -> None:
-    """Print a view as a table."""
     from vacnet.console import table  # late: JSON needs no rich
 
     table.print_view(view, table.console_for(), ascii_signs=options.ascii)
 
 
-def print_message(words: str) -> None:
-    """Print a message for people on stderr."""
+def print_message(text: str) -> None:
     clear_status()
-    print(words, file=sys.stderr)
+    print(text, file=sys.stderr)
 
 
 PATIENCE_SECONDS = 1.0
@@ -184,7 +160,7 @@ def _write_status(text: str) -> None:
 
 
 class Waiting:
-    """A status line that says what a slow command is waiting for; call it to change the words.
+    """A status line that says what a slow command is waiting for; call it to change the text.
 
     It is shown on stderr, and only if that is a terminal.
     """
@@ -192,17 +168,16 @@ class Waiting:
     shown = False
     """Whether a status line is on the screen."""
 
-    def __init__(self, words: str, *, patience_seconds: float = PATIENCE_SECONDS) -> None:
-        """Show `words` once the command has taken longer than `patience_seconds`."""
-        self._words = words
-        self._patience_seconds = patience_seconds
+    def __init__(self, text: str) -> None:
+        """Show `text` once the command has taken longer than `PATIENCE_SECONDS`."""
+        self._text = text
         self._began = time.monotonic()
-        self._over = threading.Event()
+        self._done = threading.Event()
         self._thread: threading.Thread | None = None
 
-    def __call__(self, words: str) -> None:
-        """Change the words."""
-        self._words = words
+    def __call__(self, text: str) -> None:
+        """Change the text."""
+        self._text = text
 
     def __enter__(self) -> Self:
         """Start the clock."""
@@ -214,16 +189,16 @@ class Waiting:
     def __exit__(self, *_: object) -> None:
         """Clear the status line."""
         if self._thread is not None:
-            self._over.set()
+            self._done.set()
             self._thread.join()
             clear_status()
 
     def _show(self) -> None:
-        wait = self._patience_seconds
-        while not self._over.wait(wait):
-            words = f"{self._words}, {time.monotonic() - self._began:.0f} s"
+        wait = PATIENCE_SECONDS
+        while not self._done.wait(wait):
+            line = f"{self._text}, {time.monotonic() - self._began:.0f} s"
             Waiting.shown = True
-            _write_status(f"{CLEAR}{words[:COLUMNS]}")
+            _write_status(f"{CLEAR}{line[:COLUMNS]}")
             wait = REFRESH_SECONDS
 
 
@@ -239,7 +214,7 @@ class SimulationProgress:
 
     def __init__(self, runs: int = 1) -> None:
         """Start the clock for a number of `runs`, one after another."""
-        self._runs, self._over = runs, 0
+        self._runs, self._finished = runs, 0
         self._terminal = sys.stderr.isatty()
         self._interval_seconds = 0.2 if self._terminal else 30.0
         self._began = time.monotonic()
@@ -252,14 +227,14 @@ class SimulationProgress:
 
     def __call__(self, part: float) -> None:
         """Record how much of the current run is done (0 to 1), and report it if a report is due."""
-        now, whole = time.monotonic(), (self._over + part) / self._runs
-        self._over += part >= 1
+        now, whole = time.monotonic(), (self._finished + part) / self._runs
+        self._finished += part >= 1
         if now < self._due or whole >= 1:
             return
         self._due, self._shown = now + self._interval_seconds, True
         left = (now - self._began) * (1 - whole) / whole
-        words = f"simulated {whole:.0%}, about {duration(left)} left"
-        _write_status(f"{CLEAR}{words}" if self._terminal else f"vacnet: {words}\n")
+        line = f"simulated {whole:.0%}, about {duration(left)} left"
+        _write_status(f"{CLEAR}{line}" if self._terminal else f"vacnet: {line}\n")
 
     def __exit__(self, *_: object) -> None:
         """Clear the status line."""
@@ -274,6 +249,10 @@ _TIME_OF_DAY = re.compile(r"\d{1,2}:\d{2}(:\d{2})?", re.ASCII)
 _DAY = timedelta(days=1)
 
 
+class TimeError(ProblemError, ValueError):
+    """A time that somebody typed cannot be used."""
+
+
 def parse_time(text: str, now: datetime, *, past: bool) -> float:
     """Return the Unix time that a text means, in the past or in the future.
 
@@ -281,7 +260,7 @@ def parse_time(text: str, now: datetime, *, past: bool) -> float:
     the next six o'clock and two hours from now.
 
     Raises:
-        ValueError: the text is not a time, or the time is on the wrong side of now; the message says which.
+        TimeError: the text is not a time, or the time is on the wrong side of now.
     """
     if (duration := _duration(text)) is not None:
         times: tuple[datetime, ...] = (now - duration if past else now + duration,)
@@ -289,22 +268,23 @@ def parse_time(text: str, now: datetime, *, past: bool) -> float:
         times = _day(text, now) or _times_of_day(text, now, -_DAY if past else _DAY) or _date(text)
     moments = [moment for at in times for moment in _moments(at)]
     if not moments:
-        raise ValueError(
-            f"{text!r} is not a valid time; use a form such as 18:00, 2h, 2026-11-24 or 2026-11-24T18:00"
-        )
+        remedy = "use a form such as 18:00, 2h, 2026-11-24 or 2026-11-24T18:00"
+        raise TimeError("time.invalid", f"{text!r} is not a valid time", remedy)
     fitting = [moment for moment in moments if (moment <= now.timestamp()) is past]
     if not fitting:
         wrong, wanted = ("is in the future", "past") if past else ("has already passed", "future")
-        raise ValueError(f"{text!r} {wrong} (it is now {now:%Y-%m-%d %H:%M}); give a time in the {wanted}")
+        why = f"{text!r} {wrong} (it is now {now:%Y-%m-%d %H:%M})"
+        raise TimeError(f"time.not-{wanted}", why, f"give a time in the {wanted}")
     return max(fitting) if past else min(fitting)
 
 
-def past_time_option(option: str, text: str) -> float:
-    """Return the Unix time given to an option such as --since; raise CommandError if it is not valid."""
+def time_option(option: str, text: str, *, past: bool = True) -> float:
+    """Return the Unix time given to an option such as --since; raise UsageError if it is not valid."""
     try:
-        return parse_time(text, datetime.now().astimezone(), past=True)
-    except ValueError as error:
-        raise CommandError(f"{option} {error}", Exit.WRONG_USE) from error
+        return parse_time(text, datetime.now().astimezone(), past=past)
+    except TimeError as error:
+        problem = error.problem
+        raise UsageError(problem.code, f"{option} {problem.text}", problem.remedy) from error
 
 
 def _day(text: str, now: datetime) -> tuple[datetime, ...]:

@@ -27,27 +27,28 @@ from vacnet.cli.app import (
     LOCAL,
     NO_PEERS,
     PEER,
-    CommandError,
-    Exit,
     FactoryOptions,
     OutputOptions,
     RemoteOptions,
     group,
-    suggest,
 )
-from vacnet.cli.remote import DATAGRAM_BYTES_MAX, access_for, family_of, resolve
+from vacnet.cli.errors import CommandError, UsageError, suggest
+from vacnet.cli.remote import DATAGRAM_BYTES_MAX, access_for, family_of, resolve_peer
+from vacnet.config.model import EditError
 from vacnet.config.show import example_peers
 from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
 from vacnet.console.model import age
 from vacnet.console.peers import Checked, CheckedPeer, check_view, listed_view, peers_view
+from vacnet.exits import Exit
 from vacnet.factory.api.client import ClientError
 from vacnet.factory.api.types import Peers, PeerState
 from vacnet.gossip import messages
 from vacnet.gossip.messages import Address, Hello, Type, Welcome
 from vacnet.gossip.observer import ObserverSession
 from vacnet.gossip.security import Key, Rejected
+from vacnet.problems import Problem
 from vacnet.quantities import plural
-from vacnet.view.notices import STOP_ONE
+from vacnet.view.notices import NAME_CONFLICT_REMEDY
 
 
 class PeersChanged(msgspec.Struct, frozen=True, kw_only=True):
@@ -92,7 +93,7 @@ def _list_file(no_factory: ClientError, options: FactoryOptions) -> None:
         raise no_factory from error
     peers, problems = files.read_peers_file(path)
     names, warnings = tuple(peer.name_as_written for peer in peers), tuple(map(str, problems))
-    output.print_message(f"vacnet: showing only the names in the peers file, because {no_factory.words}")
+    output.print_message(f"vacnet: showing only the names in the peers file, because {no_factory}")
     if not options.json:
         output.print_view(listed_view(names, str(path), warnings), options)
         return
@@ -126,24 +127,24 @@ def add(peer: str, /, *, config: Path | None = None, options: OutputOptions = DE
     from vacnet.config.peers_file import add_peer  # late: it imports an editor of TOML
 
     _check_address(peer, config)
-    path, changed = _edit(config, lambda text: add_peer(text, peer))
-    words = f"{peer} {'was added to' if changed else 'is already in'} {path}"
-    output.print_result(PeersChanged(file=str(path), peer=peer, changed=changed), words, options)
+    path, changed = _edit(config, lambda toml: add_peer(toml, peer))
+    text = f"{peer} {'was added to' if changed else 'is already in'} {path}"
+    output.print_result(PeersChanged(file=str(path), peer=peer, changed=changed), text, options)
 
 
 def _check_address(peer: str, config: Path | None) -> None:
     """Raise CommandError for an invalid address, and for the addresses of this factory itself."""
     address = parse_address(peer)
     if address is None:
-        words = f"{peer!r} is not a valid address: expected {ADDRESS_FORM}; nothing was changed"
-        raise CommandError(words, Exit.WRONG_USE)
+        text = f"{peer!r} is not a valid address: expected {ADDRESS_FORM}"
+        raise UsageError("usage.bad-address", text, "nothing was changed")
     settings = files.load_config(config).settings
     if settings is None:
         return
     listens = [found for found in map(parse_address, settings.space.listen) if found]
     if address in {*listens, *((settings.factory.name, port) for _, port in listens)}:
-        words = f"{peer} is this factory's own address; nothing was changed. Specify another host"
-        raise CommandError(words, Exit.WRONG_USE)
+        text = f"{peer} is this factory's own address"
+        raise UsageError("peer.is-self", text, "nothing was changed. Specify another host")
 
 
 def _edit(config: Path | None, change: Callable[[str], str]) -> tuple[Path, bool]:
@@ -151,14 +152,14 @@ def _edit(config: Path | None, change: Callable[[str], str]) -> tuple[Path, bool
     path = files.peers_file(config)
     _, problems = files.read_peers_file(path)
     if fatal := [problem for problem in problems if problem.fatal]:
-        raise CommandError(f"{fatal[0]}; nothing was changed", Exit.BAD_SETTINGS)
+        raise CommandError(fatal[0].code, str(fatal[0]), "nothing was changed", exit_code=Exit.BAD_SETTINGS)
     try:
         return path, files.edit(path, change, example_peers)
-    except ValueError as error:
-        raise CommandError(f"{path} was not changed: {error}") from error
+    except EditError as error:
+        raise CommandError(error.problem.about(f"{path} was not changed")) from error
 
 
-MET = (
+DISCOVERED = (
     "this factory learned of the peer from another host, or from the peer itself. To shut the peer out, add "
     "the name of its factory to `exclude` in [space] on all hosts"
 )
@@ -179,21 +180,22 @@ def remove(peer: Annotated[str, PEER], /, *, options: FactoryOptions = LOCAL) ->
     """
     from vacnet.config.peers_file import remove_peer  # late: it imports an editor of TOML
 
-    path, changed = _edit(options.config, lambda text: remove_peer(text, peer))
+    path, changed = _edit(options.config, lambda toml: remove_peer(toml, peer))
     if not changed:
-        raise CommandError(f"{peer} is not in {path}; {_why_not_listed(peer, path, options)}", Exit.NO_INPUT)
-    words = f"{peer} was removed from {path}"
-    output.print_result(PeersChanged(file=str(path), peer=peer, changed=changed), words, options)
+        hint = _why_not_listed(peer, path, options)
+        raise CommandError("peer.not-listed", f"{peer} is not in {path}", hint, exit_code=Exit.NO_INPUT)
+    text = f"{peer} was removed from {path}"
+    output.print_result(PeersChanged(file=str(path), peer=peer, changed=changed), text, options)
 
 
 def _why_not_listed(peer: str, path: Path, options: FactoryOptions) -> str:
     """Explain why a peer is not in the file: the factory learned of it elsewhere, or the name is misspelt."""
     try:
-        met = [one for one in output.client_for(options).peers().peers if not one.configured]
+        discovered = [one for one in output.client_for(options).peers().peers if not one.configured]
     except ClientError:
-        met = []
-    if any(peer in {one.name, one.factory, one.address} for one in met):
-        return MET
+        discovered = []
+    if any(peer in {one.name, one.factory, one.address} for one in discovered):
+        return DISCOVERED
     names = [one.name_as_written for one in files.read_peers_file(path)[0]]
     listed = "`vacnet peers list` shows the peers in the file" if names else "the file lists no peers"
     return suggest(peer, names) or listed
@@ -218,7 +220,9 @@ def check(*, remote: RemoteOptions = NO_PEERS, options: FactoryOptions = LOCAL) 
         checked = check_peers(remote, options)
     output.print_table(checked, check_view, options)
     if silent := sum(not one.answers for one in checked.peers):
-        raise CommandError(f"{silent} of {plural(len(checked.peers), 'peer')} failed the check")
+        raise CommandError(
+            "peers.failed", f"{silent} of {plural(len(checked.peers), 'peer')} failed the check"
+        )
 
 
 # --- probing addresses ------------------------------------------------------------------------------
@@ -228,31 +232,42 @@ SHORT_AT_SECONDS = (0.8, 1.2)
 TIMEOUT_SECONDS = 2.5
 """How long a check takes at most. It leaves more than a second for the answer to the last datagram."""
 
-REFUSED = (
-    "nothing is listening on this port, or a firewall is rejecting datagrams; on the peer's host, check "
-    "that vacnet is running (`systemctl status vacnet`), that `listen` in [space] includes this port, and "
-    "that the firewall allows UDP on it"
-)
 NO_ANSWER = "no answer"
-NARROW = (
+SILENCE = Problem("peer.no-answer", NO_ANSWER)
+SMALL_MTU = Problem(
+    "peer.small-mtu",
     "the peer answers short datagrams but not 1,200-byte ones, because the path MTU is below 1,280 bytes, "
-    "as in some tunnels; raise the MTU"
+    "as in some tunnels",
+    "raise the MTU",
 )
 SOCKET_ERRORS = {
-    errno.ECONNREFUSED: REFUSED,
-    errno.EHOSTUNREACH: (
-        "the host is down, or a firewall is rejecting the datagrams; check that the host is up and its "
-        "firewall allows UDP on this port"
+    errno.ECONNREFUSED: Problem(
+        "peer.not-listening",
+        "nothing is listening on this port, or a firewall is rejecting datagrams",
+        "on the peer's host, check that vacnet is running (`systemctl status vacnet`), that `listen` in "
+        "[space] includes this port, and that the firewall allows UDP on it",
     ),
-    errno.ENETUNREACH: "this host has no route to the peer's network; check the routes with `ip route`",
-    errno.EPERM: (
-        "this host's firewall is blocking datagrams to the peer; allow outgoing UDP to the peer's port"
+    errno.EHOSTUNREACH: Problem(
+        "peer.unreachable",
+        "the host is down, or a firewall is rejecting the datagrams",
+        "check that the host is up and its firewall allows UDP on this port",
     ),
-    errno.EACCES: (
-        "a route or firewall is blocking this address, or it is a broadcast address; check the address, "
-        "`ip route` and both hosts' firewalls"
+    errno.ENETUNREACH: Problem(
+        "peer.no-route", "this host has no route to the peer's network", "check the routes with `ip route`"
     ),
-    errno.EMSGSIZE: "1,228-byte packets are too large for the network path; raise its MTU",
+    errno.EPERM: Problem(
+        "peer.own-firewall",
+        "this host's firewall is blocking datagrams to the peer",
+        "allow outgoing UDP to the peer's port",
+    ),
+    errno.EACCES: Problem(
+        "peer.blocked",
+        "a route or firewall is blocking this address, or it is a broadcast address",
+        "check the address, `ip route` and both hosts' firewalls",
+    ),
+    errno.EMSGSIZE: Problem(
+        "peer.packet-too-large", "1,228-byte packets are too large for the network path", "raise its MTU"
+    ),
 }
 
 
@@ -267,17 +282,16 @@ class Probe(msgspec.Struct):
     full: bool = False
     """Whether a full datagram was answered."""
     round_trip_seconds: float | None = None
-    error: str = ""
+    error: Problem | None = None
 
     @property
-    def verdict(self) -> str:
-        """Return what is wrong and what to do; empty if nothing is wrong."""
+    def problem(self) -> Problem | None:
         if self.welcome is None:
-            return self.error or NO_ANSWER
+            return self.error or SILENCE
         versions = self.welcome.version_min, self.welcome.version_max
         if messages.common_version(*versions) is None:
-            return messages.mismatch_message(*versions)
-        return "" if self.full else NARROW
+            return Problem("peer.other-version", messages.mismatch_message(*versions))
+        return None if self.full else SMALL_MTU
 
 
 class Prober:
@@ -335,11 +349,11 @@ def _open(address: Address) -> Probe:
 
 @contextmanager
 def _noting_errors(probe: Probe) -> Iterator[None]:
-    """Record the first error of a probe's socket as text; later errors are only consequences of it."""
+    """Record the first error of a probe's socket; later errors are only consequences of it."""
     try:
         yield
     except OSError as error:
-        unknown = f"cannot send to the peer: {error.strerror}"
+        unknown = Problem("peer.send-failed", f"cannot send to the peer: {error.strerror}")
         probe.error = probe.error or SOCKET_ERRORS.get(error.errno or 0, unknown)
 
 
@@ -368,32 +382,37 @@ def check_peers(remote: RemoteOptions, options: FactoryOptions) -> Checked:
         known = output.ask_if_running(
             lambda client: client.peers(), options, "checking only the peers in the peers file"
         )
-    met = known.peers if known else ()
-    names = list(remote.peer) or _names(options.config, met)
+    discovered = known.peers if known else ()
+    names = list(remote.peer) or _names(options.config, discovered)
     if not names:
         raise CommandError(
-            "there are no peers to check; add one with `vacnet peers add HOST`, or give one with --peer"
+            "peers.none",
+            "there are no peers to check",
+            "add one with `vacnet peers add HOST`, or give one with --peer",
         )
     with ThreadPoolExecutor(LOOKUPS_AT_ONCE) as pool:
-        found = dict(zip(names, pool.map(resolve, names), strict=True))
+        found = dict(zip(names, pool.map(resolve_peer, names), strict=True))
     probes = Prober(access.key, [address for addresses, _ in found.values() for address in addresses]).run()
-    states = {called: state for state in met for called in (state.address, state.name)}
+    states = {called: state for state in discovered for called in (state.address, state.name)}
     peers = []
     for name in names:
-        addresses, trouble = found[name]
+        addresses, problem = found[name]
         asked = [probes[address] for address in addresses]
         # The best answer counts, because a host may have addresses on which the factory does not listen.
-        best = min(asked, key=lambda probe: (bool(probe.verdict), probe.welcome is None), default=None)
-        words = trouble or (_explain(best, states.get(name), known, probes.values()) if best else "")
-        peers.append(_checked(name, best, words))
+        best = min(asked, key=lambda probe: (bool(probe.problem), probe.welcome is None), default=None)
+        if best and best.welcome:
+            problem = best.problem or _name_conflict(best, best.welcome, probes.values())
+        elif best:
+            problem = _explain_silence(best, states.get(name), known)
+        peers.append(_checked(name, best, problem))
     return Checked(space=access.space, peers=tuple(peers))
 
 
-def _names(config: Path | None, met: Iterable[PeerState]) -> list[str]:
+def _names(config: Path | None, discovered: Iterable[PeerState]) -> list[str]:
     listed, problems = files.read_peers_file(files.peers_file(config))
     for problem in problems:
         output.print_message(str(problem))
-    others = (state for state in met if not state.configured and state.state != DEPARTED)
+    others = (state for state in discovered if not state.configured and state.state != DEPARTED)
     names = [
         *(peer.name_as_written for peer in listed),
         *(state.address for state in others if state.address),
@@ -401,55 +420,44 @@ def _names(config: Path | None, met: Iterable[PeerState]) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def _checked(name: str, probe: Probe | None, words: str) -> CheckedPeer:
+def _checked(name: str, probe: Probe | None, problem: Problem | None) -> CheckedPeer:
     return CheckedPeer(
         name=name,
-        answers=probe is not None and not probe.verdict,
+        answers=probe is not None and not probe.problem,
         address=format_address(*probe.address) if probe else "",
         factory=probe.welcome.name if probe and probe.welcome else "",
         round_trip_seconds=probe.round_trip_seconds if probe else None,
-        words=words,
-        mute=probe is not None and probe.verdict == NO_ANSWER,
+        words=str(problem or ""),
+        mute=probe is not None and probe.problem == SILENCE,
+        problem=problem,
     )
 
 
-def _explain(probe: Probe, state: PeerState | None, known: Peers | None, probes: Iterable[Probe]) -> str:
-    """Return what is wrong with a peer, and what this host's factory knows about it; empty if it is fine."""
-    if probe.welcome is not None:
-        others = namesakes(probe, probes) if not probe.verdict else []
-        at = " and ".join(format_address(*other.address) for other in others)
-        return probe.verdict or (
-            f"two factories named {probe.welcome.name} are running, at {format_address(*probe.address)} and "
-            f"{at}; {STOP_ONE}"
-            if others
-            else ""
-        )
-    refused = f"datagrams from {format_address(*probe.address)} are refused: "
-    for warning in known.warnings if known else ():
-        if refused in warning:
-            return warning.partition(refused)[2]
+def _explain_silence(probe: Probe, state: PeerState | None, known: Peers | None) -> Problem | None:
+    """Return why a peer does not answer, with what this host's factory knows about it."""
+    if known and (why := known.refused.get(format_address(*probe.address))):
+        return Problem("peer.refused", why)
     if state is not None and state.state == DEPARTED:
-        ago = age(state.heard_seconds)
-        return (
-            f"the factory was stopped {ago} ago; if it should be running, run `systemctl start vacnet` on "
-            "its host"
-        )
+        remedy = "if it should be running, run `systemctl start vacnet` on its host"
+        return Problem("peer.stopped", f"the factory was stopped {age(state.heard_seconds)} ago", remedy)
     if probe.error or state is None or state.heard_seconds is None:
-        return probe.verdict
+        return probe.problem
     heard = f"this host's factory last heard from the peer {age(state.heard_seconds)} ago"
-    return f"{probe.verdict}; {heard}{STILL_HEARD if state.heard_seconds < LIVE_SECONDS else ''}"
+    hint = f"{heard}{STILL_HEARD if state.heard_seconds < LIVE_SECONDS else ''}"
+    return msgspec.structs.replace(SILENCE, remedy=hint)
 
 
-def namesakes(own: Probe, probes: Iterable[Probe]) -> list[Probe]:
-    """Return the probes that were answered by another factory with the same name."""
-    mine = own.welcome
-    return [
-        probe
+def _name_conflict(own: Probe, welcome: Welcome, probes: Iterable[Probe]) -> Problem | None:
+    """Return a problem if another probe was answered by a different factory with the same name."""
+    others = [
+        format_address(*probe.address)
         for probe in probes
-        if mine
-        and (theirs := probe.welcome)
-        and theirs.name == mine.name
-        and theirs.instance != mine.instance
-        and theirs.instance
-        and mine.instance  # empty in an answer that was cut short
+        if (theirs := probe.welcome)
+        and theirs.name == welcome.name
+        and theirs.instance not in {welcome.instance, b""}  # empty in an answer that was cut short
     ]
+    if not others or not welcome.instance:
+        return None
+    at = " and ".join((format_address(*own.address), *others))
+    text = f"two factories named {welcome.name} are running, at {at}"
+    return Problem("name.conflict", text, NAME_CONFLICT_REMEDY)

@@ -12,23 +12,25 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from random import SystemRandom
 from typing import NoReturn, Self
 
 import msgspec
 
-from vacnet.cli.app import CommandError, Exit, RemoteOptions
+from vacnet.cli.app import RemoteOptions
+from vacnet.cli.errors import CommandError
 from vacnet.cli.files import LoadedConfig, load_config, read_named_keys
 from vacnet.cli.output import space_state
-from vacnet.config.text import ADDRESS_FORM, explain_resolver_error, parse_address
+from vacnet.config.text import ADDRESS_FORM, parse_address, resolver_problem
+from vacnet.exits import Exit
 from vacnet.factory.api.client import ClientError
 from vacnet.factory.api.types import Machines, SpaceState
-from vacnet.gossip.core import Datagram
-from vacnet.gossip.messages import Address, Topic
-from vacnet.gossip.observer import Observer, QueryClient
-from vacnet.gossip.security import Key, KeyRing, Rejected, Role
+from vacnet.gossip.messages import Address
+from vacnet.gossip.observer import Observer
+from vacnet.gossip.security import Key, KeyRing, Role
+from vacnet.problems import Problem
 from vacnet.view.space import ObserverView
 
 # --- addresses and keys -----------------------------------------------------------------------------
@@ -52,7 +54,7 @@ def access_for(remote: RemoteOptions, config: Path | None = None) -> Access:
     if not space or key_file is None:
         loaded = load_config(config)
         if loaded.settings is None:
-            raise CommandError(_missing_options(remote, loaded))
+            raise _missing_options(remote, loaded)
         space, key_file = (
             space or loaded.settings.space.name,
             key_file or Path(loaded.settings.space.key_file),
@@ -62,13 +64,14 @@ def access_for(remote: RemoteOptions, config: Path | None = None) -> Access:
     )
 
 
-def _missing_options(remote: RemoteOptions, loaded: LoadedConfig) -> str:
+def _missing_options(remote: RemoteOptions, loaded: LoadedConfig) -> CommandError:
     missing = [*([] if remote.key else ["--key FILE"]), *([] if remote.name else ["--name SPACE"])]
     options, at = " and ".join(missing), loaded.places.config
     if at.exists():
         trouble = next(problem for problem in loaded.problems if problem.fatal)
-        return f"{trouble}. You can also pass {options}"
-    return f"there are no settings at {at}; use --config to say where they are, or pass {options}"
+        return CommandError(trouble.code, f"{trouble}. You can also pass {options}")
+    remedy = f"use --config to say where they are, or pass {options}"
+    return CommandError("settings.missing", f"there are no settings at {at}", remedy)
 
 
 def load_key(path: Path, space: str) -> Key:
@@ -78,18 +81,26 @@ def load_key(path: Path, space: str) -> Key:
 
 
 def resolve(peer: str) -> tuple[tuple[Address, ...], str]:
+    addresses, problem = resolve_peer(peer)
+    return addresses, str(problem or "")
+
+
+def resolve_peer(peer: str) -> tuple[tuple[Address, ...], Problem | None]:
     """Return the addresses of a peer given as text; if there are none, also return why."""
     found = parse_address(peer)
     if found is None:
-        return (), f"this is not a valid address; expected {ADDRESS_FORM}"
+        return (), Problem("address.invalid", "this is not a valid address", f"expected {ADDRESS_FORM}")
     try:
         resolved = socket.getaddrinfo(*found, type=socket.SOCK_DGRAM)
     except (OSError, UnicodeError) as error:
-        return (), f"{explain_resolver_error(error)}. You can also use the IP address"
+        problem = resolver_problem(error)
+        remedy = f"{problem.remedy}. You can also use" if problem.remedy else "you can also use"
+        return (), Problem(problem.code, problem.text, f"{remedy} the IP address")
     usable = dict.fromkeys(
         (str(address[0]), int(address[1])) for family, *_, address in resolved if _has_sockets(family)
     )
-    return tuple(usable), "" if usable else "this peer has only IPv6 addresses, but this host has no IPv6"
+    no_ipv6 = Problem("address.no-ipv6", "this peer has only IPv6 addresses, but this host has no IPv6")
+    return tuple(usable), None if usable else no_ipv6
 
 
 def _has_sockets(family: int) -> bool:
@@ -102,9 +113,9 @@ def _has_sockets(family: int) -> bool:
 
 
 def _addresses(peer: str) -> tuple[Address, ...]:
-    addresses, trouble = resolve(peer)
-    if not addresses:
-        raise CommandError(f"{peer}: {trouble}", Exit.NO_INPUT)
+    addresses, problem = resolve_peer(peer)
+    if problem:
+        raise CommandError(problem.about(peer), exit_code=Exit.NO_INPUT)
     return addresses
 
 
@@ -119,37 +130,29 @@ def family_of(address: Address) -> socket.AddressFamily:
 
 
 class Sockets:
-    """UDP sockets for a list of addresses, one for each address family; use it in a `with` statement."""
+    """UDP sockets for a list of addresses, one for each address family."""
 
     def __init__(self, addresses: Sequence[Address]) -> None:
         """Open the sockets, on ports that the kernel chooses."""
         families = {family_of(address) for address in addresses}
-        self._sockets = {family: socket.socket(family, socket.SOCK_DGRAM) for family in families}
-        for each in self._sockets.values():
+        self.by_family = {family: socket.socket(family, socket.SOCK_DGRAM) for family in families}
+        for each in self.by_family.values():
             each.settimeout(0)
 
-    def __enter__(self) -> Self:
-        """Return itself."""
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """Close the sockets."""
-        for each in self._sockets.values():
+    def close(self) -> None:
+        for each in self.by_family.values():
             each.close()
 
-    def send(self, datagrams: Sequence[Datagram]) -> None:
-        """Send datagrams. Errors are ignored: a datagram may get lost anyway."""
-        for datagram in datagrams:
-            with suppress(OSError):
-                self._sockets[family_of(datagram.address)].sendto(datagram.data, datagram.address)
+    def send(self, data: bytes, address: Address) -> None:
+        """Send a datagram. Errors are ignored: it may get lost anyway."""
+        with suppress(OSError):
+            self.by_family[family_of(address)].sendto(data, address)
 
-    def wait(self, seconds: float) -> list[bytes]:
-        """Wait for datagrams, at most this long, and return them."""
-        received = []
-        for each in select.select(list(self._sockets.values()), [], [], max(0.0, seconds))[0]:
+    def receive(self, seconds: float, handle: Callable[[bytes], object]) -> None:
+        """Wait for datagrams, at most this long, and pass each to `handle`."""
+        for each in select.select(list(self.by_family.values()), [], [], max(0.0, seconds))[0]:
             with suppress(OSError):
-                received.append(each.recv(DATAGRAM_BYTES_MAX))
-        return received
+                handle(each.recv(DATAGRAM_BYTES_MAX))
 
 
 # --- the space --------------------------------------------------------------------------------------
@@ -180,7 +183,7 @@ class SpaceReader:
 
     def __exit__(self, *_: object) -> None:
         """Close the sockets."""
-        self._sockets.__exit__()
+        self._sockets.close()
 
     def space(self) -> SpaceState:
         """Return the space as the factory that answers sees it now.
@@ -196,85 +199,57 @@ class SpaceReader:
         wait = FIRST_READING_SECONDS if observer.synced_at is None else self._timeout_seconds
         self._run(began + wait, lambda: (observer.synced_at or 0.0) >= began)
         if (observer.synced_at or 0.0) < began:
-            words = (
-                f"{observer.responder.name} answered but did not finish sending within {wait:g} s; try again"
-            )
-            raise ClientError(words, Exit.TOO_SLOW)
+            text = f"{observer.responder.name} answered but did not finish sending within {wait:g} s"
+            raise ClientError("remote.incomplete", text, "try again", exit_code=Exit.TOO_SLOW)
         view = self._view.view(time.monotonic())
         return space_state(view, self._access.space, observer.responder.name, time.time())
 
     def _run(self, until: float, done: Callable[[], bool]) -> None:
+        observer = self._observer
         while not done() and (now := time.monotonic()) < until:
-            if self._observer.next_timer() <= now:
-                self._observer.wake(now)
-            self._sockets.send(self._observer.drain())
-            for data in self._sockets.wait(min(until, self._observer.next_timer()) - now):
-                self._observer.receive(data, time.monotonic())
+            if observer.next_timer() <= now:
+                observer.wake(now)
+            for datagram in observer.drain():
+                self._sockets.send(datagram.data, datagram.address)
+            wait = min(until, observer.next_timer()) - now
+            self._sockets.receive(wait, lambda data: observer.receive(data, time.monotonic()))
         self._view.take_events(time.monotonic())
 
 
 def _unanswered(access: Access) -> ClientError:
     asked = ", ".join(f"{host} port {port}" for host, port in access.addresses)
-    words = (
-        f"no factory in space {access.space!r} answered at {asked}; to find out why, run `vacnet peers "
-        "check` with the same --peer, --key and --name"
-    )
-    return ClientError(words, Exit.TOO_SLOW)
+    text = f"no factory in space {access.space!r} answered at {asked}"
+    remedy = "to find out why, run `vacnet peers check` with the same --peer, --key and --name"
+    return ClientError("remote.no-answer", text, remedy, exit_code=Exit.TOO_SLOW)
 
 
 # --- machines ---------------------------------------------------------------------------------------
 
 SILENCE_SECONDS = 5.0
 """A factory that has sent nothing new for this long counts as silent."""
-NO_LIMIT = 1 << 20
 
 
 def read_machines(access: Access, ended: int) -> Machines:
-    """Return the machines of the factory at the first address that answers.
-
-    Args:
-        access: Addresses to try, and the key.
-        ended: How many ended machines to include, the latest ones.
+    """Return the machines of the factory at the first address that answers, with the last `ended` ones.
 
     Raises:
         ClientError: no address answers.
     """
-    from vacnet.factory.api.remote import machine_state  # late: it imports half a factory
+    import asyncio  # late, like the next: reading the space needs neither
 
-    items = _query(access, Topic.MACHINES, NO_LIMIT).machines
-    if ended:
-        items = [*items, *_query(access, Topic.ENDED, ended).machines[:ended][::-1]]
-    details = {detail.name: detail.value for detail in _query(access, Topic.DETAILS, NO_LIMIT).details}
-    name = details.get("factory", "")
-    now, boot = time.time(), time.monotonic()
-    states = tuple(machine_state(item, name, now - boot, now) for item in items)
-    return Machines(factory=name, time=now, machines=states)
+    from vacnet.factory.api.remote import QuerySender
 
-
-def _query(access: Access, topic: Topic, most: int) -> QueryClient:
-    with Sockets(access.addresses) as sockets:
+    async def ask(sockets: Sockets) -> Machines:
+        sender = QuerySender(sockets.send)
+        for each in sockets.by_family.values():
+            asyncio.get_running_loop().add_reader(each, sockets.receive, 0, sender.take)
         for address in access.addresses:
-            query = QueryClient(access.key, topic, address, SystemRandom(), time.monotonic())
-            if _answered(query, sockets, most):
-                return query
-    raise _unanswered(access)
+            with suppress(TimeoutError):
+                return await sender.read_machines(access.key, address, ended, SILENCE_SECONDS)
+        raise _unanswered(access)
 
-
-def _answered(query: QueryClient, sockets: Sockets, most: int) -> bool:
-    """Ask until the answer is complete or has `most` machines; return False if the factory falls silent."""
-    until, had = time.monotonic() + SILENCE_SECONDS, 0
-    while not query.done and len(query.machines) < most:
-        now = time.monotonic()
-        if len(query.machines) + len(query.details) > had:
-            until, had = now + SILENCE_SECONDS, len(query.machines) + len(query.details)
-        if now >= until:
-            return False
-        query.wake(now)
-        sockets.send(query.drain())
-        for data in sockets.wait(min(until, query.next_timer()) - now):
-            with suppress(Rejected):
-                query.receive(data, time.monotonic())
-    return True
+    with closing(Sockets(access.addresses)) as sockets:
+        return asyncio.run(ask(sockets))
 
 
 # --- the dashboard ----------------------------------------------------------------------------------
@@ -284,10 +259,9 @@ def _only_on_host(what: str, command: str) -> Callable[..., NoReturn]:
     """Return a method that raises an error with the command to run on the factory's own host."""
 
     def refuse(_self: object, *arguments: object, **_: object) -> NoReturn:
-        there = command.format(*arguments)
-        raise ClientError(
-            f"cannot show {what} with --peer; run `{there}` on the factory's host", Exit.WRONG_USE
-        )
+        remedy = f"run `{command.format(*arguments)}` on the factory's host"
+        text = f"cannot show {what} with --peer"
+        raise ClientError("remote.unsupported", text, remedy, exit_code=Exit.WRONG_USE)
 
     return refuse
 
@@ -312,14 +286,13 @@ class RemoteSource:
 
     def machines_of(self, factory: str, ended: int = 0) -> Machines:
         """Return the machines of a factory, by asking that factory directly."""
-        began, access = time.monotonic(), self._access
+        access = self._access
         if address := parse_address(self._addresses.get(factory, "")):
             access = Access((address,), access.key, access.space)
         elif factory != self._responder:
-            raise ClientError(
-                f"the address of {factory} is unknown; run `vacnet machines` on its host", Exit.NO_INPUT
-            )
-        return msgspec.structs.replace(read_machines(access, ended), age_seconds=time.monotonic() - began)
+            text, remedy = f"the address of {factory} is unknown", "run `vacnet machines` on its host"
+            raise ClientError("remote.no-address", text, remedy, exit_code=Exit.NO_INPUT)
+        return read_machines(access, ended)
 
     peers = _only_on_host("peers", "vacnet peers list")
     events = _only_on_host("events", "vacnet events -f")
@@ -329,6 +302,7 @@ class RemoteSource:
     past = _only_on_host("history", "vacnet space")
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
-        raise ClientError("--peer is read-only; run the command on the factory's host", Exit.WRONG_USE)
+        remedy = "run the command on the factory's host"
+        raise ClientError("remote.read-only", "--peer is read-only", remedy, exit_code=Exit.WRONG_USE)
 
     drain = undrain = stop = hold = _refuse

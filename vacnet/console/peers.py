@@ -208,6 +208,8 @@ class CheckedPeer(msgspec.Struct, frozen=True, kw_only=True):
     """What is wrong and what to do; empty: nothing."""
     mute: bool = False
     """Nothing came back, so the reason can only be found on its host."""
+    problem: Problem | None = None
+    """`words` in parts."""
 
 
 class Checked(msgspec.Struct, frozen=True, kw_only=True):

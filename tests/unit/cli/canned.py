@@ -19,6 +19,7 @@ import msgspec
 from tests.unit.console import past, scenes
 from vacnet.factory.api.types import Accounting, ErrorAnswer, Events, SpaceState
 
+MISSING = ErrorAnswer(error="there is no such machine")
 LOG = b"first line\nsecond \x1b[31mline\nno end of line"
 
 
@@ -64,9 +65,8 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             answer = msgspec.structs.replace(answer, machines=tuple(ended))
         if isinstance(answer, SpaceState):
             answer = msgspec.structs.replace(answer, time=time.time())
-        missing = ErrorAnswer(error="there is no such machine")
         refused = answer is None or isinstance(answer, ErrorAnswer)
-        self._send(404 if refused else 200, missing if answer is None else answer)
+        self._send(404 if refused else 200, MISSING if answer is None else answer)
 
     def _send(self, status: int, answer: object) -> None:
         body = answer if isinstance(answer, bytes) else msgspec.json.encode(answer)

@@ -1,5 +1,6 @@
 """Every command: how light it starts, and how it fails in one line with its exit code."""
 
+import errno
 import grp
 import json
 import os
@@ -10,12 +11,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.cli.canned import answering, answers
+from tests import wording
+from tests.unit.cli.canned import MISSING, answering, answers
 from tests.unit.cli.conftest import PROGRAM, ROOT
-from vacnet.cli.app import COMMANDS, MODULES, Exit, build, suggest
+from vacnet.cli.app import COMMANDS, build
 from vacnet.cli.completion import pages
-from vacnet.factory.api.client import Client
+from vacnet.cli.errors import suggest
+from vacnet.exits import Exit
+from vacnet.factory.api.client import Client, ClientError
 from vacnet.factory.api.types import SCHEMA, ErrorAnswer
+from vacnet.problems import Problem
 
 HEAVY = {
     "aiohttp",
@@ -77,11 +82,10 @@ def test_help_before_a_command_is_the_whole_help_of_that_command(vacnet):
 
 
 def test_the_overview_imports_no_command_and_says_what_their_helps_say(daemon):
-    assert not imported_by("--help", socket=daemon) & {f"vacnet.cli.{name}" for name in MODULES} - {
-        "vacnet.cli.app"
-    }
+    imported = imported_by("--help", socket=daemon)
+    assert {name for name in imported if name.startswith(("vacnet.cli.", "msgspec"))} == {"vacnet.cli.app"}
     said = {page.words[0]: page.summary for page in pages(build()) if len(page.words) == 1}
-    assert said == {name: line.rstrip(".") for name, line in COMMANDS.items()}
+    assert said == {name: line.rstrip(".") for name, (_, line) in COMMANDS.items()}
 
 
 def test_json_needs_no_rich(daemon):
@@ -109,8 +113,8 @@ def test_without_a_daemon_a_command_says_how_to_start_one(program):
     [
         (("machins",), 'Did you mean "machines"'),
         (("machines", "--jsn"), "--jsn"),
-        (("--config", "vacnet.toml", "space"), "expected a command before the option --config"),
-        (("machines", "vac01-03"), "unexpected argument 'vac01-03'"),
+        (("--config", "vacnet.toml", "space"), "--config"),
+        (("machines", "vac01-03"), "'vac01-03'"),
         (("machines", "--ended", "many"), '"many"'),
         (("machines", "--ended", "-1"), '"-1"'),
         (("peers", "add"), "PEER"),
@@ -136,7 +140,7 @@ def test_wrong_use_names_the_word_and_the_help_to_read(vacnet, words, told):
 def test_a_machine_that_is_not_there_is_named_by_the_daemons_own_words(program, daemon):
     done = program("logs", "vac01-99.example.org", socket=daemon)
     assert done.returncode == Exit.NO_INPUT
-    assert one_line(done.stderr) == "vacnet: there is no such machine"
+    assert one_line(done.stderr) == f"vacnet: {MISSING.error}"
 
 
 def test_a_socket_one_may_not_use_gives_the_code_of_no_permission(bound_program, short_path):
@@ -150,7 +154,7 @@ def test_a_daemon_of_another_schema_is_named_as_such(program, short_path):
     with answering(short_path / "control.sock", newer) as socket:
         done = program("machines", socket=socket)
     assert done.returncode == Exit.PROTOCOL
-    assert "newer" in one_line(done.stderr)
+    wording.check(one_line(done.stderr))
 
 
 def test_a_file_that_cannot_be_written_is_named(program, tmp_path):
@@ -186,7 +190,7 @@ def test_output_on_a_full_disk_is_a_failure_in_words(program, daemon):
             check=False,
         )
     assert done.returncode == Exit.FAILED
-    assert one_line(done.stderr) == "vacnet: output: No space left on device"
+    assert one_line(done.stderr).endswith(os.strerror(errno.ENOSPC))
 
 
 def test_a_closed_stdout_is_no_fault(daemon):
@@ -225,107 +229,101 @@ def test_every_exit_code_has_a_meaning_in_the_one_table(program):
     assert all(f"{code.value:>4}  {code.meaning}" in shown for code in Exit)
 
 
-@pytest.mark.parametrize(
-    ("group", "told"),
-    [
-        ("vacnet", "`usermod -aG vacnet USER`"),
-        ("root", "`groupadd --system vacnet` and `usermod -aG vacnet USER`"),
-    ],
-)
-def test_who_may_not_use_the_socket_is_told_how_to_and_never_to_join_roots_group(
-    tmp_path, monkeypatch, group, told
-):
+def _deny(*_):
+    raise PermissionError
+
+
+@pytest.mark.parametrize("group", ["vacnet", "root"])
+def test_a_user_without_access_is_never_advised_to_join_the_group_root(tmp_path, monkeypatch, group):
     (tmp_path / "control.sock").touch()
     monkeypatch.setattr(grp, "getgrgid", lambda gid: grp.struct_group((group, "x", gid, [])))
-    words = Client(tmp_path / "control.sock")._explained(PermissionError()).words
-    assert told in words
-    assert "-aG root" not in words
+    monkeypatch.setattr("socket.socket.connect", _deny)
+    with wording.raises(ClientError, "control.no-permission") as caught:
+        Client(tmp_path / "control.sock").space()
+    assert "`usermod -aG vacnet USER`" in caught.value.problem.remedy
+    assert ("groupadd" in caught.value.problem.remedy) is (group == "root")
 
 
 def test_a_group_is_no_remedy_for_a_socket_in_a_closed_directory(tmp_path, monkeypatch):
-    def refuse(_path):
-        raise PermissionError
-
-    client = Client(tmp_path / "control.sock")
-    monkeypatch.setattr(Path, "stat", refuse)
-    assert client._explained(PermissionError()).words.endswith("with access to its directory can; use sudo")
+    with wording.raises(ClientError, "control.no-permission") as caught, monkeypatch.context() as patch:
+        patch.setattr("socket.socket.connect", _deny)
+        patch.setattr(Path, "stat", _deny)
+        Client(tmp_path / "control.sock").space()
+    assert "usermod" not in caught.value.problem.remedy
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    "words",
     [
-        ("drain", "--reason is required (why the host is drained)"),
-        ("stop vac01-03", "--reason is required (why the machine is stopped)"),
-        ("target hold", "TARGET is required (name of the target)"),
-        ("peers add", "PEER is required (host, host:port or [IPv6]:port)"),
-        ("history --since -3h", "--since needs a value (if the value begins with -, write --since=VALUE)"),
-        ("events --tail many", '--tail "many" is not a whole number'),
-        ("space --timeout soon", '--timeout "soon" is not a number'),
-        ("machines --ended 10001", '"10001"'),
-        ("machines --factory=", "--factory is empty"),
-        ("machines --key space.key", "--key and --name need --peer"),
-        ("logs ", "MACHINE is empty"),
-        ("config show backoff", "to find a value, use grep"),
-        ("drain vac02 --reason x", "in quotes, and run this command on the host you want to drain"),
-        ("drain --reason new memory", "unexpected argument 'memory'; put a multi-word reason"),
-        ("stop vac01-03 --reason new memory", "'memory'; put a multi-word reason in quotes"),
-        ("target hold atlas --reason bad image", "'image'; put a multi-word reason in quotes"),
-        (
-            "why lhcb-prod --peer vac02",
-            "`peers check` can ask another host, so run your command on that host",
-        ),
-        ("drain --reason x --factory vac02", "only `vacnet machines` has this option"),
-        ("factories --key space.key", "--key and --name need --peer"),
-        ("targets --name vac", "--key and --name need --peer"),
-        ("stop --reason x ", "MACHINE is empty"),
+        "drain",
+        "stop vac01-03",
+        "target hold",
+        "peers add",
+        "history --since -3h",
+        "events --tail many",
+        "space --timeout soon",
+        "machines --ended 10001",
+        "machines --factory=",
+        "machines --key space.key",
+        "logs ",
+        "config show backoff",
+        "drain vac02 --reason x",
+        "drain --reason new memory",
+        "stop vac01-03 --reason new memory",
+        "target hold atlas --reason bad image",
+        "why lhcb-prod --peer vac02",
+        "drain --reason x --factory vac02",
+        "factories --key space.key",
+        "targets --name vac",
+        "stop --reason x ",
     ],
 )
-def test_wrong_use_says_what_to_type(vacnet, daemon, words, told):
+def test_wrong_use_says_what_to_type(vacnet, daemon, words):
     done = vacnet(*words.split(" "), socket=daemon)
     assert (done.returncode, done.stdout) == (Exit.WRONG_USE, "")
-    assert told in one_line(done.stderr)
+    wording.check(one_line(done.stderr))
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    "words",
     [
-        ("key list --file HOME/spac.key", "did you mean HOME/space.key?"),
-        ("key add HOME/other --file HOME/space.key", "or create a new key with `vacnet key new FILE`"),
-        ("gossip replay HOME/none", "HOME/none: no such file in HOME"),
-        ("gossip replay HOME/none.key", "HOME/none.key: no such file in HOME; available: space.key"),
-        ("support HOME/none/a.tar.gz --config HOME", "HOME/none does not exist"),
-        ("man --directory HOME/none", "HOME/none does not exist"),
+        "key list --file HOME/spac.key",
+        "key add HOME/other --file HOME/space.key",
+        "gossip replay HOME/none",
+        "gossip replay HOME/none.key",
+        "support HOME/none/a.tar.gz --config HOME",
+        "man --directory HOME/none",
     ],
 )
-def test_a_file_that_is_not_there_is_told_with_what_is(vacnet, tmp_path, words, told):
+def test_a_file_that_is_not_there_is_told_with_what_is(vacnet, tmp_path, words):
     (tmp_path / "space.key").write_text(f"member {'ab' * 32}\n")
     done = vacnet(*(word.replace("HOME", str(tmp_path)) for word in words.split()))
     assert (done.returncode, done.stdout) == (Exit.NO_INPUT, "")
-    assert told.replace("HOME", str(tmp_path)) in one_line(done.stderr)
+    wording.check(one_line(done.stderr))
 
 
 def test_a_link_that_leads_nowhere_is_told_as_one(vacnet, tmp_path):
     (tmp_path / "space.key").symlink_to("gone.key")
     done = vacnet("key", "list", "--file", tmp_path / "space.key")
-    assert "space.key is a broken symbolic link to gone.key" in one_line(done.stderr)
+    wording.check(one_line(done.stderr))
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    "words",
     [
-        ("key new HOME", "HOME is a directory, not a file"),
-        ("key list --file HOME", "HOME is a directory, not a file"),
-        ("support HOME", "HOME already exists and will not be overwritten"),
-        ("gossip replay HOME", "HOME is a directory"),
-        ("config init --config HOME/file", "vacnet: HOME/file is a file, not a directory"),
-        ("man --directory HOME/file", "vacnet: HOME/file is a file, not a directory"),
+        "key new HOME",
+        "key list --file HOME",
+        "support HOME",
+        "gossip replay HOME",
+        "config init --config HOME/file",
+        "man --directory HOME/file",
     ],
 )
-def test_what_is_of_another_kind_than_it_should_be_is_named(vacnet, tmp_path, words, told):
+def test_what_is_of_another_kind_than_it_should_be_is_named(vacnet, tmp_path, words):
     (tmp_path / "file").write_text("")
     done = vacnet(*(word.replace("HOME", str(tmp_path)) for word in words.split()))
     assert (done.returncode, done.stdout) == (Exit.FAILED, "")
-    assert told.replace("HOME", str(tmp_path)) in one_line(done.stderr)
+    wording.check(one_line(done.stderr))
 
 
 def test_a_file_that_holds_no_keys_is_not_said_to_be_good(vacnet, tmp_path):
@@ -337,21 +335,13 @@ def test_a_file_that_holds_no_keys_is_not_said_to_be_good(vacnet, tmp_path):
 
 @pytest.mark.parametrize("command", ["why", "target hold --reason x", "target release"])
 def test_a_target_that_the_factory_does_not_know_is_told_with_the_nearest(vacnet, short_path, command):
-    refused = ErrorAnswer(error="this factory has no target 'lhcb-prd'; `vacnet targets` lists all")
+    problem = Problem("target.unknown", "no target 'lhcb-prd'", "see `vacnet targets`")
+    refused = ErrorAnswer(error=str(problem), problem=problem)
     asked = {f"/v1/targets/lhcb-prd/{what}": refused for what in ("why", "hold")}
     with answering(short_path / "control.sock", {**answers(), **asked}) as socket:
         done = vacnet(*command.split(), "lhcb-prd", socket=socket)
     assert done.returncode == Exit.NO_INPUT
-    assert done.stderr == "vacnet: this factory has no target 'lhcb-prd'; did you mean lhcb-prod?\n"
-
-
-@pytest.mark.parametrize("command", [("logs",), ("stop", "--reason", "x")])
-def test_a_machine_of_another_host_is_said_to_be_its(vacnet, daemon, command):
-    done = vacnet(*command, "vac03-07.example.org", socket=daemon)
-    assert (done.returncode, done.stdout) == (Exit.NO_INPUT, "")
-    told = one_line(done.stderr)
-    assert "it belongs to vac03.example.org, so run `vacnet " in told
-    assert "`vacnet machines --factory vac03.example.org`" in told
+    assert done.stderr == f"vacnet: {problem.text}; {suggest('lhcb-prd', ['lhcb-prod'])}\n"
 
 
 def test_a_key_or_a_space_that_only_options_can_tell_is_asked_for_by_name(vacnet, tmp_path):
@@ -366,13 +356,15 @@ def test_a_key_or_a_space_that_only_options_can_tell_is_asked_for_by_name(vacnet
     (tmp_path / "wrong.toml").write_text("name =\n")
     wrong = vacnet("machines", "--peer", "192.0.2.1", "--config", tmp_path / "wrong.toml").stderr
     assert f"{tmp_path / 'wrong.toml'}:1: " in wrong
-    assert ". You can also pass --key FILE and --name SPACE" in wrong
+    assert "--key FILE" in wrong
+    assert "--name SPACE" in wrong
 
 
 def test_all_names_are_told_where_they_are_few_and_none_is_near():
-    assert suggest("x", ["alpha", "beta"]) == "available: alpha, beta"
     assert suggest("x", map(str, range(100))) == ""
-    assert suggest("betta", ["alpha", "beta"]) == "did you mean beta?"
+    far, near = suggest("x", ["alpha", "beta"]), suggest("betta", ["alpha", "beta"])
+    assert ("alpha" in far, "alpha" in near, "beta" in near) == (True, False, True)
+    wording.check([far, near])
 
 
 LEAN = """

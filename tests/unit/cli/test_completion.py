@@ -13,9 +13,11 @@ import time
 import pytest
 from cyclopts import App, Parameter
 
+from tests import wording
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from vacnet.cli.app import build
-from vacnet.cli.completion import TIMEOUT_SECONDS, Page, arguments, pages
+from vacnet.cli.completion import ManualPage, arguments, pages
+from vacnet.cli.connect import TIMEOUT_SECONDS
 
 SHELLS = ("bash", "zsh", "fish")
 APP = build()
@@ -141,7 +143,8 @@ def test_pages_are_printed_and_written(vacnet, tmp_path):
 
 
 def test_a_command_with_exit_codes_of_its_own_says_so(vacnet):
-    assert "also if no factory answers" in vacnet("man", "health").stdout.partition(".SH EXIT STATUS")[2]
+    assert ".B 69" not in vacnet("man", "health").stdout
+    assert "CRITICAL" in vacnet("man", "health").stdout.partition(".SH EXIT STATUS")[2]
     assert ".B 69" in vacnet("man", "machines").stdout.partition(".SH EXIT STATUS")[2]
 
 
@@ -153,7 +156,7 @@ def test_a_page_of_no_command_is_wrong_use(vacnet):
 
 def test_a_line_that_looks_like_a_request_is_text():
     app = App(name="x", help=".Dd is no request\n\n'nor is this \\ one")
-    text = Page(("x",), app).roff(())
+    text = ManualPage(("x",), app).roff(())
     assert "\\&.Dd is no request" in text
     assert "\\&'nor is this \\e one" in text
 
@@ -323,4 +326,4 @@ def test_who_does_not_answer_in_time_has_no_names_and_there_is_no_word_of_it(vac
 def test_neither_shell_nor_kind_is_wrong_use(vacnet):
     done = vacnet("completion")
     assert (done.returncode, done.stdout) == (2, "")
-    assert "bash, zsh or fish" in done.stderr
+    wording.check(done.stderr)

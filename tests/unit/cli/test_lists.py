@@ -9,12 +9,15 @@ import msgspec
 import pytest
 from msgspec import structs
 
+from tests import wording
 from tests.unit.accounting.test_accounting_formats import MACHINE, OWNER
 from tests.unit.cli.canned import answering, answers
 from tests.unit.console import scenes
 from tests.unit.console.test_console_why import IDLE
-from vacnet.cli.app import Exit
-from vacnet.cli.lists import NO_TARGET
+from vacnet.cli.app import FactoryOptions
+from vacnet.cli.errors import UsageError
+from vacnet.cli.history import HEARD_ONLY, history
+from vacnet.exits import Exit
 from vacnet.factory.api.types import Accounting, Flaw, WhyState
 
 
@@ -22,7 +25,7 @@ def test_another_factorys_machines_are_asked_for_by_name(vacnet, daemon):
     told = json.loads(vacnet("machines", "--factory", "vac02.example.org", "--json", socket=daemon).stdout)
     assert (told["factory"], told["asked_by"]) == ("vac02.example.org", "vac01.example.org")
     shown = vacnet("machines", "--factory", "vac02.example.org", socket=daemon).stdout
-    assert "as reported to vac01.example.org 0.0s ago" in " ".join(shown.split())
+    assert "vac01.example.org" in shown
 
 
 def test_a_factory_that_the_one_here_does_not_know_is_no_input(vacnet, daemon):
@@ -33,7 +36,7 @@ def test_a_factory_that_the_one_here_does_not_know_is_no_input(vacnet, daemon):
 def test_whom_to_ask_is_said_once(vacnet, daemon):
     done = vacnet("machines", "--factory", "vac02", "--peer", "192.0.2.1", socket=daemon)
     assert done.returncode == Exit.WRONG_USE
-    assert "not both" in done.stderr
+    wording.check(done.stderr)
 
 
 @pytest.mark.parametrize(
@@ -43,11 +46,11 @@ def test_whom_to_ask_is_said_once(vacnet, daemon):
             "--all --factory vac02.example.org",
             "/v1/factories/vac02.example.org/machines",
             200,
-            "other factories report only their last 200 ended machines",
+            "`vacnet machines --ended 10000`",
         ),
         ("--ended 200 --factory vac02.example.org", "/v1/factories/vac02.example.org/machines", 200, ""),
         ("--all --factory vac02.example.org", "/v1/factories/vac02.example.org/machines", 199, ""),
-        ("--all", "/v1/machines", 10_000, "only the last 10000 ended machines are shown"),
+        ("--all", "/v1/machines", 10_000, "`vacnet history --since 92d`"),
         ("--all", "/v1/machines", 200, ""),
     ],
 )
@@ -72,17 +75,18 @@ def test_a_target_of_which_nothing_ended_is_no_slip_of_the_pen(vacnet, daemon):
     assert done.returncode == 0
     wrong = vacnet("history", "lhcb-prd", socket=daemon)
     assert (wrong.returncode, wrong.stdout) == (Exit.NO_INPUT, "")
-    assert wrong.stderr == "vacnet: there is no target 'lhcb-prd'; did you mean lhcb-prod?\n"
+    wording.check(wrong.stderr)
 
 
 @pytest.mark.parametrize(
-    ("since", "told"),
-    [("last week", "is not a valid time"), ("93d", "the limit is 92 days"), ("2999-01-01", "in the future")],
+    ("since", "code"),
+    [("last week", "time.invalid"), ("93d", "time.too-old"), ("2999-01-01", "time.not-past")],
 )
-def test_a_time_that_cannot_be_counted_from_is_refused(vacnet, daemon, since, told):
-    done = vacnet("history", "--since", since, socket=daemon)
-    assert (done.returncode, done.stdout, len(done.stderr.splitlines())) == (Exit.WRONG_USE, "", 1)
-    assert told in done.stderr
+def test_a_time_that_cannot_be_counted_from_is_refused(daemon, since, code):
+    with pytest.raises(UsageError) as caught:
+        history(since=since, options=FactoryOptions(socket=daemon))
+    assert (caught.value.problem.code, caught.value.exit_code) == (code, Exit.WRONG_USE)
+    assert f"--since {since!r}" in str(caught.value)
 
 
 def test_a_count_may_end_before_now(vacnet, daemon):
@@ -106,25 +110,23 @@ def test_a_machine_that_has_just_ended_is_accounted_for(vacnet, short_path):
 
 def test_by_factory_says_on_stderr_how_little_that_is(vacnet, daemon):
     done = vacnet("history", "--by", "factory", "--json", socket=daemon)
-    assert "only the last 24 outcomes" in done.stderr
+    assert HEARD_ONLY in done.stderr
     assert {tally["factory"] for tally in json.loads(done.stdout)["tallies"]} == {"vac01", "vac02", "vac03"}
 
 
 def test_a_moment_of_another_day_is_told_with_its_date(vacnet, daemon):
     told = vacnet("why", "--at", "26h", socket=daemon).stderr
-    assert re.search(r"^vacnet: --at 26h means \d{4}-\d\d-\d\d \d\d:\d\d$", told, re.MULTILINE)
+    assert re.search(r"^vacnet: --at 26h .* \d{4}-\d\d-\d\d \d\d:\d\d$", told, re.MULTILINE)
 
 
-@pytest.mark.parametrize(
-    ("refused", "words"),
-    [((Flaw(name="own", words="no image"),), "own cannot be used: no image"), ((), NO_TARGET)],
-)
-def test_where_no_target_is_offered_it_is_said_why(vacnet, short_path, refused, words):
+@pytest.mark.parametrize("refused", [(Flaw(name="own", words="no image"),), ()], ids=["refused", "none"])
+def test_where_no_target_is_offered_it_is_said_why(vacnet, short_path, refused):
     space = msgspec.structs.replace(scenes.SPACES["healthy"], targets=(), refused=refused)
     with answering(short_path / "control.sock", answers() | {"/v1/space": space}) as socket:
         plain, as_json = vacnet("why", socket=socket), vacnet("why", "--json", socket=socket)
-    assert (plain.stdout, plain.returncode) == (f"{words}\n", 0)
-    assert (as_json.stdout, as_json.stderr) == ("", f"{words}\n")
+    assert plain.returncode == 0
+    wording.check(plain.stdout)
+    assert (as_json.stdout, as_json.stderr) == ("", plain.stdout)
 
 
 def test_what_is_wrong_with_the_target_stands_below_the_answer(vacnet, short_path):

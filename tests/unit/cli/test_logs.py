@@ -7,11 +7,12 @@ import sys
 
 import pytest
 
+from tests import wording
 from tests.unit.cli.canned import answering
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from tests.unit.console import past, scenes
-from vacnet.cli.app import Exit
 from vacnet.cli.logs import EventFilter, select_events
+from vacnet.exits import Exit
 from vacnet.factory.api.types import Events
 
 HAPPENED = {
@@ -83,37 +84,27 @@ def test_the_last_hundred_of_many_events_are_shown_without_reading_all():
 
 
 @pytest.mark.parametrize(
-    ("words", "code", "told"),
+    ("words", "code"),
     [
-        (("--target", "a", "factory.*"), Exit.OK, "no recorded events match"),
-        (("--target", "ska-sim"), Exit.OK, "no recorded events match"),
-        (("machine.endet",), Exit.OK, "no recorded events match; did you mean machine.ended?"),
-        (
-            ("--target", "ska-sin"),
-            Exit.NO_INPUT,
-            "no events have been recorded for target 'ska-sin'; did you mean ska-sim?",
-        ),
-        (
-            ("--machine", "vac01-04"),
-            Exit.NO_INPUT,
-            "no events have been recorded for machine 'vac01-04'; did you mean vac01-03?",
-        ),
+        (("--target", "a", "factory.*"), Exit.OK),
+        (("--target", "ska-sim"), Exit.OK),
+        (("machine.endet",), Exit.OK),
+        (("--target", "ska-sin"), Exit.NO_INPUT),
+        (("--machine", "vac01-04"), Exit.NO_INPUT),
     ],
 )
-def test_nothing_that_fits_is_said_with_what_may_be_meant(vacnet, short_path, words, code, told):
+def test_nothing_that_fits_is_said_with_what_may_be_meant(vacnet, short_path, words, code):
     with answering(short_path / "control.sock", {**ALL, "/v1/space": scenes.HEALTHY}) as socket:
         done = vacnet("events", *words, socket=socket)
     assert (done.returncode, done.stdout, len(done.stderr.splitlines())) == (code, "", 1)
-    assert told in done.stderr
+    wording.check(done.stderr)
 
 
-@pytest.mark.parametrize(
-    ("words", "told"), [(("--tail", "0"), "--tail 0 shows nothing"), (("--since", "never"), "a valid time")]
-)
-def test_what_cannot_be_shown_is_refused(vacnet, daemon, words, told):
+@pytest.mark.parametrize("words", [("--tail", "0"), ("--since", "never")])
+def test_what_cannot_be_shown_is_refused(vacnet, daemon, words):
     done = vacnet("events", *words, socket=daemon)
     assert (done.returncode, done.stdout) == (Exit.WRONG_USE, "")
-    assert told in done.stderr
+    wording.check(done.stderr)
 
 
 def test_following_shows_what_was_and_goes_on_until_ctrl_c(short_path):

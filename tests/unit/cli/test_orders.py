@@ -4,8 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from tests.unit.cli.states import DRAIN
-from vacnet.cli.app import CommandError, Exit
+from vacnet.cli.errors import CommandError
 from vacnet.cli.orders import wait_until_drained
+from vacnet.exits import Exit
 from vacnet.factory.api.client import Client
 
 UNKNOWN = replace(DRAIN, draining=True, left=(), unknown="docker: connection refused")
@@ -34,5 +35,5 @@ class _Answering(Client):
 def test_now_is_named_where_it_would_end_something(state, *, hinted):
     with pytest.raises(CommandError) as failed:
         wait_until_drained(_Answering(state), 0.0, "")
-    assert failed.value.code == Exit.TOO_SLOW
-    assert ("`vacnet drain --now --reason TEXT`" in failed.value.words) is hinted
+    assert failed.value.exit_code == Exit.TOO_SLOW
+    assert ("`vacnet drain --now --reason TEXT`" in failed.value.problem.remedy) is hinted

@@ -15,8 +15,9 @@ from tests.unit.cli.canned import answering, answers
 from tests.unit.cli.conftest import ROOT
 from tests.unit.console import scenes
 from vacnet.cli import files
-from vacnet.cli.app import LOCAL, Exit
+from vacnet.cli.app import LOCAL
 from vacnet.cli.output import CLEAR, Waiting, client_for, print_message
+from vacnet.exits import Exit
 from vacnet.factory.api import client
 from vacnet.factory.api.types import Events
 
@@ -64,7 +65,7 @@ def test_json_carries_its_schema_number_and_nothing_but_json(vacnet, daemon, com
 def test_every_help_gives_an_example_or_the_first_steps(vacnet, command):
     done = vacnet(*command.split(), "--help", COLUMNS="80")
     assert (done.returncode, done.stderr) == (0, "")
-    assert f"Example: vacnet {command}" in done.stdout or (not command and "First steps" in done.stdout)
+    assert f"Example: vacnet {command}" in done.stdout or (not command and "`vacnet run`" in done.stdout)
     wording.check_named(f"help-{command.replace(' ', '-') or 'vacnet'}", done.stdout)
 
 
@@ -72,7 +73,8 @@ def test_without_a_terminal_the_space_is_printed_once_and_uncut(vacnet, daemon):
     done = vacnet("space", socket=daemon)
     assert (done.returncode, done.stderr) == (0, "")
     assert "\x1b" not in done.stdout
-    assert "then vac03.example.org probes first" in done.stdout
+    assert "vac03.example.org" in done.stdout
+    assert "…" not in done.stdout
 
 
 def test_with_ascii_no_other_sign_is_printed(vacnet, daemon):
@@ -127,15 +129,15 @@ def test_nothing_to_show_is_said_on_stderr(vacnet, short_path):
         of_machine = vacnet("logs", "vac01-03.example.org", socket=socket)
         events = vacnet("logs", socket=socket)
     assert (of_machine.returncode, of_machine.stdout) == (0, "")
-    assert "vac01-03.example.org has written nothing to its console\n" in of_machine.stderr
-    assert (events.returncode, events.stdout, events.stderr) == (0, "", "no events have been recorded\n")
+    assert (events.returncode, events.stdout) == (0, "")
+    wording.check(of_machine.stderr + events.stderr)
 
 
 @pytest.mark.parametrize("words", [("logs",), ("logs", "vac01-03.example.org")])
 def test_a_tail_of_none_is_refused_in_words(vacnet, daemon, words):
     done = vacnet(*words, "--tail", "0", socket=daemon)
     assert (done.returncode, done.stdout) == (Exit.WRONG_USE, "")
-    assert "--tail 0 shows nothing" in done.stderr
+    assert "--tail 0" in done.stderr
 
 
 def test_targets_can_be_named_and_a_slip_of_the_pen_is_told_with_the_nearest(vacnet, daemon):
@@ -144,8 +146,7 @@ def test_targets_can_be_named_and_a_slip_of_the_pen_is_told_with_the_nearest(vac
     assert "lhcb-prod" not in done.stdout
     wrong = vacnet("targets", "lhcb-prd", socket=daemon)
     assert wrong.returncode == Exit.NO_INPUT
-    assert wrong.stderr == "vacnet: there is no target 'lhcb-prd'; did you mean lhcb-prod?\n"
-    assert "available: atlas-mcore, lhcb-prod, ska-sim" in vacnet("targets", "x", socket=daemon).stderr
+    wording.check(wrong.stderr + vacnet("targets", "x", socket=daemon).stderr)
 
 
 def test_factories_are_listed_for_other_programs(vacnet, daemon):
@@ -205,14 +206,14 @@ def test_the_settings_lead_to_their_factory(vacnet, running, words):
 def test_where_none_answers_the_place_is_told(vacnet, config, words):
     done = vacnet(*words, "--config", config, **NO_VARIABLE)
     assert done.returncode == Exit.NO_DAEMON
-    assert f"no factory is listening on {config.parent / 'state/control.sock'}" in done.stderr
+    assert str(config.parent / "state/control.sock") in done.stderr
 
 
 @pytest.mark.parametrize("words", [["peers", "list"], ["key", "list"]], ids=" ".join)
 def test_what_the_files_alone_say_is_told_as_such(vacnet, config, words):
     done = vacnet(*words, "--config", config, **NO_VARIABLE)
     assert done.returncode == 0
-    assert f"no factory is listening on {config.parent / 'state/control.sock'}" in done.stderr
+    assert str(config.parent / "state/control.sock") in done.stderr
 
 
 def test_a_socket_is_asked_before_the_variable_and_the_variable_before_the_settings(
@@ -222,14 +223,11 @@ def test_a_socket_is_asked_before_the_variable_and_the_variable_before_the_setti
     assert vacnet("space", "--once", "--socket", daemon, socket=dead).returncode == 0
     done = vacnet("space", "--once", "--config", running, socket=daemon)
     assert done.returncode == 0
-    assert (
-        done.stderr
-        == f"vacnet: using the socket {daemon}, because VACNET_SOCKET takes precedence over --config\n"
-    )
+    wording.check(done.stderr, hide=[daemon])
     same = vacnet("space", "--once", "--config", running, socket=running.parent / "state/control.sock")
     assert (same.returncode, same.stderr) == (0, "")
     done = vacnet("space", "--once", "--config", running, socket=dead)
-    assert (done.returncode, f"on {dead}" in done.stderr) == (Exit.NO_DAEMON, True)
+    assert (done.returncode, str(dead) in done.stderr) == (Exit.NO_DAEMON, True)
 
 
 def test_the_socket_that_the_settings_name_is_asked(vacnet, config, short_path):
@@ -248,20 +246,21 @@ def test_settings_under_repair_still_lead_to_the_factory_that_runs_on(vacnet, ru
 def test_settings_that_are_not_there_are_named(vacnet, tmp_path):
     done = vacnet("space", "--once", "--config", tmp_path / "none", **NO_VARIABLE)
     assert done.returncode == Exit.NO_INPUT
-    assert f"{tmp_path / 'none'}: no settings were found" in done.stderr
+    assert f"{tmp_path / 'none'}: " in done.stderr
 
 
 def test_a_dead_socket_is_the_fault_even_where_there_are_no_settings(vacnet, tmp_path):
     done = vacnet("peers", "list", "--socket", tmp_path / "dead.sock", "--config", tmp_path / "none")
     assert done.returncode == Exit.NO_DAEMON
-    assert f"no factory is listening on {tmp_path / 'dead.sock'}" in done.stderr
+    assert str(tmp_path / "dead.sock") in done.stderr
 
 
 PROGRAM = """
 import sys
-from vacnet.cli.output import print_message
-from vacnet.cli.output import Waiting
-with Waiting("asking a slow one", patience_seconds=0.0) as wait:
+from vacnet.cli import output
+from vacnet.cli.output import Waiting, print_message
+output.PATIENCE_SECONDS = 0.0
+with Waiting("asking a slow one") as wait:
     sys.stdin.readline()
     wait("asking another")
     sys.stdin.readline()
@@ -304,8 +303,9 @@ def _read_until(terminal, words):
 
 def test_a_pipe_has_nothing_of_it(monkeypatch):
     told = io.StringIO()
+    monkeypatch.setattr("vacnet.cli.output.PATIENCE_SECONDS", 0.0)
     monkeypatch.setattr(sys, "stderr", told)
-    with Waiting("asking", patience_seconds=0.0) as wait:
+    with Waiting("asking") as wait:
         wait("asking another")
         print_message("news")
     assert told.getvalue() == "news\n"

@@ -5,7 +5,8 @@ from datetime import datetime
 
 import pytest
 
-from vacnet.cli.output import parse_time
+from tests import wording
+from vacnet.cli.output import TimeError, parse_time
 
 
 @pytest.fixture(autouse=True)
@@ -92,11 +93,12 @@ def test_which_time_gone_by_is_meant(text, now, meant):
     "text", ["", "soon", "25:00", "12:60", "2", "h", "-2h", "1.5h", "2 h", "٢h", "18:00pm"]
 )
 def test_what_is_no_time_is_refused_in_words(text):
-    with pytest.raises(ValueError, match="is not a valid time; use a form such as 18:00, 2h"):
+    with pytest.raises(TimeError) as caught:
         parse_time(text, datetime.fromisoformat("2026-11-24T12:03:01+01:00"), past=False)
+    assert caught.value.problem.code == "time.invalid"
 
 
 @pytest.mark.parametrize("text", ["2026-11-24T12:00", "2026-11-24", "0h"])
 def test_what_has_passed_is_refused_in_words(text):
-    with pytest.raises(ValueError, match=r"has already passed \(it is now 2026-11-24 12:03\)"):
+    with wording.raises(TimeError, "time.not-future"):
         parse_time(text, datetime.fromisoformat("2026-11-24T12:03:01+01:00"), past=False)

@@ -11,11 +11,14 @@ from contextlib import contextmanager
 import msgspec
 import pytest
 
+from tests import wording
 from tests.unit.cli.canned import answering, answers
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from tests.unit.console import scenes
-from vacnet.cli.app import Exit
-from vacnet.cli.peers import NARROW, NO_ANSWER, Prober, namesakes
+from vacnet.cli.app import LOCAL, RemoteOptions
+from vacnet.cli.peers import DISCOVERED, Prober, check_peers
+from vacnet.console.peers import Checked
+from vacnet.exits import Exit
 from vacnet.gossip import messages
 from vacnet.gossip.security import Header, KeyRing, open_body, read_header, seal
 
@@ -48,8 +51,8 @@ def test_a_peer_is_added_and_comments_stay(vacnet, config):
 
 def test_adding_twice_is_adding_once(vacnet, config):
     vacnet("peers", "add", "vac04.example.org", "--config", config)
-    done = vacnet("peers", "add", "vac04.example.org", "--config", config)
-    assert (done.returncode, "already" in done.stdout) == (0, True)
+    done = vacnet("peers", "add", "vac04.example.org", "--config", config, "--json")
+    assert (done.returncode, json.loads(done.stdout)["changed"]) == (0, False)
     assert (config / "peers.toml").read_text().count("vac04") == 1
 
 
@@ -61,17 +64,15 @@ def test_a_peer_is_removed(vacnet, config):
 def test_removing_what_is_not_there_fails_and_changes_nothing(vacnet, config):
     done = vacnet("peers", "remove", "vac77.example.org", "--config", config)
     assert done.returncode == Exit.NO_INPUT
-    assert "vac77.example.org is not in" in done.stderr
+    wording.check(done.stderr)
     assert (config / "peers.toml").read_text() == PEERS
 
 
-@pytest.mark.parametrize(
-    ("peer", "told"), [("a b:c", "'a b:c' is not"), ("vac04:99999", "an optional port (1 to 65535)")]
-)
-def test_what_is_no_address_is_refused(vacnet, config, peer, told):
+@pytest.mark.parametrize("peer", ["a b:c", "vac04:99999"])
+def test_what_is_no_address_is_refused(vacnet, config, peer):
     done = vacnet("peers", "add", peer, "--config", config)
     assert done.returncode == Exit.WRONG_USE
-    assert told in done.stderr
+    wording.check(done.stderr)
     assert (config / "peers.toml").read_text() == PEERS
 
 
@@ -82,15 +83,14 @@ def test_nobody_is_his_own_peer(vacnet, config, peer):
     (config / "conf.d/own.toml").write_text(own)
     done = vacnet("peers", "add", peer, "--config", config)
     assert done.returncode == Exit.WRONG_USE
-    assert f"{peer} is this factory's own address" in done.stderr
+    wording.check(done.stderr)
     assert (config / "peers.toml").read_text() == PEERS
 
 
 def test_who_was_met_and_is_not_listed_is_said_to_be_so(vacnet, config, daemon):
     done = vacnet("peers", "remove", "vac05.example.org", "--config", config, socket=daemon)
     assert done.returncode == Exit.NO_INPUT
-    assert "learned of the peer from another host, or from the peer itself" in done.stderr
-    assert "`exclude` in [space]" in done.stderr
+    assert DISCOVERED in done.stderr
 
 
 def test_a_missing_file_is_made_from_the_example(vacnet, config):
@@ -137,7 +137,7 @@ def test_the_list_without_a_daemon_is_the_file_and_says_so(vacnet, config):
     done = vacnet("peers", "list", "--config", config)
     assert done.returncode == 0
     assert "vac03.example.org:5996" in done.stdout
-    assert "showing only the names in the peers file" in done.stderr
+    wording.check(done.stderr)
 
 
 def test_the_list_without_a_daemon_has_the_daemons_form_as_json(vacnet, config):
@@ -148,7 +148,7 @@ def test_the_list_without_a_daemon_has_the_daemons_form_as_json(vacnet, config):
 
 def test_a_file_that_cannot_be_read_as_toml_is_marked_and_told_to_programs_too(vacnet, config):
     (config / "peers.toml").write_text("# ours\npeers [\n")
-    wrong = f"{config}/peers.toml:2: this is not valid TOML"
+    wrong = f"{config}/peers.toml:2: "
     assert f"! {wrong}" in " ".join(vacnet("peers", "list", "--config", config).stdout.split())
     answer = json.loads(vacnet("peers", "list", "--config", config, "--json").stdout)
     assert answer["peers"] == []
@@ -170,19 +170,12 @@ def test_a_file_that_is_no_toml_is_told_with_its_line_and_stays(vacnet, config):
     (config / "peers.toml").write_text("# ours\npeers [\n")
     done = vacnet("peers", "add", "vac04.example.org", "--config", config)
     assert done.returncode == Exit.BAD_SETTINGS
-    assert f"{config}/peers.toml:2: this is not valid TOML" in done.stderr
+    assert f"{config}/peers.toml:2: " in done.stderr
     assert (config / "peers.toml").read_text() == "# ours\npeers [\n"
 
 
-@pytest.mark.parametrize(
-    ("heard", "told"),
-    [
-        (0.4, "heard from the peer 0.4s ago, so the peer is running. It may lack the key"),
-        (372.0, "heard from the peer 6m12s ago"),
-        (None, "no answer"),
-    ],
-)
-def test_when_the_factory_here_heard_it_last_is_said(vacnet, short_path, heard, told):
+@pytest.mark.parametrize("heard", [0.4, 372.0, None])
+def test_when_the_factory_here_heard_it_last_is_said(vacnet, short_path, heard):
     (short_path / "space.key").write_text(f"member {bytes(range(32)).hex()}\n")
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as mute:
         mute.bind(("127.0.0.1", 0))
@@ -193,11 +186,17 @@ def test_when_the_factory_here_heard_it_last_is_said(vacnet, short_path, heard, 
         )
         (short_path / "vacnet.toml").write_text(_settings(short_path))
         with answering(short_path / "control.sock", {**answers(), "/v1/peers": met}) as asked:
-            done = vacnet("peers", "check", "--config", short_path / "vacnet.toml", socket=asked)
+            done = vacnet("peers", "check", "--config", short_path / "vacnet.toml", "--json", socket=asked)
     assert done.returncode == 1
-    assert "no answer" in done.stdout
-    assert told in done.stdout
-    assert "WHY A PEER MAY NOT ANSWER" in done.stdout
+    peer = _checked_peer(done)
+    assert (peer.problem.code, peer.mute, bool(peer.problem.remedy)) == ("peer.no-answer", True, bool(heard))
+    wording.check(peer.problem)
+
+
+def _checked_peer(done):
+    (peer,) = msgspec.json.decode(done.stdout, type=Checked).peers
+    assert peer.words == str(peer.problem)
+    return peer
 
 
 def test_who_said_goodbye_is_not_asked_unless_the_file_has_it(vacnet, short_path):
@@ -212,11 +211,11 @@ def test_who_said_goodbye_is_not_asked_unless_the_file_has_it(vacnet, short_path
         met = msgspec.structs.replace(scenes.PEERS["empty"], peers=(left,))
         with answering(short_path / "control.sock", {**answers(), "/v1/peers": met}) as asked:
             words = ("peers", "check", "--config", short_path / "vacnet.toml")
-            assert "there are no peers" in vacnet(*words, socket=asked).stderr
+            wording.check(vacnet(*words, socket=asked).stderr)
             (short_path / "peers.toml").write_text(f'peers = ["{name}"]\n')
-            done = vacnet(*words, socket=asked)
+            done = vacnet(*words, "--json", socket=asked)
     assert done.returncode == 1
-    assert "was stopped" in done.stdout
+    assert _checked_peer(done).problem.code == "peer.stopped"
 
 
 def _settings(directory):
@@ -242,9 +241,9 @@ def test_of_whom_the_host_says_that_nothing_listens_is_not_said_that_it_runs(vac
         listed = msgspec.structs.replace(scenes.PEERS["empty"], peers=(peer,))
         (short_path / "peers.toml").write_text(f'peers = ["{name}"]\n')
         with answering(short_path / "control.sock", {**answers(), "/v1/peers": listed}) as asked:
-            done = vacnet("peers", "check", "--config", short_path / "vacnet.toml", socket=asked)
-    assert "nothing is listening" in done.stdout
-    assert "heard from the peer" not in done.stdout
+            done = vacnet("peers", "check", "--config", short_path / "vacnet.toml", "--json", socket=asked)
+    assert _checked_peer(done).problem.code == "peer.not-listening"
+    wording.check(_checked_peer(done).problem)
 
 
 KEY = KeyRing([("observe", bytes(range(32)))], "test").keys[0]
@@ -286,7 +285,7 @@ def _probe(reply):
 
 def test_a_factory_that_answers_is_named_with_its_round_trip():
     probe = _probe(lambda hello, _: messages.Welcome(hello.nonce, name="f1"))
-    assert (probe.verdict, probe.welcome and probe.welcome.name) == ("", "f1")
+    assert (probe.problem, probe.welcome and probe.welcome.name) == (None, "f1")
     assert probe.round_trip_seconds is not None
 
 
@@ -295,28 +294,29 @@ def test_the_first_error_is_told_and_not_what_follows_from_it():
     prober._send(full=True)
     (probe,) = prober._probes
     probe.socket.close()
-    assert "it is a broadcast address" in probe.verdict
+    assert probe.problem.code == "peer.blocked"
 
 
 def test_a_path_that_takes_short_datagrams_only_is_told():
     probe = _probe(lambda hello, length: messages.Welcome(hello.nonce, name="f1") if length < 1000 else None)
-    assert probe.verdict == NARROW
+    assert probe.problem.code == "peer.small-mtu"
+    wording.check(probe.problem)
 
 
-@pytest.mark.parametrize(
-    ("lowest", "to_update"), [(2, "update vacnet on this host"), (0, "update vacnet on the other host")]
-)
-def test_a_factory_without_a_common_version_is_told_and_who_is_to_be_updated(lowest, to_update):
+@pytest.mark.parametrize("lowest", [2, 0])
+def test_a_factory_without_a_common_version_is_told_and_who_is_to_be_updated(lowest):
     most = 3 if lowest else 0
     probe = _probe(
         lambda hello, _: messages.Welcome(hello.nonce, name="f1", version_min=lowest, version_max=most)
     )
-    assert ("speaks versions 2 to 3" if lowest else "speaks version 0") in probe.verdict
-    assert probe.verdict.endswith(to_update)
+    assert probe.problem.code == "peer.other-version"
+    wording.check(probe.problem)
 
 
 def test_the_echo_of_another_nonce_is_no_answer():
-    assert _probe(lambda hello, _: messages.Welcome(hello.nonce ^ 1, name="f1")).verdict == NO_ANSWER
+    assert (
+        _probe(lambda hello, _: messages.Welcome(hello.nonce ^ 1, name="f1")).problem.code == "peer.no-answer"
+    )
 
 
 @pytest.mark.parametrize(
@@ -328,10 +328,14 @@ def test_the_echo_of_another_nonce_is_no_answer():
         (("f1", b"a"), ("f1", b""), 0),  # its answer was cut short
     ],
 )
-def test_two_lives_under_one_name_are_namesakes(first, second, found):
+def test_two_factories_with_one_name_are_a_conflict(tmp_path, first, second, found):
     def reply(name, instance):
         return lambda hello, _: messages.Welcome(hello.nonce, instance=instance, name=name)
 
+    (tmp_path / "key").write_text(f"observe {bytes(range(32)).hex()}\n")
     with answering_hello(reply(*first)) as one, answering_hello(reply(*second)) as other:
-        probes = Prober(KEY, [one, other]).run()
-    assert namesakes(probes[one], probes.values()) == [probes[other]][:found]
+        peers = tuple(f"{host}:{port}" for host, port in (one, other))
+        checked = check_peers(RemoteOptions(peer=peers, key=tmp_path / "key", name="test"), LOCAL)
+    assert [peer.problem and peer.problem.code for peer in checked.peers] == [
+        "name.conflict" if found else None
+    ] * 2

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from vacnet.cli.remote import load_key, resolve
+from vacnet.cli.remote import load_key, resolve_peer
 from vacnet.gossip.security import Role
 
 MEMBER, OBSERVE = f"member {bytes(range(32)).hex()}\n", f"observe {bytes(range(1, 33)).hex()}\n"
@@ -26,10 +26,9 @@ V4, V6 = (socket.AF_INET, "192.0.2.2"), (socket.AF_INET6, "2001:db8::2")
 
 
 @pytest.mark.parametrize(
-    ("found", "usable", "trouble"),
-    [((V6, V4), (("192.0.2.2", 8885),), ""), ((V6,), (), "but this host has no IPv6")],
+    ("found", "usable", "code"), [((V6, V4), (("192.0.2.2", 8885),), None), ((V6,), (), "address.no-ipv6")]
 )
-def test_where_ipv6_is_switched_off_its_addresses_are_left_out(monkeypatch, found, usable, trouble):
+def test_where_ipv6_is_switched_off_its_addresses_are_left_out(monkeypatch, found, usable, code):
     class Socket(socket.socket):
         def __init__(self, family, *kind):
             if family == socket.AF_INET6:
@@ -39,5 +38,5 @@ def test_where_ipv6_is_switched_off_its_addresses_are_left_out(monkeypatch, foun
     told = [(family, socket.SOCK_DGRAM, 17, "", (address, 8885)) for family, address in found]
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: told)
     monkeypatch.setattr(socket, "socket", Socket)
-    addresses, why = resolve("vac02.example.org")
-    assert (addresses, trouble in why, bool(why)) == (usable, True, bool(trouble))
+    addresses, problem = resolve_peer("vac02.example.org")
+    assert (addresses, problem and problem.code) == (usable, code)

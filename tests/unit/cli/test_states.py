@@ -96,7 +96,7 @@ def test_the_doctor_does_not_advise_to_run_the_doctor(short_path):
     with answering(short_path / "control.sock", given) as socket:
         found = health.check_factory(settings, FactoryOptions(socket=socket))
         (dropped,) = (one for one in found if one.about == "buffers")
-    assert dropped.words.endswith("in the last hour (the lost data is resent)")
+    assert "vacnet doctor" not in repr(dropped)
 
 
 def test_no_command_is_left_out():

@@ -8,7 +8,8 @@ from contextlib import asynccontextmanager
 import pytest
 from aiohttp import ClientSession, WSMsgType, web
 
-from vacnet.cli.web.server import VISITORS_MAX, DashboardServer, serve
+from tests import wording
+from vacnet.cli.web import VISITORS_MAX, DashboardServer, serve
 
 PATIENCE_SECONDS = 120.0
 
@@ -63,7 +64,7 @@ def test_a_page_is_announced_only_if_its_port_can_be_used(capsys):
 
 def test_an_address_without_a_port_has_the_usual_one(vacnet, monkeypatch):
     served_at = []
-    monkeypatch.setattr("vacnet.cli.web.server.serve", lambda *address, **_: served_at.append(address[:2]))
+    monkeypatch.setattr("vacnet.cli.web.serve", lambda *address, **_: served_at.append(address[:2]))
     assert vacnet("space", "--web", "--listen", "127.0.0.1").returncode == 0
     assert served_at == [("127.0.0.1", 8884)]
 
@@ -92,7 +93,8 @@ async def test_a_visitor_sees_the_screen_and_takes_its_process_along():
                 assert message.type in {WSMsgType.BINARY, WSMsgType.TEXT}, message
                 seen += message.data if isinstance(message.data, bytes) else message.data.encode()
             assert site.visitors == 1
-        await site.empty.wait()
+        while site.visitors:  # noqa: ASYNC110 (there is no event)
+            await asyncio.sleep(0.01)
 
 
 async def test_more_visitors_than_the_host_can_bear_are_turned_away():
@@ -100,13 +102,13 @@ async def test_more_visitors_than_the_host_can_bear_are_turned_away():
         site.visitors = VISITORS_MAX
         async with browser.get(f"{site.address}/ws") as answer:
             assert answer.status == 503
-            assert "visitors has been reached" in await answer.text()
+            wording.check(await answer.text())
 
 
 def test_a_browser_gives_no_orders(vacnet):
     done = vacnet("space", "--web", "--write")
     assert done.returncode == 2
-    assert "no password" in done.stderr
+    wording.check(done.stderr)
 
 
 def test_a_port_in_use_is_told_once(vacnet):
@@ -115,8 +117,8 @@ def test_a_port_in_use_is_told_once(vacnet):
         other.listen()
         address = f"127.0.0.1:{other.getsockname()[1]}"
         done = vacnet("space", "--web", "--listen", address)
-    told = f"--listen {address}: cannot listen on this TCP address (Address already in use); choose another"
-    assert (done.returncode, told in done.stderr) == (1, True)
+    assert done.returncode == 1
+    wording.check(done.stderr, hide=[address])
 
 
 def test_an_address_that_is_none_is_told(vacnet):

@@ -1,11 +1,11 @@
 """Drains and holds as the record keeps them, and what they mean beside the settings."""
 
-import re
 import time
 from types import SimpleNamespace
 
 import pytest
 
+from tests import wording
 from vacnet.config.sections import FactorySettings
 from vacnet.factory.api import orders
 from vacnet.factory.api.orders import Drain, Holds, HostHold, decode_holds, encode
@@ -34,22 +34,13 @@ def _settings(**changes):
 def test_words_say_since_when_why_and_who():
     since = time.time()
     clock = time.strftime("%H:%M", time.gmtime(since))
-    assert _drain(since=since).words() == f"draining since {clock}: new DIMMs (andrew)"
-    assert (
-        _drain(since=since, now=True).words()
-        == f"draining since {clock}, ending machines: new DIMMs (andrew)"
-    )
+    assert f" {clock}" in _drain(since=since).words()
+    assert time.strftime("%Y-%m-%d") not in _drain(since=since).words()
+    wording.check([_drain(since=0.0).words(), _drain(since=0.0, now=True).words()])
 
 
 def test_a_time_that_is_near_is_told_to_the_second():
-    assert (
-        "machines must end by 1970-01-01 00:00:20; the drain ends with"
-        in _drain(since=0.0, by=20.0).in_full()
-    )
-    assert (
-        "machines must end by 1970-01-01 01:00; the drain ends with"
-        in _drain(since=0.0, by=3_620.0).in_full()
-    )
+    wording.check([_drain(since=0.0, by=by).in_full() for by in (20.0, 3_620.0)])
 
 
 def test_a_machine_that_is_being_ended_does_not_last_until_its_deadline():
@@ -61,11 +52,7 @@ def test_a_machine_that_is_being_ended_does_not_last_until_its_deadline():
 
 
 def test_another_day_is_told_with_its_date():
-    words = _drain(since=0.0, by=90_000.0, boot_id="b").in_full()
-    assert words == (
-        "draining since 1970-01-01 00:00: new DIMMs (andrew); machines must end by 1970-01-02 01:00; "
-        "the drain ends with the next reboot"
-    )
+    wording.check(_drain(since=0.0, by=90_000.0, boot_id="b").in_full())
 
 
 def test_what_the_record_keeps_comes_back_and_ends_with_its_boot():
@@ -85,17 +72,15 @@ def test_what_is_no_drain_is_an_error(kept):
 def test_either_the_settings_or_an_order_drain():
     assert orders.draining(_settings(), None) == ""
     assert orders.draining(_settings(draining=True), None) == "[factory] draining = true"
-    assert orders.draining(_settings(), _drain(since=0.0)).startswith("draining since")
+    assert orders.draining(_settings(), _drain(since=0.0)) == _drain(since=0.0).words()
     both = orders.draining(_settings(draining=True), _drain(since=0.0))
     assert both.endswith("(andrew); [factory] draining = true")
 
 
 def test_an_outage_of_the_site_drains_beside_an_order_with_its_own_deadline():
-    outage = Outage(start=1_797_746_400.0, end=1_797_865_200.0, description="Cooling")
+    outage = Outage(start=21_600.0, end=140_400.0, description="Cooling")
     told = orders.draining(_settings(draining=True), _drain(since=0.0), outage)
-    assert re.search(
-        r"; \[downtime\] draining for an outage announced in GOCDB, from .*06:00 to .*15:00: Cooling$", told
-    )
+    wording.check(told)
     assert orders.deadline(_settings(shutdown_time=500), _drain(by=400.0), 300.0) == 300.0
 
 

@@ -6,6 +6,7 @@ from types import MappingProxyType, SimpleNamespace
 
 import msgspec
 
+from tests import wording
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, HostChanged, HostFacts, KeysChanged, Restored, Ticket
 from vacnet.agent.own_machine import OwnMachine
@@ -15,6 +16,7 @@ from vacnet.decide.host_failures import Suspicion
 from vacnet.factory.api import answers
 from vacnet.factory.api.answers import CONDITIONS, conditions, numbers
 from vacnet.factory.logs import Warnings
+from vacnet.problems import Problem
 from vacnet.view.types import FactoryState
 
 NOW = 1000.0
@@ -33,7 +35,7 @@ def _agent(facts, suspicions=None):
 def _warned(**lines):
     warned = Warnings(lambda _event: None)
     for topic, line in lines.items():
-        warned.replace(topic, (line,))
+        warned.replace(topic, (Problem(f"{topic}.bad", line),))
     return warned
 
 
@@ -48,22 +50,24 @@ def test_a_well_factory_has_none():
 def test_vetoes_topics_and_engines_are_told_by_name():
     away = MappingProxyType({Model.PROCESS: "no bubblewrap"})
     agent = _agent(HostFacts(draining="draining: new DIMMs", engines_away=away))
-    told = _told(agent, _warned(settings="line 3 is wrong", override="o is in force"))
+    told = _told(agent, _warned(settings="line 3", override="o.toml"))
     assert told == {
         "draining": "draining: new DIMMs",
-        "settings": "line 3 is wrong",
-        "override": "o is in force",
+        "settings": "line 3",
+        "override": "o.toml",
         "engine": "process: no bubblewrap",
     }
 
 
 def test_bad_settings_at_the_start_are_told_as_a_restriction_alone():
-    assert _told(_agent(HostFacts(settings_bad="the last good ones are used"))) == {}
+    assert _told(_agent(HostFacts(settings_bad="line 3"))) == {}
 
 
 def test_a_host_that_suspects_itself_is_told_as_a_black_hole():
     suspicion = Suspicion(count=1, since=NOW, until=NOW + 600.0, failed=5.0, tried=5.0)
-    assert "this host seems to be at fault" in _told(_agent(HostFacts(), {"a": suspicion}))["black-hole"]
+    (found,) = conditions(_agent(HostFacts(), {"a": suspicion}), _warned(), NOW)
+    assert found.name == "black-hole"
+    wording.check(found.problem)
 
 
 def _tried(agent, *, waits):

@@ -127,7 +127,7 @@ async def test_who_comes_while_too_many_are_there_is_told_so_and_the_next_is_ser
     reader, writer = await site.connect(ASK)
     answer = await _rest(reader)
     assert answer.startswith(b"HTTP/1.1 503 ")
-    assert b"try again in a minute" in answer
+    assert b"control.too-many" in answer
     for _, other in (*held, (reader, writer)):
         other.close()
     while site.control.limit.connected:  # noqa: ASYNC110 (no event tells of it)
@@ -162,7 +162,7 @@ async def test_who_listens_may_stay_but_only_so_many_may_listen(site):
     for reader, _ in listening:
         await reader.readuntil(f"seconds={QUIET}".encode())
     reader, writer = await site.connect(LISTEN)
-    assert b"are already open" in await reader.readuntil(b"}")
+    assert b"stream.too-many" in await reader.readuntil(b"}")
     writer.close()
     only_asked, writer = await site.connect(ASK)
     await _rest(only_asked)  # it was there after those who listen, and its life is over

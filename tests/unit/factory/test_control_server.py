@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests import wording
 from vacnet.factory.api import server
 from vacnet.factory.api.client import Client, ClientError, default_socket
 from vacnet.factory.api.server import ControlServer, SocketFileError, refuse_if_taken
@@ -21,6 +22,7 @@ from vacnet.factory.api.types import (
     DecisionState,
     DrainOrder,
     DrainState,
+    ErrorAnswer,
     Events,
     Health,
     History,
@@ -69,7 +71,7 @@ class Canned:
 
     async def machines_of(self, factory, ended):
         if factory == "silent":
-            raise RefusedError(504, "silent did not answer within 3 s")
+            raise RefusedError(504, "remote.no-answer", "silent")
         return Machines(factory=factory, time=1.0, machines=(), asked_by="f", age_seconds=float(ended))
 
     async def peers(self):
@@ -81,8 +83,8 @@ class Canned:
 
     async def why(self, target):
         if target == "unread":
-            raise RecordError("the record /x cannot be read: disk I/O error")
-        raise RefusedError(404, f"no target {target}")
+            raise RecordError("record.unreadable", "the record /x cannot be read: disk I/O error")
+        raise RefusedError(404, "target.unknown", f"no target {target}")
 
     async def decision(self, at):
         return DecisionState(factory="f", time=1.0, made=float(at), decision=None)
@@ -115,13 +117,13 @@ class Canned:
             yield b"at last"
             return
         if machine != "m/1":
-            raise RefusedError(404, f"no machine {machine}")
+            raise RefusedError(404, "machine.unknown", f"no machine {machine}")
         yield f"tail={tail} ".encode()
         yield f"follow={follow}".encode()
 
     async def recording(self, seconds):
         if seconds == 1:
-            raise RefusedError(429, "too many listen")
+            raise RefusedError(429, "recording.too-many", "too many", "wait")
         yield f"seconds={seconds}".encode()
         if seconds in ENDLESS:
             async with asyncio.timeout(1000):  # as a real one: its task must not change
@@ -151,7 +153,7 @@ class Ordered:
 
     async def stop(self, machine, order, who):
         if machine != "m/1":
-            raise RefusedError(409, f"{machine} has ended")
+            raise RefusedError(409, "machine.has-ended", f"{machine} has ended")
         return Stopped(
             factory=who, time=1.0, name=machine, id=order.reason, state="running", grace_seconds=30.0
         )
@@ -205,14 +207,14 @@ async def test_every_question_is_answered_by_its_type(client):
 async def test_another_factory_is_asked_for_by_its_name_and_one_that_is_silent_is_too_slow(client):
     there = await asyncio.to_thread(client.machines_of, "vac/2", 7)
     assert (there.factory, there.asked_by, there.age_seconds) == ("vac/2", "f", 7.0)
-    with pytest.raises(ClientError, match="silent did not answer") as caught:
+    with wording.raises(ClientError, "remote.no-answer") as caught:
         await asyncio.to_thread(client.machines_of, "silent")
     assert caught.value.exit_code == 75
 
 
 async def test_a_decision_is_asked_for_by_its_time_and_a_reason_by_its_target(client):
     assert (await asyncio.to_thread(client.decision, 7)).made == 7.0
-    with pytest.raises(ClientError, match="no target a/b") as caught:
+    with wording.raises(ClientError, "target.unknown") as caught:
         await asyncio.to_thread(client.why, "a/b")
     assert caught.value.exit_code == 66
 
@@ -240,7 +242,7 @@ async def test_who_follows_a_machine_may_wait_longer_for_its_words_than_for_an_a
 
 async def test_a_recording_comes_as_long_as_was_asked_or_is_refused_in_words(client):
     assert await asyncio.to_thread(lambda: b"".join(client.recording(7))) == b"seconds=7"
-    with pytest.raises(ClientError, match="too many listen") as caught:
+    with wording.raises(ClientError, "recording.too-many") as caught:
         await asyncio.to_thread(lambda: list(client.recording(1)))
     assert caught.value.exit_code == 1
 
@@ -261,36 +263,38 @@ async def test_who_goes_away_is_no_error_and_what_it_heard_is_let_go_of(tmp_path
 
 
 async def test_a_machine_that_is_not_there_is_told_in_the_factorys_words(client):
-    with pytest.raises(ClientError, match="no machine other") as caught:
+    with wording.raises(ClientError, "machine.unknown") as caught:
         await asyncio.to_thread(lambda: list(client.log("other")))
     assert caught.value.exit_code == 66
 
 
 async def test_a_record_that_cannot_be_read_is_no_internal_error(client):
-    with pytest.raises(ClientError, match=r"^the record /x cannot be read: disk I/O error$"):
+    with wording.raises(ClientError, "record.unreadable"):
         await asyncio.to_thread(client.why, "unread")
 
 
 async def test_a_fault_inside_is_told_in_words_and_the_next_question_is_answered(client):
-    with pytest.raises(ClientError, match=r"internal error.*a fault of ours.*see the factory's log"):
+    with wording.raises(ClientError, "request.failed"):
         await asyncio.to_thread(client.peers)
     assert await asyncio.to_thread(client.space) == SPACE
 
 
 @pytest.mark.parametrize(
-    ("path", "status", "words"),
+    ("path", "status"),
     [
-        ("/v1/machines?ended=10001", 400, "whole number from 0 to 10000"),
-        ("/v1/machines?ended=-1", 400, "ended='-1'"),
-        ("/v1/events?limit=1e3", 400, "limit='1e3'"),
-        ("/v1/events?after=" + "9" * 5000, 400, "after="),
-        ("/v2/space", 404, "does not support /v2/space"),
+        ("/v1/machines?ended=10001", 400),
+        ("/v1/machines?ended=-1", 400),
+        ("/v1/events?limit=1e3", 400),
+        pytest.param("/v1/events?after=" + "9" * 5000, 400, id="huge"),
+        ("/v2/space", 404),
     ],
 )
-async def test_whatever_is_refused_is_refused_in_words(client, path, status, words):
+async def test_whatever_is_refused_is_refused_in_words(client, path, status):
     answer = await asyncio.to_thread(_raw, client.socket_path, path)
     assert answer[0] == status
-    assert words in msgspec.json.decode(answer[1])["error"]
+    refusal = msgspec.json.decode(answer[1], type=ErrorAnswer)
+    assert refusal.error == str(refusal.problem)
+    wording.check(refusal.problem)
 
 
 async def test_the_socket_is_for_owner_and_group_alone_and_goes_with_the_factory(tmp_path):
@@ -313,7 +317,7 @@ async def test_a_socket_left_by_a_killed_factory_is_replaced(tmp_path):
 
 
 async def test_a_socket_that_somebody_removes_is_made_again(tmp_path, monkeypatch):
-    monkeypatch.setattr(server, "LOOK_SECONDS", 0.001)
+    monkeypatch.setattr(server, "SOCKET_CHECK_SECONDS", 0.001)
     path = tmp_path / "control.sock"
     made = ControlServer(path, "no-such-group", Canned(), Ordered())
     await made.start()
@@ -328,7 +332,7 @@ async def test_a_socket_that_somebody_removes_is_made_again(tmp_path, monkeypatc
 
 async def test_a_socket_on_which_a_factory_listens_is_left_to_it(control, tmp_path):
     path = tmp_path / "run" / "control.sock"
-    with pytest.raises(SocketFileError, match="another factory is listening there"):
+    with wording.raises(SocketFileError, "socket.in-use"):
         await ControlServer(path, "no-such-group", Canned(), Ordered()).start()
     assert await asyncio.to_thread(Client(path).space) == SPACE
 
@@ -339,7 +343,7 @@ def test_a_factory_that_hangs_is_told_when_it_takes_no_more_connections(tmp_path
         hung.bind(str(path))
         hung.listen(0)
         waiting.enter_context(socket.socket(socket.AF_UNIX)).connect(str(path))
-        with pytest.raises(ClientError, match="is not accepting connections") as caught:
+        with wording.raises(ClientError, "control.not-accepting") as caught:
             Client(path).space()
     assert caught.value.exit_code == 75
 
@@ -349,20 +353,20 @@ async def test_a_socket_of_another_user_is_told(control, tmp_path, monkeypatch):
         raise PermissionError(errno.EACCES, "Permission denied")
 
     monkeypatch.setattr(socket.socket, "connect", refuse)
-    with pytest.raises(SocketFileError, match="this socket belongs to another user; choose another path"):
+    with wording.raises(SocketFileError, "socket.other-user"):
         refuse_if_taken(tmp_path / "run" / "control.sock")
 
 
 async def test_a_file_that_is_no_socket_is_never_removed(tmp_path):
     path = tmp_path / "control.sock"
     path.write_text("precious")
-    with pytest.raises(SocketFileError, match="this file exists but is not a socket"):
+    with wording.raises(SocketFileError, "socket.other-file"):
         await ControlServer(path, "no-such-group", Canned(), Ordered()).start()
     assert path.read_text() == "precious"
 
 
 async def test_a_path_too_long_for_a_socket_is_told(tmp_path):
-    with pytest.raises(SocketFileError, match="this path is too long"):
+    with wording.raises(SocketFileError, "socket.too-long"):
         await ControlServer(tmp_path / ("x" * 120), "no-such-group", Canned(), Ordered()).start()
 
 
@@ -384,27 +388,29 @@ async def test_only_root_may_say_that_somebody_else_asks(client):
 
 
 async def test_an_order_that_cannot_be_done_is_refused_in_the_factorys_words(client):
-    with pytest.raises(ClientError, match="m2 has ended") as caught:
+    with wording.raises(ClientError, "machine.has-ended") as caught:
         await asyncio.to_thread(client.stop, "m2", StopOrder(reason="r"))
     assert caught.value.exit_code == 1
 
 
 @pytest.mark.parametrize(
-    ("path", "body", "status", "words"),
+    ("path", "body", "status"),
     [
-        ("/v1/drain", b"", 400, "expected a JSON object with the fields reason, by, now"),
-        ("/v1/drain", b"{}", 400, "missing required field `reason`"),
-        ("/v1/drain", b'{"reason": "r", "untill": 1}', 400, "unknown field `untill`"),
-        ("/v1/drain", b'{"reason": 7}', 400, "Expected `str`"),
-        ("/v1/drain", b'{"reason": "' + b"x" * 5000 + b'"}', 413, "Entity Too Large"),
-        ("/v1/space", b"{}", 405, "Method Not Allowed"),
-        ("/v1/machines/x/start", b"{}", 404, "does not support"),
+        ("/v1/drain", b"", 400),
+        ("/v1/drain", b"{}", 400),
+        ("/v1/drain", b'{"reason": "r", "untill": 1}', 400),
+        ("/v1/drain", b'{"reason": 7}', 400),
+        pytest.param("/v1/drain", b'{"reason": "' + b"x" * 5000 + b'"}', 413, id="huge"),
+        ("/v1/space", b"{}", 405),
+        ("/v1/machines/x/start", b"{}", 404),
     ],
 )
-async def test_orders_that_cannot_be_read_are_refused_in_words(client, path, body, status, words):
+async def test_orders_that_cannot_be_read_are_refused_in_words(client, path, body, status):
     answer = await asyncio.to_thread(_raw, client.socket_path, path, body)
     assert answer[0] == status
-    assert words in msgspec.json.decode(answer[1])["error"]
+    refusal = msgspec.json.decode(answer[1], type=ErrorAnswer)
+    assert refusal.error == str(refusal.problem)
+    wording.check(refusal.problem)
 
 
 # --- the client alone -----------------------------------------------------------------------------
@@ -412,9 +418,7 @@ async def test_orders_that_cannot_be_read_are_refused_in_words(client, path, bod
 
 def test_without_a_daemon_it_says_how_to_start_one_and_where_it_looked(tmp_path):
     path = tmp_path / "none.sock"
-    with pytest.raises(
-        ClientError, match=rf"no factory is listening on {path}; run `systemctl start vacnet` .*VACNET_SOCKET"
-    ) as caught:
+    with wording.raises(ClientError, "control.no-factory") as caught:
         Client(path).space()
     assert caught.value.exit_code == 69
 
@@ -423,33 +427,26 @@ def test_a_socket_nobody_listens_on_is_told_like_no_daemon(tmp_path):
     path = tmp_path / "left.sock"
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as left:
         left.bind(str(path))
-    with pytest.raises(ClientError, match="no factory is listening"):
+    with wording.raises(ClientError, "control.no-factory"):
         Client(path).space()
 
 
 @pytest.mark.parametrize(
-    ("answer", "words", "code"),
+    ("answer", "code", "exit_code"),
     [
-        (b"", "did not answer within 0.2 s", 75),
-        (b"SSH-2.0-OpenSSH\r\n", "not a factory", 76),
-        (
-            b'HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{"schema":9}',
-            "factory is newer than this command",
-            76,
-        ),
-        (
-            b'HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{"schema":0}',
-            "factory is older than this command",
-            76,
-        ),
-        (b'HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{"schema":1}', "the answer cannot be decoded", 76),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n<html>", "did not answer within", 75),
+        (b"", "control.timeout", 75),
+        (b"SSH-2.0-OpenSSH\r\n", "control.not-a-factory", 76),
+        (b'HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{"schema":9}', "control.newer-factory", 76),
+        (b'HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{"schema":0}', "control.older-factory", 76),
+        (b'HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{"schema":1}', "control.bad-answer", 76),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\n<html>", "control.timeout", 75),
     ],
+    ids=["silent", "ssh", "newer", "older", "empty", "unfinished"],
 )
-def test_whatever_else_answers_is_told_in_words(tmp_path, answer, words, code):
-    with _stub(tmp_path / "stub.sock", answer), pytest.raises(ClientError, match=words) as caught:
+def test_whatever_else_answers_is_told_in_words(tmp_path, answer, code, exit_code):
+    with _stub(tmp_path / "stub.sock", answer), wording.raises(ClientError, code) as caught:
         Client(tmp_path / "stub.sock", timeout_seconds=0.2).space()
-    assert caught.value.exit_code == code
+    assert caught.value.exit_code == exit_code
 
 
 def test_a_factory_that_ends_in_the_middle_of_a_log_is_told_as_one(tmp_path):
@@ -468,7 +465,7 @@ def test_a_factory_that_ends_in_the_middle_of_a_log_is_told_as_one(tmp_path):
         thread.start()
         log = Client(tmp_path / "s").log("m1", follow=True)
         assert next(log) == b"hi\n"
-        with pytest.raises(ClientError, match="stopped before finishing its answer") as caught:
+        with wording.raises(ClientError, "control.cut-off") as caught:
             next(log)
         thread.join()
     assert caught.value.exit_code == 69
@@ -539,5 +536,5 @@ def _raw(path, question, order=None):
 
 def test_a_socket_below_a_file_is_told_without_python_code(tmp_path):
     (tmp_path / "file").touch()
-    with pytest.raises(ClientError, match=r"cannot be used \(Not a directory\); check the path"):
+    with wording.raises(ClientError, "control.bad-socket"):
         Client(tmp_path / "file" / "control.sock").space()

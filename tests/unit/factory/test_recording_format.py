@@ -16,6 +16,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests import wording
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
@@ -32,12 +33,10 @@ from vacnet.agent.events import (
 from vacnet.config.model import Model, Target
 from vacnet.factory.api import recording_format as recording
 from vacnet.factory.api.recording_format import (
-    DivergedError,
     Entry,
-    Header,
     RecordingError,
-    Replayed,
-    ThawError,
+    RecordingHeader,
+    Replay,
     entries,
     freeze,
     replay,
@@ -50,7 +49,7 @@ from vacnet.view.space import view_of
 SECRET, OTHER = bytes(range(32)), bytes(range(1, 33))
 SECRETS = {key_id(SECRET): SECRET, key_id(OTHER): OTHER}
 SPACE = "vac.example.org"
-HEADER = Header(version="1", factory="a", space=SPACE, wall=1.0)
+HEADER = RecordingHeader(version="1", factory="a", space=SPACE, wall=1.0)
 ADDRESSES = {"a": ("127.0.0.1", 1), "b": ("127.0.0.1", 2)}
 TARGET = Target(
     name="t",
@@ -78,13 +77,13 @@ class Pair:
         agent.handle(event, self.now)
         effects = agent.effects()
         if name == "a" and self.pieces:
-            self.pieces.append(recording.told(event, effects, self.now))
-        for data, address in recording.sends_of(effects):
+            self.pieces.append(recording.encode_input(event, effects, self.now))
+        for data, address in recording.sent_datagrams(effects):
             other = next(who for who, where in ADDRESSES.items() if where == address)
             self.tell(other, DatagramReceived(data, ADDRESSES[name]))
 
     def record(self) -> None:
-        self.pieces += [recording.header(HEADER), recording.state(self.agents["a"], self.now)]
+        self.pieces += [recording.encode_header(HEADER), recording.encode_state(self.agents["a"], self.now)]
 
     def run(self, seconds: float) -> None:
         until = self.now + seconds
@@ -93,7 +92,7 @@ class Pair:
             name = min(self.agents, key=lambda who: self.agents[who].next_timer())
             self.tell(name, Woke())
         self.now = until
-        self.pieces.append(recording.check(self.agents["a"], self.now))
+        self.pieces.append(recording.encode_digest(self.agents["a"], self.now))
 
 
 @pytest.fixture(scope="module")
@@ -121,7 +120,7 @@ def _past(seed: int) -> Restored:
     return Restored(epoch=7 + seed, instance=bytes([seed] * 8))
 
 
-def _replay(pieces: Iterator[bytes] | tuple[bytes, ...], until: float = 0.0) -> Replayed:
+def _replay(pieces: Iterator[bytes] | tuple[bytes, ...], until: float = 0.0) -> Replay:
     return replay(entries(pieces), SECRETS, "1", until)
 
 
@@ -159,10 +158,10 @@ def test_members_of_enums_are_written_without_a_call_on_every_python() -> None:
 
 
 def test_a_key_that_is_missing_is_named_by_its_id() -> None:
-    with pytest.raises(ThawError, match=f"needs key {key_id(OTHER).hex()} for space {SPACE}"):
+    with wording.raises(RecordingError, "recording.key-missing"):
         thaw(freeze(KeysChanged((("member", OTHER),))), {}, SPACE)
     both = (("member", OTHER), ("observe", bytes(range(32))))
-    with pytest.raises(ThawError, match=r"needs keys .*; use --key to name a file that contains them"):
+    with wording.raises(RecordingError, "recording.key-missing"):
         thaw(freeze(KeysChanged(both)), {}, SPACE)
 
 
@@ -173,8 +172,10 @@ def test_one_other_byte_sent_is_told_with_its_place(recorded: tuple[bytes, ...],
     kind, *fields, sent = msgpack.unpackb(pieces[number])
     sent[0][0] = sent[0][0][:-1] + bytes([sent[0][0][-1] ^ 1])
     pieces[number] = msgpack.packb([kind, *fields, sent])
-    with pytest.raises(DivergedError, match=rf"\(entry {number + 1}\): .*datagram 1 of \d+ differs"):
+    with pytest.raises(RecordingError) as caught:
         _replay(tuple(pieces))
+    assert caught.value.problem.code == "recording.diverged"
+    assert f"(entry {number + 1})" in str(caught.value)
 
 
 def _sent(piece: bytes) -> list[object]:
@@ -186,18 +187,21 @@ def test_other_knowledge_is_found_by_the_next_check(recorded: tuple[bytes, ...])
     pieces = list(recorded)
     number = max(n for n, piece in enumerate(pieces) if msgpack.unpackb(piece)[0] == "check")
     pieces[number] = msgpack.packb(["check", msgpack.unpackb(pieces[number])[1], bytes(16)])
-    with pytest.raises(DivergedError, match="the factory's view of the space differs"):
+    with pytest.raises(RecordingError) as caught:
         _replay(tuple(pieces))
+    assert caught.value.problem.code == "recording.diverged"
+    assert f"(entry {number + 1})" in str(caught.value)
 
 
 def test_an_event_left_out_is_noticed(recorded: tuple[bytes, ...]) -> None:
     number = next(n for n, piece in enumerate(recorded) if n > 3 and _sent(piece))
-    with pytest.raises(DivergedError):
+    with pytest.raises(RecordingError) as caught:
         _replay(recorded[:number] + recorded[number + 1 :])
+    assert caught.value.problem.code == "recording.diverged"
 
 
 def test_what_broke_the_agent_then_breaks_it_again_and_it_goes_on(recorded: tuple[bytes, ...]) -> None:
-    broken = recording.told(_past(0), [], 100.0)  # type: ignore[arg-type] # no agent takes this
+    broken = recording.encode_input(_past(0), [], 100.0)  # type: ignore[arg-type] # no agent takes this
     replayed = _replay((*recorded[:2], broken, *recorded[2:]))
     assert replayed.counts["broken"] == 1
     assert replayed.counts["checks"] == 3
@@ -211,25 +215,26 @@ def test_a_recording_may_end_anywhere(recorded: tuple[bytes, ...]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("pieces", "words"),
+    ("pieces", "code"),
     [
-        ((), "was not made by"),
-        ((b"\xc1",), "damaged, or was not made by"),
-        ((b"#!/bin/sh\n",), "was not made by"),
-        ((msgpack.packb([recording.MAGIC, 2, "1", "a", "s", 0.0]),), "in format 2, but this version reads"),
-        ((recording.header(HEADER),), "is incomplete"),
-        ((recording.header(HEADER), msgpack.packb(["state", 1.0, pickle.dumps(1)])), "is incomplete"),
-        ((recording.header(HEADER), msgpack.packb(["tea", 1])), "entry 2 is not valid: .* damaged, "),
-        ((msgpack.packb([recording.MAGIC, 1, "0.9", "a", "s", 0.0]),), "recorded by vacnet 0.9"),
+        ((), "other-file"),
+        ((b"\xc1",), "damaged"),
+        ((b"#!/bin/sh\n",), "other-file"),
+        ((msgpack.packb([recording.MAGIC, 2, "1", "a", "s", 0.0]),), "other-format"),
+        ((recording.encode_header(HEADER),), "incomplete"),
+        ((recording.encode_header(HEADER), msgpack.packb(["state", 1.0, pickle.dumps(1)])), "incomplete"),
+        ((recording.encode_header(HEADER), msgpack.packb(["tea", 1])), "damaged"),
+        ((msgpack.packb([recording.MAGIC, 1, "0.9", "a", "s", 0.0]),), "other-version"),
     ],
+    ids=["empty", "garbage", "script", "format", "no-state", "no-agent", "bad-entry", "version"],
 )
-def test_what_is_no_recording_is_told_in_words(pieces: tuple[bytes, ...], words: str) -> None:
-    with pytest.raises(RecordingError, match=words):
+def test_what_is_no_recording_is_told_in_words(pieces: tuple[bytes, ...], code: str) -> None:
+    with wording.raises(RecordingError, f"recording.{code}"):
         _replay(pieces)
 
 
 def test_an_agent_in_the_midst_is_refused(recorded: tuple[bytes, ...]) -> None:
-    with pytest.raises(RecordingError, match="entry 3 belongs at the start"):
+    with wording.raises(RecordingError, "recording.damaged"):
         _replay((*recorded[:2], recorded[1]))
 
 
@@ -251,12 +256,12 @@ def _evil() -> Iterator[object]:
     yield _Reduced(getattr, (Agent, "handle"))
     yield _Reduced(freeze, (1,))
     yield _Reduced(__import__, ("os",))
-    yield recording.digest_of
+    yield recording.view_digest
 
 
 @pytest.mark.parametrize("evil", list(_evil()), ids=range(len(list(_evil()))))
 def test_what_no_recording_holds_is_not_made(evil: object) -> None:
-    with pytest.raises(ThawError):
+    with pytest.raises(RecordingError):
         thaw(pickle.dumps(evil), SECRETS, SPACE)
 
 
@@ -269,19 +274,19 @@ def test_only_methods_of_the_agents_own_are_looked_up(name: str) -> None:
             return ("method", b"bytes", name) if value == "here" else None
 
     Owner(buffer).dump("here")
-    with pytest.raises(ThawError):
+    with pytest.raises(RecordingError):
         thaw(buffer.getvalue(), SECRETS, SPACE)
 
 
 @given(st.binary(max_size=200))
 def test_any_bytes_give_a_state_or_a_clear_error(data: bytes) -> None:
-    with pytest.raises(ThawError):
-        raise ThawError(str(thaw(data, SECRETS, SPACE)))
+    with pytest.raises(RecordingError):
+        raise RecordingError("test", str(thaw(data, SECRETS, SPACE)))
 
 
 @given(st.lists(st.binary(max_size=60), max_size=5))
 def test_any_file_gives_entries_or_a_clear_error(pieces: list[bytes]) -> None:
     found: list[Entry] = []
     with suppress(RecordingError):
-        found.extend(entries([recording.header(HEADER), *pieces]))
+        found.extend(entries([recording.encode_header(HEADER), *pieces]))
     assert all(isinstance(one, Entry) for one in found)

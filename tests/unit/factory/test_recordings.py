@@ -15,12 +15,12 @@ from hypothesis import strategies as st
 from tests.unit.console import scenes
 from vacnet.drivers.process.supervisor import Console as ProcessConsole
 from vacnet.factory.api import recordings
-from vacnet.factory.api.recordings import FILE, Page, Snapshots, console_pieces, packed, unpacked
+from vacnet.factory.api.recordings import FILE, SnapshotContent, Snapshots, console_pieces, packed, unpacked
 from vacnet.factory.api.types import Machines
 from vacnet.machines import directory
 from vacnet.record.snapshots import Snapshot, SnapshotLog, interval_seconds
 
-PAGE = Page(scenes.DRAINING, scenes.MACHINES["ended"].machines)
+PAGE = SnapshotContent(scenes.DRAINING, scenes.MACHINES["ended"].machines)
 HERE = "vac01.example.org"
 
 
@@ -95,7 +95,7 @@ async def test_a_picture_is_kept_again_and_again_and_found_again(tmp_path, waits
     await until(lambda: seen.looks >= 4)
     await album.close()
     assert waits[0] == recordings.FIRST_SECONDS
-    size = len(packed(Page(scenes.HEALTHY, seen.machines_now.machines)))
+    size = len(packed(SnapshotContent(scenes.HEALTHY, seen.machines_now.machines)))
     assert waits[1:] == [pytest.approx(interval_seconds(size), rel=0.01)] * len(waits[1:])
     again = Snapshots(tmp_path)
     now = scenes.NOW + 1e6
@@ -118,7 +118,7 @@ async def test_a_large_space_is_kept_less_often(tmp_path, waits, until):
     album.begin(seen)
     await until(lambda: seen.looks >= 2)
     await album.close()
-    body = packed(Page(await seen.space(), seen.machines_now.machines))
+    body = packed(SnapshotContent(await seen.space(), seen.machines_now.machines))
     assert waits[1] == pytest.approx(interval_seconds(len(body)), rel=0.01)
     assert waits[1] > 100.0
 
@@ -156,8 +156,8 @@ async def test_a_full_disk_is_told_once_until_the_words_are_others_and_keeping_g
     album, seen = Snapshots(tmp_path, lambda lines: warned.append(list(lines))), Present()
     album.begin(seen)
     await until(lambda: seen.looks >= 5)
-    assert told == [f"record.no-pictures {FILE}: database or disk is full True"]
-    assert "disk is full" in warned[-1][0]
+    assert told == [f"record.no-pictures {FILE}: {words[0]} True"]
+    assert words[0] in str(warned[-1][0])
     words[0] = "disk I/O error"
     await until(lambda: len(told) == 2)
     words[0] = ""

@@ -1,12 +1,16 @@
 """Asking another factory for its machines: pages over loss, names, and words for one that is silent."""
 
 import asyncio
+from types import SimpleNamespace
 from uuid import UUID
 
 import pytest
 
+from tests import wording
+from tests.builders import make_settings
 from tests.unit.gossip.net import Net, ring
 from vacnet.factory.api import remote
+from vacnet.factory.api.orders import unknown_machine
 from vacnet.factory.api.remote import RemoteFactories
 from vacnet.factory.api.types import RefusedError
 from vacnet.factory.host import boot_seconds
@@ -98,15 +102,8 @@ async def test_of_those_that_ended_so_many_of_the_last_come_behind_oldest_first(
     assert [one.id for one in came[-3:]] == [item.id for item in ITEMS[Topic.ENDED][:3]][::-1]
 
 
-@pytest.mark.parametrize(
-    ("ago", "gone", "words"),
-    [
-        (0.0, [], "may be overloaded or have just stopped"),
-        (330.0, [], "it has been silent for 5m"),
-        (330.0, ["f1"], "was stopped 5m"),
-    ],
-)
-async def test_who_does_not_answer_is_told_in_one_line_with_when_it_was_heard(ago, gone, words, monkeypatch):
+@pytest.mark.parametrize(("ago", "gone"), [(0.0, False), (330.0, False), (330.0, True)])
+async def test_a_factory_that_does_not_answer_is_reported_with_when_it_was_heard(ago, gone, monkeypatch):
     there = There(ago)
     if gone:
         there.net.gossip("f1.example.org").goodbye(there.net.now)
@@ -114,20 +111,19 @@ async def test_who_does_not_answer_is_told_in_one_line_with_when_it_was_heard(ag
         there.net.run(1.0)
     monkeypatch.setattr(remote, "PATIENCE_SECONDS", 0.02)
     there.lost = 1 << 30
-    with pytest.raises(RefusedError, match=words) as refused:
+    monkeypatch.setattr(remote, "duration", lambda seconds: f"{seconds // 60:.0f}m")
+    with wording.raises(RefusedError, "remote.no-answer"):
         await there.machines()
-    assert "f1.example.org did not answer" in str(refused.value)
-    assert "\n" not in str(refused.value)
 
 
 async def test_whoever_is_not_known_or_cannot_be_told_apart_is_not_asked():
     there = There()
     assert there.asking.find("f1") is there.asking.find("f1.example.org")
-    with pytest.raises(RefusedError, match="no known factory has this name"):
+    with wording.raises(RefusedError, "factory.unknown"):
         there.asking.find("f9")
     there.net.add("f1.example.net", peers=["f0.example.org"])
     assert there.net.run(30.0, until=there.net.complete) < 30.0
-    with pytest.raises(RefusedError, match="several"):
+    with wording.raises(RefusedError, "factory.ambiguous"):
         there.asking.find("f1")
 
 
@@ -150,5 +146,15 @@ async def test_only_answers_to_what_is_asked_are_kept_from_the_agent(monkeypatch
 async def test_without_a_key_nobody_is_asked():
     there = There()
     there.net.gossip("f0.example.org").set_keys(type(ring())([], "test"), there.net.now)
-    with pytest.raises(RefusedError, match="has no member key"):
+    with wording.raises(RefusedError, "remote.no-key"):
         await asyncio.wait_for(there.machines(), 1.0)
+
+
+@pytest.mark.parametrize(
+    ("machine", "code"), [("f1-07.example.org", "machine.elsewhere"), ("f9-07", "machine.unknown")]
+)
+def test_a_machine_with_the_name_of_another_factory_is_looked_for_there(machine, code):
+    agent = SimpleNamespace(gossip=There().net.gossip("f0.example.org"))
+    error = unknown_machine(machine, agent, make_settings(), f"logs {machine}")
+    assert (error.status, error.problem.code) == (404, code)
+    wording.check(error)

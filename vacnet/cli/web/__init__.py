@@ -1,1 +1,131 @@
-"""The dashboard in a browser."""
+"""The dashboard in a browser: `vacnet space --web`.
+
+textual-serve provides the page and the WebSocket, and each visitor gets a separate
+process of `vacnet space`. There is no password, so visitors cannot give orders.
+Requests under another host name, or from the page of another site, are refused (DNS
+rebinding; RFC 6455 section 10.2). Fonts and code come from this host.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import shlex
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from aiohttp import web
+from aiohttp.typedefs import Handler, Middleware
+from textual_serve.app_service import AppService
+from textual_serve.server import Server
+
+from vacnet.cli.output import print_message
+
+TEMPLATES = Path(__file__).parent / "page"
+PROGRAM = "from vacnet.cli import main; main()"
+VISITORS_MAX = 8
+"""The limit of visitors, because each has a process of 60 MB."""
+HEARTBEAT_SECONDS = 15.0
+EXIT_SECONDS = 5.0
+CELLS_MAX = 1_000
+ANY_ADDRESS = frozenset({"0.0.0.0", "::", ""})  # noqa: S104 (the question is whether an admin chose it)
+
+
+def serve(host: str, port: int, command: Sequence[str]) -> None:
+    """Serve until Ctrl-C or SIGTERM; print the address as soon as the port is open."""
+    server = DashboardServer(host, port, command)
+    text = f"vacnet: showing the space at {server.address}; press Ctrl-C to stop"
+    web.run_app(server._make_app(), host=host, port=port, print=lambda _: print_message(text))  # noqa: SLF001
+
+
+class DashboardServer(Server):
+    """Runs a command for each visitor, and shows its dashboard in their browser."""
+
+    def __init__(self, host: str, port: int, command: Sequence[str]) -> None:
+        """Prepare to listen at an address."""
+        program = shlex.join([sys.executable, "-c", PROGRAM, *command])
+        name = os.uname().nodename if host in ANY_ADDRESS else host
+        self.address = f"http://{f'[{name}]' if ':' in name else name}:{port}"
+        super().__init__(program, host, port, title="vacnet space", templates_path=str(TEMPLATES))
+        self.visitors = 0
+
+    async def _make_app(self) -> web.Application:
+        application: web.Application = await super()._make_app()
+        application.middlewares.append(_refuse_other_sites(self.host, self.address))
+        return application
+
+    async def on_startup(self, app: web.Application) -> None:
+        """Do nothing: the banner of textual-serve would appear before the port is open."""
+
+    async def handle_websocket(self, request: web.Request) -> web.WebSocketResponse:
+        """Open a dashboard for a visitor, unless there are too many."""
+        if self.visitors >= VISITORS_MAX:
+            raise web.HTTPServiceUnavailable(
+                text=f"the limit of {VISITORS_MAX} visitors has been reached; try again later"
+            )
+        self.visitors += 1
+        try:
+            return await self._show(request)
+        finally:
+            self.visitors -= 1
+
+    async def _show(self, request: web.Request) -> web.WebSocketResponse:
+        socket = web.WebSocketResponse(heartbeat=HEARTBEAT_SECONDS)
+        await socket.prepare(request)
+
+        async def close() -> None:
+            await socket.close()
+
+        visitor = VisitorProcess(
+            self.command,
+            write_bytes=socket.send_bytes,
+            write_str=socket.send_str,
+            close=close,
+            download_manager=self.download_manager,
+        )
+        try:
+            await visitor.start(_cells(request, "width", 80), _cells(request, "height", 24))
+            await self._process_messages(socket, visitor)
+        finally:
+            await visitor.stop()
+        return socket
+
+
+class VisitorProcess(AppService):
+    """The process of one visitor; it always ends when the visitor leaves."""
+
+    async def stop(self) -> None:
+        """Stop the process, kill it if it does not end in time, and wait until it has ended."""
+        process = self._process
+        with suppress(TimeoutError):
+            async with asyncio.timeout(EXIT_SECONDS):
+                await super().stop()
+                if process is not None:
+                    await process.wait()
+        if process is not None and process.returncode is None:
+            process.kill()
+            await process.wait()
+
+
+def _cells(request: web.Request, name: str, default: int) -> int:
+    """Return the width or height that a browser sends, or the default if it is not a sensible number."""
+    cells = request.query.get(name, "")
+    return min(int(cells), CELLS_MAX) if re.fullmatch("[0-9]{1,4}", cells) else default
+
+
+def _refuse_other_sites(host: str, address: str) -> Middleware:
+    @web.middleware
+    async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
+        name = urlsplit(f"//{request.host}").hostname or ""
+        if host not in ANY_ADDRESS and name not in {host, "localhost"}:
+            raise web.HTTPForbidden(text=f"this page is not available at {name}; open {address}")
+        origin = request.headers.get("Origin")
+        if origin is not None and urlsplit(origin).netloc != request.host:
+            raise web.HTTPForbidden(text="cross-origin requests are not allowed")
+        return await handler(request)
+
+    return check

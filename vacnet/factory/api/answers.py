@@ -25,6 +25,7 @@ from vacnet.config.show import restart_values
 from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
 from vacnet.factory.accounting_export import owner_of
+from vacnet.factory.api.orders import unknown_machine
 from vacnet.factory.api.recordings import Recorder, Snapshots, console_pieces
 from vacnet.factory.api.remote import RemoteFactories
 from vacnet.factory.api.types import (
@@ -51,16 +52,14 @@ from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
 from vacnet.machines.spec import CONSOLE
 from vacnet.problems import Problem
-from vacnet.record.disk_full import explain
+from vacnet.record.disk_full import disk_problem
 from vacnet.record.rows import ENDED
 from vacnet.record.store import Record
 from vacnet.view.notices import (
-    address_notes,
-    brief_notes,
-    namesake_reports,
-    stranger_lines,
-    stranger_reports,
-    twins,
+    name_conflict_addresses,
+    name_conflict_warnings,
+    why_unheard,
+    wrong_key_warnings,
 )
 from vacnet.view.space import view_of
 from vacnet.view.types import FactoryState
@@ -86,19 +85,18 @@ DROPPED_SECONDS = 3600.0
 def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Condition]:
     """Yield the current problems of a factory; `now` is in seconds of CLOCK_BOOTTIME."""
     for name, problem in _problems(agent, warnings, now):
-        parts = problem if isinstance(problem, Problem) else Problem(f"host.{name}", problem)
-        yield Condition(name=name, words=str(parts), problem=parts)
+        yield Condition(name=name, words=str(problem), problem=problem)
 
 
-def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[str, Problem | str]]:
+def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[str, Problem]]:
     for reason in agent.host.conditions():
         if reason.rule not in {"host.settings", "host.crashes"}:  # reported as `restricted` and as a topic
-            yield reason.rule.removeprefix("host."), reason.words
+            yield reason.rule.removeprefix("host."), Problem(reason.rule, reason.words)
     yield from ((topic, problem) for topic in TOPICS for problem in warnings.about(topic))
-    yield from (("wrong-key", problem) for problem in stranger_reports(agent.gossip, now))
-    yield from (("namesakes", problem) for problem in namesake_reports(agent.gossip.table, now))
+    yield from (("wrong-key", problem) for problem in wrong_key_warnings(agent.gossip, now).values())
+    yield from (("namesakes", problem) for problem in name_conflict_warnings(agent.gossip.table, now))
     for model, why in agent.host.facts.engines_away.items():
-        yield "engine", f"{model}: {why}"
+        yield "engine", Problem("engine.unavailable", f"{model}: {why}")
     for name, target in agent.scheduler.targets.items():
         if (suspicion := target.local.self_check.suspicion).count:
             what = "find work elsewhere but not here" if suspicion.no_work else "fail here but not elsewhere"
@@ -106,7 +104,8 @@ def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[st
             remedy = "`vacnet machines --ended 20` shows how they ended"
             yield "black-hole", Problem("host.black-hole", text, remedy)
         if target.local.cannot_be_made(now):
-            yield "not-made", f"{name} machines cannot start here: {target.local.not_made}"
+            text = f"{name} machines cannot start here: {target.local.not_made}"
+            yield "not-made", Problem("host.cannot-start", text)
 
 
 def numbers(
@@ -152,10 +151,12 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     started_at: float
 
     async def space(self) -> SpaceState:
-        """Answer /v1/space."""
         now, settings, gossip = boot_seconds(), self.settings(), self.agent.gossip
-        view, notes = view_of(self.agent, now), brief_notes(gossip, now)
-        unheard = factory_peers.unheard(self._peers(view.factories), notes, twins(gossip, now))
+        view = view_of(self.agent, now)
+        notes = {at: str(why) for at, why in why_unheard(gossip, now, brief=True).items()}
+        unheard = factory_peers.unheard(
+            self._peers(view.factories), notes, name_conflict_addresses(gossip, now)
+        )
         reasons = (self.restricted(), self.drained(), self.record.trouble)
         return SpaceState(
             space=settings.space.name,
@@ -169,7 +170,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             warnings=(
                 *filter(None, reasons),
                 *map(str, self.warnings.current()),
-                *stranger_lines(gossip, now),
+                *map(str, wrong_key_warnings(gossip, now, brief=True).values()),
                 *filter(None, (rule_version_trouble(view.rule_version),)),
             ),
             refused=self.targets.refused(),
@@ -178,7 +179,6 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     async def machines(self, ended: int) -> Machines:
-        """Answer /v1/machines."""
         settings = self.settings()
         name, home = settings.factory.name, Path(settings.state_directory, "machines")
         rows = await self.record.recent(ended) if ended else []
@@ -191,31 +191,26 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         return Machines(factory=name, time=time.time(), machines=(*self.manager.live(), *last))
 
     async def machines_of(self, factory: str, ended: int) -> Machines:
-        """Answer /v1/factories/{factory}/machines."""
         member = self.remote.find(factory)
         if member.itself:
             return await self.machines(ended)
         found = await self.remote.machines(member, ended)
-        return Machines(
-            factory=member.name,
-            time=time.time(),
-            machines=found.machines,
-            asked_by=self.settings().factory.name,
-            age_seconds=found.age_seconds,
-        )
+        return msgspec.structs.replace(found, asked_by=self.settings().factory.name)
 
     async def peers(self) -> Peers:
-        """Answer /v1/peers."""
         now, gossip = boot_seconds(), self.agent.gossip
         factories = view_of(self.agent, now).factories
-        notes = address_notes(gossip, now)
+        notes = {at: str(why) for at, why in why_unheard(gossip, now).items()}
         peers = factory_peers.peer_states(
-            self._peers(factories), factories, gossip.table.factories, notes, twins(gossip, now)
+            self._peers(factories),
+            factories,
+            gossip.table.factories,
+            notes,
+            name_conflict_addresses(gossip, now),
         )
         own = (*self.warnings.about("peers"), *self.warnings.about("keys"), *self.warnings.temporary())
-        senders = [sender.address for sender in gossip.unknown_key_senders(now)]
-        reports = dict(zip(senders, stranger_reports(gossip, now), strict=True))
-        noted = {peer.address for peer in peers if peer.note}
+        reports = wrong_key_warnings(gossip, now)
+        noted = {peer.address for peer in peers if peer.state == factory_peers.UNKNOWN}
         others = (report for sender, report in reports.items() if format_address(*sender) not in noted)
         return Peers(
             factory=self.settings().factory.name,
@@ -223,17 +218,15 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             peers=peers,
             keys=factory_peers.key_states(gossip.keys, gossip.table, now),
             warnings=tuple(map(str, (*own, *reports.values()))),
-            refused={format_address(*sender): str(notes[sender]) for sender in senders},
+            refused={format_address(*sender): str(notes[sender]) for sender in reports},
             other_warnings=tuple(map(str, (*own, *others))),
         )
 
     async def events(self, after: int, limit: int) -> Events:
-        """Answer /v1/events."""
         events = tuple(await self.record.events(after, limit))
         return Events(factory=self.settings().factory.name, time=time.time(), events=events)
 
     async def history(self, since: int) -> History:
-        """Answer /v1/history."""
         begin = max(float(since), time.time() - HISTORY_SECONDS_MAX)
         tallies, begins = await self.record.tallies(begin), await self.record.oldest_time()
         now = time.time()  # take the time after counting, which can take seconds
@@ -245,7 +238,6 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     async def accounting(self, after: int, since: int, until: int) -> Accounting:
-        """Answer /v1/accounting."""
         settings = self.settings()
         machines = await self.record.accounted_after(after, ACCOUNTED_MAX, since, until)
         return Accounting(
@@ -256,12 +248,13 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     async def health(self) -> Health:
-        """Answer /v1/health."""
         settings, now = self.settings(), boot_seconds()
         restricted = self.restricted()
         why = "; ".join(filter(None, (restricted, self.record.trouble)))
         factories = view_of(self.agent, now).factories
-        unheard = factory_peers.unheard(self._peers(factories), conflicts=twins(self.agent.gossip, now))
+        unheard = factory_peers.unheard(
+            self._peers(factories), conflicts=name_conflict_addresses(self.agent.gossip, now)
+        )
         quiet = (peer.name for peer in unheard if not peer.flags)
         dropped = await self.record.dropped(time.time() - DROPPED_SECONDS)
         return Health(
@@ -287,11 +280,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         """
         row = await self.record.machine(machine)
         if row is None:
-            raise RefusedError(
-                HTTPStatus.NOT_FOUND,
-                f"this factory has no machine {machine!r} (`vacnet machines --ended 100` lists the latest "
-                "ones); a log can be read only on the host where the machine ran",
-            )
+            raise unknown_machine(machine, self.agent, self.settings(), f"logs {machine}")
 
         async def ended() -> bool:
             now = await self.record.machine(row.id)
@@ -301,6 +290,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         if row.state == ENDED and not log.parent.exists():
             raise RefusedError(
                 HTTPStatus.NOT_FOUND,
+                "log.deleted",
                 f"{row.id}'s log is gone: a machine's files are deleted some days after it ends (see "
                 "machines_dir_days), or sooner if the disk is nearly full",
             )
@@ -310,33 +300,30 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
                 yield piece
 
     async def why(self, target: str) -> WhyState:
-        """Answer /v1/targets/{target}/why."""
         why = why_of(self.agent, target, boot_seconds())
         if why is None:
-            raise RefusedError(HTTPStatus.NOT_FOUND, self.targets.why_missing(target))
+            raise RefusedError(HTTPStatus.NOT_FOUND, "target.unknown", self.targets.why_missing(target))
         flaws = tuple(flaw.words for flaw in self.targets.flawed() if flaw.name == target)
         return WhyState(factory=self.settings().factory.name, time=time.time(), why=why, flaws=flaws)
 
     async def decision(self, at: int) -> DecisionState:
-        """Answer /v1/decisions."""
         made, decision = await self.record.decision_at(at) or (None, None)
         return DecisionState(
             factory=self.settings().factory.name, time=time.time(), made=made, decision=decision
         )
 
     async def past(self, at: float, step: int) -> PastState:
-        """Answer /v1/past."""
         try:
             return await self.snapshots.past(self.settings().factory.name, time.time(), at, step)
         except sqlite3.Error as error:
-            words = f"the snapshots in {self.settings().state_directory} cannot be read: {explain(error)}"
-            raise RefusedError(HTTPStatus.NOT_FOUND, words) from error
+            what = f"the snapshots in {self.settings().state_directory} cannot be read"
+            raise RefusedError(HTTPStatus.NOT_FOUND, disk_problem(error).about(what)) from error
 
     async def recording(self, seconds: int) -> AsyncGenerator[bytes]:
         """Yield a recording of the agent for a number of seconds (0: endless)."""
         if self.recorder.full:
-            words = "four `vacnet gossip record` commands are already running; stop one first"
-            raise RefusedError(HTTPStatus.TOO_MANY_REQUESTS, words)
+            text = "four `vacnet gossip record` commands are already running"
+            raise RefusedError(HTTPStatus.TOO_MANY_REQUESTS, "recording.too-many", text, "stop one first")
         async with aclosing(self.recorder.pieces(seconds)) as found:
             async for piece in found:
                 yield piece

@@ -45,7 +45,6 @@ from vacnet.machines.spec import machine_name
 from vacnet.quantities import plural
 from vacnet.record.rows import MachineRecord
 from vacnet.record.store import Record
-from vacnet.view.space import view_of
 from vacnet.view.types import MachineState
 
 DRAIN_KEPT_AS = "drain"
@@ -61,7 +60,7 @@ LOCAL_TIME_MAX = 1e11
 """The largest Unix time that is converted to a date."""
 
 
-# --- what is in force, as the record keeps it -----------------------------------------------------------
+# --- drains and holds, as they are stored --------------------------------------------------------------
 
 
 class Drain(msgspec.Struct, frozen=True, kw_only=True):
@@ -93,28 +92,27 @@ class Drain(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.words()}{gone}; the drain ends with {end}"
 
 
-def decode_drain(kept: str, boot_id: str) -> Drain | None:
+def decode_drain(stored: str, boot_id: str) -> Drain | None:
     """Return the drain from the record, or None if there is none or a reboot has ended it.
 
     Raises:
         ValueError: the record was written by an unknown version.
     """
-    drain = msgspec.json.decode(kept, type=Drain) if kept else None
+    drain = msgspec.json.decode(stored, type=Drain) if stored else None
     return drain if drain and drain.boot_id in {"", boot_id} else None
 
 
 def draining(settings: FactorySettings, drain: Drain | None, outage: Outage | None = None) -> str:
     """Return why the host is drained, by an order or for another reason, or an empty string."""
-    return "; ".join(filter(None, (drain.words() if drain else "", unordered(settings, outage))))
+    return "; ".join(filter(None, (drain.words() if drain else "", _drained_by_settings(settings, outage))))
 
 
-def unordered(settings: FactorySettings, outage: Outage | None) -> str:
+def _drained_by_settings(settings: FactorySettings, outage: Outage | None) -> str:
     """Return what drains the host except an order (settings and outages), or an empty string."""
-    return "; ".join(filter(None, (IN_SETTINGS if settings.draining else "", outage_words(outage))))
+    return "; ".join(filter(None, (IN_SETTINGS if settings.draining else "", _outage_notice(outage))))
 
 
-def outage_words(outage: Outage | None) -> str:
-    """Return that the host is draining for the site's outage, or an empty string."""
+def _outage_notice(outage: Outage | None) -> str:
     return f"[downtime] draining for {_describe_outage(outage)}" if outage else ""
 
 
@@ -137,7 +135,6 @@ class HostHold(msgspec.Struct, frozen=True, kw_only=True):
     since: float
 
     def words(self) -> str:
-        """Return a description of the hold."""
         return f"held on this host since {clock_time(self.since)}: {self.reason} ({self.who})"
 
 
@@ -173,14 +170,14 @@ class Holds(msgspec.Struct, frozen=True, kw_only=True):
 
     def with_space(self, target: str, hold: Hold, wall: float, now: float) -> Holds:
         """Return a copy with a new hold for the space; `wall` and `now` are the same moment on two clocks."""
-        kept = SpaceHold(
+        stored = SpaceHold(
             number=hold.number,
             author=hold.author,
             at=wall - (now - hold.at),
             held=hold.held,
             reason=hold.reason,
         )
-        return msgspec.structs.replace(self, space={**self.space, target: kept})
+        return msgspec.structs.replace(self, space={**self.space, target: stored})
 
     def words(self) -> dict[str, str]:
         """Return the targets that are held on this host, each with a description of the hold."""
@@ -194,18 +191,18 @@ class Holds(msgspec.Struct, frozen=True, kw_only=True):
         }
 
 
-def encode(kept: Drain | Holds | None) -> str:
+def encode(stored: Drain | Holds | None) -> str:
     """Return the JSON for the record, or an empty string for None."""
-    return msgspec.json.encode(kept).decode() if kept else ""
+    return msgspec.json.encode(stored).decode() if stored else ""
 
 
-def decode_holds(kept: str) -> Holds:
+def decode_holds(stored: str) -> Holds:
     """Return the holds from the record.
 
     Raises:
         ValueError: the record was written by an unknown version.
     """
-    return msgspec.json.decode(kept, type=Holds) if kept else Holds()
+    return msgspec.json.decode(stored, type=Holds) if stored else Holds()
 
 
 def clock_time(at: float) -> str:
@@ -240,13 +237,13 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             self.holds = decode_holds(await self.record.text(HOLDS_KEPT_AS))
         except ValueError as error:
             self.notify(Notify("factory.holds-unreadable", {"why": str(error)}, warning=True))
-        kept = await self.record.text(DRAIN_KEPT_AS)
+        stored = await self.record.text(DRAIN_KEPT_AS)
         try:
-            self.ordered_drain = decode_drain(kept, boot_id())
+            self.ordered_drain = decode_drain(stored, boot_id())
         except ValueError as error:
             self.notify(Notify("factory.drain-unreadable", {"why": str(error)}, warning=True))
             return
-        if kept and self.ordered_drain is None:
+        if stored and self.ordered_drain is None:
             self.record.keep_text(DRAIN_KEPT_AS, "")
             self.notify(Notify("factory.undrained", {"why": "the host was rebooted"}))
 
@@ -271,14 +268,14 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         return await self._replace_drain(None, "factory.undrained", who)
 
     async def _replace_drain(self, drain: Drain | None, event: str, who: str) -> DrainState:
-        before = self.ordered_drain.in_full() if self.ordered_drain else ""
-        self.ordered_drain = drain
+        replaced, self.ordered_drain = self.ordered_drain, drain
+        before = replaced.in_full() if replaced else ""
         self.record.keep_text(DRAIN_KEPT_AS, encode(drain))
         self.changed()
         await self.record.flush()
         fields = {"who": who, "drain": drain.in_full() if drain else "", "before": before}
         self.notify(Notify(event, fields, warning=drain is not None))
-        return await self.drain_state(before)
+        return await self.drain_state(replaced)
 
     def draining(self) -> str:
         """Return why the host is drained, or an empty string."""
@@ -287,14 +284,14 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     def drained(self) -> str:
         """Return the details of an ordered drain and of the site's outage, or an empty string."""
         ordered = self.ordered_drain.in_full() if self.ordered_drain else ""
-        return "; ".join(filter(None, (ordered, outage_words(self.downtimes.draining()))))
+        return "; ".join(filter(None, (ordered, _outage_notice(self.downtimes.draining()))))
 
     def deadline(self) -> float | None:
         """Return when all machines must have ended, in Unix seconds, or None."""
         return deadline(self.settings().factory, self.ordered_drain, self.downtimes.deadline())
 
-    async def drain_state(self, before: str = "") -> DrainState:
-        """Return why the host is drained, and which machines are left."""
+    async def drain_state(self, replaced: Drain | None = None) -> DrainState:
+        """Return why the host is drained, which machines are left, and which drain an order has replaced."""
         drain, settings = self.ordered_drain, self.settings().factory
         remaining = await self.manager.find_remaining()
         outage = self.downtimes.draining()
@@ -310,10 +307,11 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             by=drain.by if drain else None,
             now=bool(drain and drain.now),
             until_reboot=bool(drain and drain.boot_id),
-            in_settings=unordered(settings, outage),
+            in_settings=_drained_by_settings(settings, outage),
             setting=IN_SETTINGS if settings.draining else "",
             outage=_describe_outage(outage) if outage else "",
-            before=before,
+            before=replaced.in_full() if replaced else "",
+            before_summary=replaced.words() if replaced else "",
             left=tuple(sorted(remaining.ids)),
             last_deadline=max(map(ends_by, self.manager.live()), default=None),
             unknown="; ".join(
@@ -326,7 +324,9 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         if target not in {offered.name for offered in self.targets()}:
             raise RefusedError(
                 HTTPStatus.NOT_FOUND,
-                f"this factory has no target {target!r}; `vacnet targets` lists all targets",
+                "target.unknown",
+                f"this factory has no target {target!r}",
+                "`vacnet targets` lists all targets",
             )
         reason = _checked_reason(order.reason) if order.held or order.reason else ""
         here, space = self._holds_of(target)
@@ -352,7 +352,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             await self.hold_in_space(HoldOrdered(target, order.held, _reason_for_space(reason, who)))
             return
         hold = HostHold(reason=reason, who=who, since=time.time()) if order.held else None
-        self._keep_holds(self.holds.with_here(target, hold))
+        self._store_holds(self.holds.with_here(target, hold))
         self.changed()
         fields = {"target": target, "who": who, "reason": reason}
         self.notify(Notify("target.held" if order.held else "target.released", fields))
@@ -360,7 +360,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     def keep_space_hold(self, effect: PersistHold) -> None:
         """Store a hold or release for the whole space, on whichever host it was ordered."""
         target, hold = effect.target, effect.hold
-        self._keep_holds(self.holds.with_space(target, hold, time.time(), boot_seconds()))
+        self._store_holds(self.holds.with_space(target, hold, time.time(), boot_seconds()))
         fields = {"target": target, "factory": hold.author, "space": True, "reason": hold.reason}
         self.notify(Notify("target.held" if hold.held else "target.released", fields))
 
@@ -369,17 +369,19 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         here, space = self.holds.here.get(target), self.holds.space.get(target)
         return here.words() if here else "", space.words() if space else ""
 
-    def _keep_holds(self, holds: Holds) -> None:
+    def _store_holds(self, holds: Holds) -> None:
         self.holds = holds
         self.record.keep_text(HOLDS_KEPT_AS, encode(holds))
 
     async def stop(self, machine: str, order: StopOrder, who: str) -> Stopped:
         """Stop one machine, given by id, uuid or name. If several had that name, the newest is stopped."""
         reason = _checked_reason(order.reason)
-        meant = [live for live in self.manager.live() if machine in {live.id, live.uuid, live.name}]
-        found = max(meant, key=lambda live: live.created, default=None)
+        matching = [live for live in self.manager.live() if machine in {live.id, live.uuid, live.name}]
+        found = max(matching, key=lambda live: live.created, default=None)
         if found is None:
-            raise await self._no_such_machine(machine)
+            if row := await self.record.machine(machine):
+                raise RefusedError(HTTPStatus.CONFLICT, "machine.has-ended", _describe_end(row))
+            raise unknown_machine(machine, self.agent(), self.settings(), f"stop {machine} --reason TEXT")
         self._refuse_if_ending(found)
         fields = {"machine": found.name, "id": found.id, "who": who, "reason": reason}
         self.notify(Notify("machine.stop-ordered", fields))
@@ -395,47 +397,42 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
     def _refuse_if_ending(self, machine: MachineState) -> None:
         if machine.state == "stopping":
-            raise RefusedError(
-                HTTPStatus.CONFLICT, f"{machine.name} is already being ended: {machine.message}"
-            )
+            text = f"{machine.name} is already being ended: {machine.message}"
+            raise RefusedError(HTTPStatus.CONFLICT, "machine.is-stopping", text)
         if self.manager.start_unconfirmed(machine.uuid):
-            raise RefusedError(
-                HTTPStatus.CONFLICT,
+            text = (
                 f"vacnet cannot tell whether {machine.name} is running: the factory was restarted while this "
-                "machine was starting, and the machine's engine (such as Docker) is not answering; see "
-                "`vacnet health`, and try again when the engine answers",
+                "machine was starting, and the machine's engine (such as Docker) is not answering"
             )
-
-    async def _no_such_machine(self, machine: str) -> RefusedError:
-        row = await self.record.machine(machine)
-        if row is not None:
-            return RefusedError(HTTPStatus.CONFLICT, _has_ended(row))
-        others = (known.name for known in view_of(self.agent(), boot_seconds()).factories if not known.itself)
-        if factory := _factory_of(machine, others, self.settings().factory.machine_name_pattern):
-            words = (
-                f"judging by its name, the machine belongs to {factory}; run `vacnet stop {machine} "
-                "--reason ...` on that host"
-            )
-        else:
-            words = (
-                "`vacnet machines` lists this factory's machines, and a machine can be stopped only on the "
-                "host where it runs"
-            )
-        return RefusedError(HTTPStatus.NOT_FOUND, f"this factory has no machine {machine!r}; {words}")
+            remedy = "see `vacnet health`, and try again when the engine answers"
+            raise RefusedError(HTTPStatus.CONFLICT, "machine.unconfirmed", text, remedy)
 
 
-def _checked_reason(text: str) -> str:
-    reason = " ".join(text.split())
+def unknown_machine(machine: str, agent: Agent, settings: Settings, command: str) -> RefusedError:
+    """Return the error for a machine that this factory never had; it says where to run `vacnet COMMAND`."""
+    others = (member.name for member in agent.gossip.table.others())
+    text = f"this factory has no machine {machine!r}"
+    if owner := _factory_of(machine, others, settings.factory.machine_name_pattern):
+        remedy = (
+            f"judging by its name, it belongs to {owner}, so run `vacnet {command}` there (`vacnet machines "
+            f"--factory {owner}` lists that host's machines)"
+        )
+        return RefusedError(HTTPStatus.NOT_FOUND, "machine.elsewhere", text, remedy)
+    remedy = (
+        "`vacnet machines --ended 100` lists this factory's latest machines, and this command works only on "
+        "the machine's own host"
+    )
+    return RefusedError(HTTPStatus.NOT_FOUND, "machine.unknown", text, remedy)
+
+
+def _checked_reason(given: str) -> str:
+    reason = " ".join(given.split())
     if not reason or not reason.isprintable() or len(reason) > REASON_CHARACTERS_MAX:
-        raise RefusedError(
-            HTTPStatus.BAD_REQUEST,
-            f"reason {text[:40]!r}: expected 1 to {REASON_CHARACTERS_MAX} printable characters",
-        )
+        text = f"reason {given[:40]!r}: expected 1 to {REASON_CHARACTERS_MAX} printable characters"
+        raise RefusedError(HTTPStatus.BAD_REQUEST, "reason.invalid", text)
     if reason in STOP_REASONS:
-        raise RefusedError(
-            HTTPStatus.BAD_REQUEST,
-            f"reason {reason!r}: vacnet uses this text for missed heartbeats; give a different reason",
-        )
+        text = f"reason {reason!r}: vacnet uses this text for missed heartbeats"
+        raise RefusedError(HTTPStatus.BAD_REQUEST, "reason.reserved", text, "give a different reason")
     return reason
 
 
@@ -444,11 +441,9 @@ def _reason_for_space(reason: str, who: str) -> str:
     author = f" ({who})"
     room = TEXT_BYTES_MAX - len(author.encode())
     if (over := len(reason.encode()) - room) > 0:
-        raise RefusedError(
-            HTTPStatus.BAD_REQUEST,
-            f"the reason is {plural(over, 'byte')} too long; with --space, the limit is {room} bytes, "
-            "because your name is sent along with the reason",
-        )
+        text = f"the reason is {plural(over, 'byte')} too long"
+        remedy = f"with --space, the limit is {room} bytes, because your name is sent along with the reason"
+        raise RefusedError(HTTPStatus.BAD_REQUEST, "reason.too-long", text, remedy)
     return reason + author
 
 
@@ -456,10 +451,11 @@ def _check_by(order: DrainOrder, now: float) -> None:
     if order.by is None:
         return
     if order.now:
-        raise RefusedError(HTTPStatus.BAD_REQUEST, "give either `now` or `by`, not both")
+        raise RefusedError(HTTPStatus.BAD_REQUEST, "drain.now-and-by", "give either `now` or `by`, not both")
     if not now < order.by < now + BY_SECONDS_MAX:
         by = clock_time(order.by) if 0 <= order.by < LOCAL_TIME_MAX else f"{order.by:g}"
-        raise RefusedError(HTTPStatus.BAD_REQUEST, f"by {by}: expected a time within the next 366 days")
+        text = f"by {by}: expected a time within the next 366 days"
+        raise RefusedError(HTTPStatus.BAD_REQUEST, "drain.bad-deadline", text)
 
 
 def ends_by(machine: MachineState) -> float:
@@ -468,7 +464,7 @@ def ends_by(machine: MachineState) -> float:
     return min(machine.deadline, time.time() + GRACE_SECONDS) if stopping else machine.deadline
 
 
-def _has_ended(row: MachineRecord) -> str:
+def _describe_end(row: MachineRecord) -> str:
     at = "" if row.ended_wall is None else f" at {clock_time(row.ended_wall)}"
     return f"{row.name} already ended{at} with the message `{row.message_code} {row.message_text}`"
 

@@ -33,7 +33,8 @@ from vacnet.factory.api import recording_format as recording
 from vacnet.factory.api.types import Machines, PastState, SpaceState
 from vacnet.factory.event_loop import EventLoop
 from vacnet.factory.logs import log_event, log_failure
-from vacnet.record.disk_full import explain
+from vacnet.problems import Problem
+from vacnet.record.disk_full import disk_problem
 from vacnet.record.snapshots import Snapshot, SnapshotLog, interval_seconds
 from vacnet.view.types import MachineState
 
@@ -45,44 +46,40 @@ FIRST_SECONDS = 1.0
 # --- snapshots ------------------------------------------------------------------------------------------
 
 
-class Page(msgspec.Struct, frozen=True, array_like=True):
+class SnapshotContent(msgspec.Struct, frozen=True, array_like=True):
     """The content of one snapshot."""
 
     space: SpaceState
     machines: tuple[MachineState, ...]
 
 
-class Present(Protocol):
+class SnapshotSource(Protocol):
     """The source of snapshots: the factory's current state."""
 
-    async def space(self) -> SpaceState:
-        """Return the space."""
-        ...
+    async def space(self) -> SpaceState: ...
 
-    async def machines(self, ended: int) -> Machines:
-        """Return the machines of this factory."""
-        ...
+    async def machines(self, ended: int) -> Machines: ...
 
 
 class Snapshots:
     """Stores snapshots regularly, and finds old ones."""
 
     def __init__(
-        self, state_directory: Path, warn: Callable[[Iterable[str]], None] = lambda _lines: None
+        self, state_directory: Path, warn: Callable[[Iterable[Problem]], None] = lambda _problems: None
     ) -> None:
         """Open the snapshots in a state directory. `warn` is called with problems, or with none."""
         self._warn = warn
         self._log: SnapshotLog | None = None
         self._task: asyncio.Task[None] | None = None
-        self._last_trouble = ""
+        self._last_error = ""
         try:
             self._log = SnapshotLog(state_directory / FILE)
         except (OSError, sqlite3.Error) as error:
             self._report(error)
 
-    def begin(self, present: Present) -> None:
-        """Begin to store snapshots of `present`."""
-        self._task = asyncio.create_task(self._run(present))
+    def begin(self, source: SnapshotSource) -> None:
+        """Start storing snapshots of `source`."""
+        self._task = asyncio.create_task(self._run(source))
 
     async def close(self) -> None:
         """Stop storing snapshots, and close the file."""
@@ -102,26 +99,31 @@ class Snapshots:
         """
         if self._log is None:
             return PastState(factory=factory, time=now, first=None)
-        first, kept = await asyncio.gather(
+        first, stored = await asyncio.gather(
             asyncio.to_thread(self._log.first), asyncio.to_thread(self._log.find, at, step)
         )
-        if kept is None:
+        if stored is None:
             return PastState(factory=factory, time=now, first=first)
         try:
-            page = unpacked(kept)
+            content = unpacked(stored)
         except (msgspec.MsgspecError, zlib.error):
-            return PastState(factory=factory, time=now, first=first, made=kept.time)
+            return PastState(factory=factory, time=now, first=first, made=stored.time)
         return PastState(
-            factory=factory, time=now, first=first, made=kept.time, space=page.space, machines=page.machines
+            factory=factory,
+            time=now,
+            first=first,
+            made=stored.time,
+            space=content.space,
+            machines=content.machines,
         )
 
-    async def _run(self, present: Present) -> None:
+    async def _run(self, source: SnapshotSource) -> None:
         await asyncio.sleep(FIRST_SECONDS)
         size_bytes = 0
         while self._log is not None:
             try:
-                space, machines = await present.space(), await present.machines(0)
-                body = packed(Page(space, machines.machines))
+                space, machines = await source.space(), await source.machines(0)
+                body = packed(SnapshotContent(space, machines.machines))
                 await asyncio.to_thread(self._log.add, space.time, body)
                 size_bytes = len(body)
                 self._warn(())
@@ -130,31 +132,31 @@ class Snapshots:
             await asyncio.sleep(interval_seconds(size_bytes))
 
     def _report(self, error: Exception) -> None:
-        self._warn([f"the past is not kept in {FILE}: {_remedy(error)}"])
-        if str(error) != self._last_trouble:
-            self._last_trouble = str(error)
+        self._warn([_explain_error(error).about(f"the past is not kept in {FILE}")])
+        if str(error) != self._last_error:
+            self._last_error = str(error)
             log_event("record.no-pictures", {"why": f"{FILE}: {error}"}, warning=True)
 
 
-def _remedy(error: Exception) -> str:
+def _explain_error(error: Exception) -> Problem:
     if isinstance(error, OSError | sqlite3.Error):
-        return explain(error)
-    return f"{error!r}; please report this as a bug in vacnet"
+        return disk_problem(error)
+    return Problem("snapshots.failed", repr(error), "please report this as a bug in vacnet")
 
 
-def packed(page: Page) -> bytes:
-    """Return a page in compressed form."""
-    return zlib.compress(msgspec.msgpack.encode(page), level=1)
+def packed(content: SnapshotContent) -> bytes:
+    """Return the body of a snapshot."""
+    return zlib.compress(msgspec.msgpack.encode(content), level=1)
 
 
-def unpacked(kept: Snapshot) -> Page:
-    """Return the page of a snapshot. Fields that its version did not have get their defaults.
+def unpacked(stored: Snapshot) -> SnapshotContent:
+    """Return the content of a snapshot. Fields that its version did not have get their defaults.
 
     Raises:
         msgspec.MsgspecError, zlib.error: the snapshot cannot be decoded.
     """
-    body = zlib.decompressobj().decompress(kept.body, UNPACKED_BYTES_MAX)
-    return msgspec.msgpack.decode(body, type=Page)
+    body = zlib.decompressobj().decompress(stored.body, UNPACKED_BYTES_MAX)
+    return msgspec.msgpack.decode(body, type=SnapshotContent)
 
 
 # --- recordings -----------------------------------------------------------------------------------------
@@ -177,16 +179,15 @@ class Recorder:
 
     @property
     def full(self) -> bool:
-        """Return whether the limit of listeners is reached."""
         return len(self._listeners) >= LISTENERS_MAX
 
     async def pieces(self, seconds: float) -> AsyncGenerator[bytes]:
         """Yield a recording for a number of seconds, or until the listener disconnects if it is 0."""
         listener, now, settings = _Listener(), self._clock(), self._agent.settings
-        header = recording.Header(
+        header = recording.RecordingHeader(
             version=__version__, factory=settings.factory, space=settings.space, wall=time.time()
         )
-        listener.put(recording.header(header) + recording.state(self._agent, now))
+        listener.put(recording.encode_header(header) + recording.encode_state(self._agent, now))
         self._listeners.add(listener)
         self._next_check = min(self._next_check, now) if self._loop.tap else now
         self._loop.tap = self._tap
@@ -195,7 +196,7 @@ class Recorder:
                 async with asyncio.timeout(seconds or None):
                     async for piece in listener.pieces():
                         yield piece
-            yield recording.check(self._agent, self._clock()) if listener.whole else b""
+            yield recording.encode_digest(self._agent, self._clock()) if listener.complete else b""
         finally:
             self._listeners.discard(listener)
             if not self._listeners:
@@ -203,10 +204,10 @@ class Recorder:
 
     def _tap(self, event: Event, effects: Sequence[Effect], now: float) -> None:
         try:
-            piece = recording.told(event, effects, now)
+            piece = recording.encode_input(event, effects, now)
             if now >= self._next_check:
                 self._next_check = now + recording.CHECK_SECONDS
-                piece += recording.check(self._agent, now)
+                piece += recording.encode_digest(self._agent, now)
         except Exception as error:  # noqa: BLE001 (a recording must not end the daemon)
             log_failure("recording.failed", error)
             for listener in self._listeners:
@@ -220,26 +221,26 @@ class _Listener:
     """The queue of pieces for one listener."""
 
     def __init__(self) -> None:
-        self.whole = True
+        self.complete = True
         self._pieces: list[bytes] = []
         self._bytes = 0
-        self._come = asyncio.Event()
+        self._ready = asyncio.Event()
 
     def put(self, piece: bytes) -> None:
-        self.whole = self.whole and self._bytes + len(piece) <= BEHIND_BYTES_MAX
-        if self.whole:
+        self.complete = self.complete and self._bytes + len(piece) <= BEHIND_BYTES_MAX
+        if self.complete:
             self._pieces.append(piece)
             self._bytes += len(piece)
-        self._come.set()
+        self._ready.set()
 
     def cut(self) -> None:
-        self.whole = False
-        self._come.set()
+        self.complete = False
+        self._ready.set()
 
     async def pieces(self) -> AsyncGenerator[bytes]:
-        while self.whole or self._pieces:
-            await self._come.wait()
-            self._come.clear()
+        while self.complete or self._pieces:
+            await self._ready.wait()
+            self._ready.clear()
             taken, self._pieces, self._bytes = b"".join(self._pieces), [], 0
             if taken:
                 yield taken
@@ -290,13 +291,13 @@ class LogReader:
             yield piece
 
     def _next(self) -> bytes:
-        found = self._look()
+        found = self._read_with_overlap()
         if not found.startswith(self._overlap):
             self._find_place()
-            found = self._look()
+            found = self._read_with_overlap()
         return found[len(self._overlap) :]
 
-    def _look(self) -> bytes:
+    def _read_with_overlap(self) -> bytes:
         return _read(self._log, self._at - len(self._overlap), len(self._overlap))
 
     def _find_place(self) -> None:
@@ -332,14 +333,14 @@ def _size(log: Path) -> int:
     return 0
 
 
-def _find_last(log: Path, words: bytes) -> int | None:
-    """Return the last position of `words` in a log, or None."""
+def _find_last(log: Path, needle: bytes) -> int | None:
+    """Return the last position of `needle` in a log, or None."""
     end = _size(log)
     while end > 0:
         start = max(0, end - PIECE_BYTES)
-        if (found := _read(log, start)[: end - start].rfind(words)) >= 0:
+        if (found := _read(log, start)[: end - start].rfind(needle)) >= 0:
             return start + found
-        end = start + len(words) - 1 if start else 0
+        end = start + len(needle) - 1 if start else 0
     return None
 
 

@@ -22,7 +22,7 @@ import msgspec
 from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Event, GatherAnswer, QuestionAnswered
-from vacnet.factory.api.types import ENDED_AFAR_MAX, RefusedError
+from vacnet.factory.api.types import REMOTE_ENDED_MAX, Machines, RefusedError
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
 from vacnet.gossip.constants import ROWS_MAX
@@ -30,7 +30,7 @@ from vacnet.gossip.messages import Address, Topic, Type
 from vacnet.gossip.observer import QueryClient
 from vacnet.gossip.protocol import Gossip
 from vacnet.gossip.rows import Detail, MachineItem, PendingQuery, QueryResult
-from vacnet.gossip.security import Rejected, frame_error, unpack_header
+from vacnet.gossip.security import Key, Rejected, frame_error, unpack_header
 from vacnet.gossip.table import Liveness, Member
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
@@ -41,8 +41,8 @@ from vacnet.view.types import MachineState
 
 PATIENCE_SECONDS = 3.0
 """How long to wait without any progress. A query is repeated six times in this time."""
-MACHINES_MAX = 1 << 20
-"""More than a host can run."""
+ITEMS_MAX = 1 << 20
+"""More machines than a host can run."""
 ANSWERS_AT_ONCE_MAX = 16
 """How many queries are answered at a time. Others are ignored, and the sender repeats them."""
 
@@ -72,7 +72,7 @@ def _shifted(at: float | None, seconds: float) -> float | None:
     return None if at is None else at + seconds
 
 
-def machine_item(machine: MachineState, ahead: float) -> MachineItem:
+def _machine_item(machine: MachineState, ahead: float) -> MachineItem:
     """Return a machine in the form that is sent; `ahead` is Unix time minus the agent's clock."""
     return MachineItem(
         **_same_fields(machine),
@@ -85,7 +85,7 @@ def machine_item(machine: MachineState, ahead: float) -> MachineItem:
     )
 
 
-def machine_state(item: MachineItem, factory: str, ahead: float, now: float) -> MachineState:
+def _machine_state(item: MachineItem, factory: str, ahead: float, now: float) -> MachineState:
     """Return another factory's machine in the form that is shown.
 
     Args:
@@ -111,35 +111,81 @@ def machine_state(item: MachineItem, factory: str, ahead: float, now: float) -> 
 # --- asking ---------------------------------------------------------------------------------------------
 
 
-class RemoteMachines(msgspec.Struct, frozen=True):
-    """Machines of another factory."""
+class QuerySender:
+    """Sends queries and collects their answers, for a factory or for a command with `--peer`."""
 
-    machines: tuple[MachineState, ...]
-    age_seconds: float
-    """The maximum age of this information."""
-
-
-class _Question(msgspec.Struct, eq=False):
-    """A query that is waiting for its answer."""
-
-    client: QueryClient
-    progress: asyncio.Event = msgspec.field(default_factory=asyncio.Event)
-
-
-class RemoteFactories:
-    """Sends queries to other factories of the space."""
-
-    def __init__(self, gossip: Callable[[], Gossip], send: Callable[[bytes, Address], None]) -> None:
-        """Send datagrams by `send`, with the key and the members of `gossip`."""
-        self._gossip = gossip
+    def __init__(self, send: Callable[[bytes, Address], None]) -> None:
+        """Send datagrams by `send`. The caller passes received ones to `take`."""
         self._send = send
-        self._open: list[_Question] = []
+        self._open: dict[QueryClient, asyncio.Event] = {}
+        """The queries in progress, each with an event that is set when a page arrives."""
 
     def take(self, data: bytes) -> bool:
         """Handle a datagram if it answers an open query; return whether it did."""
         if not self._open or frame_error(data) is not None or unpack_header(data).type != Type.ANSWER:
             return False
-        return any(_is_answered(question, data) for question in self._open)
+        for query, progress in self._open.items():
+            with suppress(Rejected):
+                query.receive(data, boot_seconds())
+                progress.set()
+                return True
+        return False
+
+    async def read_machines(
+        self, key: Key, address: Address, ended: int, patience_seconds: float, name: str = ""
+    ) -> Machines:
+        """Return the machines of a factory that have not ended, then the last `ended` ones that have.
+
+        Without a `name`, the factory is also asked for its name.
+
+        Raises:
+            TimeoutError: the factory sent nothing new for `patience_seconds`.
+        """
+
+        async def ask(topic: Topic, most: int = ITEMS_MAX) -> QueryClient:
+            query = QueryClient(key, topic, address, SystemRandom(), boot_seconds())
+            await self._run(query, most, patience_seconds)
+            return query
+
+        began = boot_seconds()
+        items = (await ask(Topic.MACHINES)).machines
+        if ended:
+            items += (await ask(Topic.ENDED, ended)).machines[:ended][::-1]
+        if not name:
+            details = (await ask(Topic.DETAILS)).details
+            name = next((detail.value for detail in details if detail.name == "factory"), "")
+        now, boot = time.time(), boot_seconds()
+        machines = tuple(_machine_state(item, name, now - boot, now) for item in items)
+        return Machines(factory=name, time=now, machines=machines, age_seconds=boot - began)
+
+    async def _run(self, query: QueryClient, most: int, patience_seconds: float) -> None:
+        """Ask until the answer is complete or has `most` machines."""
+        progress = self._open[query] = asyncio.Event()
+        until = boot_seconds() + patience_seconds
+        try:
+            while not query.done and len(query.machines) < most:
+                if (now := boot_seconds()) >= until:
+                    raise TimeoutError
+                progress.clear()
+                query.wake(now)
+                for datagram in query.drain():
+                    self._send(datagram.data, datagram.address)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(max(0.0, min(until, query.next_timer()) - now)):
+                        await progress.wait()
+                if progress.is_set():
+                    until = boot_seconds() + patience_seconds
+        finally:
+            del self._open[query]
+
+
+class RemoteFactories(QuerySender):
+    """Sends queries to other factories of the space."""
+
+    def __init__(self, gossip: Callable[[], Gossip], send: Callable[[bytes, Address], None]) -> None:
+        """Send datagrams by `send`, with the key and the members of `gossip`."""
+        super().__init__(send)
+        self._gossip = gossip
 
     def find(self, name: str) -> Member:
         """Return the factory with a full name, or with a host name that only one factory has.
@@ -153,80 +199,29 @@ class RemoteFactories:
         found = [member for member in factories.values() if member.name.partition(".")[0] == name]
         if len(found) == 1:
             return found[0]
-        why = (
-            "factories in several domains have this name, so give the full name"
-            if found
-            else "no known factory has this name"
-        )
-        raise RefusedError(
-            HTTPStatus.NOT_FOUND, f"factory {name!r}: {why}; `vacnet factories` lists all names"
-        )
+        code, why = "factory.unknown", "no known factory has this name"
+        if found:
+            code = "factory.ambiguous"
+            why = "factories in several domains have this name, so give the full name"
+        remedy = "`vacnet factories` lists all names"
+        raise RefusedError(HTTPStatus.NOT_FOUND, code, f"factory {name!r}: {why}", remedy)
 
-    async def machines(self, of: Member, ended: int) -> RemoteMachines:
-        """Return the machines of a factory that have not ended, then the last `ended` ones that have.
-
-        Raises:
-            RefusedError: the factory cannot be asked, or does not answer.
-        """
-        began = boot_seconds()
-        items = await self._ask(of, Topic.MACHINES, MACHINES_MAX)
-        items += (await self._ask(of, Topic.ENDED, ended))[::-1] if ended else []
-        now, boot = time.time(), boot_seconds()
-        machines = tuple(machine_state(item, of.name, now - boot, now) for item in items)
-        return RemoteMachines(machines, boot - began)
-
-    async def _ask(self, of: Member, topic: Topic, most: int) -> list[MachineItem]:
+    async def machines(self, member: Member, ended: int) -> Machines:
+        """Return the machines of a factory; raise RefusedError if it cannot be asked or does not answer."""
         key = self._gossip().keys.sealing
         if key is None:
-            words = (
-                "this factory has no member key, so it cannot query other factories; see `vacnet key list`"
-            )
-            raise RefusedError(HTTPStatus.CONFLICT, words)
-        if of.address is None:
-            raise RefusedError(
-                HTTPStatus.CONFLICT, f"the address of {of.name} is not known yet; try again in a minute"
-            )
-        question = _Question(QueryClient(key, topic, of.address, SystemRandom(), boot_seconds()))
-        self._open.append(question)
+            text = "this factory has no member key, so it cannot query other factories"
+            raise RefusedError(HTTPStatus.CONFLICT, "remote.no-key", text, "see `vacnet key list`")
+        if member.address is None:
+            text = f"the address of {member.name} is not known yet"
+            raise RefusedError(HTTPStatus.CONFLICT, "remote.no-address", text, "try again in a minute")
         try:
-            if not await self._run(question, most):
-                raise RefusedError(HTTPStatus.GATEWAY_TIMEOUT, _why_silent(of))
-        finally:
-            self._open.remove(question)
-        return question.client.machines[:most]
-
-    async def _run(self, question: _Question, most: int) -> bool:
-        """Ask until all machines (or `most`) have arrived; return False if the factory is silent."""
-        client, had, until = question.client, 0, boot_seconds() + PATIENCE_SECONDS
-        while not client.done and len(client.machines) < most:
+            return await self.read_machines(key, member.address, ended, PATIENCE_SECONDS, member.name)
+        except TimeoutError:
             now = boot_seconds()
-            if len(client.machines) > had:
-                had, until = len(client.machines), now + PATIENCE_SECONDS
-            if now >= until:
-                return False
-            question.progress.clear()
-            client.wake(now)
-            for datagram in client.drain():
-                self._send(datagram.data, datagram.address)
-            with suppress(TimeoutError):
-                async with asyncio.timeout(max(0.0, min(until, client.next_timer()) - now)):
-                    await question.progress.wait()
-        return True
-
-
-def _is_answered(question: _Question, data: bytes) -> bool:
-    try:
-        question.client.receive(data, boot_seconds())
-    except Rejected:
-        return False
-    question.progress.set()
-    return True
-
-
-def _why_silent(of: Member) -> str:
-    now = boot_seconds()
-    advice = _ADVICE[of.liveness(now)].format(ago=duration(of.silence(now)))
-    return f"{of.name} did not answer within {PATIENCE_SECONDS:g} s; {advice}"
+            text = f"{member.name} did not answer within {PATIENCE_SECONDS:g} s"
+            advice = _ADVICE[member.liveness(now)].format(ago=duration(member.silence(now)))
+            raise RefusedError(HTTPStatus.GATEWAY_TIMEOUT, "remote.no-answer", text, advice) from None
 
 
 # --- answering ------------------------------------------------------------------------------------------
@@ -270,7 +265,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
         return _page(sorted(live, key=lambda machine: machine.id))
 
     async def _ended(self, after: str) -> QueryResult:
-        rows = await self.record.recent(ENDED_AFAR_MAX)
+        rows = await self.record.recent(REMOTE_ENDED_MAX)
         ids = [row.id for row in rows]
         if after:
             rows = rows[ids.index(after) + 1 :] if after in ids else []
@@ -293,5 +288,5 @@ class QueryResponder(msgspec.Struct, kw_only=True):
 def _page(machines: Sequence[MachineState]) -> QueryResult:
     """Return the first of these machines, as many as fit into one answer."""
     ahead = time.time() - boot_seconds()
-    items = tuple(machine_item(machine, ahead) for machine in machines[:ROWS_MAX])
+    items = tuple(_machine_item(machine, ahead) for machine in machines[:ROWS_MAX])
     return QueryResult(machines=items, more=len(machines) > ROWS_MAX)

@@ -38,134 +38,17 @@ from vacnet.factory.api.types import (
     StopOrder,
     UndrainOrder,
 )
+from vacnet.factory.connections import Bounds, ConnectionLimit
 from vacnet.factory.host import tick
 from vacnet.factory.logs import log_failure
 from vacnet.problems import Problem, ProblemError
 from vacnet.record.rows import RecordError
 
 
-class Bounds(msgspec.Struct, frozen=True, kw_only=True):
-    """Limits for the clients of a server."""
-
-    connections: int
-    patience_seconds: float
-    """How long a client may take until its first request."""
-    life_seconds: float
-    """How long a connection may last, busy or not."""
-    bytes_in: int
-    """How many bytes a client may send over one connection."""
-    full: bytes = b""
-    """The raw HTTP response for a client that exceeds the limit of connections."""
-
-
-def refusal(status: str, body: bytes) -> bytes:
+def _raw_response(status: str, body: bytes) -> bytes:
     """Return a raw HTTP response (RFC 9112) with a JSON body, for a client that is not accepted."""
     head = f"HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n"
     return head.encode() + b"Connection: close\r\n\r\n" + body
-
-
-class ConnectionLimit:
-    """Applies limits to a server's connections; pass `accept` to `loop.create_server`."""
-
-    def __init__(self, server: Callable[[], asyncio.Protocol], bounds: Bounds) -> None:
-        """Limit the connections of `server`, which creates the protocol of each connection."""
-        self._server = server
-        self._bounds = bounds
-        self._connections: dict[asyncio.Protocol, _Connection] = {}
-
-    def accept(self) -> asyncio.Protocol:
-        """Return the protocol of a new connection."""
-        if len(self._connections) >= self._bounds.connections:
-            return _Refused(self._bounds.full)
-        http = self._server()
-        connection = _Connection(http, self._bounds.bytes_in, lambda: self._connections.pop(http, None))
-        self._connections[http] = connection
-        loop = asyncio.get_running_loop()
-        loop.call_later(self._bounds.patience_seconds, connection.end_unless_active)
-        loop.call_later(self._bounds.life_seconds, connection.end_unless_kept_open)
-        return connection
-
-    def mark_active(self, request: web.BaseRequest) -> None:
-        """Note that a client has sent a request."""
-        if (connection := self._connections.get(request.protocol)) is not None:
-            connection.active = True
-
-    def keep_open(self, request: web.BaseRequest) -> None:
-        """Exempt a connection from the time limit."""
-        if (connection := self._connections.get(request.protocol)) is not None:
-            connection.kept_open = True
-
-    @property
-    def connected(self) -> int:
-        """Return the number of open connections."""
-        return len(self._connections)
-
-    @property
-    def kept_open(self) -> int:
-        """Return the number of connections without a time limit."""
-        return sum(connection.kept_open for connection in self._connections.values())
-
-
-class _Connection(asyncio.Protocol):
-    """One connection: passes all data on to the HTTP protocol, within the limits."""
-
-    def __init__(self, http: asyncio.Protocol, bytes_max: int, closed: Callable[[], object]) -> None:
-        self.active = self.kept_open = False
-        self._http = http
-        self._bytes_left = bytes_max
-        self._closed = closed
-        self._transport: asyncio.Transport | None = None
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)  # noqa: S101 (a stream's)
-        self._transport = transport
-        self._http.connection_made(transport)
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self._closed()
-        self._transport = None
-        self._http.connection_lost(exc)
-
-    def data_received(self, data: bytes) -> None:
-        self._bytes_left -= len(data)
-        if self._bytes_left >= 0:
-            self._http.data_received(data)
-        else:
-            self._end()
-
-    def eof_received(self) -> bool | None:
-        return self._http.eof_received()
-
-    def pause_writing(self) -> None:
-        self._http.pause_writing()
-
-    def resume_writing(self) -> None:
-        self._http.resume_writing()
-
-    def end_unless_active(self) -> None:
-        if not self.active:
-            self._end()
-
-    def end_unless_kept_open(self) -> None:
-        if not self.kept_open:
-            self._end()
-
-    def _end(self) -> None:
-        """Close the connection at once, even if data is still unsent."""
-        if self._transport is not None:
-            self._transport.abort()
-
-
-class _Refused(asyncio.Protocol):
-    """A connection over the limit: sends the refusal and closes."""
-
-    def __init__(self, answer: bytes) -> None:
-        self._answer = answer
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)  # noqa: S101 (a stream's)
-        transport.write(self._answer)
-        transport.close()
 
 
 SOCKET_MODE = 0o660
@@ -175,11 +58,11 @@ EVENTS_MAX = 1_000
 TAIL_MAX = 100_000
 STEPS_MAX = 1_000
 SECONDS_MAX = 7 * 86_400
-LOOK_SECONDS = 5.0
+SOCKET_CHECK_SECONDS = 5.0
 """How often to check that the socket file still exists."""
 STREAMS_MAX = 64
 """How many logs and recordings may be streamed at a time, as each may last for ever."""
-GONE_SECONDS = 0.5
+DISCONNECT_CHECK_SECONDS = 0.5
 """How often to check that the receiver of a log or recording is still connected."""
 
 TOO_MANY = Problem("control.too-many", "this factory already has 256 connections", "try again in a minute")
@@ -188,7 +71,7 @@ BOUNDS = Bounds(
     patience_seconds=10.0,
     life_seconds=60.0,  # the slowest answer takes seconds
     bytes_in=1 << 20,
-    full=refusal(
+    full=_raw_response(
         "503 Service Unavailable", msgspec.json.encode(ErrorAnswer(error=str(TOO_MANY), problem=TOO_MANY))
     ),
 )
@@ -197,7 +80,7 @@ _CREDENTIALS = struct.Struct("3i")
 """pid, uid, gid: struct ucred of unix(7)."""
 
 _Order = TypeVar("_Order", DrainOrder, UndrainOrder, StopOrder, HoldOrder)
-Answer = Callable[[web.Request], Awaitable[msgspec.Struct]]
+JsonHandler = Callable[[web.Request], Awaitable[msgspec.Struct]]
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
@@ -208,7 +91,7 @@ class SocketFileError(ProblemError):
     """The socket cannot be created."""
 
 
-def listening(path: Path, group: str) -> socket.socket:
+def _listen_at(path: Path, group: str) -> socket.socket:
     """Return a socket that listens at `path`, with mode 0660 and owned by `group` if that group exists.
 
     Raises:
@@ -220,25 +103,25 @@ def listening(path: Path, group: str) -> socket.socket:
             "socket.too-long", f"{path}: this path is too long", f"use at most {most} bytes"
         )
     refuse_if_taken(path)
-    made = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         new = path.with_name(path.name + UNFINISHED_SOCKET_SUFFIX)
         new.unlink(missing_ok=True)
-        made.bind(str(new))
+        listener.bind(str(new))
         with suppress(KeyError, PermissionError):  # no such group, or not root: only our user has access
             os.chown(new, -1, grp.getgrnam(group).gr_gid)
         new.chmod(SOCKET_MODE)
-        made.listen(64)
+        listener.listen(64)
         new.rename(path)
     except OSError as error:
-        made.close()
+        listener.close()
         raise SocketFileError(
             "socket.not-created",
             f"{path}: cannot be created ({error.strerror})",
             "check its directory and disk",
         ) from error
-    return made
+    return listener
 
 
 def refuse_if_taken(path: Path) -> None:
@@ -279,42 +162,38 @@ class ControlServer:
         self._runner = web.AppRunner(self._application(), access_log=None, shutdown_timeout=0.2)
         self._listening: asyncio.Server | None = None
         self._inode = 0
-        self._looking: asyncio.Task[None] | None = None
+        self._watcher: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Listen.
-
-        Raises:
-            SocketFileError: another factory listens there, or the path cannot be a socket.
-        """
+        """Listen; raise SocketFileError if another factory listens there, or the path cannot be a socket."""
         try:
-            made = listening(self._path, self._group)
+            listener = _listen_at(self._path, self._group)
         except SocketFileError as error:
             problem = error.problem
             raise SocketFileError(problem.code, f"[control] socket {problem.text}", problem.remedy) from error
         await self._runner.setup()
-        await self._serve(made)
-        self._looking = asyncio.create_task(self._keep_listening(), name="keep the control socket")
+        await self._serve(listener)
+        self._watcher = asyncio.create_task(self._keep_listening(), name="keep the control socket")
 
-    async def _serve(self, made: socket.socket) -> None:
+    async def _serve(self, listener: socket.socket) -> None:
         self._inode = self._path.stat().st_ino
         loop = asyncio.get_running_loop()
-        self._listening = await loop.create_server(self.limit.accept, sock=made, backlog=64)
+        self._listening = await loop.create_server(self.limit.accept, sock=listener, backlog=64)
 
     async def _keep_listening(self) -> None:
         """Create the socket again if somebody removes it, because commands need it to find the factory."""
         while True:
-            await tick(LOOK_SECONDS)
+            await tick(SOCKET_CHECK_SECONDS)
             if self._listening is not None and not self._path.exists():
                 with suppress(SocketFileError, OSError):  # the disk may be full; try again later
                     removed = self._listening
-                    await self._serve(listening(self._path, self._group))
+                    await self._serve(_listen_at(self._path, self._group))
                     removed.close()
 
     async def close(self) -> None:
         """Close all connections and remove the socket, unless another factory has replaced it."""
-        if self._looking is not None:
-            self._looking.cancel()
+        if self._watcher is not None:
+            self._watcher.cancel()
         with suppress(OSError):
             if self._path.stat().st_ino == self._inode:
                 self._path.unlink()
@@ -327,9 +206,9 @@ class ControlServer:
         return self._runner.server()
 
     def _application(self) -> web.Application:
-        middlewares = [self._note_question, _errors_as_json]
+        middlewares = [self._mark_active, _errors_as_json]
         application = web.Application(middlewares=middlewares, client_max_size=ORDER_BYTES_MAX)
-        for path, answer in self._questions().items():
+        for path, answer in self._gets().items():
             application.router.add_get(path, _json(answer))
         for path, answer in self._posts().items():
             application.router.add_post(path, _json(answer))
@@ -337,7 +216,7 @@ class ControlServer:
         application.router.add_get("/v1/recording", self._recording)
         return application
 
-    def _questions(self) -> dict[str, Answer]:
+    def _gets(self) -> dict[str, JsonHandler]:
         answers = self._answers
         return {
             "/v1/space": lambda _request: answers.space(),
@@ -365,7 +244,7 @@ class ControlServer:
             "/v1/drain": lambda _request: self._orders.drain_state(),
         }
 
-    def _posts(self) -> dict[str, Answer]:
+    def _posts(self) -> dict[str, JsonHandler]:
         orders = self._orders
 
         async def drain(request: web.Request) -> msgspec.Struct:
@@ -422,12 +301,12 @@ class ControlServer:
         return response
 
     @web.middleware
-    async def _note_question(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def _mark_active(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         self.limit.mark_active(request)
         return await handler(request)
 
 
-def _json(answer: Answer) -> Handler:
+def _json(answer: JsonHandler) -> Handler:
     async def respond(request: web.Request) -> web.StreamResponse:
         return _response(await answer(request))
 
@@ -460,7 +339,7 @@ async def _errors_as_json(request: web.Request, handler: Handler) -> web.StreamR
 
 def _explain_failure(error: Exception) -> Problem:
     if isinstance(error, RecordError):  # already written for people
-        return Problem("request.record-failed", str(error))
+        return error.problem
     text = f"the factory could not answer because of an internal error ({error!r})"
     return Problem("request.failed", text, "see the factory's log")
 
@@ -501,15 +380,15 @@ def _number(request: web.Request, name: str, default: int, most: int) -> int:
 async def _while_connected(request: web.Request) -> AsyncIterator[None]:
     """Raise TimeoutError inside the block when the client disconnects, even if nothing is being sent."""
     async with asyncio.timeout(None) as limit:
-        watch = asyncio.create_task(_end_when_gone(request, limit))
+        watch = asyncio.create_task(_end_on_disconnect(request, limit))
         try:
             yield
         finally:
             watch.cancel()
 
 
-async def _end_when_gone(request: web.Request, limit: asyncio.Timeout) -> None:
+async def _end_on_disconnect(request: web.Request, limit: asyncio.Timeout) -> None:
     transport = request.transport
-    while transport is not None and not transport.is_closing():  # noqa: ASYNC110 (no event tells of it)
-        await asyncio.sleep(GONE_SECONDS)
+    while transport is not None and not transport.is_closing():  # noqa: ASYNC110 (there is no event)
+        await asyncio.sleep(DISCONNECT_CHECK_SECONDS)
     limit.reschedule(0.0)

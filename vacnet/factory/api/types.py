@@ -1,4 +1,4 @@
-"""What the control API answers and takes: the JSON that commands and programs read.
+"""The requests and answers of the control API: the JSON that commands and programs read.
 
 Durations are in seconds, times in Unix seconds, sizes in bytes. The rows of targets, factories and machines
 are in `view.types`.
@@ -22,7 +22,7 @@ from vacnet.view.types import (
 )
 
 SCHEMA = 1
-"""Is raised when a field changes its meaning or goes away; new fields do not raise it."""
+"""Incremented when a field changes its meaning or is removed, but not when one is added."""
 
 
 class ErrorAnswer(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,15 +44,15 @@ class RefusedError(ProblemError):
         self.status = status
 
 
-class Answer(msgspec.Struct, frozen=True, kw_only=True):
-    """What answers begin with."""
+class Response(msgspec.Struct, frozen=True, kw_only=True):
+    """The fields that most answers begin with."""
 
     schema: int = SCHEMA
     factory: str
     time: float
 
 
-class WhyState(Answer, frozen=True, kw_only=True):
+class WhyState(Response, frozen=True, kw_only=True):
     """`GET /v1/targets/{target}/why`: what the decision on a target was based on."""
 
     why: Why
@@ -60,7 +60,7 @@ class WhyState(Answer, frozen=True, kw_only=True):
     """Problems in its definition: where, and what to do."""
 
 
-class DecisionState(Answer, frozen=True, kw_only=True):
+class DecisionState(Response, frozen=True, kw_only=True):
     """`GET /v1/decisions?at=UNIX`: the last decision made by then; None if none is known."""
 
     made: float | None
@@ -70,7 +70,7 @@ class DecisionState(Answer, frozen=True, kw_only=True):
 
 
 class Condition(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that is the matter with a factory."""
+    """A current problem of a factory."""
 
     name: str
     """Stable: a veto (`draining`, `overload` ...), `isolated`, a topic (`settings`, `keys`, `peers` ...),
@@ -81,12 +81,12 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HealthNumbers(msgspec.Struct, frozen=True, kw_only=True):
-    """What of a factory can be counted and is worth a threshold."""
+    """Figures about a factory that monitoring can compare with thresholds."""
 
     peers_live: int
     peers_silent: tuple[str, ...]
     peers_unheard: tuple[str, ...]
-    """Configured, and never heard; one that bears another's name is told as a condition."""
+    """Configured peers that were never heard from. A name conflict is reported as a condition instead."""
     machines_running: int
     machines_starting: int
     processors_total: int
@@ -94,11 +94,11 @@ class HealthNumbers(msgspec.Struct, frozen=True, kw_only=True):
     dropped_last_hour: int
     """Datagrams that the kernel dropped in the last hour."""
     disk_free_bytes: int
-    """Of the state directory's file system, for who is not root."""
+    """Space that users other than root can use on the state directory's file system."""
     disk_total_bytes: int
 
 
-class Health(Answer, frozen=True, kw_only=True):
+class Health(Response, frozen=True, kw_only=True):
     """`GET /v1/health`: cheap, for monitoring and for scripts that wait for a factory to come up."""
 
     version: str
@@ -116,18 +116,18 @@ class Health(Answer, frozen=True, kw_only=True):
     """Why the record cannot be written; empty: it can."""
     conditions: tuple[Condition, ...] = ()
     numbers: HealthNumbers | None = None
-    """None: of a factory that does not tell them."""
+    """None: the factory is an older version."""
     held: dict[str, str] = {}
-    """Settings that it has until it is restarted, by dotted key, each as TOML writes it."""
+    """Current values of the settings that need a restart to change, by dotted key, in TOML syntax."""
 
 
 ENDED_MAX = 10_000
-"""So many of the machines that ended last are told at once on a factory's own host."""
-ENDED_AFAR_MAX = 200
-"""So many are told to another factory, or to a command on another host."""
+"""How many ended machines a factory reports on its own host."""
+REMOTE_ENDED_MAX = 200
+"""How many it reports to another factory, or to a command on another host."""
 
 
-class Machines(Answer, frozen=True, kw_only=True):
+class Machines(Response, frozen=True, kw_only=True):
     """`GET /v1/machines?ended=N`: unfinished ones, then the last N to end.
 
     `GET /v1/factories/{name}/machines?ended=N` does the same for another factory, over the network;
@@ -151,14 +151,14 @@ class DrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """End all machines."""
     until_reboot: bool = False
     who: str = ""
-    """Who asks, as root says (sudo); anybody else is who the kernel says."""
+    """The user who ran sudo. It is used only if root sends the order; otherwise the kernel names the user."""
 
 
-class DrainState(Answer, frozen=True, kw_only=True):
+class DrainState(Response, frozen=True, kw_only=True):
     """`GET /v1/drain` and the answer to both orders: why this host is draining and what is left."""
 
     draining: bool
-    """By an order or by the settings."""
+    """Whether an order or the settings drain the host."""
     words: str
     """The order in force, in full; empty: none."""
     reason: str
@@ -181,6 +181,8 @@ class DrainState(Answer, frozen=True, kw_only=True):
     """The part of `in_settings` that is a line of the settings; empty: no line drains the host."""
     outage: str = ""
     """The site's outage that drains the host, as in `an outage announced in GOCDB, from ...`; empty: none."""
+    before_summary: str = ""
+    """`before` without its deadline and what ends it."""
 
 
 class UndrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -196,7 +198,7 @@ class StopOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     who: str = ""
 
 
-class Stopped(Answer, frozen=True, kw_only=True):
+class Stopped(Response, frozen=True, kw_only=True):
     """The answer to a `StopOrder`: the machine is being stopped; its outcome will say why."""
 
     name: str
@@ -211,14 +213,14 @@ class HoldOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """`POST /v1/targets/{target}/hold`."""
 
     held: bool
-    """False: it is let go of."""
+    """False: release the target."""
     space: bool = False
     """On all hosts of the space, not only here."""
     reason: str = ""
     who: str = ""
 
 
-class HoldState(Answer, frozen=True, kw_only=True):
+class HoldState(Response, frozen=True, kw_only=True):
     """The answer to a `HoldOrder`: what holds the target from now on."""
 
     target: str
@@ -269,16 +271,16 @@ class SpaceState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 HISTORY_SECONDS_MAX = 92 * 86_400
-"""Three months: what a factory answers is at most a few thousand counts a day."""
+"""Three months. An answer has at most a few thousand counts a day."""
 
 
-class Events(Answer, frozen=True, kw_only=True):
+class Events(Response, frozen=True, kw_only=True):
     """`GET /v1/events?after=SERIAL&limit=N`: oldest first."""
 
     events: tuple[EventState, ...]
 
 
-class History(Answer, frozen=True, kw_only=True):
+class History(Response, frozen=True, kw_only=True):
     """`GET /v1/history?since=UNIX`: how this factory's machines have ended since."""
 
     since: float
@@ -286,34 +288,34 @@ class History(Answer, frozen=True, kw_only=True):
     tallies: tuple[TallyState, ...]
 
 
-class Accounting(Answer, frozen=True, kw_only=True):
+class Accounting(Response, frozen=True, kw_only=True):
     """`GET /v1/accounting?after=SERIAL&since=UNIX&until=UNIX`: machines that ran and ended between two times.
 
-    They are in the order in which they ended. Ask again behind the last serial until there are none.
+    They are in the order in which they ended. Ask again after the last serial until there are none.
     """
 
     owner: AccountingOwner
     machines: tuple[AccountedMachine, ...]
 
 
-class PastState(Answer, frozen=True, kw_only=True):
-    """`GET /v1/past?at=MILLISECONDS&before=N&after=N`: the picture that was kept last until then.
+class PastState(Response, frozen=True, kw_only=True):
+    """`GET /v1/past?at=MILLISECONDS&before=N&after=N`: the last snapshot up to that time.
 
-    With `before` or `after` the one so many pictures before or after it; the first or the last, where there
-    are not so many.
+    With `before` or `after`, the snapshot that many steps earlier or later. If there are not enough, the
+    first or the last one.
     """
 
     first: float | None
-    """Of the oldest picture that is kept, in Unix seconds; None: there is none."""
+    """When the oldest stored snapshot was made, in Unix seconds; None: there is none."""
     made: float | None = None
     """When this one was made, in Unix seconds; None: there is none that old."""
     space: SpaceState | None = None
     machines: tuple[MachineState, ...] = ()
-    """Of this factory, those that had not ended then and that the record still has."""
+    """This factory's machines that had not ended at that time, if the record still has them."""
 
 
 class PeerState(msgspec.Struct, frozen=True, kw_only=True):
-    """A peer that is configured or was met."""
+    """A peer that is configured, or that the factory has discovered."""
 
     name: str
     """As written in the peers file, or the factory's name."""
@@ -336,6 +338,8 @@ class PeerState(msgspec.Struct, frozen=True, kw_only=True):
     """Changes from it not yet received."""
     flags: tuple[str, ...] = ()
     """`conflict`: two running factories have its name."""
+    detail: str = ""
+    """`note` without the name of the state; empty: the same as `note`."""
 
 
 class KeyState(msgspec.Struct, frozen=True, kw_only=True):
@@ -351,7 +355,7 @@ class KeyState(msgspec.Struct, frozen=True, kw_only=True):
     """Live factories that use it."""
 
 
-class Peers(Answer, frozen=True, kw_only=True):
+class Peers(Response, frozen=True, kw_only=True):
     """`GET /v1/peers`."""
 
     peers: tuple[PeerState, ...]
