@@ -90,7 +90,7 @@ def start_failure(
     """Return the error to raise after an engine refused to start a machine.
 
     If a retry, another host or an admin can fix the problem, it does not count against the machine. Anything
-    else is a failed start, reported in the engine's words.
+    else is a failed start, reported with the engine's message.
     """
     if remedy := find_remedy(refusal.message, remedies):
         return UnavailableError(
@@ -136,11 +136,10 @@ class Locks:
     """A lock for each machine, so that only one start, stop or removal of it runs at a time."""
 
     def __init__(self) -> None:
-        """Start without locks. Each exists only while somebody holds it or waits for it."""
+        """A lock exists only while somebody holds it or waits for it."""
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def of(self, machine_id: str) -> asyncio.Lock:
-        """Return the lock of a machine."""
         return self._locks.setdefault(machine_id, asyncio.Lock())
 
 
@@ -260,7 +259,6 @@ class FailureLog:
     """Keeps long-running loops alive after unexpected errors, and logs each error only now and then."""
 
     def __init__(self, engine: str) -> None:
-        """Log failures under the name of an engine."""
         self._engine = engine
         self._throttle = Throttle(FAILURE_SECONDS)
 

@@ -34,6 +34,7 @@ from vacnet.drivers.base import AwayError, FailureLog, Locks, RefusalError, star
 from vacnet.machines import selinux
 from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import MachineStatus, StartFailedError, UnavailableError, Usage
+from vacnet.machines.lifecycle import PAUSE_SECONDS
 from vacnet.machines.spec import Spec
 from vacnet.tasks import Tasks
 
@@ -41,9 +42,7 @@ KILL_SECONDS = 20.0
 """How long a killed machine may take to end: the kernel first waits for its pending disk operations."""
 ASK_AGAIN_SECONDS = 1.0
 """How often to ask the engine whether a machine has ended, in case the event was lost."""
-MEASURE_SECONDS = 5.0
-"""How often to measure running machines. What a machine uses after its last measurement is not counted."""
-PAUSE_LOOK_SECONDS = 5.0
+PAUSE_CHECK_SECONDS = 5.0
 """How often to check whether a paused machine is still paused."""
 PAUSED = "paused for too long by something other than vacnet"
 ENDED_FROM_OUTSIDE = "ended from outside vacnet"
@@ -131,14 +130,13 @@ class EngineDriver(ABC, Generic[Obj]):
     """The word for the engine's objects in messages."""
     remedies: ClassVar[Mapping[str, str]]
     """What to do about errors that are not the machine's fault, by a pattern that matches the message."""
+    measure_seconds = 5.0
+    """How often to measure running machines. What one uses after its last measurement is not counted."""
+    pause_seconds = PAUSE_SECONDS
+    """How long somebody else may pause a machine before it is ended."""
 
     def __init__(
-        self,
-        state_directory: Path,
-        measure_seconds: float = MEASURE_SECONDS,
-        *,
-        address: str = "",
-        leftovers: frozenset[str] = frozenset(),
+        self, state_directory: Path, *, address: str = "", leftovers: frozenset[str] = frozenset()
     ) -> None:
         """Manage the machines whose directories are in `machines/` of the factory's state directory.
 
@@ -150,7 +148,6 @@ class EngineDriver(ABC, Generic[Obj]):
         self._objects: Mapping[str, Obj] = {}
         """The engine's objects by machine id, as last listed."""
         self._usages: dict[str, Usage] = {}
-        self._measure_seconds = measure_seconds
         self._used_file = state_directory / f"{self.name}.used"
         """Exists if this factory has ever started a machine on the engine, even before a restart."""
         self._needed = asyncio.Event()
@@ -159,9 +156,9 @@ class EngineDriver(ABC, Generic[Obj]):
             self._needed.set()
         self._changed: asyncio.Queue[str] = asyncio.Queue()
         self._locks = Locks()
-        self._looking = asyncio.Lock()
-        self._looks_begun = self._looks_ended = 0
-        self._look_failure: UnavailableError | None = None
+        self._listing = asyncio.Lock()
+        self._listings_begun = self._listings_ended = 0
+        self._listing_error: UnavailableError | None = None
         self._starting: set[str] = set()
         self._abandoned: set[str] = set()
         self._ending: dict[str, asyncio.Event] = {}
@@ -244,7 +241,6 @@ class EngineDriver(ABC, Generic[Obj]):
         return ""
 
     async def start(self, spec: Spec) -> str:
-        """Start a machine; see `Driver.start`."""
         async with self._locks.of(spec.id):
             self._used_file.touch()
             with suppress(OSError):  # a full disk
@@ -268,7 +264,7 @@ class EngineDriver(ABC, Generic[Obj]):
     async def _undo(self, spec: Spec) -> None:
         """Remove what is left of a failed start, or do so later if the engine does not answer."""
         try:
-            if (obj := (await self._look()).get(spec.id)) is not None:
+            if (obj := (await self._list_objects()).get(spec.id)) is not None:
                 await self._delete(obj)
         except (UnavailableError, RefusalError) as error:
             self._abandoned.add(spec.id)
@@ -283,10 +279,10 @@ class EngineDriver(ABC, Generic[Obj]):
             UnavailableError: the engine does not answer, or cannot end the machine.
         """
         async with self._locks.of(machine_id):
-            obj = (await self._look()).get(machine_id)
+            obj = (await self._list_objects()).get(machine_id)
             if obj is None or not obj.running:
                 return
-            await self._take_usage([obj])
+            await self._update_usage([obj])
             self._ending[obj.id] = asyncio.Event()
             try:
                 if grace_seconds > 0 and await self._ask_to_end(obj, grace_seconds):
@@ -320,17 +316,17 @@ class EngineDriver(ABC, Generic[Obj]):
         if object_id in self._ending:
             self._ending[object_id].set()
 
-    async def _remains(self, machine_id: str, state: Callable[[Obj], bool], seconds: float) -> bool:
+    async def _stays_in_state(self, machine_id: str, state: Callable[[Obj], bool], seconds: float) -> bool:
         """Return True if a machine stays in a state for `seconds`, as far as regular checks show.
 
         Raises:
             UnavailableError: the engine does not answer.
         """
         ends = time.monotonic() + seconds
-        while (obj := (await self._look()).get(machine_id)) is not None and state(obj):
+        while (obj := (await self._list_objects()).get(machine_id)) is not None and state(obj):
             if (left := ends - time.monotonic()) <= 0:
                 return True
-            await asyncio.sleep(min(left, PAUSE_LOOK_SECONDS))
+            await asyncio.sleep(min(left, PAUSE_CHECK_SECONDS))
         return False
 
     async def _end_stuck(self, obj: Obj, why: Stuck) -> None:
@@ -352,7 +348,7 @@ class EngineDriver(ABC, Generic[Obj]):
             UnavailableError: the engine does not answer, or cannot remove the machine; the caller retries.
         """
         async with self._locks.of(machine_id):
-            obj = (await self._look()).get(machine_id)
+            obj = (await self._list_objects()).get(machine_id)
             if obj is not None and obj.running:
                 return
             if obj is not None:
@@ -379,7 +375,7 @@ class EngineDriver(ABC, Generic[Obj]):
         """
         if not self._needed.is_set():
             return {}
-        objects = (await self._look()).values()
+        objects = (await self._list_objects()).values()
         for obj in objects:
             if obj.machine_id in self._abandoned:
                 self._run(f"remove {obj.machine_id}", partial(self._remove_abandoned, obj))
@@ -391,7 +387,7 @@ class EngineDriver(ABC, Generic[Obj]):
         starting = obj.may_be_starting and obj.machine_id in self._starting
         return not starting and obj.machine_id not in self._abandoned
 
-    async def _look(self) -> Mapping[str, Obj]:
+    async def _list_objects(self) -> Mapping[str, Obj]:
         """Ask the engine for all objects of this factory; calls that arrive meanwhile share the next request.
 
         Otherwise the engine would list all its objects a hundred times when a hundred machines end together.
@@ -399,21 +395,21 @@ class EngineDriver(ABC, Generic[Obj]):
         Raises:
             UnavailableError: the engine does not answer.
         """
-        begun_before = self._looks_begun
-        async with self._looking:
-            if self._looks_ended <= begun_before:
-                self._looks_begun += 1
-                self._look_failure = None
+        begun_before = self._listings_begun
+        async with self._listing:
+            if self._listings_ended <= begun_before:
+                self._listings_begun += 1
+                self._listing_error = None
                 try:
                     self._objects = await self._snapshot()
                 except RefusalError as refusal:
                     text = f"{self.engine} cannot list its {self.objects}: {refusal.message}"
-                    self._look_failure = UnavailableError("engine.cannot-list", text)
+                    self._listing_error = UnavailableError("engine.cannot-list", text)
                 except UnavailableError as error:
-                    self._look_failure = error
-                self._looks_ended = self._looks_begun
-            if self._look_failure is not None:
-                raise self._look_failure
+                    self._listing_error = error
+                self._listings_ended = self._listings_begun
+            if self._listing_error is not None:
+                raise self._listing_error
             return self._objects
 
     async def _remove_abandoned(self, obj: Obj) -> None:
@@ -430,13 +426,12 @@ class EngineDriver(ABC, Generic[Obj]):
             yield await self._changed.get()
 
     async def usage(self, machine_id: str) -> Usage:
-        """Return what a machine has used; see `Driver.usage`."""
         obj = self._objects.get(machine_id)
         if obj is not None and obj.running:
-            await self._take_usage([obj])
+            await self._update_usage([obj])
         return self._usages.get(machine_id, Usage())
 
-    async def _take_usage(self, objects: Sequence[Obj]) -> None:
+    async def _update_usage(self, objects: Sequence[Obj]) -> None:
         self._usages |= await self._measure(objects)
 
     # --- in the background --------------------------------------------------------------------
@@ -454,8 +449,8 @@ class EngineDriver(ABC, Generic[Obj]):
         while True:
             with self._failures.tolerate("measure"):
                 if running := [obj for obj in self._objects.values() if obj.running]:
-                    await self._take_usage(running)
-            await asyncio.sleep(self._measure_seconds)
+                    await self._update_usage(running)
+            await asyncio.sleep(self.measure_seconds)
 
     async def close(self) -> None:
         """Stop all background jobs. The machines keep running."""

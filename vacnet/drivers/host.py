@@ -85,7 +85,6 @@ def parse_mounts(mountinfo: str) -> Iterator[Mount]:
 
 
 def find_mount(path: Path, mounts: Iterable[Mount]) -> Mount | None:
-    """Return the mount that a path is on."""
     above = [mount for mount in mounts if path.is_relative_to(mount.point)]
     return max(reversed(above), key=lambda mount: len(mount.point), default=None)
 
@@ -106,7 +105,6 @@ class HostDirectory(msgspec.Struct, frozen=True):
 
 
 def host_directories(target: Target) -> tuple[HostDirectory, ...]:
-    """Return the host directories that are mounted in a target's machines."""
     parts = (mount.split(":") for mount in target.mounts)
     return tuple(
         HostDirectory(Path(source), (more or [source])[0], "ro" in more[1:]) for source, *more in parts
@@ -152,7 +150,7 @@ def check_cvmfs(cvmfs: Path, repositories: Sequence[str]) -> None:
 _CVMFS_HANGS = "run `cvmfs_config probe`, and check that this host can reach its CernVM-FS proxies"
 
 
-async def look_at_cvmfs(cvmfs: Path, repositories: Sequence[str], files: HangSafeReader) -> None:
+async def check_cvmfs_in_time(cvmfs: Path, repositories: Sequence[str], files: HangSafeReader) -> None:
     """Run `check_cvmfs` with a time limit, because CernVM-FS hangs if its servers cannot be reached."""
     place = f"{cvmfs} ({', '.join(repositories)})"
     await files.run(place, lambda: check_cvmfs(cvmfs, repositories), _CVMFS_HANGS)
@@ -270,7 +268,6 @@ class GpuAllocator:
     """Gives each GPU of this host to only one machine at a time, across all engines."""
 
     def __init__(self) -> None:
-        """Start without engines."""
         self._engines: list[Callable[[], Awaitable[list[str]]]] = []
         self._given: dict[int, list[str]] = {}
         """The last labels from each engine. An engine that does not answer may still run machines."""

@@ -44,7 +44,7 @@ async def test_an_image_that_is_one_file_runs_and_leaves_no_process(site):
 @pytest.mark.parametrize(
     ("command", "words"), [("/no/such", "/no/such"), ("/etc/passwd", "ermission denied")]
 )
-async def test_a_container_that_cannot_be_started_is_told_in_the_words_of_apptainer(site, command, words):
+async def test_a_failed_start_is_reported_with_apptainers_message(site, command, words):
     status = await site.run(site.spec("", command=command))
     assert words in status.failed
     assert "FATAL" not in status.failed

@@ -13,13 +13,12 @@ from docker.errors import NotFound
 
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import DockerSettings
-from vacnet.drivers.docker.driver import DockerDriver, Intervals
+from vacnet.drivers.docker.driver import DockerDriver
 from vacnet.drivers.host import CVMFS
 from vacnet.machines.spec import Spec
 
 PATIENCE_SECONDS = 120.0
 MIB = 1 << 20
-FAST = Intervals(measure_seconds=0.1, console_seconds=0.1, disk_seconds=0.1)
 _NUMBERS = itertools.count(time.time_ns() // 1000 % 10**11)
 """Ids and names that no other run on the same engine has."""
 
@@ -50,19 +49,13 @@ class Site:
         return f"{self.prefix}-{name}"
 
     def driver(
-        self, factory="f1", *, cvmfs=CVMFS, timeouts=None, intervals=FAST, pause_seconds=30.0, **settings
+        self, factory="f1", *, cvmfs=CVMFS, timeouts=None, disk_seconds=0.1, pause_seconds=30.0, **settings
     ):
         """Return a new driver, as a factory that has just been started has it."""
         changed = msgspec.structs.replace(self.settings, **settings)
-        made = DockerDriver(
-            changed,
-            self.root,
-            self.factory(factory),
-            cvmfs=cvmfs,
-            intervals=intervals,
-            timeouts=timeouts,
-            pause_seconds=pause_seconds,
-        )
+        made = DockerDriver(changed, self.root, self.factory(factory), cvmfs=cvmfs, timeouts=timeouts)
+        made.measure_seconds = made.console_seconds = 0.1
+        made.disk_seconds, made.pause_seconds = disk_seconds, pause_seconds
         self.drivers.append(made)
         return made
 

@@ -21,7 +21,7 @@ FACTORIES = 3
 ENGINE_RESTARTED = "100 engine restarted"
 
 BOOK, GO = "$JOBOUTPUTS/book", "$JOBOUTPUTS/go"
-"""What the payloads of `faults.payloads` are told: places that a container can reach."""
+"""What the payloads of `faults.payloads` get: places that a container can reach."""
 MACHINEFEATURES = "/etc/machinefeatures"
 """As a `go`: it is there from the beginning."""
 

@@ -17,7 +17,7 @@ from tests.integration.docker.docker_floor import Floor, until
 from tests.integration.docker.docker_site import Site
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import AwayError
-from vacnet.drivers.docker.client import Timeouts
+from vacnet.drivers.docker.client import DockerTimeouts
 from vacnet.drivers.docker.driver import DockerDriver
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.machine import NEVER_STARTED
@@ -25,7 +25,7 @@ from vacnet.machines.machine import NEVER_STARTED
 pytestmark = pytest.mark.engine("docker")
 
 
-async def test_where_there_is_no_engine_that_is_said_with_what_to_do(root):
+async def test_a_missing_engine_is_reported_with_a_remedy(root):
     driver = DockerDriver(DockerSettings(socket=f"unix://{root}/docker.sock"), root, "f1")
     assert f"{root}/docker.sock" in await driver.probe()
     with codes.raises(UnavailableError, "docker.no-socket"):
@@ -63,15 +63,15 @@ async def test_a_factory_that_had_containers_concludes_nothing_from_an_engine_th
 
 
 def _stands(pid):
-    """Tell whether every thread of a process is stopped: one that is not may still answer."""
+    """Return True if every thread of a process is stopped: one that is not may still answer."""
     states = (
         stat.read_text().rpartition(")")[2].split()[0] for stat in Path(f"/proc/{pid}/task").glob("*/stat")
     )
     return all(state in "TtZ" for state in states)
 
 
-async def test_an_engine_that_hangs_is_told_as_that_and_the_loop_goes_on(own_site, engine):
-    driver = own_site.driver(timeouts=Timeouts(probe_seconds=0.5, ask_seconds=0.5, make_seconds=0.5))
+async def test_an_engine_that_hangs_is_reported_and_the_loop_goes_on(own_site, engine):
+    driver = own_site.driver(timeouts=DockerTimeouts(probe_seconds=0.5, ask_seconds=0.5, make_seconds=0.5))
     assert await driver.probe() == ""
     turns = 0
 
@@ -97,7 +97,7 @@ async def test_an_engine_that_hangs_is_told_as_that_and_the_loop_goes_on(own_sit
 
 
 async def test_what_a_hanging_engine_made_after_we_gave_up_is_removed_when_it_shows(own_site, engine):
-    driver = own_site.driver(timeouts=Timeouts(ask_seconds=1.0, make_seconds=1.0))
+    driver = own_site.driver(timeouts=DockerTimeouts(ask_seconds=1.0, make_seconds=1.0))
     spec = own_site.spec("exec sleep 1000")
     await driver.probe()
     os.kill(engine.pid, signal.SIGSTOP)
@@ -142,7 +142,7 @@ def small(root):
     subprocess.run(["umount", "--lazy", str(made)], check=True)
 
 
-async def test_an_engine_without_room_is_told_as_that_and_leaves_nothing(root, small, make_engine):
+async def test_an_engine_without_room_is_reported_and_leaves_nothing(root, small, make_engine):
     engine = make_engine("--data-root", str(small))
     site = Site(root, engine.address, put_image(engine.address))
     driver = site.driver()
@@ -192,7 +192,9 @@ async def test_machines_that_end_with_their_engine_end_neutral_and_once(own_site
 
 
 @pytest.mark.slow
-async def test_machines_that_end_with_their_engine_while_no_factory_lives_are_told_the_same(own_site, engine):
+async def test_machines_that_end_with_their_engine_while_no_factory_lives_are_reported_the_same(
+    own_site, engine
+):
     floor = Floor(own_site, SLEEP)
     await floor.open_record()
     async with floor.keeping() as keeper:

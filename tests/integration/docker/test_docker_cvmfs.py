@@ -53,7 +53,7 @@ async def test_repositories_are_seen_read_only_also_those_mounted_later(tree, ro
     ]
 
 
-async def test_a_mount_that_is_not_shared_is_refused_with_the_command_that_mends_it(tree, site):
+async def test_an_unshared_mount_is_refused_with_the_command_that_fixes_it(tree, site):
     _mount("--make-private", str(tree))
     with pytest.raises(UnavailableError) as told:
         await site.driver(cvmfs=tree).start(site.spec("exit 0", cvmfs_repositories=REPOSITORIES))

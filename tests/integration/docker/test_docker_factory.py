@@ -114,7 +114,7 @@ def test_machines_are_the_containers_that_docker_shows_by_the_same_names(space, 
 
 
 @pytest.mark.slow
-def test_an_image_that_cannot_be_had_is_told_of_its_target_and_others_go_on(space, docker):
+def test_an_unavailable_image_blocks_only_its_own_target(space, docker):
     until(lambda: len(_running(space)) == 4, PATIENCE_SECONDS, "the others run")
     client = space.members[0].client()
     until(

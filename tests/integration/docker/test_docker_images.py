@@ -16,7 +16,7 @@ import pytest
 
 from tests import codes
 from vacnet.config.sections import PullPolicy
-from vacnet.drivers.docker.client import Timeouts
+from vacnet.drivers.docker.client import DockerTimeouts
 from vacnet.machines.driver import UnavailableError
 
 pytestmark = pytest.mark.engine("docker")
@@ -61,7 +61,7 @@ def _layers_fetched(engine):
 
 
 @pytest.mark.slow
-async def test_an_image_that_is_missing_is_pulled_once_for_all_who_wait(own_site, engine, serve):
+async def test_a_missing_image_is_pulled_once_for_all_waiting_starts(own_site, engine, serve):
     serve(bytes_per_second=2e6)
     driver = own_site.driver()
     specs = [own_site.spec("exit 0", root_image=f"docker://{IMAGE}") for _ in range(5)]
@@ -93,9 +93,9 @@ async def test_always_takes_what_the_tag_means_now_and_missing_what_is_here(own_
 
 
 @pytest.mark.slow
-async def test_a_slow_pull_is_told_of_holds_up_nobody_and_goes_on(own_site, serve):
+async def test_a_slow_pull_is_reported_and_continues_without_blocking_others(own_site, serve):
     serve(bytes_per_second=400_000)
-    driver = own_site.driver(timeouts=Timeouts(pull_seconds=0.7))
+    driver = own_site.driver(timeouts=DockerTimeouts(pull_seconds=0.7))
     slow, quick = own_site.spec("exit 0", root_image=IMAGE), own_site.spec("exit 0")
     waiting = asyncio.create_task(driver.start(slow))
     began = time.monotonic()
@@ -116,7 +116,7 @@ async def test_a_slow_pull_is_told_of_holds_up_nobody_and_goes_on(own_site, serv
 
 
 @pytest.mark.slow
-async def test_an_image_nobody_has_is_told_with_its_name_its_registry_and_what_to_do(own_site, serve):
+async def test_an_image_nobody_has_is_reported_with_its_name_its_registry_and_what_to_do(own_site, serve):
     serve()
     driver = own_site.driver()
     with pytest.raises(UnavailableError) as told:
@@ -126,7 +126,7 @@ async def test_an_image_nobody_has_is_told_with_its_name_its_registry_and_what_t
     assert own_site.containers() == []
 
 
-async def test_a_registry_that_cannot_be_reached_is_told_as_that(own_site):
+async def test_a_registry_that_cannot_be_reached_is_reported(own_site):
     with codes.raises(UnavailableError, "image.pull-failed", "127.0.0.1:9"):
         await own_site.driver().start(own_site.spec("", root_image="127.0.0.1:9/tiny"))
 

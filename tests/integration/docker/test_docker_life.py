@@ -1,4 +1,4 @@
-"""A container from its start to its being forgotten: what it sees, how it ends, what is told of that."""
+"""A container from start to removal: what it sees, how it ends, and what is reported."""
 
 import asyncio
 import subprocess
@@ -92,7 +92,7 @@ async def test_a_second_start_of_the_same_machine_starts_nothing(site):
     assert len(site.containers()) == 1
 
 
-async def test_an_end_is_told_by_the_engine_and_not_found_by_asking_now_and_then(site):
+async def test_an_end_is_reported_by_the_engine_and_not_found_by_asking_now_and_then(site):
     driver = site.driver()
     spec = site.spec("while ! [ -e $JOBOUTPUTS/go ]; do sleep 0.02; done; exit 42")
     await driver.start(spec)
@@ -228,7 +228,7 @@ async def test_a_new_factory_finds_what_runs_and_what_ended_meanwhile(site):
     assert set(await second.list_machines()) == {running.id}
 
 
-async def test_a_machine_that_was_removed_by_hand_is_gone_and_that_is_told_at_once(site):
+async def test_a_machine_that_was_removed_by_hand_is_gone_and_that_is_reported_at_once(site):
     driver = site.driver()
     spec = site.spec("exec sleep 1000")
     reference = await driver.start(spec)
@@ -239,7 +239,7 @@ async def test_a_machine_that_was_removed_by_hand_is_gone_and_that_is_told_at_on
             await anext(changes)
 
 
-async def test_a_machine_that_somebody_else_killed_is_told_as_that(site):
+async def test_a_machine_that_somebody_else_killed_is_reported(site):
     driver = site.driver()
     spec = site.spec("exec sleep 1000")
     reference = await driver.start(spec)

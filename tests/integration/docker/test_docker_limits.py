@@ -1,11 +1,10 @@
-"""What a container may use, and that the truth is told when it wanted more."""
+"""The limits of a container, and what is reported if it exceeds them."""
 
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
-from tests.integration.docker.docker_site import FAST, MIB, until
+from tests.integration.docker.docker_site import MIB, until
 from tools.engine import import_tiny_image
 from vacnet.drivers.docker.monitor import cgroups_of
 from vacnet.drivers.process import processes
@@ -96,7 +95,7 @@ async def test_a_flood_is_bounded_in_the_engine_too(site):
     assert sum(file.stat().st_size for file in log.parent.glob("*.log*")) <= 3 * MIB
 
 
-async def test_what_a_machine_says_can_be_read_while_it_runs_and_after(site):
+async def test_output_can_be_read_during_and_after_a_run(site):
     driver = site.driver()
     spec = site.spec(
         "echo one; while ! [ -e $JOBOUTPUTS/go ]; do sleep 0.02; done; echo two >&2; printf three"
@@ -112,7 +111,7 @@ async def test_what_a_machine_says_can_be_read_while_it_runs_and_after(site):
     )
 
 
-async def test_words_are_neither_lost_nor_doubled_when_the_factory_is_restarted(site):
+async def test_output_is_neither_lost_nor_doubled_across_a_factory_restart(site):
     script = "i=0; while [ $i -lt 400 ]; do echo line $i; i=$((i+1)); [ $((i%20)) = 0 ] && sleep 0.05; done"
     spec = site.spec(script)
     for _ in range(4):
@@ -158,7 +157,7 @@ async def test_deleted_files_that_are_still_open_count_as_disk(site, place):
 
 
 CUT_OFF = "head -c 9000000 /dev/zero >$JOBOUTPUTS/file"
-NO_ROUND_OF_DISKS = replace(FAST, disk_seconds=1000.0)
+NEVER = 1e6
 
 
 @pytest.mark.parametrize(
@@ -171,20 +170,20 @@ NO_ROUND_OF_DISKS = replace(FAST, disk_seconds=1000.0)
 )
 async def test_a_single_file_larger_than_the_whole_disk_is_cut_off_by_the_kernel(site, script, exit_code):
     spec = site.spec(script, disk_bytes=3_000_000)
-    seen = await site.run(spec, site.driver(intervals=NO_ROUND_OF_DISKS))
+    seen = await site.run(spec, site.driver(disk_seconds=NEVER))
     assert (spec.directory / "joboutputs" / "file").stat().st_size == 3_000_000
     assert (seen.exit_code, seen.over_disk) == (exit_code, True)
 
 
 async def test_a_machine_that_fails_with_room_on_its_disk_did_not_end_for_it(site):
     spec = site.spec("head -c 2000000 /dev/zero >$JOBOUTPUTS/file; exit 1", disk_bytes=3_000_000)
-    seen = await site.run(spec, site.driver(intervals=NO_ROUND_OF_DISKS))
+    seen = await site.run(spec, site.driver(disk_seconds=NEVER))
     assert (seen.exit_code, seen.over_disk) == (1, False)
 
 
 async def test_a_machine_that_did_its_work_on_a_full_disk_did_not_end_for_it(site):
     spec = site.spec(f"{CUT_OFF}; exit 0", disk_bytes=3_000_000)
-    seen = await site.run(spec, site.driver(intervals=NO_ROUND_OF_DISKS))
+    seen = await site.run(spec, site.driver(disk_seconds=NEVER))
     assert (seen.exit_code, seen.over_disk) == (0, False)
 
 

@@ -28,7 +28,7 @@ async def kept(keeping_engine, root):
 
 
 @pytest.mark.slow
-async def test_machines_run_on_and_one_that_ends_meanwhile_is_told_as_it_ended(kept, keeping_engine):
+async def test_machines_run_on_and_one_that_ends_meanwhile_is_reported_as_it_ended(kept, keeping_engine):
     floor = Floor(kept, WAITS)
     await floor.open_record()
     async with floor.keeping() as keeper:

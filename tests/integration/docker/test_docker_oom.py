@@ -1,4 +1,4 @@
-"""The word of memory comes after the end, as on a busy host: the end is told with it all the same.
+"""The OOM event comes after the end, as on a busy host: the end is still reported with it.
 
 The engine is real, and so are its kill, its events and its states; the test only holds the word back until
 the driver has seen the end, which at rest would come a few milliseconds later.
@@ -24,7 +24,7 @@ class Late:
         self.never = never
         self.kept = []
         self.waited = 0
-        self._handle, self._awaits_oom, self._look = (
+        self._handle, self._awaits_oom, self._list_objects = (
             driver._handle,
             driver._awaits_oom,
             driver._containers.look,
@@ -44,7 +44,7 @@ class Late:
 
     def look(self, api):
         """Look with an engine that has not put the word into the state."""
-        return {name: replace(one, oom_killed=False) for name, one in self._look(api).items()}
+        return {name: replace(one, oom_killed=False) for name, one in self._list_objects(api).items()}
 
     def awaits_oom(self, container, seen):
         """Let the word go once the end has been seen without it."""
@@ -58,7 +58,7 @@ class Late:
 
 
 @pytest.mark.parametrize("never", [False, True])
-async def test_an_end_that_is_told_before_its_reason_waits_for_it_and_not_for_ever(site, never):
+async def test_an_end_that_is_reported_before_its_reason_waits_for_it_and_not_for_ever(site, never):
     late = Late(site.driver(), never=never)
     assert not await late.driver.probe()
     async with asyncio.timeout(PATIENCE_SECONDS):

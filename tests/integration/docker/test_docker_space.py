@@ -48,7 +48,7 @@ class Strangers:
         return str(made["Id"])
 
     def untouched(self):
-        """Tell whether all are there as they were."""
+        """Return True if all are there as they were."""
         states = {row["Id"]: row["State"] for row in self.api.containers(all=True)}
         wanted = {**dict.fromkeys(self.running, "running"), self.waiting: "created"}
         return wanted.items() <= states.items()

@@ -31,7 +31,7 @@ def _runs(site, container):
     return bool(site.inspect(container)["State"]["Running"])
 
 
-async def test_a_name_that_a_strangers_container_has_is_left_to_it_in_clear_words(site):
+async def test_a_foreign_container_keeps_its_name(site):
     driver = site.driver()
     spec = site.spec("exit 0")
     stranger = _foreign(site, spec.name)
@@ -108,7 +108,7 @@ async def test_a_container_of_an_earlier_machine_that_still_has_the_name_is_wait
     await driver.start(later)
 
 
-async def test_a_container_of_an_image_that_was_made_of_a_machine_is_a_stranger(site):
+async def test_a_container_from_a_machines_committed_image_is_not_ours(site):
     driver = site.driver()
     spec = site.spec("while [ ! -e $JOBOUTPUTS/go ]; do sleep 0.1; done; exit 3")
     reference = await driver.start(spec)

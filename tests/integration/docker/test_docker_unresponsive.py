@@ -8,7 +8,7 @@ import pytest
 
 from tests import codes
 from vacnet.drivers.docker import status
-from vacnet.drivers.docker.client import Timeouts
+from vacnet.drivers.docker.client import DockerTimeouts
 from vacnet.machines.driver import UnavailableError
 
 pytestmark = pytest.mark.engine("docker")
@@ -21,7 +21,7 @@ def shim_of(site, spec):
 
 async def test_a_container_whose_shim_is_stuck_holds_up_no_other(site, monkeypatch):
     monkeypatch.setattr(status, "INSPECT_SECONDS", 0.5)
-    driver = site.driver(timeouts=Timeouts(ask_seconds=2.0))
+    driver = site.driver(timeouts=DockerTimeouts(ask_seconds=2.0))
     stuck, other = site.spec("exec sleep 1000"), site.spec("exec sleep 1000")
     for spec in (stuck, other):
         await driver.start(spec)

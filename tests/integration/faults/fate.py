@@ -18,7 +18,7 @@ class Fate(msgspec.Struct, frozen=True, kw_only=True):
     """What becomes of a factory."""
 
     point: str = ""
-    """Of `fault_points`; empty: any."""
+    """One of `fault_points`; empty means any."""
     passing: int = 1
     """The how many-th passing of the point kills; 0: none."""
     delay_seconds: float = 0.0
@@ -30,4 +30,4 @@ class Fate(msgspec.Struct, frozen=True, kw_only=True):
     driver: str = "ProcessDriver"
     """The class of which calls fail."""
     mutant: str = ""
-    """Of `MUTANTS`."""
+    """One of `MUTANTS`."""

@@ -52,7 +52,7 @@ def wrong_events(record: Record, *, adopted: bool) -> Iterator[str]:
 
 
 def unseen(row: Row) -> bool:
-    """Tell whether it was stopped before the factory, started again, had seen that it runs.
+    """Return True if it was stopped before the factory, started again, had seen that it runs.
 
     Then its record ends before it does: the engine ends it as left over, and what it said and used until
     then is in no record. Nothing in `vacnet` stops a machine so early yet.

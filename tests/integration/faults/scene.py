@@ -103,7 +103,7 @@ class Scene:
 
 
 def _adopted(member: Member) -> bool:
-    """Tell whether it has taken over what ran and makes nothing new; one that ran on reads that it drains."""
+    """Whether it has taken over what ran and makes nothing new; one that ran on reads that it drains."""
     try:
         return member.client().health().state == "ready" and member.client().drain_state().draining
     except ClientError:

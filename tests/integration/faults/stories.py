@@ -44,7 +44,7 @@ class Story:
 
     @property
     def again(self) -> bool:
-        """Tell whether its row is passed again and again: bystanders of the crowd come and go."""
+        """Return True if its row is passed again and again: bystanders of the crowd come and go."""
         return self.crowd and self.payload == "waits"
 
     def fate(self, point: str, passing: int) -> Fate:

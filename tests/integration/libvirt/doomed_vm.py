@@ -15,7 +15,7 @@ from tests.integration.faults import doomed
 from tests.integration.faults.failing import Failing
 from vacnet.drivers.libvirt import domain as libvirt_domain
 from vacnet.drivers.libvirt.driver import LibvirtDriver
-from vacnet.drivers.libvirt.status import labels_on
+from vacnet.drivers.libvirt.status import fetch_labels
 from vacnet.factory import drivers
 
 
@@ -37,7 +37,7 @@ def remove(directory):
     connection = importlib.import_module("libvirt").open(uri)
     for domain in connection.listAllDomains(0):
         # A machine's id is its factory's alone.
-        if libvirt_domain.machine_of(labels_on(domain), factory, domain.UUIDString()) == directory.name:
+        if libvirt_domain.machine_of(fetch_labels(domain), factory, domain.UUIDString()) == directory.name:
             domain.undefine()  # first: so that it is gone, and not ended, when it is destroyed
             domain.destroy()
     connection.close()

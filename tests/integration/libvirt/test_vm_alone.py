@@ -19,7 +19,7 @@ def _seen(stage, target):
 
 
 @pytest.mark.slow  # twenty seconds: lives and a restart; `test_vm_seed` and the table of outcomes are fast
-def test_who_lives_long_enough_is_proved_and_who_does_not_has_failed(inside, root, libvirt):
+def test_a_long_run_is_a_proof_and_a_short_one_a_failure(inside, root, libvirt):
     """A restart in between finds the one that runs, though no network leads to it."""
     targets = {
         "brief": ALONE + sector(root, 0.5) + "fizzle_seconds = 60\n",

@@ -50,7 +50,7 @@ runcmd:
     job = told["ds"]["meta_data"]["vacnet"]["jobfeatures"]["job_id"]
     print("job", job, "by", told["v1"]["subplatform"], file=open("/dev/console", "w"))
 """
-"""Of a machine that reaches nothing: it says who it is on its console."""
+"""For a machine without a network: it prints its identity on its console."""
 
 
 @pytest.fixture(scope="session")

@@ -1,4 +1,4 @@
-"""How virtual machines end that do not end by themselves, and what is told of it."""
+"""How virtual machines end that do not end by themselves, and what is reported."""
 
 import asyncio
 import os
@@ -14,7 +14,7 @@ from tests.integration.libvirt.vm_site import MIB, until
 from vacnet.drivers.base import AwayError
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, PAUSED
 from vacnet.drivers.libvirt import driver as libvirt_driver
-from vacnet.drivers.libvirt.client import Client
+from vacnet.drivers.libvirt.client import LibvirtClient
 from vacnet.drivers.libvirt.status import LOST_BY_LIBVIRT, PANICKED, DomainList, State
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.machine import NEVER_STARTED, REBOOTED
@@ -56,13 +56,13 @@ class CutOff:
 
 
 def is_told_to_end(pid):
-    """Tell whether a stopped process has a SIGTERM to hear of."""
+    """Return True if a stopped process has a pending SIGTERM."""
     lines = dict(line.split(":\t") for line in Path(f"/proc/{pid}/status").read_text().splitlines())
     return bool(int(lines["ShdPnd"], 16) & 1 << signal.SIGTERM - 1)
 
 
 def half_started(libvirt, spec):
-    """Tell whether a machine has a QEMU that libvirt has not let run yet; that takes half a second."""
+    """Return True if a machine has a QEMU that libvirt has not let run yet; that takes half a second."""
     file = libvirt.home / "run" / "qemu" / f"{spec.name}.xml"
     status = file.read_text() if file.exists() else ""
     return "reason='starting up'" in status and "pid='0'" not in status
@@ -102,7 +102,7 @@ def end_its_qemu(site, _spec):
 
 
 @pytest.mark.parametrize("tell", [press_power_button, end_its_qemu])
-async def test_a_machine_that_somebody_told_to_end_was_lost(site, tell):
+async def test_a_machine_that_somebody_else_stopped_is_lost(site, tell):
     driver, spec = await running(site)
     events = driver.events()
     await anext(events)  # it hears libvirt
@@ -195,11 +195,11 @@ async def test_a_machine_that_libvirt_does_not_find_again_leaves_no_qemu_and_is_
     await until(lambda: not libvirt.emulators(), "its QEMU has ended")
 
 
-async def test_a_libvirt_that_ends_in_the_midst_of_a_look_makes_no_machine_a_stranger(site, libvirt):
+async def test_machines_stay_ours_if_libvirt_stops_during_a_listing(site, libvirt):
     _, spec = await running(site)
-    look, client = DomainList("f1"), Client(libvirt.uri)
+    look, client = DomainList("f1"), LibvirtClient(libvirt.uri)
     with pytest.raises(AwayError):
-        await client.ask(lambda connection: look.look(CutOff(connection, libvirt)))
+        await client.ask(lambda connection: look.refresh(CutOff(connection, libvirt)))
     libvirt.start()
     site.again()
     assert list(await client.ask(look.look)) == [spec.id]
@@ -221,7 +221,7 @@ async def test_a_machine_that_a_killed_libvirt_was_starting_is_not_to_blame(site
     assert ("libvirt" in lost, failed) == (True, "")
 
 
-async def test_when_a_machine_ended_that_nobody_saw_end_is_told_by_its_files(site):
+async def test_the_time_of_an_unseen_end_comes_from_the_machines_files(site):
     spec = site.spec(site.sector(0.2))
     await site.driver(network="user").start(spec)
     await until(lambda: not site.domain(spec).isActive(), f"{spec.name} has ended")
@@ -232,7 +232,7 @@ async def test_when_a_machine_ended_that_nobody_saw_end_is_told_by_its_files(sit
     assert spec.created_wall <= ended_wall < since
 
 
-async def test_a_start_that_was_cut_off_before_the_machine_ran_is_told(site):
+async def test_a_start_that_was_cut_off_before_the_machine_ran_is_reported(site):
     driver, spec = await running(site)
     xml = site.domain(spec).XMLDesc(0)
     await driver.stop(spec.id, 0.0)

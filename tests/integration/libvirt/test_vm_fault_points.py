@@ -68,7 +68,7 @@ def _play_on(stage, story, point):
 
 
 def _running(stage):
-    """Tell whether a QEMU of this space runs."""
+    """Return True if a QEMU of this space runs."""
     names = [f"guest={name}" for name in stage.domains()]
     return any(name in word for one in stage.libvirt.emulators() for name in names for word in _words_of(one))
 

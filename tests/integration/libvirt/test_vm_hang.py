@@ -1,4 +1,4 @@
-"""A libvirt that hangs, and QEMUs that do: whoever waits for them is told, and nobody else waits."""
+"""A libvirt that hangs, and QEMUs that do: their callers get an error, and nobody else waits."""
 
 import asyncio
 import os
@@ -33,7 +33,7 @@ async def ask(put, wanted):
         await asyncio.sleep(0.02)
 
 async def main():
-    made = client.Client(sys.argv[1], client.Timeouts(ask_seconds=3.0, make_seconds=3.0))
+    made = client.LibvirtClient(sys.argv[1], client.LibvirtTimeouts(ask_seconds=3.0, make_seconds=3.0))
     puts = [made.ask, *[made.make] * 8, *[made.press] * 4]
     for wanted in ("there", "away", "there"):
         await asyncio.gather(*(ask(put, wanted) for put in puts))

@@ -1,4 +1,4 @@
-"""A virtual machine's life: it boots, is told who it is, leaves its words, ends; nothing of it is left."""
+"""A virtual machine's life: it boots, gets its identity, leaves a message and ends without a trace."""
 
 import pytest
 
@@ -34,7 +34,7 @@ def words_of(home, name):
         (Model.VM, "user"),
     ],
 )
-async def test_a_machine_is_told_who_it_is_and_leaves_its_words(site, model, network):
+async def test_a_machine_gets_its_identity_and_leaves_a_shutdown_message(site, model, network):
     driver = site.driver(network=network)
     assert await driver.probe() == ""
     spec = site.linux(WORK, machine_model=model, disk_bytes=GB, token=b"first")
@@ -61,7 +61,7 @@ async def test_a_machine_is_told_who_it_is_and_leaves_its_words(site, model, net
     assert not {path.name for path in spec.directory.iterdir()} & {"root.qcow2", "root.raw", "stuck.json"}
 
 
-async def test_a_machine_that_is_asked_to_end_hears_its_power_button(site):
+async def test_stopping_a_machine_presses_its_power_button(site):
     driver = site.driver(network="user")
     spec = site.spec(site.sector())
     await driver.start(spec)
@@ -73,7 +73,7 @@ async def test_a_machine_that_is_asked_to_end_hears_its_power_button(site):
     assert seen.usage.memory_bytes > 0
 
 
-async def test_a_machine_that_does_not_hear_is_ended_when_its_grace_is_over(site):
+async def test_a_machine_that_ignores_the_request_is_killed_after_its_grace_period(site):
     driver = site.driver(network="user")
     spec = site.spec(site.sector())
     await driver.start(spec)  # still in its BIOS, which knows no button
@@ -94,7 +94,7 @@ async def test_another_factory_sees_adopts_and_touches_nothing_of_this_one(site)
     assert (await mine.list_machines())[spec.id].running
 
 
-async def test_a_name_that_is_taken_by_a_stranger_is_told_and_the_stranger_left_alone(site):
+async def test_a_foreign_domain_keeps_its_name(site):
     spec = site.spec(site.sector())
     site.connection.defineXML(
         f"<domain type='qemu'><name>{spec.name}</name><memory unit='MiB'>16</memory>"

@@ -10,7 +10,7 @@ import pytest
 
 from tests import codes
 from vacnet.drivers.libvirt import domain
-from vacnet.drivers.libvirt.client import Client
+from vacnet.drivers.libvirt.client import LibvirtClient
 from vacnet.drivers.libvirt.driver import NO_NETWORK
 from vacnet.drivers.libvirt.network import OwnNetwork, names_of
 from vacnet.machines.driver import UnavailableError
@@ -41,10 +41,10 @@ async def start_and_end(site, factory="f1", **settings):
     return carried
 
 
-async def test_a_network_is_made_once_mended_when_broken_and_strangers_are_left_alone(site):
+async def test_our_network_is_created_once_and_repaired_and_others_are_left_alone(site):
     stranger = site.connection.networkCreateXML(STRANGER)
     names = names_of("f1", str(site.root))
-    own = OwnNetwork(Client(site.libvirt.uri), names, 250)
+    own = OwnNetwork(LibvirtClient(site.libvirt.uri), names, 250)
     both = {"169.254.169.254", "169.254.169.253"}
 
     async def fixed():
@@ -68,7 +68,7 @@ async def test_a_network_is_made_once_mended_when_broken_and_strangers_are_left_
 
 
 async def test_a_network_gets_more_addresses_while_machines_are_on_it_and_gives_way_when_it_was_left(site):
-    client = Client(site.libvirt.uri)
+    client = LibvirtClient(site.libvirt.uri)
     old = OwnNetwork(client, names_of("old-name", str(site.root)), 250)
     await old.ensure(in_use=False)
     old.grow(252)
@@ -98,7 +98,7 @@ async def test_a_second_factory_of_a_host_gets_user_mode_networking(site):
 
 
 @pytest.mark.slow
-async def test_a_machine_that_takes_anothers_address_is_not_heard(site):
+async def test_a_machine_with_a_spoofed_address_is_blocked(site):
     """It asks who it is under another's address: the filter lets nothing of that out of its card."""
     driver = site.driver(network="own")
     victim = site.spec(site.sector(), number=1)
@@ -161,7 +161,7 @@ async def test_a_machine_that_never_asks_for_its_user_data_has_failed(site, monk
     assert seen.failed == NO_NETWORK.format(bridge=driver._network.names.bridge)
 
 
-async def test_a_restart_of_the_factory_forgets_neither_who_asked_nor_who_did_not(site, monkeypatch):
+async def test_a_restarted_factory_knows_which_machines_requested_user_data(site, monkeypatch):
     monkeypatch.setattr("vacnet.drivers.libvirt.driver.FIRST_REQUEST_SECONDS", 0.5)
     before = site.driver(network="own")
     silent, heard = (site.spec(site.sector(), user_data="/x", number=number) for number in range(2))

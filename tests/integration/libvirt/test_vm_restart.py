@@ -17,7 +17,7 @@ FIRST = 200
 
 
 @pytest.mark.slow
-async def test_its_word_waits_for_the_next_factory(site, tmp_path, monkeypatch):
+async def test_its_message_waits_for_the_next_factory(site, tmp_path, monkeypatch):
     notify = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as store:
         store.bind(str(notify))

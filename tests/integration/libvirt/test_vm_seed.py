@@ -1,4 +1,4 @@
-"""Virtual machines that are told by a CD-ROM: a small guest reads it, with a network and without."""
+"""Virtual machines with metadata on a CD-ROM: a small guest reads it, with a network and without."""
 
 import pytest
 
@@ -32,7 +32,7 @@ async def run(site, script, **target):
 
 
 @pytest.mark.slow
-async def test_a_machine_without_a_network_is_told_by_its_disk_and_ends_without_a_word(site):
+async def test_a_machine_without_a_network_reads_its_seed_disk_and_leaves_no_message(site):
     spec, seen = await run(site, "", network=Network.NONE)
     said = site.console(spec)
     assert "cards: lo ." in said
@@ -43,7 +43,7 @@ async def test_a_machine_without_a_network_is_told_by_its_disk_and_ends_without_
 
 
 @pytest.mark.slow
-async def test_a_machine_with_a_network_is_told_by_its_disk_where_it_may_put_files(site):
+async def test_a_seed_disk_gives_the_address_for_uploads(site):
     leave = """
     base=$(sed -n 's,.*"joboutputs": "\\(.*\\)/joboutputs".*,\\1,p' /seed/meta-data)
     echo "200 all done" | put shutdown_message

@@ -40,7 +40,7 @@ sleep 2
 tell '100 bye'
 """
 _INCOMPATIBLE_AT = 72
-"""Of a QCOW2 header: features without which an image cannot be read."""
+"""The QCOW2 features without which an image cannot be read."""
 
 
 def options_of(story, home):

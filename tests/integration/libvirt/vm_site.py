@@ -78,8 +78,8 @@ class Site:
             self.images,
             service,
             timeouts=timeouts,
-            pause_seconds=pause_seconds,
         )
+        made.pause_seconds = pause_seconds
         self.drivers.append(made)
         self.services.append(service)
         return made

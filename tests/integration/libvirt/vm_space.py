@@ -13,7 +13,7 @@ from tests.integration.faults.engine_space import EngineSpace
 from tests.integration.faults.record_checks import wrong_message, wrong_row
 from tests.integration.faults.truth import own_words
 from tools.space import Space
-from vacnet.drivers.libvirt.status import labels_on
+from vacnet.drivers.libvirt.status import fetch_labels
 
 BEGUN = "vacnet-guest-begun"
 MIB = 1 << 20
@@ -66,7 +66,7 @@ class VmSpace(EngineSpace):
         """Return what each domain of our factories carries, by its name."""
         connection = importlib.import_module("libvirt").open(self.libvirt.uri)
         try:
-            carried = {one.name(): labels_on(one) for one in connection.listAllDomains(0)}
+            carried = {one.name(): fetch_labels(one) for one in connection.listAllDomains(0)}
         finally:
             connection.close()
         names = {member.name for member in self.members}

@@ -65,7 +65,7 @@ def cgroups_of(pattern):
 
 
 def is_there(path):
-    """Tell whether anything has that name, a dead link too."""
+    """Return True if anything has that name, a dead link too."""
     return os.path.lexists(path)
 
 
@@ -120,11 +120,10 @@ class Site:
         """Return a new driver, as a factory that has just been started has it."""
         if self.model is Model.APPTAINER:
             settings = ApptainerSettings()
-            made = ApptainerDriver(
-                settings, self.settings, self.root, factory, local_path, guard_seconds=guard_seconds
-            )
+            made = ApptainerDriver(settings, self.settings, self.root, factory, local_path)
         else:
-            made = ProcessDriver(self.settings, self.root, factory, guard_seconds=guard_seconds)
+            made = ProcessDriver(self.settings, self.root, factory)
+        made.guard_seconds = guard_seconds
         self.drivers.append(made)
         return made
 

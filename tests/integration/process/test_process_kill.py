@@ -117,7 +117,7 @@ async def _lose(site, **events):
     return spec.id
 
 
-async def test_after_a_reboot_a_machine_is_told_as_lost_to_it(site):
+async def test_after_a_reboot_a_machine_is_reported_as_lost_to_it(site):
     machine_id = await _lose(site, boot_id="00000000-0000-0000-0000-000000000000")
     status = (await site.driver().list_machines())[machine_id]
     assert (status.running, status.lost, status.exit_code) == (False, REBOOTED, None)
@@ -188,7 +188,7 @@ def _supervisor_files(directory):
     return {path.name for path in (directory / "engine").iterdir()}
 
 
-async def test_who_runs_is_on_disk_before_the_payload_runs(site):
+async def test_pids_are_on_disk_before_the_payload_runs(site):
     driver = site.driver()
     spec = site.spec("exec sleep 1000")
     await driver.start(spec)

@@ -17,7 +17,7 @@ GLIBC_SIGNALS = 0b11 << 31
 leave the first ignored."""
 
 
-async def test_an_exit_code_is_kept_and_what_was_said_is_in_the_console_log(site):
+async def test_exit_code_and_output_are_kept(site):
     spec = site.spec("echo to stdout; echo to stderr >&2; exit 7")
     status = await site.run(spec)
     assert (status.running, status.exit_code, status.lost) == (False, 7, "")
@@ -40,7 +40,7 @@ async def test_a_payload_killed_by_a_signal_has_128_and_its_number(site):
     assert (await site.run(site.spec("kill -SEGV $$"))).exit_code == 128 + 11
 
 
-async def test_a_change_is_told_within_a_second_of_the_end(site):
+async def test_a_change_is_reported_within_a_second_of_the_end(site):
     driver = site.driver()
     spec = site.spec("read line < $HOME/go; exit 0")
     (spec.directory / "scratch").mkdir()
@@ -174,29 +174,28 @@ async def test_two_factories_on_one_host_see_each_their_own(site):
 
 
 USELESS = (
-    (b"echo no interpreter\n", "does not begin with #!"),
-    (b"", "does not begin with #!"),
-    (b"#!sh\n", "does not begin with #!"),
-    (b"#!/no/such/interpreter -x\n", "/no/such/interpreter, which is not an executable file"),
-    (b"#!/etc/passwd\n", "/etc/passwd, which is not an executable file"),
-    (b"#!/etc\n", "/etc, which is not an executable file"),
+    (b"echo no interpreter\n", "program.no-interpreter"),
+    (b"", "program.no-interpreter"),
+    (b"#!sh\n", "program.no-interpreter"),
+    (b"#!/no/such/interpreter -x\n", "program.interpreter-missing"),
+    (b"#!/etc/passwd\n", "program.interpreter-missing"),
+    (b"#!/etc\n", "program.interpreter-missing"),
 )
 
 
 @PROCESSES_ALONE
-@pytest.mark.parametrize(("script", "words"), USELESS)
-async def test_user_data_that_cannot_be_executed_is_told_in_clear_words(site, script, words):
+@pytest.mark.parametrize(("script", "code"), USELESS)
+async def test_user_data_that_cannot_be_executed_is_refused(site, script, code):
     driver = site.driver()
     spec = site.spec(script)
-    with pytest.raises(StartFailedError) as caught:
+    with codes.raises(StartFailedError, code):
         await driver.start(spec)
-    assert words in str(caught.value)
     assert await driver.list_machines() == {}
     assert not (spec.directory / "engine").exists()
 
 
 @pytest.mark.parametrize("sandbox", ["none"], indirect=True)
-async def test_what_only_the_kernel_can_refuse_is_told_in_its_words(site):
+async def test_a_failed_execve_is_reported_with_the_kernels_error(site):
     driver = site.driver()
     spec = site.spec(b"\x7fELF not really")
     with codes.raises(StartFailedError, "process.start-failed", "/user_data", os.strerror(errno.ENOEXEC)):
@@ -240,7 +239,7 @@ async def test_usage_grows_while_it_runs_and_counts_children_that_have_ended(sit
     assert (await driver.usage("nobody-knows")).cpu_seconds == 0
 
 
-async def test_a_directory_of_the_host_is_seen_and_written_where_the_site_says(site):
+async def test_a_host_directory_is_mounted_at_the_configured_path(site):
     shared = site.root / "shared"
     shared.mkdir()
     shared.chmod(0o777)

@@ -1,4 +1,4 @@
-"""What a machine may use, and that the truth is told when it wanted more."""
+"""The limits of a machine, and what is reported if it exceeds them."""
 
 import os
 import subprocess

@@ -90,7 +90,7 @@ async def test_the_network_of_the_host_stays(site):
     assert processes != leads_to("/proc/self/ns/pid")
 
 
-async def test_a_sandbox_that_was_asked_for_and_is_not_to_be_had_is_said(root, monkeypatch):
+async def test_a_required_sandbox_that_is_missing_is_reported(root, monkeypatch):
     site = Site(root, "bwrap")
     monkeypatch.setenv("PATH", str(root))
     problem = await site.driver().probe()
@@ -102,7 +102,7 @@ async def test_a_sandbox_that_was_asked_for_and_is_not_to_be_had_is_said(root, m
     assert auto.details[-1].code == "sandbox.missing"
 
 
-async def test_a_bwrap_that_fails_is_told_with_its_words(root, monkeypatch):
+async def test_a_failing_bwrap_is_reported_with_its_message(root, monkeypatch):
     broken = root / "bwrap"
     broken.write_text("#!/bin/sh\necho 'bwrap: setting up uid map: Permission denied' >&2\nexit 1\n")
     broken.chmod(0o755)

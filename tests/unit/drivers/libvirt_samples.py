@@ -7,7 +7,7 @@ from tests.unit.drivers.spec_samples import sample_spec
 from vacnet.config.model import Target
 from vacnet.drivers.libvirt import domain
 from vacnet.drivers.libvirt.disks import disks_of
-from vacnet.drivers.libvirt.domain import Plan
+from vacnet.drivers.libvirt.domain import DomainPlan
 from vacnet.drivers.libvirt.network import card_of
 from vacnet.drivers.libvirt.status import Domain, Off, State
 from vacnet.machines.driver import DiskImage, ImageFormat
@@ -37,7 +37,7 @@ def plan_of(
     **spec,
 ):
     made = spec_of(model, **spec)
-    return Plan(
+    return DomainPlan(
         spec=made,
         domain_type=domain_type,
         disks=disks_of(made, DiskImage(IMAGE, kind, image_bytes), image_bytes, seed),

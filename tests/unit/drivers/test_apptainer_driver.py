@@ -10,14 +10,14 @@ from vacnet.config.model import Model, Target
 from vacnet.config.sections import ApptainerSettings
 from vacnet.drivers.apptainer import driver
 from vacnet.drivers.apptainer import images as images_of_apptainer
-from vacnet.drivers.apptainer.images import Images
+from vacnet.drivers.apptainer.images import ApptainerImages
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.process.plan import EngineFolder
 from vacnet.machines.driver import UnavailableError
 
 
 @pytest.mark.parametrize("gpus", ["", "0,2"])
-def test_only_a_container_with_gpus_is_told_of_them_and_keeps_their_numbers(tmp_path, monkeypatch, gpus):
+def test_only_a_container_with_gpus_gets_their_options_and_label(tmp_path, monkeypatch, gpus):
     monkeypatch.setattr(driver, "gpu_options", lambda: ("--nv", "CUDA_VISIBLE_DEVICES", 4))
     spec = sample_spec(Target(name="t", machine_model=Model.APPTAINER), tmp_path)
     command = driver.command_of(spec, "apptainer", Path("/image.sif"), gpus)
@@ -45,19 +45,19 @@ async def test_a_failed_pull_has_a_remedy_for_apptainer(tmp_path, stderr):
     program = tmp_path / "apptainer"
     program.write_text(f"#!/bin/sh\necho 'FATAL: {stderr}' >&2\nexit 255\n")
     program.chmod(0o755)
-    images = Images(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
+    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
     with wording.raises(UnavailableError, "image.pull-failed"):
         await images.path_of(target, str(program), HangSafeReader())
 
 
 @pytest.mark.parametrize("program", ["apptainer", "singularity"])
-async def test_each_program_is_told_by_its_own_variables_where_to_work(tmp_path, program):
+async def test_each_program_gets_its_directories_in_its_own_variables(tmp_path, program):
     """A pull that works elsewhere seems to stand still, and is ended after ten minutes."""
     script, name = tmp_path / program, program.upper()
     script.write_text(f'#!/bin/sh\necho "${name}_TMPDIR ${name}_CACHEDIR" >"$3"\n')
     script.chmod(0o755)
-    images = Images(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
+    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
     made = await images.path_of(target, str(script), HangSafeReader())
     part = made.with_suffix(".part")
@@ -68,15 +68,15 @@ async def test_each_program_is_told_by_its_own_variables_where_to_work(tmp_path,
 
 
 async def test_a_program_that_is_gone_is_no_full_disk(tmp_path):
-    images = Images(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
+    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
     with wording.raises(UnavailableError, "image.pull-file-error"):
         await images.path_of(target, "/none/apptainer", HangSafeReader())
 
 
-async def test_an_image_in_a_repository_that_is_away_is_told_with_what_mounts_it(tmp_path, monkeypatch):
+async def test_an_image_in_an_unavailable_repository_gets_the_cvmfs_remedy(tmp_path, monkeypatch):
     monkeypatch.setattr(images_of_apptainer, "CVMFS", tmp_path)
-    images = Images(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
+    images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image=f"{tmp_path}/a.example.org/x.sif")
     with wording.raises(UnavailableError, "cvmfs.unavailable"):
         await images.path_of(target, "apptainer", HangSafeReader())

@@ -15,7 +15,7 @@ from vacnet.drivers.base import FailureLog, HangSafeReader, Locks, ThreadPool, s
 from vacnet.machines.driver import UnavailableError
 
 
-async def test_deeds_to_one_machine_wait_for_each_other_also_when_one_ended_meanwhile():
+async def test_operations_on_one_machine_run_one_at_a_time():
     locks, done = Locks(), list[str]()
 
     async def deed(name):
@@ -60,7 +60,7 @@ def _no_room(_thread):
     raise RuntimeError("can't start new thread")
 
 
-def test_what_goes_on_failing_in_one_way_is_told_once():
+def test_a_repeated_failure_is_logged_once():
     failures = FailureLog("toy")
     with capture_logs() as told:
         for words in ("a", "a", "", "a", "b"):
@@ -84,7 +84,7 @@ async def test_a_thread_that_hangs_holds_up_only_itself():
     pool.close()
 
 
-async def test_what_a_job_raises_comes_to_who_waits_for_it(tmp_path):
+async def test_a_jobs_error_reaches_its_caller(tmp_path):
     pool = ThreadPool("test", 1)
     with pytest.raises(FileNotFoundError):
         await pool.run((tmp_path / "nowhere").read_text)
@@ -106,13 +106,13 @@ async def test_a_job_given_up_before_its_turn_is_not_done():
     pool.close()
 
 
-def test_words_of_an_engine_are_kept_to_a_line_and_a_length():
+def test_an_engines_message_is_shortened_to_one_line():
     assert shorten(" a\n b ") == "a b"
     assert shorten("\x1b[91mERROR : full \x1b[0m") == "ERROR : full"
     assert len(shorten("x" * 10_000)) < 700
 
 
-def _looking():
+def _reading_threads():
     return [thread for thread in threading.enumerate() if thread.name == "files"]
 
 
@@ -122,7 +122,7 @@ def gate():
     gate = threading.Event()
     yield gate
     gate.set()
-    for thread in _looking():
+    for thread in _reading_threads():
         thread.join()
 
 
@@ -136,14 +136,14 @@ async def test_a_place_that_hangs_costs_one_thread_and_no_other_place(gate):
     for _ in range(20):
         with codes.raises(UnavailableError, "files.hung", "/nfs/a", "0.05 s"):
             await files.run("/nfs/a", hang)
-    assert len(_looking()) == 1
+    assert len(_reading_threads()) == 1
     assert await files.run("/etc/b", lambda: "here") == "here"
     gate.set()
     assert await files.run("/nfs/a", lambda: "back") == "back"
     assert looks == ["nfs"]
 
 
-async def test_looks_that_were_given_up_leave_nothing_behind(gate):
+async def test_abandoned_reads_leave_nothing_behind(gate):
     """Many targets look again every few seconds at a server that is away for days."""
     files = HangSafeReader(0.001)
 
@@ -158,16 +158,16 @@ async def test_looks_that_were_given_up_leave_nothing_behind(gate):
     assert await waiting(100) <= few + 10
 
 
-async def test_a_thread_ends_with_its_look():
+async def test_a_thread_ends_with_its_read():
     files = HangSafeReader()
     for number in range(50):
         assert await files.run(f"/release/{number}", lambda: 1) == 1
-    for thread in _looking():
+    for thread in _reading_threads():
         thread.join(60)
-    assert not _looking()
+    assert not _reading_threads()
 
 
-async def test_what_a_look_raises_comes_to_its_caller_alone(tmp_path):
+async def test_a_reads_error_reaches_only_its_own_caller(tmp_path):
     files = HangSafeReader()
     missing, found = await asyncio.gather(
         files.run("/a", (tmp_path / "none").read_text),
@@ -177,12 +177,12 @@ async def test_what_a_look_raises_comes_to_its_caller_alone(tmp_path):
     assert (type(missing), found) == (FileNotFoundError, "here")
 
 
-async def test_looks_at_more_places_than_there_may_be_threads_wait(monkeypatch, gate):
+async def test_reads_beyond_the_thread_limit_wait(monkeypatch, gate):
     monkeypatch.setattr(base, "READS_MAX", 2)
     files = HangSafeReader(0.05)
     for place in ("/nfs/a", "/nfs/b", "/nfs/c"):
         with pytest.raises(UnavailableError):
             await files.run(place, gate.wait)
-    assert len(_looking()) == 2
+    assert len(_reading_threads()) == 2
     gate.set()
     assert await files.run("/nfs/c", lambda: "back") == "back"

@@ -16,7 +16,14 @@ from tests.unit.drivers.toy_docker import toy_docker
 from vacnet.drivers import base
 from vacnet.drivers.base import RefusalError, start_failure
 from vacnet.drivers.docker import client as docker_client
-from vacnet.drivers.docker.client import START_REMEDIES, THREADS, Client, EventStream, Timeouts, name_is_taken
+from vacnet.drivers.docker.client import (
+    START_REMEDIES,
+    THREADS,
+    ContainerEvents,
+    DockerClient,
+    DockerTimeouts,
+    name_is_taken,
+)
 from vacnet.machines.driver import StartFailedError, UnavailableError
 
 
@@ -28,7 +35,7 @@ def engine():
 
 @pytest.fixture
 def client(engine):
-    made = Client(engine.socket_address)
+    made = DockerClient(engine.socket_address)
     yield made
     made.close()
 
@@ -53,7 +60,7 @@ async def test_first_questions_at_the_same_time_ask_for_the_version_once(engine,
 
 
 async def test_of_many_starts_that_are_ordered_together_none_is_given_up_for_its_wait(engine):
-    client = Client(engine.socket_address, Timeouts(make_seconds=1.0))
+    client = DockerClient(engine.socket_address, DockerTimeouts(make_seconds=1.0))
     try:
         await asyncio.gather(*(client.make(lambda _api: time.sleep(0.3)) for _ in range(5 * THREADS)))
     finally:
@@ -101,18 +108,18 @@ def users(monkeypatch):
 def test_an_unreachable_engine_has_a_remedy(monkeypatch, number, path, code):
     monkeypatch.setattr(docker_client, "is_installed", lambda *_: True)
     with wording.raises(UnavailableError, code):
-        raise Client(f"unix://{path}").translate(OSError(number, "whatever"))
+        raise DockerClient(f"unix://{path}").translate(OSError(number, "whatever"))
 
 
 @pytest.mark.parametrize("answer", [b"", b"rubbish\n", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{"])
-async def test_an_answer_that_breaks_off_is_told_without_python_code(tmp_path, answer):
+async def test_an_answer_that_breaks_off_is_reported_without_python_code(tmp_path, answer):
     async def break_off(reader, writer):
         await reader.readuntil(b"\r\n\r\n")
         writer.write(answer)
         writer.close()
 
     async with await asyncio.start_unix_server(break_off, tmp_path / "x.sock"):
-        client = Client(f"unix://{tmp_path}/x.sock")
+        client = DockerClient(f"unix://{tmp_path}/x.sock")
         with codes.raises(UnavailableError, "docker.invalid-answer") as caught:
             await client.ask(lambda api: api.info())
         assert not re.search(r"\('|Error\(", str(caught.value))
@@ -127,7 +134,7 @@ def test_an_engine_that_the_host_does_not_have_runs_nothing(tmp_path, monkeypatc
     monkeypatch.setattr(base, "SYSTEM_PATH", str(tmp_path))
     if program:
         (tmp_path / program).touch(0o755)
-    error = Client("unix:///run/x.sock").translate(OSError(number, "whatever"))
+    error = DockerClient("unix:///run/x.sock").translate(OSError(number, "whatever"))
     assert error.not_installed is missing
     assert (error.problem.code == "docker.not-installed") is missing
     if missing:
@@ -140,24 +147,24 @@ def test_a_host_with_only_podman_gets_the_commands_to_use_it(monkeypatch, uid):
     monkeypatch.setattr(docker_client, "is_installed", lambda *programs: "podman" in programs)
     monkeypatch.setattr("os.geteuid", lambda: uid)
     with wording.raises(UnavailableError, "docker.only-podman"):
-        raise Client("unix:///run/x.sock").translate(OSError(errno.ENOENT, "whatever"))
+        raise DockerClient("unix:///run/x.sock").translate(OSError(errno.ENOENT, "whatever"))
 
 
 def test_dockers_path_may_lead_to_podman(tmp_path):
     (tmp_path / "docker.sock").symlink_to("/run/podman/podman.sock")
-    told = Client(f"unix://{tmp_path}/docker.sock").translate(OSError(errno.ECONNREFUSED, "whatever"))
+    told = DockerClient(f"unix://{tmp_path}/docker.sock").translate(OSError(errno.ECONNREFUSED, "whatever"))
     assert "`systemctl enable --now podman.socket`" in str(told)
 
 
-def test_an_answer_that_stops_in_the_midst_is_told_without_python_code():
+def test_a_stalled_answer_is_reported_without_python_code():
     error = ReadTimeoutError(None, "/x", "Read timed out.")
     with wording.raises(UnavailableError, "docker.silent"):
-        raise Client("unix:///run/x.sock").translate(error)
+        raise DockerClient("unix:///run/x.sock").translate(error)
 
 
 def test_a_fault_of_ours_is_not_taken_for_the_engines():
     fault = KeyError("x")
-    assert Client("unix:///run/x.sock").translate(fault) is fault
+    assert DockerClient("unix:///run/x.sock").translate(fault) is fault
 
 
 NOT_NOW = [
@@ -184,7 +191,7 @@ def test_what_a_retry_may_fix_is_no_failure_of_the_machine():
 
 
 @pytest.mark.parametrize("words", FAILED)
-def test_all_else_is_a_start_that_failed_in_the_engines_words(words):
+def test_other_refusals_are_failed_starts_with_the_engines_message(words):
     meant = start_failure("the engine", RefusalError(400, words), START_REMEDIES)
     assert isinstance(meant, StartFailedError)
     assert str(meant) == words
@@ -210,7 +217,7 @@ async def test_events_that_are_no_longer_followed_leave_no_socket_open():
         over.wait()
 
     with toy_docker({"GET /events": (200, tell)}) as engine:
-        events = EventStream(Client(engine.socket_address), "vac01", lambda _: None)
+        events = ContainerEvents(DockerClient(engine.socket_address), "vac01", lambda _: None)
         events.close()  # while the thread still connects
         await asyncio.to_thread(events._follow_once, asyncio.get_running_loop())
         over.set()
@@ -231,7 +238,7 @@ async def test_an_engine_that_refuses_its_events_is_asked_less_and_less():
             pauses.append(seconds)
 
     with toy_docker({"GET /events": (403, {"message": "forbidden"})}) as engine:
-        events = EventStream(Client(engine.socket_address), "vac01", lambda _: None)
+        events = ContainerEvents(DockerClient(engine.socket_address), "vac01", lambda _: None)
         events._closed = Closed()
         await asyncio.to_thread(events._follow, asyncio.get_running_loop())
     assert pauses == [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 5.0, 5.0]

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.drivers.docker_samples import MIB, spec_in
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.docker import create
-from vacnet.drivers.docker.create import Plan, environment_of
+from vacnet.drivers.docker.create import ContainerPlan, environment_of
 
 CVMFS = Path("/cvmfs")
 
@@ -18,7 +18,7 @@ CVMFS = Path("/cvmfs")
 def plan(directory, **options):
     settings = msgspec.structs.replace(DockerSettings(), **options.pop("settings", {}))
     extra = {name: options.pop(name) for name in ("gpus", "podman", "layer_bytes") if name in options}
-    return Plan(spec=spec_in(directory, **options), settings=settings, cvmfs=CVMFS, **extra)
+    return ContainerPlan(spec=spec_in(directory, **options), settings=settings, cvmfs=CVMFS, **extra)
 
 
 def test_user_data_runs_whatever_an_image_would_run(tmp_path):

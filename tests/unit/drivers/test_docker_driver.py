@@ -10,14 +10,14 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from tests import wording
+from tests.builders import make_settings
 from tests.unit.drivers.docker_samples import ended, spec_in
-from tests.unit.drivers.site_settings import settings_of
 from tests.unit.drivers.toy_docker import toy_docker
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import AwayError
 from vacnet.drivers.docker import driver, status
-from vacnet.drivers.docker.client import Timeouts
-from vacnet.drivers.docker.driver import DockerDriver, Intervals, describe_engine
+from vacnet.drivers.docker.client import DockerTimeouts
+from vacnet.drivers.docker.driver import DockerDriver, describe_engine
 from vacnet.drivers.docker.monitor import Observations
 from vacnet.drivers.docker.status import ENGINE_RESTARTED
 from vacnet.machines.driver import UnavailableError
@@ -25,8 +25,13 @@ from vacnet.machines.driver import UnavailableError
 ID = "a" * 64
 GB = 10**9
 LAYER_BYTES = 5 * GB
-NO_ROUNDS = Intervals(measure_seconds=1e6, console_seconds=1e6, disk_seconds=1e6)
 CONTAINERD = [["driver-type", "io.containerd.snapshotter.v1"]]
+
+
+class IdleDriver(DockerDriver):
+    """Does no regular work."""
+
+    measure_seconds = console_seconds = disk_seconds = 1e6
 
 
 class Store:
@@ -87,7 +92,7 @@ def engine(store):
 @pytest.fixture
 async def docker(engine, tmp_path):
     settings = DockerSettings(socket=engine.socket_address)
-    made = DockerDriver(settings, tmp_path, "wn01.example.org", intervals=NO_ROUNDS)
+    made = IdleDriver(settings, tmp_path, "wn01.example.org")
     yield made
     await made.close()
 
@@ -103,21 +108,19 @@ async def test_a_layer_that_nobody_holds_is_measured(docker, store, spec, asked_
     assert "StorageOpt" not in store.made["HostConfig"]
     store.made["HostConfig"]["StorageOpt"] = asked_for
     (store.volume / "file").write_bytes(b"x" * 100_000)
-    container = (await docker._look())[spec.id]
+    container = (await docker._list_objects())[spec.id]
     used = await docker._client.ask(lambda api: docker._monitor.disk_used(api, container))
     assert LAYER_BYTES + 100_000 <= used < LAYER_BYTES + 200_000
 
 
 @pytest.mark.parametrize(("exit_code", "over_disk"), [(1, True), (0, False)])
-async def test_who_failed_with_a_full_layer_is_told_as_over_its_disk(
-    docker, store, spec, exit_code, *, over_disk
-):
+async def test_a_failure_with_a_full_layer_counts_as_over_disk(docker, store, spec, exit_code, *, over_disk):
     await docker.start(spec)
     store.state.update(Status="exited", ExitCode=exit_code, FinishedAt="2026-01-31T13:00:00Z")
     assert (await docker.list_machines())[spec.id].over_disk is over_disk
 
 
-async def test_who_ended_with_the_engine_is_known_before_its_events_are_heard(docker, store, spec, engine):
+async def test_an_engine_restart_is_recognised_before_its_events_arrive(docker, store, spec, engine):
     def after(seconds):
         return datetime.fromtimestamp(began + seconds, UTC).isoformat()
 
@@ -137,7 +140,7 @@ async def test_who_ended_with_the_engine_is_known_before_its_events_are_heard(do
     assert [asked.what for asked in engine.asked].count("GET /networks") == 2
 
 
-async def test_an_end_is_told_also_when_the_engine_cannot_measure(docker, store, spec, engine):
+async def test_an_end_is_reported_also_when_the_engine_cannot_measure(docker, store, spec, engine):
     await docker.start(spec)
     store.state.update(Status="exited", ExitCode=1, FinishedAt="2026-01-31T13:00:00Z")
     engine.answers["GET /containers/json"] = lambda asked: (
@@ -146,9 +149,7 @@ async def test_an_end_is_told_also_when_the_engine_cannot_measure(docker, store,
     assert not (await docker.list_machines())[spec.id].over_disk
 
 
-async def test_a_container_for_which_the_engine_does_not_answer_is_left_alone_and_told_once(
-    docker, store, spec, monkeypatch
-):
+async def test_an_unresponsive_container_is_left_alone_and_logged_once(docker, store, spec, monkeypatch):
     """As where its containerd shim is stuck: the engine lists it, and hangs whenever it is named."""
     monkeypatch.setattr(status, "INSPECT_SECONDS", 0.2)
     await docker.start(spec)
@@ -158,7 +159,7 @@ async def test_a_container_for_which_the_engine_does_not_answer_is_left_alone_an
         began = time.monotonic()
         assert (await docker.list_machines())[spec.id].running
         assert time.monotonic() - began < 0.2, "it is not asked for at each look"
-        for act in (docker.stop(spec.id, 1.0), docker._delete((await docker._look())[spec.id])):
+        for act in (docker.stop(spec.id, 1.0), docker._delete((await docker._list_objects())[spec.id])):
             with wording.raises(UnavailableError, "container.unresponsive"):
                 await act
         assert "docker.unresponsive" not in [line["event"] for line in logs], "it may only be busy"
@@ -203,7 +204,7 @@ async def test_a_container_that_the_engine_may_yet_start_is_removed_by_force(eng
     engine.answers[f"POST /containers/{ID}/start"] = lambda _asked: (gate.wait(60), (204, ""))[1]
     engine.answers[f"DELETE /containers/{ID}"] = (204, "")
     store.state = {"Status": "created"}
-    settings, timeouts = DockerSettings(socket=engine.socket_address), Timeouts(make_seconds=1.0)
+    settings, timeouts = DockerSettings(socket=engine.socket_address), DockerTimeouts(make_seconds=1.0)
     docker = DockerDriver(settings, tmp_path, spec.factory, timeouts=timeouts)
     try:
         with pytest.raises(AwayError):
@@ -218,8 +219,8 @@ async def test_a_container_that_the_engine_may_yet_start_is_removed_by_force(eng
 async def test_an_engine_that_is_slow_to_describe_itself_is_there(engine, store, tmp_path):
     engine.answers["GET /_ping"] = (200, "OK")
     engine.answers["GET /info"] = lambda _: (200, {"ServerVersion": str(store.gate.wait(60))})
-    settings, timeouts = DockerSettings(socket=engine.socket_address), Timeouts(probe_seconds=2)
-    slow = DockerDriver(settings, tmp_path, "wn01.example.org", intervals=NO_ROUNDS, timeouts=timeouts)
+    settings, timeouts = DockerSettings(socket=engine.socket_address), DockerTimeouts(probe_seconds=2)
+    slow = IdleDriver(settings, tmp_path, "wn01.example.org", timeouts=timeouts)
     try:
         assert await slow.probe() == ""
     finally:
@@ -230,7 +231,7 @@ async def test_an_engine_that_is_slow_to_describe_itself_is_there(engine, store,
 async def test_containers_are_made_as_the_settings_say_now(docker, store, spec):
     await docker.start(spec)
     first = store.made
-    docker.use(settings_of("[runtimes.docker]\npids_limit_per_processor = 100\nstop_grace_seconds = 3"))
+    docker.use(make_settings("[runtimes.docker]\npids_limit_per_processor = 100\nstop_grace_seconds = 3"))
     await docker.start(replace(spec, id="100_t_01"))
     limits = [
         (one["HostConfig"]["PidsLimit"] // spec.processors, one["StopTimeout"]) for one in (first, store.made)
@@ -242,7 +243,7 @@ def _killed(seconds_ago=0.0, **facts):
     return ended(exit_code=137, ended_wall=time.time() - seconds_ago, **facts)
 
 
-async def test_an_end_waits_for_the_word_of_memory_and_is_looked_at_once_more(docker, monkeypatch):
+async def test_an_end_waits_for_an_oom_event_and_is_inspected_again(docker, monkeypatch):
     monkeypatch.setattr(driver, "OOM_SECONDS", 0.05)
     container, seen = _killed(), Observations()
     assert docker._awaits_oom(container, seen)
@@ -252,7 +253,7 @@ async def test_an_end_waits_for_the_word_of_memory_and_is_looked_at_once_more(do
     assert docker._changed.empty()
 
 
-async def test_an_end_waits_no_longer_than_until_the_word_is_there(docker):
+async def test_an_end_is_reported_as_soon_as_the_oom_event_arrives(docker):
     container, seen = _killed(), Observations()
     assert docker._awaits_oom(container, seen)
     seen.oom_event = True
@@ -296,9 +297,9 @@ class Surprising:
         pass
 
 
-async def test_surprises_end_no_round_and_are_told_once(tmp_path):
-    without_pause = Intervals(measure_seconds=0.0, console_seconds=0.001, disk_seconds=0.0)
-    docker = DockerDriver(DockerSettings(), tmp_path, "f", intervals=without_pause)
+async def test_unexpected_errors_end_no_loop_and_are_logged_once(tmp_path):
+    docker = DockerDriver(DockerSettings(), tmp_path, "f")
+    docker.measure_seconds, docker.console_seconds, docker.disk_seconds = 0.0, 0.001, 0.0
     docker._objects = {"100_t_00": ended(status="running", disk_bytes=1)}
     docker._client = docker._monitor = engine = Surprising()
     with capture_logs() as logs:
@@ -316,6 +317,6 @@ async def test_surprises_end_no_round_and_are_told_once(tmp_path):
     assert sorted(failed) == ["copy", "measure", "measure"]
 
 
-def test_what_an_engine_is_and_lacks_is_told_in_words():
+def test_an_engine_is_described_with_the_limits_it_cannot_enforce():
     info = {"ServerVersion": "28.1", "Driver": "overlay2", "CgroupVersion": "2", "CgroupDriver": "systemd"}
     wording.check([describe_engine(info), describe_engine({**info, "SwapLimit": False, "PidsLimit": True})])

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from vacnet.drivers.docker.api import frames_of
-from vacnet.drivers.docker.logs import ALL, NOTE, Position, new_output, since_of, split_entry
+from vacnet.drivers.docker.logs import ALL, NOTE, Position, format_since, new_output, split_entry
 
 BASE = 1_769_860_800 * 10**9
 
@@ -39,7 +39,7 @@ def test_a_log_copied_in_any_rounds_is_the_log(steps, cuts):
     assert b"".join(copied) == b"".join(said for _, said in log)
 
 
-def test_what_an_engine_threw_away_is_said():
+def test_output_that_the_engine_deleted_is_noted():
     mark = Position(0)
     assert list(new_output(engine_gives([(BASE, b"a\n")], 0), mark)) == [b"a\n"]
     assert list(new_output(engine_gives([(BASE + 9, b"z\n")], mark.at), mark)) == [NOTE, b"z\n"]
@@ -75,7 +75,7 @@ def test_entries_without_times_are_copied_once():
 
 
 def test_a_time_is_asked_for_with_all_its_digits():
-    assert since_of(BASE + 7) == "1769860800.000000007"
+    assert format_since(BASE + 7) == "1769860800.000000007"
 
 
 @given(frames=st.lists(st.binary(max_size=50), max_size=20), size=st.integers(1, 64))

@@ -8,7 +8,7 @@ import pytest
 from tests.unit.drivers.docker_samples import ended
 from vacnet.drivers.docker import monitor
 from vacnet.drivers.docker.monitor import Monitor
-from vacnet.drivers.docker.status import Evidence, describe
+from vacnet.drivers.docker.status import ContainerEvidence, describe
 
 HERE = "/"
 """As a container's id: it is in the path of every cgroup."""
@@ -39,13 +39,13 @@ def running(pid):
 
 
 @pytest.mark.parametrize("which", ["zombie", "reaped"])
-def test_an_end_that_the_engine_missed_is_told_after_a_while(containers, which, request, monkeypatch):
+def test_an_end_that_the_engine_missed_is_reported_after_a_while(containers, which, request, monkeypatch):
     gone = running(request.getfixturevalue(which))
     containers.measure(running(os.getpid()))
     assert containers.correct(gone).running, "the engine may still tell it, with the exit code"
     monkeypatch.setattr(monitor, "MISSED_SECONDS", 0.0)
     assert containers.correct(running(os.getpid())).running
-    seen = describe(containers.correct(gone), Evidence())
+    seen = describe(containers.correct(gone), ContainerEvidence())
     assert (seen.running, seen.began, seen.exit_code, seen.lost) == (False, True, None, "")
     assert seen.ended_wall is not None
 

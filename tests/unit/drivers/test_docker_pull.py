@@ -14,7 +14,7 @@ from tests import codes, wording
 from tests.unit.drivers.toy_docker import toy_docker
 from vacnet.config.sections import DockerSettings, PullPolicy
 from vacnet.drivers.docker import pull
-from vacnet.drivers.docker.client import Client
+from vacnet.drivers.docker.client import DockerClient
 from vacnet.drivers.docker.driver import find_engine_problem
 from vacnet.drivers.docker.pull import (
     PullProgress,
@@ -78,7 +78,7 @@ _values = _plain | st.dictionaries(st.sampled_from(["current", "total"]), _plain
 
 
 @given(st.lists(st.dictionaries(st.sampled_from(["status", "id", "progressDetail"]), _values)))
-def test_whatever_an_engine_says_of_a_pull_is_no_fault_of_ours(lines):
+def test_any_progress_line_is_accepted(lines):
     progress = PullProgress()
     for line in lines:
         progress.add(line)
@@ -108,12 +108,12 @@ async def test_an_engine_that_answers_is_well_and_one_that_is_not_there_is_named
     assert f"{tmp_path}/none.sock" in (await find_engine_problem(away)).text
 
 
-async def test_images_that_are_here_or_at_their_registry_can_be_had(settings):
+async def test_images_on_the_host_or_in_their_registry_are_available(settings):
     images = ["docker://here:1", "docker://there:1", "docker://podman:1"]
     assert await find_missing_images(settings, images) == {}
 
 
-async def test_of_others_the_registrys_words_are_told_with_what_to_do(settings):
+async def test_unavailable_images_have_the_registrys_message_and_a_remedy(settings):
     missing = await find_missing_images(
         settings, ["docker://private:1", "docker://nowhere:1", "docker://here:1"]
     )
@@ -132,7 +132,7 @@ async def test_a_registry_that_falls_silent_is_not_taken_for_the_engine(monkeypa
     monkeypatch.setattr(pull, "STALL_SECONDS", 1.0)
     over = threading.Event()
     with toy_docker({"POST /images/create": lambda _asked: (200, str(over.wait()))}) as engine:
-        client = Client(engine.socket_address)
+        client = DockerClient(engine.socket_address)
         pulls = Pulls(client, DockerSettings())
         with wording.raises(UnavailableError, "image.pull-stalled"):
             await pulls.ensure("r.example.org/x:1")
@@ -151,7 +151,7 @@ async def test_while_its_registry_is_away_the_copy_of_an_image_will_do(pulled):
         "GET /images/here:1/json": (200, {"Id": "1"}),
     }
     with toy_docker(answers) as engine:
-        client = Client(engine.socket_address)
+        client = DockerClient(engine.socket_address)
         pulls = Pulls(client, DockerSettings(pull_policy=PullPolicy.ALWAYS))
         for _ in range(2):
             await pulls.refresh("here:1")
@@ -267,7 +267,7 @@ def test_a_pull_sends_them_and_without_good_ones_asks_the_engine_nothing(file):
 
 
 async def _pull(engine, file):
-    client = Client(engine.socket_address)
+    client = DockerClient(engine.socket_address)
     pulls = Pulls(client, DockerSettings(auth_file=str(file)))
     try:
         await pulls.ensure(f"{HERE}/x:1")

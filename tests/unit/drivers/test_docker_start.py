@@ -11,9 +11,9 @@ from tests.unit.drivers.toy_docker import toy_docker
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers import host
 from vacnet.drivers.docker import create
-from vacnet.drivers.docker.client import THREADS, Client, Timeouts
+from vacnet.drivers.docker.client import THREADS, DockerClient, DockerTimeouts
 from vacnet.drivers.docker.pull import Pulls
-from vacnet.drivers.docker.start import Starter, is_container_id
+from vacnet.drivers.docker.start import ContainerStarter, is_container_id
 from vacnet.drivers.host import GpuAllocator
 from vacnet.machines.directory import write_token
 from vacnet.machines.driver import NameTakenError, UnavailableError
@@ -29,8 +29,8 @@ def engine():
 
 @pytest.fixture
 def starter(engine):
-    client = Client(engine.socket_address)
-    yield Starter(client, Pulls(client, DockerSettings()), Path("/cvmfs"), GpuAllocator())
+    client = DockerClient(engine.socket_address)
+    yield ContainerStarter(client, Pulls(client, DockerSettings()), Path("/cvmfs"), GpuAllocator())
     client.close()
 
 
@@ -66,8 +66,8 @@ async def test_a_cvmfs_that_hangs_does_not_keep_the_engine_from_being_asked(engi
     gate = threading.Event()
     monkeypatch.setattr(host, "check_cvmfs", lambda *_: gate.wait())
     engine.answers["GET /_ping"] = (200, {})
-    client = Client(engine.socket_address, Timeouts(ask_seconds=0.2))
-    starter = Starter(client, Pulls(client, DockerSettings()), Path("/cvmfs"), GpuAllocator())
+    client = DockerClient(engine.socket_address, DockerTimeouts(ask_seconds=0.2))
+    starter = ContainerStarter(client, Pulls(client, DockerSettings()), Path("/cvmfs"), GpuAllocator())
     try:
         for number in range(THREADS):
             with codes.raises(UnavailableError, "files.hung", "`cvmfs_config probe`"):
@@ -116,5 +116,5 @@ def test_a_whole_id_names_a_container():
 
 
 @pytest.mark.parametrize("text", ["", "/", "a", "docker", WHOLE[:12], WHOLE[:-1], WHOLE + "0", WHOLE.upper()])
-def test_anything_less_names_none_for_it_would_be_in_the_paths_of_strangers(text):
+def test_a_partial_id_is_refused_because_it_could_match_other_paths(text):
     assert not is_container_id(text)

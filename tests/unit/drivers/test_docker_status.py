@@ -13,7 +13,7 @@ from vacnet.drivers.docker.client import parse_event
 from vacnet.drivers.docker.status import (
     ENGINE_RESTARTED,
     Container,
-    Evidence,
+    ContainerEvidence,
     describe,
     describe_as_running,
     is_unexplained_kill,
@@ -113,7 +113,7 @@ def test_only_both_labels_make_a_container_ours(labels, machine):
     assert machine_of(labels, "f") == machine
 
 
-def test_events_of_others_tell_nothing():
+def test_events_of_foreign_containers_are_ignored():
     ours = {"vacnet.factory": "f", "vacnet.machine": "100_t_00", "signal": "9"}
     event = {"Action": "kill", "Actor": {"ID": "c", "Attributes": ours}, "timeNano": 2_500_000_000}
     found = parse_event(event, "f")
@@ -159,13 +159,13 @@ LOST: list[tuple[str, dict[str, Any], dict[str, Any], str]] = [
 
 
 @pytest.mark.parametrize(("facts", "known", "lost"), [row[1:] for row in LOST], ids=[row[0] for row in LOST])
-def test_who_ended_a_container_is_told_apart(facts, known, lost):
-    assert describe(ended(**facts), Evidence(**known)).lost == lost
+def test_the_cause_of_a_containers_end_is_recognised(facts, known, lost):
+    assert describe(ended(**facts), ContainerEvidence(**known)).lost == lost
 
 
 def test_a_container_that_was_created_and_not_started_never_began():
-    assert not describe(ended(status="created"), Evidence()).began
-    assert describe(ended(), Evidence()).began
+    assert not describe(ended(status="created"), ContainerEvidence()).began
+    assert describe(ended(), ContainerEvidence()).began
 
 
 MEMORY: list[tuple[dict[str, Any], dict[str, Any], bool]] = [
@@ -185,27 +185,27 @@ MEMORY: list[tuple[dict[str, Any], dict[str, Any], bool]] = [
 
 
 @pytest.mark.parametrize(("facts", "known", "expected"), MEMORY)
-def test_out_of_memory_needs_a_word_of_engine_or_kernel_and_a_bad_end(facts, known, expected):
-    seen = describe(ended(**facts), Evidence(**known))
+def test_out_of_memory_needs_an_oom_report_and_a_failure(facts, known, expected):
+    seen = describe(ended(**facts), ContainerEvidence(**known))
     assert seen.out_of_memory is expected
     assert seen.memory_used_bytes == (64 * MIB if expected else 0)
     assert seen.memory_limit_bytes == 64 * MIB
 
 
 def test_a_file_too_large_is_over_its_disk_only_where_the_disk_is_limited():
-    assert describe(ended(exit_code=153, disk_bytes=5), Evidence()).over_disk
-    assert not describe(ended(exit_code=153), Evidence()).over_disk
+    assert describe(ended(exit_code=153, disk_bytes=5), ContainerEvidence()).over_disk
+    assert not describe(ended(exit_code=153), ContainerEvidence()).over_disk
 
 
 def test_a_running_container_has_no_end():
-    seen = describe(ended(status="running", ended_wall=1.0, exit_code=0), Evidence(over_disk=True))
+    seen = describe(ended(status="running", ended_wall=1.0, exit_code=0), ContainerEvidence(over_disk=True))
     assert (seen.running, seen.ended_wall, seen.exit_code, seen.over_disk) == (True, None, None, False)
-    assert describe(ended(status="paused"), Evidence()).running
+    assert describe(ended(status="paused"), ContainerEvidence()).running
 
 
 def test_the_last_measurement_is_what_an_ended_container_used():
     used = Usage(12.5, 7)
-    assert describe(ended(), Evidence(usage=used)).usage == used
+    assert describe(ended(), ContainerEvidence(usage=used)).usage == used
 
 
 ENDS: list[tuple[str, dict[str, Any], dict[str, Any], bool]] = [
@@ -229,9 +229,9 @@ ENDS: list[tuple[str, dict[str, Any], dict[str, Any], bool]] = [
 def test_only_a_kill_that_may_have_been_for_memory_and_that_nobody_explains_is_unexplained(
     facts, known, is_so
 ):
-    assert is_unexplained_kill(ended(**{"exit_code": 137, **facts}), Evidence(**known)) is is_so
+    assert is_unexplained_kill(ended(**{"exit_code": 137, **facts}), ContainerEvidence(**known)) is is_so
 
 
-async def test_an_end_that_is_not_told_yet_looks_as_while_it_ran():
-    seen = describe_as_running(ended(exit_code=137), Evidence())
+async def test_an_end_that_is_not_reported_yet_looks_as_while_it_ran():
+    seen = describe_as_running(ended(exit_code=137), ContainerEvidence())
     assert (seen.running, seen.exit_code, seen.ended_wall, seen.lost) == (True, None, None, "")

@@ -48,7 +48,7 @@ def test_a_name_with_any_sign_hides_no_cgroup():
     assert found["memory"] == ("/sys/fs/cgroup/memory", "/docker/x")
 
 
-def test_where_nothing_is_told_nothing_is_found():
+def test_an_empty_mountinfo_has_no_mounts():
     assert find_mount(Path("/srv"), parse_mounts("")) is None
 
 
@@ -141,18 +141,18 @@ def test_a_processor_with_virtualisation_and_an_open_device_give_kvm(tmp_path, c
         (INTEL, 0o600, "kvm.permission"),
     ],
 )
-def test_without_kvm_machines_are_emulated_and_why_is_told(tmp_path, cpuinfo, mode, code):
+def test_without_kvm_machines_are_emulated_and_why_is_reported(tmp_path, cpuinfo, mode, code):
     found = inspect(tmp_path, cpuinfo, mode)
     assert found.kvm_problem.code == code
     wording.check(found.kvm_problem)
     assert found.domain_type("auto") == "qemu"
 
 
-def test_a_device_that_qemus_user_may_not_open_is_told_even_where_there_is_no_kvm(tmp_path):
+def test_a_device_that_qemus_user_may_not_open_is_reported_even_where_there_is_no_kvm(tmp_path):
     assert inspect(tmp_path, NONE, 0o600).closed_device.code == "kvm.permission"
 
 
-def test_the_settings_word_stands(tmp_path):
+def test_an_explicit_domain_type_is_used(tmp_path):
     found = inspect(tmp_path, INTEL, 0o660)
     assert [found.domain_type(wanted) for wanted in ("kvm", "qemu")] == ["kvm", "qemu"]
 

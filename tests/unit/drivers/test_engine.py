@@ -159,7 +159,7 @@ async def test_a_start_that_selinux_denied_says_so(driver, spec, label):
     assert f"`chcon --type container_file_t {spec.directory.parent}`" in told.value.problem.remedy
 
 
-async def test_what_an_engine_made_after_it_had_not_answered_is_never_shown_and_removed(driver, spec):
+async def test_an_abandoned_machine_is_never_listed_and_is_removed(driver, spec):
     driver.fails = {"create": AwayError("toy.away", "away"), "snapshot": AwayError("toy.away", "away")}
     with capture_logs() as logs, pytest.raises(AwayError):
         await driver.start(spec)
@@ -195,7 +195,7 @@ async def test_a_machine_is_asked_to_end_then_killed_measured_before_and_removed
     assert (driver.things, await driver.usage(spec.id)) == ({}, Usage())
 
 
-async def test_what_cannot_be_killed_or_removed_is_told(driver, spec, monkeypatch):
+async def test_what_cannot_be_killed_or_removed_is_reported(driver, spec, monkeypatch):
     monkeypatch.setattr(engine, "KILL_SECONDS", 0.01)
     await driver.start(spec)
     monkeypatch.setattr(driver, "end", lambda _thing: None)
@@ -214,7 +214,7 @@ async def test_an_engine_that_refuses_to_show_its_objects_has_shown_nothing(driv
         await driver.list_machines()
 
 
-async def test_machines_that_end_together_are_removed_after_one_look_or_two(driver):
+async def test_machines_that_end_together_share_at_most_two_listings(driver):
     ended = [f"100_t_{number:02}" for number in range(50)]
     driver.things = {name: Thing(id=name, machine_id=name, running=False) for name in ended}
     await asyncio.gather(*map(driver.remove, ended))
@@ -222,24 +222,24 @@ async def test_machines_that_end_together_are_removed_after_one_look_or_two(driv
     assert driver.asked <= 2
 
 
-async def test_a_look_that_had_begun_is_not_the_answer_to_who_comes_later(driver):
-    early = asyncio.create_task(driver._look())
+async def test_a_running_listing_is_not_reused_for_later_callers(driver):
+    early = asyncio.create_task(driver._list_objects())
     await asyncio.sleep(0)  # it has begun
     driver.things = {"1": Thing(id="1", machine_id="1")}
     driver.fails = {"snapshot": UnavailableError("toy.away", "away")}
-    late = [asyncio.create_task(driver._look()) for _ in range(3)]
+    late = [asyncio.create_task(driver._list_objects()) for _ in range(3)]
     assert await early == {}
     assert [str(one) for one in await asyncio.gather(*late, return_exceptions=True)] == ["away"] * 3
     assert driver.asked <= 3, "its failure is shared as well"
     driver.fails = {}
-    assert set(await driver._look()) == {"1"}
+    assert set(await driver._list_objects()) == {"1"}
 
 
-async def test_only_who_stays_as_it_is_counts_as_such(tmp_path, monkeypatch):
-    monkeypatch.setattr(engine, "PAUSE_LOOK_SECONDS", 0.0)
+async def test_a_state_has_to_last_without_interruption(tmp_path, monkeypatch):
+    monkeypatch.setattr(engine, "PAUSE_CHECK_SECONDS", 0.0)
     driver = ToyDriver(tmp_path)
     driver.things = {"1": Thing(id="1", machine_id="1")}
     looks = iter([True, True, False, True])  # paused twice, for a moment each
-    assert not await driver._remains("1", lambda _thing: next(looks), 60.0)
-    assert await driver._remains("1", lambda thing: thing.running, 0.01)
-    assert not await driver._remains("gone", lambda thing: thing.running, 0.0)
+    assert not await driver._stays_in_state("1", lambda _thing: next(looks), 60.0)
+    assert await driver._stays_in_state("1", lambda thing: thing.running, 0.01)
+    assert not await driver._stays_in_state("gone", lambda thing: thing.running, 0.0)

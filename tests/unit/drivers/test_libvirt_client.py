@@ -1,4 +1,4 @@
-"""What an admin is told of libvirt's trouble: words of libvirt 9 and QEMU 7, and what to do."""
+"""The libvirt client: messages of libvirt 9 and QEMU 7, their remedies, and connections."""
 
 import asyncio
 import builtins
@@ -15,11 +15,11 @@ from tests import codes, wording
 from vacnet.drivers.base import RefusalError, start_failure
 from vacnet.drivers.libvirt import client as libvirt_client
 from vacnet.drivers.libvirt.client import (
-    MAKING_THREADS,
     PRESSING_THREADS,
+    SLOW_THREADS,
     START_REMEDIES,
-    Client,
-    Timeouts,
+    LibvirtClient,
+    LibvirtTimeouts,
     explain_refusal,
     is_away,
 )
@@ -43,7 +43,7 @@ def test_what_a_retry_or_an_admin_can_fix_is_no_outcome():
     wording.check(errors)
 
 
-def test_anything_else_is_a_start_that_failed_in_qemus_words():
+def test_other_refusals_are_failed_starts_with_qemus_message():
     found = start_failure("libvirt", RefusalError(1, "internal error: qemu said\n  no"), START_REMEDIES)
     assert isinstance(found, StartFailedError)
     assert str(found) == "internal error: qemu said no"
@@ -59,7 +59,7 @@ def test_anything_else_is_a_start_that_failed_in_qemus_words():
         "internal error: connection closed due to keepalive timeout",
     ],
 )
-def test_a_libvirt_that_is_away_is_known_by_its_words(words):
+def test_a_lost_connection_is_recognised_by_its_message(words):
     assert is_away(words)
     assert not is_away("Domain not found: no domain with matching uuid")
 
@@ -72,7 +72,7 @@ def test_a_libvirt_that_is_away_is_known_by_its_words(words):
         "failed to connect to monitor socket: Connection refused",
     ],
 )
-def test_who_tells_of_another_that_is_away_is_there(words):
+def test_errors_about_other_daemons_are_no_lost_connection(words):
     assert not is_away(words)
 
 
@@ -99,7 +99,7 @@ async def test_without_its_library_the_probe_says_what_to_install(monkeypatch, p
     monkeypatch.setattr(
         libvirt_client, "is_installed", lambda *names: any(name in programs for name in names)
     )
-    libvirt = Client("qemu:///system")
+    libvirt = LibvirtClient("qemu:///system")
     with codes.raises(UnavailableError, "libvirt.no-library") as caught:
         await libvirt.ask(lambda connection: connection)
     assert re.search(f"`{command}", caught.value.problem.remedy)
@@ -129,13 +129,13 @@ async def test_an_unreachable_libvirt_has_a_remedy(monkeypatch, tmp_path, why):
     library = _Silent("libvirt")
     library.why = why
     monkeypatch.setattr(libvirt_client, "load", lambda: library)
-    client = Client(f"qemu+unix:///system?socket={tmp_path}/none")
+    client = LibvirtClient(f"qemu+unix:///system?socket={tmp_path}/none")
     with wording.raises(UnavailableError, "libvirt.no-answer"):
         await client.ask(lambda connection: connection)
     client.close()
 
 
-def test_who_may_not_ask_libvirt_is_told_how_to_get_there():
+def test_a_refused_authentication_has_a_remedy():
     refusal = RefusalError(45, "authentication unavailable: no polkit agent available")
     wording.check(explain_refusal("qemu:///system", refusal))
 
@@ -173,23 +173,21 @@ class Library(ModuleType):
 @pytest.fixture
 def client(monkeypatch):
     monkeypatch.setattr(libvirt_client, "load", lambda: Library("libvirt"))
-    return Client("test:///none")
+    return LibvirtClient("test:///none")
 
 
 async def test_questions_at_the_same_time_go_over_connections_of_their_own(client):
-    together = threading.Barrier(MAKING_THREADS)
-    used = await asyncio.gather(
-        *(client.make(lambda held: held.wait(together)) for _ in range(MAKING_THREADS))
-    )
-    assert len({id(one) for one in used}) == MAKING_THREADS
+    together = threading.Barrier(SLOW_THREADS)
+    used = await asyncio.gather(*(client.make(lambda held: held.wait(together)) for _ in range(SLOW_THREADS)))
+    assert len({id(one) for one in used}) == SLOW_THREADS
 
 
 async def test_of_many_starts_that_are_ordered_together_none_is_given_up_for_its_wait(client):
-    client.timeouts = Timeouts(make_seconds=1.0)
-    await asyncio.gather(*(client.make(lambda _: time.sleep(0.3)) for _ in range(5 * MAKING_THREADS)))
+    client.timeouts = LibvirtTimeouts(make_seconds=1.0)
+    await asyncio.gather(*(client.make(lambda _: time.sleep(0.3)) for _ in range(5 * SLOW_THREADS)))
 
 
-async def test_small_questions_take_turns_over_the_one_that_hears_events(client):
+async def test_quick_requests_share_the_connection_for_events(client):
     heard = list[object]()
     client.on_connect = lambda _library, made: heard.append(made)
     open_gate = threading.Event()
@@ -203,7 +201,7 @@ async def test_small_questions_take_turns_over_the_one_that_hears_events(client)
     assert heard == [used[0], again]
 
 
-async def test_buttons_that_nobody_hears_hold_up_neither_a_look_nor_an_end(client):
+async def test_hanging_power_button_requests_block_no_other_requests(client):
     heard, now = threading.Event(), threading.Event()
     now.set()
     presses = [
@@ -220,7 +218,7 @@ async def test_buttons_that_nobody_hears_hold_up_neither_a_look_nor_an_end(clien
         await asyncio.gather(*presses)
 
 
-async def test_who_lets_go_closes_its_connections_each_where_it_was_used(client):
+async def test_closing_closes_each_connection_in_its_own_thread(client):
     now = threading.Event()
     now.set()
     used = [await put(lambda held: held.wait(now)) for put in (client.ask, client.make, client.press)]

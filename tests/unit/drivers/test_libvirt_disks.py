@@ -78,7 +78,7 @@ def test_disks_are_made_sparse_and_go_with_the_machine(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_full_disk_is_told_and_leaves_nothing(tmp_path):
+def test_a_full_disk_is_reported_and_leaves_nothing(tmp_path):
     made = disks_of(spec_of(Model.VM_RAW, disk_bytes=GB, directory=tmp_path), IMAGE, GB)
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     ignored = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
@@ -94,7 +94,7 @@ def test_a_full_disk_is_told_and_leaves_nothing(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_an_image_that_qemus_user_may_not_read_is_told(tmp_path):
+def test_an_image_that_qemus_user_may_not_read_is_reported(tmp_path):
     path = tmp_path / "image"
     path.touch(0o600)
     wording.check(disks.find_unreadable(path, "libvirt-qemu"))
@@ -180,11 +180,11 @@ def test_a_disk_with_a_boot_sector_and_a_cd_with_a_boot_record_boot(tmp_path):
         (VOLUME, True, "image.no-boot-record"),
     ],
 )
-def test_an_image_that_does_not_boot_is_told(tmp_path, parts, from_cd, code):
+def test_an_image_that_does_not_boot_is_reported(tmp_path, parts, from_cd, code):
     with wording.raises(UnavailableError, code):
         disks.disk_bytes(raw(tmp_path, parts), "the image", from_cd=from_cd)
 
 
-def test_an_image_that_is_gone_is_told(tmp_path):
+def test_an_image_that_is_gone_is_reported(tmp_path):
     with wording.raises(UnavailableError, "image.unreadable"):
         disks.disk_bytes(DiskImage(tmp_path / "none", ImageFormat.RAW, 0), "the image", from_cd=False)

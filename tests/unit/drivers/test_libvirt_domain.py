@@ -61,7 +61,7 @@ def test_a_root_device_that_is_not_virtio_is_on_ide():
     assert found.attrib == {"dev": "hda", "bus": "ide"}
 
 
-def test_in_a_session_nothing_is_said_of_owners():
+def test_session_mode_sets_no_owners():
     assert "seclabel" in domain_xml(plan_of(Model.VM))
     assert "seclabel" not in domain_xml(replace(plan_of(Model.VM), changes_owners=False))
 
@@ -83,7 +83,7 @@ def test_labels_of_any_text_come_back(carried):
 
 
 @given(st.text())
-def test_metadata_of_strangers_is_no_reason_to_fail(text):
+def test_foreign_metadata_causes_no_error(text):
     assert isinstance(domain.read_labels(text), dict)
 
 

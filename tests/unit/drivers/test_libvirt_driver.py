@@ -13,9 +13,9 @@ import structlog
 from msgspec.structs import replace
 
 from tests import codes
+from tests.builders import make_settings
 from tests.guest.sector import disk
 from tests.unit.drivers.libvirt_samples import spec_of
-from tests.unit.drivers.site_settings import settings_of
 from vacnet.config.model import Metadata, Model, Network
 from vacnet.config.sections import LibvirtSettings
 from vacnet.drivers.libvirt import driver as libvirt_driver
@@ -74,11 +74,12 @@ class Stand:
         self.connection = importlib.import_module("libvirt").open(URI)
         self.drivers: list[LibvirtDriver] = []
 
-    def driver(self, **more):
+    def driver(self, *, pause_seconds=LibvirtDriver.pause_seconds, **more):
         settings = LibvirtSettings(uri=URI, domain_type="test", network="user")
         self.drivers.append(
             LibvirtDriver(settings, self.root, "wn01.example.org", self.supplies, self.supplies, **more)
         )
+        self.drivers[-1].pause_seconds = pause_seconds
         return self.drivers[-1]
 
     def spec(self, model=Model.VM, **target):
@@ -136,7 +137,7 @@ async def test_an_image_that_was_fetched_gets_the_selinux_type_of_shared_ones(st
 async def test_domains_are_made_as_the_settings_say_now(stand):
     driver, spec = stand.driver(), stand.spec()
     edited = LibvirtSettings(uri=URI, domain_type="qemu", network="user")
-    driver.use(msgspec.structs.replace(settings_of(), libvirt=edited))
+    driver.use(msgspec.structs.replace(make_settings(), libvirt=edited))
     await driver.start(spec)
     assert "<domain type='qemu'" in stand.domain(spec).XMLDesc(0)
 
@@ -189,7 +190,7 @@ async def test_machines_of_an_earlier_life_are_served_again_at_their_port(stand)
 async def test_a_seed_disk_is_there_before_its_machine_and_goes_with_it(
     stand, target, card, served, *, is_led
 ):
-    """Who has a network besides is served as all are; who has none is not, now or after a restart.
+    """A machine that also has a network is served as usual; one without is not, even after a restart.
 
     In user-mode networking all have one: not every image finds its metadata by its serial number.
     """
@@ -211,7 +212,7 @@ async def test_a_seed_disk_is_there_before_its_machine_and_goes_with_it(
 
 
 async def test_a_cernvm_that_would_not_find_its_user_data_is_not_made(stand):
-    """What is told is what keeps it from the factory's own network, and not what would lead back here."""
+    """The error names what prevents the factory's own network, not a remedy that leads back here."""
     driver, spec = stand.driver(), stand.spec(Model.CERNVM4)
     starter = driver._starter  # the test driver cannot take the address of a host
 
@@ -244,7 +245,7 @@ def lie(stand, labels, name, uuid=""):
     return stand.connection.defineXML(LIE.format(name=name, uuid=uuid, labels=written))
 
 
-async def test_a_copy_of_a_machine_is_a_stranger_and_hides_nothing(stand):
+async def test_a_copy_of_a_machine_is_not_ours_and_does_not_hide_the_original(stand):
     """As `virt-clone` makes it: with another name and uuid, and all that the machine carries."""
     driver, spec = stand.driver(), stand.spec()
     await driver.start(spec)
@@ -266,7 +267,7 @@ async def test_a_copy_of_a_machine_is_a_stranger_and_hides_nothing(stand):
         {"vacnet.machine": f"100_{'t' * 300}_00"},
     ],
 )
-async def test_whatever_a_domain_says_of_itself_the_others_are_seen(stand, told):
+async def test_bad_labels_of_one_domain_hide_no_others(stand, told):
     driver, spec = stand.driver(), stand.spec()
     await driver.start(spec)
     uuid = "7c8ef0b6-0000-4000-8000-000000000001"
@@ -291,7 +292,7 @@ async def test_what_others_added_to_a_machine_goes_with_it(stand):
     assert not overlay.exists()
 
 
-async def test_the_first_of_those_that_start_together_may_mend_the_network(stand, monkeypatch):
+async def test_the_first_of_simultaneous_starts_may_repair_the_network(stand, monkeypatch):
     driver, first = stand.driver(), stand.spec()
     second = replace(first, id="100_t_01", directory=first.directory.with_name("100_t_01"))
     in_use = {}
@@ -330,7 +331,7 @@ async def test_a_paused_machine_is_ended_also_where_its_directory_was_taken_away
 async def test_a_full_disk_ends_only_as_many_machines_as_it_takes(stand, monkeypatch, has_room):
     """QEMU pauses whoever writes, and tries the write again when it is resumed."""
     monkeypatch.setattr(libvirt_driver, "RESUMED_SECONDS", 0.0)
-    monkeypatch.setattr(libvirt_driver, "ROOM_SECONDS", 0.0)
+    monkeypatch.setattr(libvirt_driver, "DISK_REMOVAL_SECONDS", 0.0)
     driver, first = stand.driver(pause_seconds=0.0), stand.spec()
     specs = [first, *(_another(first, number) for number in (4, 5))]
     for spec in specs:
@@ -362,7 +363,7 @@ def _another(spec, number):
     return replace(spec, id=home.name, uuid=str(uuid4()), name=name, number=number, directory=home)
 
 
-async def test_what_all_use_is_asked_once_for_many_who_end_at_once(stand, monkeypatch):
+async def test_machines_that_end_together_are_measured_with_one_request(stand, monkeypatch):
     asked = list[Any]()
 
     def usages(connection):
@@ -378,7 +379,7 @@ async def test_what_all_use_is_asked_once_for_many_who_end_at_once(stand, monkey
     assert len(asked) == 2
 
 
-async def test_why_a_machine_is_not_served_is_said_once_however_often_it_is_tried(stand, monkeypatch):
+async def test_a_failure_to_serve_metadata_is_logged_once(stand, monkeypatch):
     spec = stand.spec()
     await stand.driver().start(spec)
     (spec.directory / "spec.json").write_bytes(encode_spec(spec))

@@ -13,7 +13,7 @@ from vacnet.drivers.libvirt.disks import touched_wall
 from vacnet.drivers.libvirt.status import (
     BOOTED,
     SESSION_LOGS,
-    Evidence,
+    DomainEvidence,
     Off,
     Paused,
     State,
@@ -28,7 +28,7 @@ RESTORED = 3
 
 def ending(reason, *, witnessed=True, **known):
     """Return why a domain was lost, and how it failed."""
-    seen = describe(off(reason, witnessed=witnessed), Evidence(**{"boot_id": BOOT, **known}))
+    seen = describe(off(reason, witnessed=witnessed), DomainEvidence(**{"boot_id": BOOT, **known}))
     assert not seen.running
     return seen.lost, seen.failed
 
@@ -44,11 +44,11 @@ def test_a_domain_of_an_earlier_boot_ended_with_the_host():
 def test_a_domain_without_a_console_never_ran():
     assert ending(Off.UNKNOWN, has_console=False) == (NEVER_STARTED, "")
     assert ending(Off.UNKNOWN) == ("", "")
-    assert not describe(off(Off.UNKNOWN), Evidence(boot_id=BOOT, has_console=False)).began
-    assert describe(off(Off.UNKNOWN), Evidence(boot_id=BOOT)).began
+    assert not describe(off(Off.UNKNOWN), DomainEvidence(boot_id=BOOT, has_console=False)).began
+    assert describe(off(Off.UNKNOWN), DomainEvidence(boot_id=BOOT)).began
 
 
-def test_one_whose_start_failed_with_nobody_there_to_be_told_never_ran():
+def test_a_domain_whose_start_failed_unnoticed_never_ran():
     assert ending(Off.FAILED) == (NEVER_STARTED, "")
 
 
@@ -68,7 +68,7 @@ def test_one_that_a_new_libvirt_ended_because_its_start_was_cut_off_is_not_to_bl
     wording.check(lost)
 
 
-def test_a_crash_tells_where_to_look():
+def test_a_crash_names_the_log_file():
     lost, failed = ending(Off.CRASHED)
     assert (lost, "/var/log/libvirt/qemu/wn01-03.example.org.log" in failed) == ("", True)
     assert "~/.cache/libvirt/qemu/log/wn01-03.example.org.log" in ending(Off.CRASHED, logs=SESSION_LOGS)[1]
@@ -82,13 +82,13 @@ def test_a_crash_that_nobody_saw_may_have_been_none():
 def test_when_it_ended_is_what_its_files_say_if_we_were_not_there(tmp_path):
     assert touched_wall(tmp_path) is None
     (tmp_path / "root.qcow2").touch()
-    known = Evidence(boot_id=BOOT, ended_wall=touched_wall(tmp_path))
+    known = DomainEvidence(boot_id=BOOT, ended_wall=touched_wall(tmp_path))
     assert describe(off(witnessed=False), known).ended_wall == (tmp_path / "root.qcow2").stat().st_ctime
     assert describe(off(), known).ended_wall is None
     assert describe(off(state=State.RUNNING, witnessed=False), known).ended_wall is None
 
 
-def test_files_that_are_being_removed_tell_no_time(tmp_path, monkeypatch):
+def test_files_that_are_being_removed_give_no_time(tmp_path, monkeypatch):
     monkeypatch.setattr(Path, "exists", lambda _path: True)
     assert touched_wall(tmp_path) is None
 
@@ -132,5 +132,5 @@ def test_one_that_was_started_again_after_a_reboot_is_over_and_one_that_was_rest
 def test_a_running_machine_is_seen_with_what_it_may_have():
     domain = off(state=State.RUNNING)
     carried = {**domain.labels, libvirt_domain.MEMORY: "4096"}
-    seen = describe(replace(domain, labels=carried), Evidence(boot_id=BOOT))
+    seen = describe(replace(domain, labels=carried), DomainEvidence(boot_id=BOOT))
     assert (seen.running, seen.memory_limit_bytes, seen.reference) == (True, 4096, "u")

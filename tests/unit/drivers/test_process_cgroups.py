@@ -37,7 +37,7 @@ def test_a_mount_point_that_is_no_utf8_hides_no_other(tmp_path):
 
 
 def test_our_own_cgroup_is_found_below_what_is_mounted():
-    mounts, own = limits.mounts_of(HYBRID), limits.own_of(OWN)
+    mounts, own = limits.mounts_of(HYBRID), limits.parse_cgroups(OWN)
     assert limits.path_of(mounts["memory"], own["memory"]) == "/sys/fs/cgroup/memory/unit"
     assert limits.path_of(mounts["cpu"], own["cpu"]) == "/sys/fs/cgroup/cpu,cpuacct/system.slice"
     assert limits.path_of(mounts[""], own[""]) == "/sys/fs/cgroup/unified/user.slice/a:b.scope"
@@ -153,13 +153,13 @@ def test_an_interpreter_is_read_as_the_kernel_reads_it(start, interpreter):
 
 
 @given(st.binary(max_size=300))
-def test_any_first_bytes_are_either_run_or_refused_in_words(start):
+def test_any_first_bytes_give_an_absolute_interpreter_or_none(start):
     interpreter = interpreter_of(start)
     assert interpreter.startswith(b"/") or not interpreter
 
 
 @pytest.mark.parametrize("start", [b"", b"echo\n", b"#!/bin/\0sh\n"])
-def test_a_program_without_an_interpreter_is_refused_in_words(tmp_path, start):
+def test_a_program_without_an_interpreter_is_refused(tmp_path, start):
     (tmp_path / "user_data").write_bytes(start)
     with wording.raises(StartFailedError, "program.no-interpreter"):
         prepare.find_program("/user_data", tmp_path / "user_data")

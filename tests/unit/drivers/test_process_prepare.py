@@ -76,7 +76,7 @@ def test_a_sandbox_hides_before_it_shows_and_the_program_comes_last(tmp_path):
     assert plan["environment"]["TMPDIR"] == "/tmp"  # noqa: S108 (the sandbox's own)
 
 
-def test_words_of_a_machine_never_become_words_of_the_sandbox(tmp_path):
+def test_a_machines_values_never_become_options_of_the_sandbox(tmp_path):
     usual, hostile = (
         sandbox.sandbox_arguments("bwrap", replace(_spec(tmp_path), name=name), tmp_path)
         for name in ("wn01-00", "--bind / /")

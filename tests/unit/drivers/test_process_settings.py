@@ -1,16 +1,16 @@
 """Edits of `[runtimes.process]` are taken over by a running factory, from the next machine on."""
 
-from tests.unit.drivers.site_settings import settings_of
+from tests.builders import make_settings
 from vacnet.drivers.process.driver import ProcessDriver
 
 
 async def test_processes_are_run_as_the_settings_say_now(tmp_path):
     user = '[runtimes.process]\nprocess_user = "nobody"\n'
-    driver = ProcessDriver(settings_of(f'{user}sandbox = "none"').process, tmp_path, "wn01.example.org")
+    driver = ProcessDriver(make_settings(f'{user}sandbox = "none"').process, tmp_path, "wn01.example.org")
     try:
         assert await driver.probe() == ""
         assert "'none'" in str(driver.details[-1])
-        driver.use(settings_of(user))
+        driver.use(make_settings(user))
         assert await driver.probe() == ""
         assert "'none'" not in str(driver.details[-1])
     finally:

@@ -39,7 +39,7 @@ def _folder(tmp_path, **content):
     return tmp_path
 
 
-def test_an_end_is_told_with_all_that_was_recorded(tmp_path):
+def test_an_end_is_reported_with_all_that_was_recorded(tmp_path):
     found = status.read_folder(_folder(tmp_path, plan=PLAN, keeper=KEEPER, ended=ENDED))
     assert found is not None
     told = status.describe(found)
@@ -103,7 +103,7 @@ MEMORY = (
 
 
 @pytest.mark.parametrize(("ended", "over", "told"), MEMORY)
-def test_an_end_for_memory_is_told_apart(tmp_path, ended, over, told):
+def test_running_out_of_memory_is_recognised(tmp_path, ended, over, told):
     content = {"plan": PLAN, "keeper": KEEPER, "ended": ended, **({"over": over} if over else {})}
     found = status.read_folder(_folder(tmp_path, **content))
     assert found is not None
@@ -120,7 +120,7 @@ DISK = (
 
 
 @pytest.mark.parametrize(("exit_code", "limit", "over", "told"), DISK)
-def test_an_end_for_disk_is_told_apart(tmp_path, exit_code, limit, over, *, told):
+def test_exceeding_the_disk_limit_is_recognised(tmp_path, exit_code, limit, over, *, told):
     plan = {**PLAN, "disk_bytes": limit}
     content = {"plan": plan, "keeper": KEEPER, "ended": {**ENDED, "exit_code": exit_code}}
     found = status.read_folder(_folder(tmp_path, **content, **({"over": over} if over else {})))

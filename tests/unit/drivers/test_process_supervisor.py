@@ -50,7 +50,7 @@ def test_output_of_a_log_that_is_there_goes_on_behind_it(tmp_path):
     assert _feed(tmp_path / "log", b"after\n") == b"before\nafter\n"
 
 
-def test_a_full_disk_loses_words_and_nothing_else(tmp_path):
+def test_a_full_disk_loses_only_output(tmp_path):
     source, end = os.pipe()
     log = Console(source, "/dev/full")
     os.write(end, b"lost")

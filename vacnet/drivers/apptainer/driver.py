@@ -25,12 +25,12 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Model, Settings
 from vacnet.config.sections import ApptainerSettings, ProcessSettings
-from vacnet.drivers.apptainer.images import FindFile, Images, tmpdir
+from vacnet.drivers.apptainer.images import ApptainerImages, FindFile, tmpdir
 from vacnet.drivers.base import SYSTEM_PATH, shorten
 from vacnet.drivers.docker.create import GPUS_LABEL
-from vacnet.drivers.host import CVMFS, FUSE, GpuAllocator, gpu_options, host_directories, look_at_cvmfs
+from vacnet.drivers.host import CVMFS, FUSE, GpuAllocator, check_cvmfs_in_time, gpu_options, host_directories
 from vacnet.drivers.process import processes
-from vacnet.drivers.process.driver import GUARD_SECONDS, ProcessDriver
+from vacnet.drivers.process.driver import ProcessDriver
 from vacnet.drivers.process.limits import SCRATCH, TMP, UNPACKED
 from vacnet.drivers.process.plan import EngineFolder, User
 from vacnet.drivers.process.prepare import Capabilities, Command, marker, marker_inside, try_command
@@ -77,21 +77,19 @@ class ApptainerDriver(ProcessDriver):
         factory: str,
         find_file: FindFile,
         *,
-        guard_seconds: float = GUARD_SECONDS,
         gpus: GpuAllocator | None = None,
     ) -> None:
         """Manage containers as `ProcessDriver` manages processes, and run them as the same user.
 
         `find_file` returns the image file that a target names.
         """
-        super().__init__(_without_sandbox(process), state_directory, factory, guard_seconds=guard_seconds)
-        self._images = Images(state_directory / "apptainer", settings, find_file)
+        super().__init__(_without_sandbox(process), state_directory, factory)
+        self._images = ApptainerImages(state_directory / "apptainer", settings, find_file)
         self._program = ""
         self._gpus = gpus or GpuAllocator()
         self._gpus.add_engine(self._find_gpu_labels)
 
     def use(self, settings: Settings) -> None:
-        """Use new settings for later starts."""
         self._settings = _without_sandbox(settings.process)
         self._images.settings = settings.apptainer
 
@@ -108,7 +106,7 @@ class ApptainerDriver(ProcessDriver):
 
     async def _command(self, spec: Spec) -> Command:
         if repositories := spec.target.cvmfs_repositories:
-            await look_at_cvmfs(CVMFS, repositories, self._files)
+            await check_cvmfs_in_time(CVMFS, repositories, self._files)
         image = await self._images.path_of(spec.target, self._program, self._files)
         wanted = spec.target.gpus
         gpus = await self._gpus.reserve(spec.id, wanted, gpu_options()[2]) if wanted else ()

@@ -63,7 +63,7 @@ FindFile = Callable[[Target, str], Path]
 log = structlog.get_logger(__name__)
 
 
-class Images:
+class ApptainerImages:
     """Finds and pulls the images of a factory's containers."""
 
     def __init__(self, directory: Path, settings: ApptainerSettings, find_file: FindFile) -> None:

@@ -42,15 +42,14 @@ class _Connection(UnixHTTPConnection):
     """A connection of the library that closes its socket if it cannot connect."""
 
     def connect(self) -> None:
-        """Connect to the engine's socket."""
-        made = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
-            made.settimeout(self.timeout)
-            made.connect(self.unix_socket)
+            sock.settimeout(self.timeout)
+            sock.connect(self.unix_socket)
         except OSError:
-            made.close()
+            sock.close()
             raise
-        self.sock = made
+        self.sock = sock
 
 
 class _Pool(UnixHTTPConnectionPool):
@@ -60,7 +59,6 @@ class _Pool(UnixHTTPConnectionPool):
 
 class _Adapter(UnixHTTPAdapter):
     def get_connection(self, url: str | bytes, proxies: Any = None) -> _Pool:  # noqa: ARG002 (of requests' signature)
-        """Return the pool of connections to an address."""
         with self.pools.lock:
             if url not in self.pools:
                 self.pools[url] = _Pool(str(url), self.socket_path, self.timeout, maxsize=self.max_pool_size)
@@ -84,7 +82,7 @@ class Api(docker.api.APIClient):
         self.mount("http+docker://", self._custom_adapter)
         self.podman = ""
         """The version of Podman, or empty if the engine is Docker. Podman supports only a part of the API."""
-        self._settle_version()
+        self._read_version()
 
     @property
     def _general_configs(self) -> Json:
@@ -95,23 +93,23 @@ class Api(docker.api.APIClient):
     def _general_configs(self, read: Json) -> None:
         pass
 
-    def _settle_version(self) -> None:
-        shown: Json = self.version(api_version=False)
-        parts = {part.get("Name"): part.get("Version") for part in shown.get("Components") or ()}
-        self._version, self.podman = str(shown["ApiVersion"]), str(parts.get(PODMAN, ""))
+    def _read_version(self) -> None:
+        data: Json = self.version(api_version=False)
+        parts = {part.get("Name"): part.get("Version") for part in data.get("Components") or ()}
+        self._version, self.podman = str(data["ApiVersion"]), str(parts.get(PODMAN, ""))
 
-    def answer(self, question: Callable[[Api], T]) -> T:
+    def answer(self, request: Callable[[Api], T]) -> T:
         """Send a request, and repeat it if the engine's API version has changed. Passes on library errors."""
-        spoken = self._version
+        version = self._version
         try:
-            return question(self)
+            return request(self)
         except APIError as refusal:
             if refusal.status_code != HTTPStatus.BAD_REQUEST:
                 raise
-            self._settle_version()
-            if self._version == spoken:
+            self._read_version()
+            if self._version == version:
                 raise
-        return question(self)
+        return request(self)
 
     def _set_request_timeout(self, kwargs: Json) -> Json:
         # For pulls and events, the library sets None, which means no timeout.
@@ -120,17 +118,17 @@ class Api(docker.api.APIClient):
 
     def create(self, body: Json, name: str) -> Json:
         """Create a container and return its `Id` and the engine's `Warnings`."""
-        made: Json = self.create_container_from_config(body, name)  # type: ignore[no-untyped-call] # stubs
-        return made
+        created: Json = self.create_container_from_config(body, name)  # type: ignore[no-untyped-call] # stubs
+        return created
 
     def inspect(self, container: str, seconds: float | None = None) -> Json | None:
         """Return the engine's data about a container, by its id or name, or None if it does not exist."""
         address = self._url("/containers/{0}/json", container)  # type: ignore[attr-defined] # not in the stubs
         try:
-            shown: Json = self._result(self._get(address, timeout=seconds), json=True)  # type: ignore[attr-defined] # the same
+            data: Json = self._result(self._get(address, timeout=seconds), json=True)  # type: ignore[attr-defined] # the same
         except NotFound:
             return None
-        return shown
+        return data
 
     def forbid_restarts(self, container: str) -> None:
         """Keep the engine from restarting a container after its end."""
@@ -140,10 +138,10 @@ class Api(docker.api.APIClient):
     def image(self, name: str) -> Json | None:
         """Return the engine's data about an image, or None if it is not on this host."""
         try:
-            shown: Json = self.inspect_image(name)  # type: ignore[no-untyped-call] # stubs
+            data: Json = self.inspect_image(name)  # type: ignore[no-untyped-call] # stubs
         except NotFound:
             return None
-        return shown
+        return data
 
     def log_frames(self, container: str, since: str) -> Iterator[bytes]:
         """Yield the entries of a container's log, starting at `since` (Unix seconds with nanoseconds).
@@ -151,9 +149,16 @@ class Api(docker.api.APIClient):
         Each entry starts with its time in RFC 3339 format and a space. Long lines are split into several
         entries.
         """
-        wish: Json = {"stdout": 1, "stderr": 1, "timestamps": 1, "since": since, "tail": "all", "follow": 0}
+        parameters: Json = {
+            "stdout": 1,
+            "stderr": 1,
+            "timestamps": 1,
+            "since": since,
+            "tail": "all",
+            "follow": 0,
+        }
         address = self._url("/containers/{0}/logs", container)  # type: ignore[attr-defined] # not in the stubs
-        with self._get(address, params=wish, stream=True) as answer:  # type: ignore[attr-defined] # the same
+        with self._get(address, params=parameters, stream=True) as answer:  # type: ignore[attr-defined] # the same
             self._raise_for_status(answer)  # type: ignore[attr-defined] # the same
             yield from frames_of(answer.iter_content(READ_BYTES))
 

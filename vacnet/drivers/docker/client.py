@@ -43,7 +43,7 @@ NO_SUCH = 404
 CONFLICT = 409
 
 
-class Timeouts(msgspec.Struct, frozen=True, kw_only=True):
+class DockerTimeouts(msgspec.Struct, frozen=True, kw_only=True):
     """How long to wait for an engine, in seconds."""
 
     probe_seconds: float = 6.0
@@ -56,64 +56,64 @@ class Timeouts(msgspec.Struct, frozen=True, kw_only=True):
     """For pulling an image. A start that waits longer would keep its ticket from other hosts."""
 
 
-class Client:
+class DockerClient:
     """A client of the engine at a socket."""
 
-    def __init__(self, address: str, timeouts: Timeouts | None = None) -> None:
+    def __init__(self, address: str, timeouts: DockerTimeouts | None = None) -> None:
         """Connect at the first request. `address` is the socket as in the settings, ``unix:///...``."""
         self.address = address
-        self.timeouts = timeouts or Timeouts()
+        self.timeouts = timeouts or DockerTimeouts()
         self.path = address.removeprefix("unix://")
-        self._asking = ThreadPool("docker-ask", THREADS)
-        self._making = ThreadPool("docker-make", THREADS)
-        self._turns = asyncio.Semaphore(THREADS)
+        self._quick = ThreadPool("docker-ask", THREADS)
+        self._slow = ThreadPool("docker-make", THREADS)
+        self._slow_slots = asyncio.Semaphore(THREADS)
         self._connecting = threading.Lock()
         """Lets only one thread connect, because Podman runs a dozen programs to report its version."""
         self._api: Api | None = None
 
-    async def ask(self, question: Callable[[Api], T], seconds: float = 0.0) -> T:
+    async def ask(self, request: Callable[[Api], T], seconds: float = 0.0) -> T:
         """Send a quick request to the engine and return its answer.
 
         Raises:
             RefusalError: the engine returned an error.
             AwayError: it did not answer within `seconds` (0 means `ask_seconds`).
         """
-        return await self._put_in(self._asking, question, seconds or self.timeouts.ask_seconds)
+        return await self._send_from(self._quick, request, seconds or self.timeouts.ask_seconds)
 
-    async def make(self, question: Callable[[Api], T]) -> T:
+    async def make(self, request: Callable[[Api], T]) -> T:
         """Send a slow request, like a start, and return its answer; see `ask`.
 
         Requests may have to queue. The timeout begins only when it is their turn.
         """
-        async with self._turns:
-            return await self._put_in(self._making, question, self.timeouts.make_seconds)
+        async with self._slow_slots:
+            return await self._send_from(self._slow, request, self.timeouts.make_seconds)
 
-    async def _put_in(self, threads: ThreadPool, question: Callable[[Api], T], seconds: float) -> T:
+    async def _send_from(self, threads: ThreadPool, request: Callable[[Api], T], seconds: float) -> T:
         try:
             async with asyncio.timeout(seconds):
-                return await threads.run(lambda: self._put(question))
+                return await threads.run(lambda: self._send(request))
         except TimeoutError:
             text = f"the engine at {self.path} did not answer within {seconds:g} s"
             raise AwayError("docker.timeout", text, _see_log(self.path)) from None
 
-    async def probe(self, question: Callable[[Api], T]) -> T:
+    async def probe(self, request: Callable[[Api], T]) -> T:
         """Send a request to an engine that may not be running.
 
         Raises:
             UnavailableError: it did not answer or returned an error. The message says what to do.
         """
         try:
-            return await self.ask(question, self.timeouts.probe_seconds)
+            return await self.ask(request, self.timeouts.probe_seconds)
         except RefusalError as refusal:
             text = f"the engine at {self.path} refused the request: {refusal.message}"
             raise UnavailableError("docker.refused", text, _see_log(self.path)) from refusal
 
-    def _put(self, question: Callable[[Api], T]) -> T:
+    def _send(self, request: Callable[[Api], T]) -> T:
         try:
             with self._connecting:
                 if self._api is None:
                     self._api = self.open(PAUSE_SECONDS_MAX)
-            return self._api.answer(question)
+            return self._api.answer(request)
         except Exception as error:
             raise self.translate(error) from error
 
@@ -147,8 +147,8 @@ class Client:
 
     def close(self) -> None:
         """Close threads and connections. Results of running requests are ignored."""
-        self._asking.close()
-        self._making.close()
+        self._quick.close()
+        self._slow.close()
         if self._api is not None:
             self._api.close()
 
@@ -318,10 +318,10 @@ class ContainerEvent(msgspec.Struct, frozen=True):
     at_wall: float = 0.0
 
 
-class EventStream:
+class ContainerEvents:
     """Receives the events about a factory's containers."""
 
-    def __init__(self, client: Client, factory: str, handle: Callable[[ContainerEvent], None]) -> None:
+    def __init__(self, client: DockerClient, factory: str, handle: Callable[[ContainerEvent], None]) -> None:
         """Call `handle` with each event, on the event loop that calls `follow`."""
         self._client = client
         self._factory = factory

@@ -135,7 +135,7 @@ def prepare(spec: Spec) -> None:
         (home / SECCOMP).write_text(_seccomp_profile(), encoding="ascii")
 
 
-def close_token(spec: Spec, user: int | None) -> None:
+def restrict_token(spec: Spec, user: int | None) -> None:
     """Let only the image's user read a machine's token. Do nothing if that user is not known.
 
     If the image's user is root, the owner does not matter. Otherwise the owner has to change, which only a
@@ -151,7 +151,7 @@ def close_token(spec: Spec, user: int | None) -> None:
 class ContainerOption(msgspec.Struct, frozen=True):
     """An option of a container, for the command line and for the Engine API."""
 
-    words: Sequence[str]
+    arguments: Sequence[str]
     """The arguments of ``docker run``; empty if it has no such option."""
     top: Json
     """The fields in the body of ``POST /containers/create``."""
@@ -159,15 +159,15 @@ class ContainerOption(msgspec.Struct, frozen=True):
     """The fields in `HostConfig` of that body."""
 
 
-def _top(words: Sequence[str], **values: object) -> ContainerOption:
-    return ContainerOption(words, values, {})
+def _top(arguments: Sequence[str], **values: object) -> ContainerOption:
+    return ContainerOption(arguments, values, {})
 
 
-def _host(words: Sequence[str], **values: object) -> ContainerOption:
-    return ContainerOption(words, {}, values)
+def _host(arguments: Sequence[str], **values: object) -> ContainerOption:
+    return ContainerOption(arguments, {}, values)
 
 
-class Plan(msgspec.Struct, frozen=True, kw_only=True):
+class ContainerPlan(msgspec.Struct, frozen=True, kw_only=True):
     """Everything that is needed to create a container."""
 
     spec: Spec
@@ -204,11 +204,11 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
 
     def command_line(self) -> str:
         """Return the ``docker run`` command that creates the same container. It contains no secrets."""
-        words = [word for option in _options(self) for word in option.words]
-        return shlex.join(["docker", "run", "--detach", *words, self.image, *self.command])
+        arguments = [word for option in _options(self) for word in option.arguments]
+        return shlex.join(["docker", "run", "--detach", *arguments, self.image, *self.command])
 
 
-def _options(plan: Plan) -> Iterator[ContainerOption]:
+def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     """Yield all options, in the order in which a person would write them."""
     spec = plan.spec
     yield _top(["--name", spec.name])
@@ -219,8 +219,8 @@ def _options(plan: Plan) -> Iterator[ContainerOption]:
     yield from _disk(plan)
     yield from _privileges(plan)
     binds = list(binds_of(spec, plan.cvmfs))
-    words = [word for bind in binds for word in ("--mount", bind.option())]
-    yield _host(words, Mounts=[bind.mount() for bind in binds])
+    arguments = [word for bind in binds for word in ("--mount", bind.option())]
+    yield _host(arguments, Mounts=[bind.mount() for bind in binds])
     yield _log(plan.settings)
     seconds = plan.settings.stop_grace_seconds
     yield _top(["--stop-timeout", str(seconds)], StopTimeout=seconds)
@@ -247,7 +247,7 @@ def _limits(spec: Spec, settings: DockerSettings) -> Iterator[ContainerOption]:
     yield _host(["--pids-limit", str(pids)], PidsLimit=pids)
 
 
-def _disk(plan: Plan) -> Iterator[ContainerOption]:
+def _disk(plan: ContainerPlan) -> Iterator[ContainerOption]:
     if size := plan.spec.disk_bytes:
         # The kernel stops a single file that exceeds the whole limit. `monitor` checks the total.
         limit = {"Name": "fsize", "Soft": size, "Hard": size}
@@ -257,15 +257,15 @@ def _disk(plan: Plan) -> Iterator[ContainerOption]:
             yield _host(["--storage-opt", f"size={layer}"], StorageOpt={"size": layer})
 
 
-def _privileges(plan: Plan) -> Iterator[ContainerOption]:
+def _privileges(plan: ContainerPlan) -> Iterator[ContainerOption]:
     if not plan.spec.target.allow_new_privileges:
         yield _host(["--security-opt", "no-new-privileges"], SecurityOpt=["no-new-privileges"])
     if plan.spec.target.allow_containers:
         yield from _containers_inside(plan)
     if plan.gpus and plan.podman:
         names = [f"nvidia.com/gpu={number}" for number in plan.gpus]
-        words = [word for name in names for word in ("--device", name)]
-        yield _host(words, DeviceRequests=[{"Driver": "cdi", "DeviceIDs": names}])
+        arguments = [word for name in names for word in ("--device", name)]
+        yield _host(arguments, DeviceRequests=[{"Driver": "cdi", "DeviceIDs": names}])
     elif plan.gpus:
         request = {"DeviceIDs": list(plan.gpus), "Capabilities": [["gpu"]]}
         yield _host(["--gpus", f'"device={",".join(plan.gpus)}"'], DeviceRequests=[request])
@@ -285,7 +285,7 @@ def _seccomp_profile() -> str:
     return json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [refused]})
 
 
-def _containers_inside(plan: Plan) -> Iterator[ContainerOption]:
+def _containers_inside(plan: ContainerPlan) -> Iterator[ContainerOption]:
     """Yield the minimum that Apptainer needs inside: name spaces, mounts, an unmasked /proc and FUSE."""
     file = f"seccomp={plan.spec.directory / SECCOMP}"
     profile = file if plan.podman else f"seccomp={_seccomp_profile()}"
@@ -302,8 +302,8 @@ def _containers_inside(plan: Plan) -> Iterator[ContainerOption]:
 
 def _log(settings: DockerSettings) -> ContainerOption:
     options = {"max-size": str(settings.log_bytes_max // LOG_FILES), "max-file": str(LOG_FILES)}
-    words = ["--log-driver", "json-file", *_each("--log-opt", options)]
-    return _host(words, LogConfig={"Type": "json-file", "Config": options})
+    arguments = ["--log-driver", "json-file", *_each("--log-opt", options)]
+    return _host(arguments, LogConfig={"Type": "json-file", "Config": options})
 
 
 def _each(option: str, values: Mapping[str, str]) -> list[str]:
@@ -321,7 +321,7 @@ def environment_of(spec: Spec) -> dict[str, str]:
     }
 
 
-def labels_of(plan: Plan) -> dict[str, str]:
+def labels_of(plan: ContainerPlan) -> dict[str, str]:
     """Return the labels that say who owns the container, and what we need to know after a restart."""
     gpus = {GPUS_LABEL: ",".join(plan.gpus)} if plan.gpus else {}
     return {**plan.spec.labels(), DISK_LABEL: str(plan.spec.disk_bytes), **gpus}

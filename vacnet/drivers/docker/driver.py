@@ -16,7 +16,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import msgspec
 import structlog
 
 from vacnet.config.model import Model, Settings
@@ -28,16 +27,16 @@ from vacnet.drivers.docker.client import (
     LOST,
     NO_SUCH,
     START_REMEDIES,
-    Client,
     ContainerEvent,
-    EventStream,
-    Timeouts,
+    ContainerEvents,
+    DockerClient,
+    DockerTimeouts,
 )
 from vacnet.drivers.docker.create import TMP_BINDS
 from vacnet.drivers.docker.logs import ConsoleLogs, CopyError
-from vacnet.drivers.docker.monitor import Monitor, Observations, is_hidden
+from vacnet.drivers.docker.monitor import Monitor, Observations, is_layer_hidden
 from vacnet.drivers.docker.pull import Pulls
-from vacnet.drivers.docker.start import Starter, kill_orphans
+from vacnet.drivers.docker.start import ContainerStarter, kill_orphans
 from vacnet.drivers.docker.status import (
     UNKNOWN_EXIT,
     UNRESPONSIVE,
@@ -49,12 +48,12 @@ from vacnet.drivers.docker.status import (
     is_unexplained_kill,
     parse_container,
 )
-from vacnet.drivers.engine import MEASURE_SECONDS, PAUSED, EngineDriver, Stuck
+from vacnet.drivers.engine import PAUSED, EngineDriver, Stuck
 from vacnet.drivers.host import CVMFS, GpuAllocator
 from vacnet.machines.driver import MachineStatus, UnavailableError, Usage
-from vacnet.machines.lifecycle import PAUSE_SECONDS
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem
+from vacnet.throttle import Throttle
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -84,14 +83,6 @@ _LIMITS = {
 log = structlog.get_logger(__name__)
 
 
-class Intervals(msgspec.Struct, frozen=True, kw_only=True):
-    """How often each kind of regular work is done, in seconds."""
-
-    measure_seconds: float = MEASURE_SECONDS
-    console_seconds: float = 2.0
-    disk_seconds: float = 10.0
-
-
 class DockerDriver(EngineDriver[Container]):
     """Runs machines as containers."""
 
@@ -100,6 +91,10 @@ class DockerDriver(EngineDriver[Container]):
     engine = "the engine"
     objects = "containers"
     remedies = START_REMEDIES
+    console_seconds = 2.0
+    """How often to copy the output of containers."""
+    disk_seconds = 10.0
+    """The shortest pause between checks of their disks."""
 
     def __init__(
         self,
@@ -108,30 +103,24 @@ class DockerDriver(EngineDriver[Container]):
         factory: str,
         *,
         cvmfs: Path = CVMFS,
-        intervals: Intervals | None = None,
-        timeouts: Timeouts | None = None,
-        pause_seconds: float = PAUSE_SECONDS,
+        timeouts: DockerTimeouts | None = None,
         gpus: GpuAllocator | None = None,
         leftovers: frozenset[str] = frozenset(),
     ) -> None:
         """Manage the containers with the label of `factory`. They see the directory `cvmfs` as /cvmfs."""
-        self._intervals = intervals or Intervals()
-        self._pause_seconds = pause_seconds
-        self._client = Client(settings.socket, timeouts)
+        self._client = DockerClient(settings.socket, timeouts)
         # Two paths may lead to one engine: /var/run is a link to /run.
         address = f"unix://{os.path.realpath(self._client.path)}"
-        super().__init__(
-            state_directory, self._intervals.measure_seconds, address=address, leftovers=leftovers
-        )
+        super().__init__(state_directory, address=address, leftovers=leftovers)
         self._pulls = Pulls(self._client, settings)
-        self._starter = Starter(self._client, self._pulls, cvmfs, gpus or GpuAllocator())
+        self._starter = ContainerStarter(self._client, self._pulls, cvmfs, gpus or GpuAllocator())
         self._containers = ContainerList(factory)
         self._monitor = Monitor(self._machines)
         self._logs = ConsoleLogs(self._machines)
-        self._events = EventStream(self._client, factory, self._handle)
+        self._events = ContainerEvents(self._client, factory, self._handle)
         self._signalled: set[str] = set()
         """Containers to which we have sent a signal."""
-        self._description = ""
+        self._throttle = Throttle()
         self._described = False
 
     def use(self, settings: Settings) -> None:
@@ -146,17 +135,17 @@ class DockerDriver(EngineDriver[Container]):
     async def _log_description(self) -> None:
         """Log what the engine is. This runs in the background, because Podman asks the package manager."""
         description = describe_engine(await self._client.make(lambda api: api.info()))
-        if description != self._description:
+        if self._throttle.is_due("description", description):
             log.info("docker.means", socket=self._client.path, engine=description)
-        self._description, self._described = description, True
+        self._described = True
 
     # --- containers ---------------------------------------------------------------------------
 
     async def _snapshot(self) -> Mapping[str, Container]:
-        return await self._client.ask(self._look_at_all)
+        return await self._client.ask(self._list_corrected)
 
-    def _look_at_all(self, api: Api) -> Mapping[str, Container]:
-        found = self._containers.look(api)
+    def _list_corrected(self, api: Api) -> Mapping[str, Container]:
+        found = self._containers.refresh(api)
         return {machine_id: self._monitor.correct(found[machine_id]) for machine_id in found}
 
     async def _create(self, spec: Spec) -> str:
@@ -196,11 +185,11 @@ class DockerDriver(EngineDriver[Container]):
         if container.id in self._containers.unresponsive:
             text = f"the engine is not answering requests for {container}, so {UNRESPONSIVE.text}"
             raise UnavailableError(UNRESPONSIVE.code, text, UNRESPONSIVE.remedy)
-        self._containers.invalidate(container.id)  # if it hangs now, the next look finds that out
+        self._containers.invalidate(container.id)  # if it hangs now, the next listing finds that out
 
     async def _is_running(self, container: Container) -> bool:
-        shown = await self._client.ask(lambda api: api.inspect(container.id))
-        return shown is not None and parse_container(shown, container.machine_id).running
+        data = await self._client.ask(lambda api: api.inspect(container.id))
+        return data is not None and parse_container(data, container.machine_id).running
 
     async def _delete(self, container: Container) -> None:
         self._check_responsive(container)
@@ -232,13 +221,16 @@ class DockerDriver(EngineDriver[Container]):
     async def _describe(self, containers: Sequence[Container]) -> Mapping[str, MachineStatus]:
         if any(container.running for container in containers):
             self._run("copy logs", self._copy_logs)
-            self._run("hold disks", self._enforce_disk_limits)
+            self._run("enforce disk limits", self._enforce_disk_limits)
         await asyncio.to_thread(self._monitor.read_reasons, containers)
         boot_wall = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
         statuses = {}
         for container in containers:
             if _is_paused(container):
-                self._run(f"end {container.machine_id} if it stays paused", partial(self._give_up, container))
+                self._run(
+                    f"end {container.machine_id} if it stays paused",
+                    partial(self._end_if_still_paused, container),
+                )
             if container.restarts:
                 self._run(
                     f"reset the restart policy of {container.machine_id}",
@@ -255,10 +247,10 @@ class DockerDriver(EngineDriver[Container]):
             )
         return statuses
 
-    async def _give_up(self, container: Container) -> None:
+    async def _end_if_still_paused(self, container: Container) -> None:
         """End a paused container if it stays paused."""
-        with suppress(UnavailableError):  # the next look finds it paused again
-            if await self._remains(container.machine_id, _is_paused, self._pause_seconds):
+        with suppress(UnavailableError):  # the next listing finds it paused again
+            if await self._stays_in_state(container.machine_id, _is_paused, self.pause_seconds):
                 await self._end_stuck(container, Stuck(lost=PAUSED))
 
     async def _forbid_restarts(self, container: Container) -> None:
@@ -269,10 +261,10 @@ class DockerDriver(EngineDriver[Container]):
 
     async def _is_disk_full(self, container: Container) -> bool:
         """Check the disk of an ended container. If the engine is slow, count only what we can see."""
-        if is_hidden(container):
+        if is_layer_hidden(container):
             with suppress(UnavailableError, RefusalError):
-                question = partial(self._monitor.disk_used, container=container)
-                return await self._client.ask(question, DISK_CHECK_SECONDS) >= container.disk_bytes
+                request = partial(self._monitor.disk_used, container=container)
+                return await self._client.ask(request, DISK_CHECK_SECONDS) >= container.disk_bytes
         return await asyncio.to_thread(self._monitor.disk_visible, container) >= container.disk_bytes
 
     def _awaits_oom(self, container: Container, observed: Observations) -> bool:
@@ -282,10 +274,10 @@ class DockerDriver(EngineDriver[Container]):
             return False
         if observed.oom_awaited is None:
             observed.oom_awaited = True
-            asyncio.get_running_loop().call_later(OOM_SECONDS, self._give_up_oom, container, observed)
+            asyncio.get_running_loop().call_later(OOM_SECONDS, self._stop_awaiting_oom, container, observed)
         return observed.oom_awaited
 
-    def _give_up_oom(self, container: Container, observed: Observations) -> None:
+    def _stop_awaiting_oom(self, container: Container, observed: Observations) -> None:
         observed.oom_awaited = False
         self._containers.invalidate(container.id)
         self._changed.put_nowait(container.machine_id)
@@ -331,35 +323,35 @@ class DockerDriver(EngineDriver[Container]):
 
     # --- regular work -------------------------------------------------------------------------
 
-    def _responsive(self) -> list[Container]:
+    def _responsive_containers(self) -> list[Container]:
         running = [container for container in self._objects.values() if container.running]
         return [container for container in running if container.id not in self._containers.unresponsive]
 
     async def _copy_logs(self) -> None:
         while True:
-            for container in await asyncio.to_thread(self._find_output, self._responsive()):
+            for container in await asyncio.to_thread(self._find_output, self._responsive_containers()):
                 with self._failures.tolerate(f"copy the output of {container.machine_id}"):
                     try:
-                        await self._client.ask(partial(self._logs.copy_news, container=container))
+                        await self._client.ask(partial(self._logs.copy_new_output, container=container))
                     except (UnavailableError, RefusalError, CopyError) as error:
                         log.debug("docker.console-later", machine=container.machine_id, why=str(error))
-            await asyncio.sleep(self._intervals.console_seconds)
+            await asyncio.sleep(self.console_seconds)
 
     def _find_output(self, containers: Sequence[Container]) -> list[Container]:
-        return [container for container in containers if self._logs.has_news(container)]
+        return [container for container in containers if self._logs.has_new_output(container)]
 
     async def _enforce_disk_limits(self) -> None:
         """End containers that exceed their disk limit, if the engine does not enforce it."""
-        pause = self._intervals.disk_seconds
+        pause = self.disk_seconds
         while True:
             await asyncio.sleep(pause)
             began = time.monotonic()
-            for container in self._responsive():
+            for container in self._responsive_containers():
                 if container.disk_bytes:
                     with self._failures.tolerate(f"measure the disk of {container.machine_id}"):
                         await self._enforce_disk_limit(container)
             took = time.monotonic() - began
-            pause = self._intervals.disk_seconds + min(DISK_PAUSE_SECONDS_MAX, DISK_PAUSE_FACTOR * took)
+            pause = self.disk_seconds + min(DISK_PAUSE_SECONDS_MAX, DISK_PAUSE_FACTOR * took)
 
     async def _enforce_disk_limit(self, container: Container) -> None:
         try:
@@ -404,7 +396,7 @@ def describe_engine(info: Mapping[str, Any]) -> str:
 
 async def find_engine_problem(settings: DockerSettings) -> Problem | None:
     """Return why the engine does not answer, or None if it does."""
-    with closing(Client(settings.socket)) as client:
+    with closing(DockerClient(settings.socket)) as client:
         try:
             await client.probe(lambda api: api.ping())
         except UnavailableError as error:

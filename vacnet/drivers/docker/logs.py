@@ -72,18 +72,18 @@ class ConsoleLogs:
     """Copies the logs of containers to the machines' directories. The methods block."""
 
     def __init__(self, machines: Path) -> None:
-        """Start without containers. `machines` contains the directories of the machines."""
+        """`machines` contains the directories of the machines."""
         self._machines = machines
         self._positions: dict[str, Position] = {}
 
-    def has_news(self, container: Container) -> bool:
+    def has_new_output(self, container: Container) -> bool:
         """Return True if it is time to copy again, and the engine's file has changed or cannot be seen."""
         position = self._position(container)
         if time.monotonic() < position.due:
             return False
         return position.file == _UNSEEN or _file_state(container.log_path) != position.file
 
-    def copy_news(self, api: Api, container: Container) -> None:
+    def copy_new_output(self, api: Api, container: Container) -> None:
         """Copy new output, and set when to copy again.
 
         Raises:
@@ -105,7 +105,7 @@ class ConsoleLogs:
         position, home = self._position(container), self._machines / container.machine_id
         with position.busy:  # an earlier copy may still be running after its caller gave up
             if home.is_dir():
-                frames = api.log_frames(container.id, since_of(position.at))
+                frames = api.log_frames(container.id, format_since(position.at))
                 for piece in _pieces(new_output(frames, position)):
                     try:
                         _append(home / CONSOLE, piece, position.at)
@@ -115,7 +115,6 @@ class ConsoleLogs:
                         ) from error
 
     def drop(self, machine_id: str) -> None:
-        """Forget a machine."""
         self._positions.pop(machine_id, None)
 
     def _position(self, container: Container) -> Position:
@@ -137,7 +136,7 @@ def _file_state(log_path: str) -> tuple[int, int]:
     return (found.st_ino, found.st_size)
 
 
-def since_of(at: int) -> str:
+def format_since(at: int) -> str:
     """Convert a time in nanoseconds to the format of the Engine API."""
     return f"{at // 10**9}.{at % 10**9:09d}"
 

@@ -30,7 +30,7 @@ import structlog
 
 from vacnet.drivers.docker.client import RESTART
 from vacnet.drivers.docker.create import TMP_BINDS
-from vacnet.drivers.docker.status import UNKNOWN_EXIT, Container, Evidence
+from vacnet.drivers.docker.status import UNKNOWN_EXIT, Container, ContainerEvidence
 from vacnet.drivers.engine import read_stuck
 from vacnet.drivers.process import limits, processes
 from vacnet.drivers.process.limits import deleted_bytes, disk_bytes
@@ -50,7 +50,7 @@ _CONTROLLERS = ("cpuacct", "memory", "")
 log = structlog.get_logger(__name__)
 
 
-class Observations(Evidence, kw_only=True):
+class Observations(ContainerEvidence, kw_only=True):
     """The evidence about a container, with what we need to collect it."""
 
     cgroups: list[str] = msgspec.field(default_factory=list)
@@ -70,18 +70,16 @@ class Monitor:
     """Collects observations about the containers of a factory."""
 
     def __init__(self, machines: Path) -> None:
-        """Start without observations. `machines` contains the directories of the machines."""
+        """`machines` contains the directories of the machines."""
         self._machines = machines
         self._observations: dict[str, Observations] = {}
         self._sees_processes = False
         """True once we have found a container's process by its PID, so the engine runs on this host."""
 
     def of(self, machine_id: str) -> Observations:
-        """Return the observations about a machine."""
         return self._observations.setdefault(machine_id, Observations())
 
     def drop(self, machine_id: str) -> None:
-        """Forget a machine."""
         self._observations.pop(machine_id, None)
 
     def correct(self, container: Container) -> Container:
@@ -106,7 +104,6 @@ class Monitor:
         return replace(container, missed=True, exit_code=UNKNOWN_EXIT, ended_wall=ended_wall)
 
     def measure(self, container: Container) -> Usage:
-        """Return the usage of a running container."""
         observed = self.of(container.machine_id)
         if observed.pid != container.pid or not observed.cgroups:
             observed.cgroups, observed.pid = cgroups_of(container.pid, container.id), container.pid
@@ -127,7 +124,7 @@ class Monitor:
     def disk_used(self, api: Api, container: Container) -> int:
         """Return a container's disk usage in bytes. Ask the engine if the factory cannot see all of it."""
         layer = 0
-        if is_hidden(container):
+        if is_layer_hidden(container):
             # This takes a while, because the engine reads the whole layer.
             rows = api.containers(all=True, size=True, filters={"id": [container.id]})
             layer = int(rows[0].get("SizeRw") or 0) if rows else 0
@@ -165,7 +162,7 @@ class Monitor:
                     observed.over_disk = observed.over_limit = True
 
 
-def is_hidden(container: Container) -> bool:
+def is_layer_hidden(container: Container) -> bool:
     """Return True if the writable layer has no size limit and only the engine can measure it."""
     visible = container.layer is not None and os.access(container.layer, os.R_OK | os.X_OK)
     return not visible and not container.engine_limits_layer
@@ -177,7 +174,7 @@ def cgroups_of(pid: int, container: str) -> list[str]:
     Engines put the container's id into the path. Without it, the cgroup also contains other processes,
     or the PID now belongs to another process.
     """
-    inside = limits.own_of(processes.text(f"/proc/{pid}/cgroup"))
+    inside = limits.parse_cgroups(processes.text(f"/proc/{pid}/cgroup"))
     mounted = processes.text("/proc/self/mountinfo").split("\n")
     # Parse only the cgroup mounts: engines add mounts for each container, and parsing all of them is slow.
     mounts = limits.mounts_of("\n".join(line for line in mounted if " - cgroup" in line))

@@ -1,8 +1,8 @@
 """Pulls images with the registry's credentials, and only once for all machines that wait for the same image.
 
-If a pull takes longer than `Timeouts.pull_seconds`, a waiting start fails with a message about its progress.
-Then other factories can use the ticket. The pull continues, and the target is tried again here later. A pull
-is given up if the engine reports nothing for `STALL_SECONDS`.
+If a pull takes longer than `pull_seconds`, a waiting start fails with a message about its progress. Then
+other factories can use the ticket. The pull continues, and the target is tried again here later. A pull is
+given up if the engine reports nothing for `STALL_SECONDS`.
 
 Credentials come from a file in the format of Docker's config.json, or from a program that this file names.
 The file is read for each pull, so changes do not need a restart. Error messages contain the name of the file
@@ -34,7 +34,7 @@ import structlog
 from vacnet.config.sections import DockerSettings, PullPolicy
 from vacnet.config.text import decode_text
 from vacnet.drivers.base import RefusalError, ThreadPool, find_pattern, shorten
-from vacnet.drivers.docker.client import RATE_LIMITED, START_REMEDIES, Client, rate_limit_remedy
+from vacnet.drivers.docker.client import RATE_LIMITED, START_REMEDIES, DockerClient, rate_limit_remedy
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks
@@ -80,11 +80,9 @@ class PullProgress(msgspec.Struct):
 
     @property
     def downloaded_bytes(self) -> int:
-        """The number of bytes downloaded so far."""
         return sum(self._downloaded.values())
 
     def __str__(self) -> str:
-        """Describe the progress."""
         if not self._sizes:
             return "no progress reported yet"
         total = sum(self._sizes.values()) // MB
@@ -159,8 +157,7 @@ _WITHDRAWN = "image.withdrawn"
 class Pulls:
     """Pulls images, each only once at a time."""
 
-    def __init__(self, client: Client, settings: DockerSettings) -> None:
-        """Start without pulls. The settings contain the policy and the credentials."""
+    def __init__(self, client: DockerClient, settings: DockerSettings) -> None:
         self.settings = settings
         self._client = client
         self._threads = ThreadPool("docker-pull", THREADS)
@@ -269,12 +266,12 @@ async def find_missing_images(
     settings: DockerSettings, root_images: Collection[str]
 ) -> Mapping[str, Problem]:
     """Return the images that machines could not get now, each with the reason. Nothing is pulled."""
-    with closing(Client(settings.socket)) as client:
+    with closing(DockerClient(settings.socket)) as client:
         reasons = await asyncio.gather(*(_why_missing(client, settings, image) for image in root_images))
     return {image: reason for image, reason in zip(root_images, reasons, strict=True) if reason}
 
 
-async def _why_missing(client: Client, settings: DockerSettings, root_image: str) -> Problem | None:
+async def _why_missing(client: DockerClient, settings: DockerSettings, root_image: str) -> Problem | None:
     image = reference_of(root_image)
     registry = registry_of(image)
     try:

@@ -31,8 +31,8 @@ from vacnet.drivers.base import (
     name_taken_error,
 )
 from vacnet.drivers.docker import create
-from vacnet.drivers.docker.client import NO_SUCH, RESTART_IF_PERSISTS, Client, name_is_taken
-from vacnet.drivers.docker.create import GPUS_LABEL, Plan
+from vacnet.drivers.docker.client import NO_SUCH, RESTART_IF_PERSISTS, DockerClient, name_is_taken
+from vacnet.drivers.docker.create import GPUS_LABEL, ContainerPlan
 from vacnet.drivers.docker.pull import Pulls, reference_of
 from vacnet.drivers.docker.status import INSPECT_SECONDS, Container, is_copy, parse_container
 from vacnet.drivers.process import processes
@@ -46,31 +46,31 @@ TRIES = 4
 """One without a layer size, one with the image, and another if somebody removes the image meanwhile."""
 KILL_ROUNDS = 20
 """How often to look for new processes while killing, because processes may fork in the meantime."""
-_LIVING = ["created", "running", "paused", "restarting"]
+_LIVE_STATES = ["created", "running", "paused", "restarting"]
 _CONTAINER_ID = re.compile("[0-9a-f]{64}")
 
 log = structlog.get_logger(__name__)
 
 
-class Starter:
+class ContainerStarter:
     """Starts containers on one engine."""
 
-    def __init__(self, client: Client, pulls: Pulls, cvmfs: Path, gpus: host.GpuAllocator) -> None:
+    def __init__(self, client: DockerClient, pulls: Pulls, cvmfs: Path, gpus: host.GpuAllocator) -> None:
         """Use the settings of `pulls`. `cvmfs` is the directory that containers see as /cvmfs."""
         self._client = client
         self._pulls = pulls
         self._cvmfs = cvmfs
         self.files = HangSafeReader(client.timeouts.ask_seconds)
-        self._sizes_layers: bool | None = None
+        self._can_limit_layers: bool | None = None
         """Whether the engine can limit the size of writable layers; None if not known yet."""
-        self._renumbers_users: bool | None = None
+        self._remaps_users: bool | None = None
         """Whether users have other uids in containers than on this host; None if not known yet."""
         self._gpus = gpus
         gpus.add_engine(self._find_gpu_labels)
 
     def forget_engine(self) -> None:
         """Forget what we know about the engine, because it may have been replaced."""
-        self._sizes_layers = self._renumbers_users = None
+        self._can_limit_layers = self._remaps_users = None
 
     async def start(self, spec: Spec) -> str:
         """Start a machine's container and return its id.
@@ -86,13 +86,13 @@ class Starter:
             raise file_error("container.cannot-prepare", text, error) from error
         await host.check_directories(spec.target, self.files)
         if spec.target.cvmfs_repositories:
-            await host.look_at_cvmfs(self._cvmfs, spec.target.cvmfs_repositories, self.files)
+            await host.check_cvmfs_in_time(self._cvmfs, spec.target.cvmfs_repositories, self.files)
         if self._pulls.settings.pull_policy is PullPolicy.ALWAYS:
             await self._pulls.refresh(reference_of(spec.target.root_image))
         container = await self._create(spec)
         if container.never_ran:
             if spec.target.has_token:
-                await self._close_token(spec)
+                await self._restrict_token(spec)
             await self._client.make(lambda api: api.start(container.id))
         return container.id
 
@@ -102,7 +102,7 @@ class Starter:
             podman = await self._client.ask(lambda api: api.podman)
             gpus = await self._reserve_gpus(spec, podman) if spec.target.gpus else ()
             for _ in range(TRIES):
-                plan = Plan(
+                plan = ContainerPlan(
                     spec=spec,
                     settings=self._pulls.settings,
                     cvmfs=self._cvmfs,
@@ -116,7 +116,7 @@ class Starter:
                     if name_is_taken(refusal):
                         return await self._find_by_name(spec)
                     if plan.layer_bytes and "storage-opt" in refusal.message:
-                        self._learn_sizes_layers(refusal.message)
+                        self._set_can_limit_layers(refusal.message)
                     elif refusal.code == NO_SUCH:
                         await self._pulls.ensure(plan.image)
                     else:
@@ -134,29 +134,29 @@ class Starter:
             "look for a job that removes images, such as `docker image prune --all`",
         )
 
-    async def _close_token(self, spec: Spec) -> None:
+    async def _restrict_token(self, spec: Spec) -> None:
         """Let only the image's user read the machine's token, if the uid of that user is known.
 
         XRootD's client refuses a token that other users can read.
         """
-        if self._renumbers_users is None:
-            self._renumbers_users = await self._client.ask(renumbers_users)
+        if self._remaps_users is None:
+            self._remaps_users = await self._client.ask(remaps_users)
         image = await self._client.ask(lambda api: api.image(reference_of(spec.target.root_image)))
-        if not self._renumbers_users:
-            await asyncio.to_thread(create.close_token, spec, user_number(image or {}))
+        if not self._remaps_users:
+            await asyncio.to_thread(create.restrict_token, spec, user_number(image or {}))
 
     async def _layer_bytes(self, spec: Spec) -> int:
         """Return the size limit of the writable layer; 0 if it has none or the engine cannot enforce it."""
-        if spec.disk_bytes and self._sizes_layers is None:
-            takes_sizes = await self._client.ask(sizes_layers)
-            self._learn_sizes_layers("" if takes_sizes else "the containerd image store is in use")
-        if not spec.disk_bytes or not self._sizes_layers:
+        if spec.disk_bytes and self._can_limit_layers is None:
+            takes_sizes = await self._client.ask(can_limit_layers)
+            self._set_can_limit_layers("" if takes_sizes else "the containerd image store is in use")
+        if not spec.disk_bytes or not self._can_limit_layers:
             return 0
         image = reference_of(spec.target.root_image)
         return spec.disk_bytes + await self._client.ask(lambda api: image_bytes_in_layer(api, image))
 
-    def _learn_sizes_layers(self, why_not: str) -> None:
-        self._sizes_layers = not why_not
+    def _set_can_limit_layers(self, why_not: str) -> None:
+        self._can_limit_layers = not why_not
         if why_not:
             log.info("docker.no-layer-sizes", engine_says=why_not, instead="disk use is measured")
 
@@ -167,7 +167,7 @@ class Starter:
             NameTakenError: it does not. The message says what to do.
         """
         try:
-            shown = await self._client.ask(lambda api: api.inspect(spec.name, INSPECT_SECONDS))
+            data = await self._client.ask(lambda api: api.inspect(spec.name, INSPECT_SECONDS))
         except AwayError as error:
             raise NameTakenError(
                 "name.unresponsive",
@@ -175,13 +175,13 @@ class Starter:
                 "about it",
                 RESTART_IF_PERSISTS,
             ) from error
-        if shown is None:
+        if data is None:
             text = f"the name {spec.name} is still reserved for a container that no longer exists"
             raise NameTakenError("name.reserved", text, RESTART_IF_PERSISTS)
-        labels = (shown.get("Config") or {}).get("Labels") or {}
+        labels = (data.get("Config") or {}).get("Labels") or {}
         if machine_of(labels, spec.owner) == spec.id:
-            return parse_container(shown, spec.id)
-        raise name_taken_error(spec, f"container {shown['Id'][:12]}", labels, "rename that container")
+            return parse_container(data, spec.id)
+        raise name_taken_error(spec, f"container {data['Id'][:12]}", labels, "rename that container")
 
     async def _reserve_gpus(self, spec: Spec, podman: str) -> tuple[str, ...]:
         """Reserve free GPUs and return their numbers. `podman` is the engine's version if it is Podman."""
@@ -189,7 +189,7 @@ class Starter:
         return await self._gpus.reserve(spec.id, spec.target.gpus, host.count_gpus())
 
     async def _find_gpu_labels(self) -> list[str]:
-        filters = {"label": [GPUS_LABEL], "status": _LIVING}
+        filters = {"label": [GPUS_LABEL], "status": _LIVE_STATES}
 
         def find(api: Api) -> list[str]:
             rows = api.containers(all=True, filters=filters)
@@ -198,11 +198,11 @@ class Starter:
         return await self._client.ask(find)
 
 
-def _create(plan: Plan, api: Api) -> dict[str, Any]:
+def _create(plan: ContainerPlan, api: Api) -> dict[str, Any]:
     return api.create(plan.body(), plan.spec.name)
 
 
-def _log_created(plan: Plan, created: dict[str, Any]) -> None:
+def _log_created(plan: ContainerPlan, created: dict[str, Any]) -> None:
     spec = plan.spec
     log.info("docker.create", machine=spec.name, id=spec.id, container=created["Id"][:12])
     log.debug("docker.by-hand", machine=spec.name, id=spec.id, command=plan.command_line())
@@ -210,7 +210,7 @@ def _log_created(plan: Plan, created: dict[str, Any]) -> None:
         log.warning("docker.create-warning", machine=spec.name, warning=warning)
 
 
-def sizes_layers(api: Api) -> bool:
+def can_limit_layers(api: Api) -> bool:
     """Return True if an engine either enforces the size of a writable layer or refuses it with an error.
 
     containerd's image store, the default for new installations of Docker 29, silently ignores the size.
@@ -219,7 +219,7 @@ def sizes_layers(api: Api) -> bool:
     return not any("io.containerd.snapshotter" in str(row) for row in status)
 
 
-def renumbers_users(api: Api) -> bool:
+def remaps_users(api: Api) -> bool:
     """Return True if root in a container is another user on this host (Docker's `userns-remap`)."""
     return not api.podman and any("userns" in str(row) for row in api.info().get("SecurityOptions") or ())
 
@@ -236,9 +236,9 @@ def image_bytes_in_layer(api: Api, image: str) -> int:
     With overlay file systems, only what a container writes counts. Drivers that give each container a copy of
     the whole file system (btrfs, zfs) also count the image.
     """
-    shown = api.image(image) or {}
-    driver = str((shown.get("GraphDriver") or {}).get("Name"))
-    return 0 if "overlay" in driver else int(shown.get("Size") or 0)
+    data = api.image(image) or {}
+    driver = str((data.get("GraphDriver") or {}).get("Name"))
+    return 0 if "overlay" in driver else int(data.get("Size") or 0)
 
 
 def kill_orphans(container: str) -> int:

@@ -110,7 +110,6 @@ class Container(EngineObject):
 
     @property
     def running(self) -> bool:
-        """Whether the container has processes."""
         return self.shown_running and not self.missed
 
     @property
@@ -120,18 +119,17 @@ class Container(EngineObject):
 
     @property
     def may_be_starting(self) -> bool:
-        """Whether it may be starting at the moment."""
         return self.never_ran
 
 
-def parse_container(shown: Mapping[str, Any], machine_id: str) -> Container:
+def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
     """Parse the engine's answer to an inspection of a machine's container."""
-    state, host, config = _table(shown, "State"), _table(shown, "HostConfig"), _table(shown, "Config")
-    labels, driver = _table(config, "Labels"), _table(shown, "GraphDriver")
+    state, host, config = _table(data, "State"), _table(data, "HostConfig"), _table(data, "Config")
+    labels, driver = _table(config, "Labels"), _table(data, "GraphDriver")
     upper = _table(driver, "Data").get("UpperDir")
-    mounts = [one for one in shown.get("Mounts") or () if one.get("Type") == "volume" and one.get("Source")]
+    mounts = [one for one in data.get("Mounts") or () if one.get("Type") == "volume" and one.get("Source")]
     return Container(
-        id=str(shown["Id"]),
+        id=str(data["Id"]),
         machine_id=machine_id,
         labels={str(name): str(labels[name]) for name in labels},
         status=str(state.get("Status", "")).lower(),
@@ -142,7 +140,7 @@ def parse_container(shown: Mapping[str, Any], machine_id: str) -> Container:
         ended_wall=unix_seconds(state.get("FinishedAt")),
         memory_limit_bytes=_number(host.get("Memory")),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
-        log_path=str(shown.get("LogPath") or ""),
+        log_path=str(data.get("LogPath") or ""),
         disk_bytes=_number(labels.get(DISK_LABEL)),
         engine_limits_layer=bool(host.get("StorageOpt")) and str(driver.get("Name")) in _SIZING_DRIVERS,
         layer=Path(str(upper)) if upper else None,
@@ -174,7 +172,6 @@ class ContainerList:
     """The containers of a factory, as the engine last reported them. The methods block."""
 
     def __init__(self, factory: str) -> None:
-        """List the containers that have the label of this factory."""
         self._factory = factory
         self._containers: Mapping[str, Container] = {}
         self._stale: set[str] = set()
@@ -191,15 +188,15 @@ class ContainerList:
         """The containers that had ended at the last check of the engine's start time, and when they ended."""
 
     def invalidate(self, container: str) -> None:
-        """Inspect a container again at the next look."""
+        """Inspect a container again at the next refresh."""
         self._stale.add(container)
 
     def invalidate_all(self) -> None:
-        """Inspect all containers again at the next look, because events may have been lost."""
+        """Inspect all containers again at the next refresh, because events may have been lost."""
         self._stale |= {container.id for container in self._containers.values()}
         self._ended.clear()
 
-    def look(self, api: Api) -> Mapping[str, Container]:
+    def refresh(self, api: Api) -> Mapping[str, Container]:
         """Return our containers by machine id. Errors of the Docker library are passed on."""
         stale, self._stale = self._stale, set()
         try:
@@ -243,8 +240,8 @@ class ContainerList:
         container = row["Id"]
         if container not in self.unresponsive:
             try:
-                shown = api.inspect(container, INSPECT_SECONDS)
-                return parse_container(shown, machine_id) if shown else None
+                data = api.inspect(container, INSPECT_SECONDS)
+                return parse_container(data, machine_id) if data else None
             except _read_timeout():
                 self.unresponsive[container] = False
                 self._retry_at = time.monotonic() + RETRY_SECONDS
@@ -259,10 +256,10 @@ class ContainerList:
             return known
         return Container(id=container, machine_id=machine_id, labels=row["Labels"], status="running")
 
-    def _retry(self, api: Api, there: set[str]) -> None:
+    def _retry(self, api: Api, listed: set[str]) -> None:
         """Retry the unresponsive containers now and then, until the first that still does not respond."""
-        self.unresponsive = {one: self.unresponsive[one] for one in self.unresponsive if one in there}
-        self._damaged = {one: self._damaged[one] for one in self._damaged if one in there}
+        self.unresponsive = {one: self.unresponsive[one] for one in self.unresponsive if one in listed}
+        self._damaged = {one: self._damaged[one] for one in self._damaged if one in listed}
         for container in list(self.unresponsive):
             if time.monotonic() < self._retry_at:
                 return
@@ -338,7 +335,7 @@ FILE_TOO_LARGE = SIGNALS_FROM + signal.SIGXFSZ
 """A single file exceeded the machine's disk limit."""
 
 
-class Evidence(msgspec.Struct, kw_only=True):
+class ContainerEvidence(msgspec.Struct, kw_only=True):
     """What we know about a container in addition to its state on the engine. A restart may lose it."""
 
     usage: Usage = msgspec.field(default_factory=Usage)
@@ -361,8 +358,7 @@ class Evidence(msgspec.Struct, kw_only=True):
     boot_wall: float = 0.0
 
 
-def describe(container: Container, evidence: Evidence) -> MachineStatus:
-    """Return the status of a machine."""
+def describe(container: Container, evidence: ContainerEvidence) -> MachineStatus:
     return MachineStatus(
         machine_id=container.machine_id,
         labels=container.labels,
@@ -375,12 +371,12 @@ def describe(container: Container, evidence: Evidence) -> MachineStatus:
     )
 
 
-def describe_as_running(container: Container, evidence: Evidence) -> MachineStatus:
+def describe_as_running(container: Container, evidence: ContainerEvidence) -> MachineStatus:
     """Return the status of an ended machine as if it were running, while its end is not to be reported."""
     return describe(replace(container, status="running"), evidence)
 
 
-def _ending(container: Container, evidence: Evidence) -> dict[str, Any]:
+def _ending(container: Container, evidence: ContainerEvidence) -> dict[str, Any]:
     out_of_memory, over_disk = _out_of_memory(container, evidence), _over_disk(container, evidence)
     used = max(container.memory_limit_bytes, evidence.memory_peak_bytes)
     return {
@@ -395,7 +391,7 @@ def _ending(container: Container, evidence: Evidence) -> dict[str, Any]:
     }
 
 
-def is_unexplained_kill(container: Container, evidence: Evidence) -> bool:
+def is_unexplained_kill(container: Container, evidence: ContainerEvidence) -> bool:
     """Return True if a container was killed for an unknown reason that may be its memory."""
     killed = not container.running and not container.never_ran and container.exit_code == KILLED
     return (
@@ -414,21 +410,21 @@ def failed_by_itself(container: Container) -> bool:
     return not container.running and not container.never_ran and 0 < container.exit_code < SIGNALS_FROM
 
 
-def _over_disk(container: Container, evidence: Evidence) -> bool:
+def _over_disk(container: Container, evidence: ContainerEvidence) -> bool:
     return evidence.over_disk or (container.disk_bytes > 0 and container.exit_code == FILE_TOO_LARGE)
 
 
-def _out_of_memory(container: Container, evidence: Evidence) -> bool:
+def _out_of_memory(container: Container, evidence: ContainerEvidence) -> bool:
     """Return True if it ended for lack of memory. It may run for days after an OOM kill of one job."""
-    told = container.oom_killed or evidence.oom_event or evidence.oom_kills > 0
-    if not told or container.never_ran or container.exit_code == 0:
+    reported = container.oom_killed or evidence.oom_event or evidence.oom_kills > 0
+    if not reported or container.never_ran or container.exit_code == 0:
         return False
     last, ended = evidence.oom_wall, container.ended_wall
-    went_on = last is not None and ended is not None and ended - last > OUTLIVED_SECONDS
-    return not (went_on and _lost(container, evidence))
+    continued = last is not None and ended is not None and ended - last > OUTLIVED_SECONDS
+    return not (continued and _lost(container, evidence))
 
 
-def _lost(container: Container, evidence: Evidence) -> str:
+def _lost(container: Container, evidence: ContainerEvidence) -> str:
     """Return the first reason that applies if something other than itself or vacnet ended the container."""
     if container.never_ran:
         return NEVER_STARTED

@@ -36,7 +36,7 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
 DAEMONS = ("libvirtd", "virtqemud")
-MAKING_THREADS = 8
+SLOW_THREADS = 8
 MEASURING_THREADS = 2
 PRESSING_THREADS = 4
 """If a QEMU process is stopped, it can block one of these threads until it is killed."""
@@ -44,7 +44,7 @@ KEEPALIVE_SECONDS, KEEPALIVE_COUNT = 5, 3
 """After 20 s without an answer, the connection is closed."""
 RECONNECT_SECONDS = 0.5
 """How often to try to connect. A restart of libvirtd takes seconds, and machines keep running meanwhile."""
-LOOP_AGAIN_SECONDS = 1.0
+LOOP_RETRY_SECONDS = 1.0
 """How long to wait after an error in the library's event loop."""
 
 NO_DOMAIN = 42
@@ -110,7 +110,7 @@ def _run_events(library: ModuleType) -> None:
         try:
             library.virEventRunDefaultImpl()
         except library.libvirtError:  # the loop has to continue, for events and keep-alives
-            time.sleep(LOOP_AGAIN_SECONDS)
+            time.sleep(LOOP_RETRY_SECONDS)
 
 
 class ConnectionPool:
@@ -122,18 +122,18 @@ class ConnectionPool:
         self._connect = connect
         self._own = threading.local()
 
-    async def ask(self, question: Callable[[Connection], T]) -> T:
+    async def ask(self, request: Callable[[Connection], T]) -> T:
         """Send a request from one of the threads."""
-        return await self._threads.run(lambda: self._ask(question))
+        return await self._threads.run(lambda: self._ask(request))
 
-    def _ask(self, question: Callable[[Connection], T]) -> T:
+    def _ask(self, request: Callable[[Connection], T]) -> T:
         library = load()
         try:
             connection = getattr(self._own, "connection", None)
             if connection is None or not connection.isAlive():
                 self._own.connection = None
                 connection = self._own.connection = self._connect(library)
-            return question(connection)
+            return request(connection)
         except library.libvirtError as error:
             code = getattr(error, "get_error_code", lambda: 0)()
             raise RefusalError(code or 0, str(error)) from error
@@ -148,7 +148,7 @@ class ConnectionPool:
         self._threads.close()
 
 
-class Timeouts(msgspec.Struct, frozen=True, kw_only=True):
+class LibvirtTimeouts(msgspec.Struct, frozen=True, kw_only=True):
     """How long to wait for libvirt, in seconds."""
 
     probe_seconds: float = 6.0
@@ -160,22 +160,22 @@ class Timeouts(msgspec.Struct, frozen=True, kw_only=True):
     """For a start, which takes half a second, or most of a minute if libvirt first has to query QEMU."""
 
 
-class Client:
+class LibvirtClient:
     """A client of the libvirt at a URI."""
 
-    def __init__(self, uri: str, timeouts: Timeouts | None = None) -> None:
+    def __init__(self, uri: str, timeouts: LibvirtTimeouts | None = None) -> None:
         """Connect at the first request."""
         self.uri = uri
-        self.timeouts = timeouts or Timeouts()
+        self.timeouts = timeouts or LibvirtTimeouts()
         self.on_connect: Callable[[ModuleType, Connection], None] = lambda _library, _connection: None
         """Called with each new connection for quick requests, in its thread, before the first request."""
-        self._asking = ConnectionPool("libvirt-ask", 1, self._open_for_events)
-        self._making = ConnectionPool("libvirt-make", MAKING_THREADS, self._open)
+        self._quick = ConnectionPool("libvirt-ask", 1, self._open_for_events)
+        self._slow = ConnectionPool("libvirt-make", SLOW_THREADS, self._open)
         self._measuring = ConnectionPool("libvirt-measure", MEASURING_THREADS, self._open)
         self._pressing = ConnectionPool("libvirt-press", PRESSING_THREADS, self._open)
-        self._turns = asyncio.Semaphore(MAKING_THREADS)
+        self._slow_slots = asyncio.Semaphore(SLOW_THREADS)
 
-    async def ask(self, question: Callable[[Connection], T], seconds: float = 0.0) -> T:
+    async def ask(self, request: Callable[[Connection], T], seconds: float = 0.0) -> T:
         """Send a quick request to libvirt and return its answer.
 
         Raises:
@@ -183,28 +183,28 @@ class Client:
             AwayError: it did not answer within `seconds` (0 means `ask_seconds`).
             UnavailableError: its Python library is not installed.
         """
-        return await self._put(self._asking, question, seconds or self.timeouts.ask_seconds)
+        return await self._send(self._quick, request, seconds or self.timeouts.ask_seconds)
 
-    async def make(self, question: Callable[[Connection], T]) -> T:
+    async def make(self, request: Callable[[Connection], T]) -> T:
         """Send a slow request, like a start; see `ask`.
 
         Requests may have to queue. The timeout begins only when it is their turn.
         """
-        async with self._turns:
-            return await self._put(self._making, question, self.timeouts.make_seconds)
+        async with self._slow_slots:
+            return await self._send(self._slow, request, self.timeouts.make_seconds)
 
-    async def measure(self, question: Callable[[Connection], T]) -> T:
+    async def measure(self, request: Callable[[Connection], T]) -> T:
         """Send a request for which libvirt has to query every QEMU; see `ask`."""
-        return await self._put(self._measuring, question, self.timeouts.measure_seconds)
+        return await self._send(self._measuring, request, self.timeouts.measure_seconds)
 
-    async def press(self, question: Callable[[Connection], T]) -> T:
+    async def press(self, request: Callable[[Connection], T]) -> T:
         """Send a request that a QEMU has to handle, like pressing its power button; see `ask`."""
-        return await self._put(self._pressing, question, self.timeouts.make_seconds)
+        return await self._send(self._pressing, request, self.timeouts.make_seconds)
 
-    async def _put(self, pool: ConnectionPool, question: Callable[[Connection], T], seconds: float) -> T:
+    async def _send(self, pool: ConnectionPool, request: Callable[[Connection], T], seconds: float) -> T:
         try:
             async with asyncio.timeout(seconds):
-                return await pool.ask(question)
+                return await pool.ask(request)
         except TimeoutError:
             text = f"libvirt at {self.uri} did not answer within {seconds:g} s"
             raise AwayError("libvirt.timeout", text, _SEE_LOG) from None
@@ -234,15 +234,15 @@ class Client:
 
     def close(self) -> None:
         """Close threads and connections. Results of running requests are ignored."""
-        for pool in (self._asking, self._making, self._measuring, self._pressing):
+        for pool in (self._quick, self._slow, self._measuring, self._pressing):
             pool.close()
 
 
-class EventStream:
+class DomainEvents:
     """Receives the events of all domains, even those that are not ours: to filter them costs a request."""
 
     def __init__(
-        self, client: Client, handle: Callable[[str], None], on_shutdown: Callable[[str], None]
+        self, client: LibvirtClient, handle: Callable[[str], None], on_shutdown: Callable[[str], None]
     ) -> None:
         """Call `handle` and `on_shutdown` on the event loop with the UUID of a domain.
 
@@ -263,12 +263,12 @@ class EventStream:
         self._loop = asyncio.get_running_loop()
         while True:
             self._broken.clear()
-            while not await self._is_there():  # noqa: ASYNC110 (there is no event for the start of libvirt)
+            while not await self._is_reachable():  # noqa: ASYNC110 (there is no event for the start of libvirt)
                 await asyncio.sleep(RECONNECT_SECONDS)
             self._handle("")
             await self._broken.wait()
 
-    async def _is_there(self) -> bool:
+    async def _is_reachable(self) -> bool:
         with suppress(Exception):  # other requests report what is wrong
             await self._client.ask(lambda connection: connection.getLibVersion())
             return True

@@ -51,7 +51,7 @@ FILES = (ROOT_DISK, EMPTY_DISK, SCRATCH_DISK, SEED_DISK)
 """The disk files that a machine's directory may contain."""
 
 
-class Layout(msgspec.Struct, frozen=True):
+class DiskLayout(msgspec.Struct, frozen=True):
     """Which disks the machines of a model have."""
 
     from_cd: bool = False
@@ -61,12 +61,12 @@ class Layout(msgspec.Struct, frozen=True):
     scratch: bool = False
 
 
-LAYOUTS: Mapping[Model, Layout] = MappingProxyType(
+LAYOUTS: Mapping[Model, DiskLayout] = MappingProxyType(
     {
-        Model.CERNVM3: Layout(from_cd=True),
-        Model.CERNVM4: Layout(from_cd=True),
-        Model.VM_RAW: Layout(scratch=True),
-        Model.VM: Layout(grows=True),
+        Model.CERNVM3: DiskLayout(from_cd=True),
+        Model.CERNVM4: DiskLayout(from_cd=True),
+        Model.VM_RAW: DiskLayout(scratch=True),
+        Model.VM: DiskLayout(grows=True),
     }
 )
 
@@ -106,9 +106,9 @@ def disks_of(spec: Spec, image: DiskImage, image_bytes: int, seed: bytes = b"") 
         seed: the content of its seed disk; empty if it has none.
     """
     layout, target, home = LAYOUTS[spec.target.machine_model], spec.target, spec.directory
-    due = spec.disk_bytes // SECTOR * SECTOR
+    wanted = spec.disk_bytes // SECTOR * SECTOR
     if layout.from_cd:
-        size = due or spec.processors * EMPTY_ROOT_BYTES_PER_PROCESSOR // SECTOR * SECTOR
+        size = wanted or spec.processors * EMPTY_ROOT_BYTES_PER_PROCESSOR // SECTOR * SECTOR
         root = Disk(path=home / EMPTY_DISK, format="raw", device=target.root_device, size_bytes=size)
         cd = Disk(
             path=image.path,
@@ -121,7 +121,7 @@ def disks_of(spec: Spec, image: DiskImage, image_bytes: int, seed: bytes = b"") 
         )
         disks = [root, cd]
     else:
-        size = max(image_bytes, due) if layout.grows else image_bytes
+        size = max(image_bytes, wanted) if layout.grows else image_bytes
         root = Disk(
             path=home / ROOT_DISK,
             format="qcow2",
@@ -131,9 +131,9 @@ def disks_of(spec: Spec, image: DiskImage, image_bytes: int, seed: bytes = b"") 
             base=image,
         )
         disks = [root]
-        if layout.scratch and due:
+        if layout.scratch and wanted:
             path, device = home / SCRATCH_DISK, target.scratch_device
-            disks.append(Disk(path=path, format="raw", device=device, size_bytes=due))
+            disks.append(Disk(path=path, format="raw", device=device, size_bytes=wanted))
     if seed:
         # IDE has four drives, which differ in the last letter of their names.
         taken = {disk.device[-1] for disk in disks if disk.bus == "ide"}

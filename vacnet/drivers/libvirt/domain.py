@@ -1,4 +1,4 @@
-"""Turns a `Plan` into the XML of a domain, and reads and writes the labels that show that a domain is ours.
+"""Builds the XML of a domain, and reads and writes the labels that show that a domain is ours.
 
 The XML is built as a tree, so values from a pipe cannot break out of an attribute. A machine ends if its
 guest shuts down or reboots. If the guest crashes, the domain is kept until we have seen it, because for a
@@ -88,7 +88,7 @@ def machine_of(labels: Mapping[str, str], factory: str, uuid: str) -> str:
     return base.machine_of(labels, factory) if labels.get(UUID) == uuid else ""
 
 
-class Plan(msgspec.Struct, frozen=True, kw_only=True):
+class DomainPlan(msgspec.Struct, frozen=True, kw_only=True):
     """Everything that is needed to define a domain."""
 
     spec: Spec
@@ -108,7 +108,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The serial number in its BIOS, which tells cloud-init where the metadata is; empty if on a disk."""
 
 
-def labels_of(plan: Plan) -> dict[str, str]:
+def labels_of(plan: DomainPlan) -> dict[str, str]:
     """Return the labels of a domain. They are enough to manage it even if the record is lost."""
     labels = {**plan.spec.labels(), BOOT: plan.boot_id, MEMORY: str(plan.spec.memory_bytes)}
     if plan.card:
@@ -118,14 +118,13 @@ def labels_of(plan: Plan) -> dict[str, str]:
 
 
 def label_element(labels: Mapping[str, str]) -> ET.Element:
-    """Return the metadata element that contains the labels."""
     element = ET.Element(ELEMENT)
     for name in labels:
         ET.SubElement(element, _LABEL, name=name).text = labels[name]
     return element
 
 
-def domain_xml(plan: Plan) -> str:
+def domain_xml(plan: DomainPlan) -> str:
     """Return the XML that defines the domain. It contains no secrets."""
     spec = plan.spec
     top = ET.Element("domain", type=plan.domain_type)
@@ -152,7 +151,7 @@ def _add(parent: ET.Element, tag: str, text: str = "", **attributes: str) -> ET.
     return element
 
 
-def _add_firmware(top: ET.Element, plan: Plan) -> None:
+def _add_firmware(top: ET.Element, plan: DomainPlan) -> None:
     if plan.serial:
         system = _add(_add(top, "sysinfo", type="smbios"), "system")
         _add(system, "entry", plan.serial, name="serial")
@@ -163,7 +162,7 @@ def _add_firmware(top: ET.Element, plan: Plan) -> None:
         _add(firmware, "smbios", mode="sysinfo")
 
 
-def _add_behaviour(top: ET.Element, plan: Plan) -> None:
+def _add_behaviour(top: ET.Element, plan: DomainPlan) -> None:
     features = _add(top, "features")
     for name in ("acpi", "apic", "pae"):
         _add(features, name)
@@ -178,7 +177,7 @@ def _add_behaviour(top: ET.Element, plan: Plan) -> None:
     _add(power, "suspend-to-disk", enabled="no")
 
 
-def _add_devices(devices: ET.Element, plan: Plan) -> None:
+def _add_devices(devices: ET.Element, plan: DomainPlan) -> None:
     for disk in plan.disks:
         _add_disk(devices, disk, changes_owners=plan.changes_owners)
     _add(devices, "controller", type="usb", model="none")

@@ -34,17 +34,18 @@ from vacnet.drivers.libvirt.client import (
     NO_DOMAIN,
     OPERATION_INVALID,
     START_REMEDIES,
-    Client,
     Connection,
-    EventStream,
+    DomainEvents,
     Handle,
-    Timeouts,
+    LibvirtClient,
+    LibvirtTimeouts,
 )
 from vacnet.drivers.libvirt.network import OwnNetwork, addresses_for, names_of
-from vacnet.drivers.libvirt.start import MetadataClients, Starter
-from vacnet.drivers.libvirt.status import SESSION_LOGS, SYSTEM_LOGS, Domain, DomainList, Evidence, State
+from vacnet.drivers.libvirt.start import DomainStarter, MetadataClients
+from vacnet.drivers.libvirt.status import SESSION_LOGS, SYSTEM_LOGS, Domain, DomainEvidence, DomainList, State
+from vacnet.drivers.process import processes
 from vacnet.machines.driver import Images, MachineStatus, MetadataService, UnavailableError, Usage
-from vacnet.machines.lifecycle import FIRST_REQUEST_SECONDS, PAUSE_SECONDS
+from vacnet.machines.lifecycle import FIRST_REQUEST_SECONDS
 from vacnet.machines.spec import CONSOLE, NEVER_ASKED, Spec
 from vacnet.problems import Problem
 
@@ -52,7 +53,7 @@ STUCK_SECONDS = 30.0
 """How long QEMU may pause a machine before the driver ends it."""
 RESUMED_SECONDS = 2.0
 """How long to wait after resuming a machine. If its disk is still full, it is paused again by then."""
-ROOM_SECONDS = 5.0
+DISK_REMOVAL_SECONDS = 5.0
 """How long it takes until the disks of an ended machine are removed."""
 PRESS_AGAIN_SECONDS = 3.0
 """How often to press the power button. A guest ignores it while it is booting or shutting down."""
@@ -65,7 +66,6 @@ SHUTDOWN_SECONDS = 300.0
 """How long a guest may take to shut down when somebody else asks it to; the same as for libvirt-guests."""
 FRESH_SECONDS = 1.0
 """How long to reuse a measurement. Each covers all machines, but callers ask for one machine at a time."""
-BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 log = structlog.get_logger(__name__)
 
@@ -93,17 +93,15 @@ class LibvirtDriver(EngineDriver[Domain]):
         service: MetadataService,
         *,
         processors: int = 1,
-        timeouts: Timeouts | None = None,
-        pause_seconds: float = PAUSE_SECONDS,
+        timeouts: LibvirtTimeouts | None = None,
         leftovers: frozenset[str] = frozenset(),
     ) -> None:
         """Manage the domains with the label of `factory`, which has at most `processors` machines."""
         super().__init__(state_directory, address=uri_of(settings), leftovers=leftovers)
-        self._boot_id = BOOT_ID.read_text(encoding="ascii").strip()
-        self._pause_seconds = pause_seconds
-        self._client = Client(uri_of(settings), timeouts)
+        self._boot_id = processes.boot_id()
+        self._client = LibvirtClient(uri_of(settings), timeouts)
         self._domains = DomainList(factory)
-        self._events = EventStream(self._client, self._handle, self._on_shutdown_event)
+        self._events = DomainEvents(self._client, self._handle, self._on_shutdown_event)
         self._shutdown_requested_at: Mapping[str, float] = {}
         """When somebody else has asked a domain to shut down (monotonic seconds)."""
         self._images = images
@@ -111,10 +109,10 @@ class LibvirtDriver(EngineDriver[Domain]):
         names = names_of(factory, str(state_directory))
         self._network = OwnNetwork(self._client, names, addresses_for(processors))
         as_root = os.geteuid() == 0 and "session" not in self._client.uri
-        self._starter = Starter(
+        self._starter = DomainStarter(
             self._client, settings, images, self._metadata, self._network, self._boot_id, as_root=as_root
         )
-        self._lacking_room = asyncio.Lock()
+        self._handling_write_error = asyncio.Lock()
         self._measuring = asyncio.Lock()
         self._measured: Mapping[str, Usage] = {}
         self._measured_at = -math.inf
@@ -142,12 +140,12 @@ class LibvirtDriver(EngineDriver[Domain]):
     # --- domains ------------------------------------------------------------------------------
 
     async def _snapshot(self) -> Mapping[str, Domain]:
-        return await self._client.ask(self._domains.look)
+        return await self._client.ask(self._domains.refresh)
 
     async def _create(self, spec: Spec) -> str:
         # Copied before any `await`: if several machines start together, the first may repair the network.
         starting = frozenset(self._starting)
-        domains = await self._look()
+        domains = await self._list_objects()
         if spec.id not in domains:
             on_network = {domain.machine_id for domain in domains.values() if domain.uses_own_network}
             in_use = bool((on_network | starting) - {spec.id})
@@ -160,14 +158,14 @@ class LibvirtDriver(EngineDriver[Domain]):
         return spec.uuid
 
     def _expect_request(self, machine_id: str) -> None:
-        self._run(f"hear {machine_id}", partial(self._end_if_silent, machine_id))
+        self._run(f"wait for the first request of {machine_id}", partial(self._end_if_silent, machine_id))
 
     async def _end_if_silent(self, machine_id: str) -> None:
         """End a machine that never requests its user_data, because it would idle but seem to be working."""
         await asyncio.sleep(FIRST_REQUEST_SECONDS)
         while (self._machines / machine_id / NEVER_ASKED).exists():
             with suppress(UnavailableError):  # the next round tries again
-                found = (await self._look()).get(machine_id)
+                found = (await self._list_objects()).get(machine_id)
                 if found is None or not found.uses_own_network:
                     return
                 await self._end_stuck(
@@ -233,15 +231,17 @@ class LibvirtDriver(EngineDriver[Domain]):
             self._expect_request(machine_id)
         for domain in domains:
             if self._find_stuck(domain):
-                self._run(f"end {domain.machine_id} if it stays stuck", partial(self._give_up, domain))
+                self._run(
+                    f"end {domain.machine_id} if it stays stuck", partial(self._end_if_still_stuck, domain)
+                )
         pairs = zip(domains, evidence, strict=True)
         return {domain.machine_id: status.describe(domain, known) for domain, known in pairs}
 
-    def _evidence(self, domain: Domain) -> Evidence:
+    def _evidence(self, domain: Domain) -> DomainEvidence:
         home, usage = self._machines / domain.machine_id, self._usages.get(domain.machine_id, Usage())
         if domain.running:
-            return Evidence(boot_id=self._boot_id, usage=usage)
-        return Evidence(
+            return DomainEvidence(boot_id=self._boot_id, usage=usage)
+        return DomainEvidence(
             boot_id=self._boot_id,
             # If the directory is gone, we cannot know, so assume that there was a console log.
             has_console=(home / CONSOLE).exists() or not home.exists(),
@@ -253,23 +253,23 @@ class LibvirtDriver(EngineDriver[Domain]):
             usage=usage,
         )
 
-    async def _give_up(self, domain: Domain) -> None:
+    async def _end_if_still_stuck(self, domain: Domain) -> None:
         """End a machine that cannot continue, if this is still so after a while.
 
         If the host's disk was full, try to resume the machine first. Such machines are handled one after the
         other, because ending one may free enough space for all others.
         """
-        # If libvirt does not answer, the next look finds the machine stuck again.
+        # If libvirt does not answer, the next listing finds the machine stuck again.
         with suppress(UnavailableError):
-            if not await self._remains(domain.machine_id, self._is_stuck, self._patience(domain)):
+            if not await self._stays_in_state(domain.machine_id, self._is_stuck, self._stuck_seconds(domain)):
                 return
-            async with self._lacking_room if domain.lacks_room else nullcontext():
-                found = (await self._look()).get(domain.machine_id)
-                if found and found.lacks_room:
+            async with self._handling_write_error if domain.has_write_error else nullcontext():
+                found = (await self._list_objects()).get(domain.machine_id)
+                if found and found.has_write_error:
                     found = await self._resume(found)
                 if found and (why := self._find_stuck(found)):
                     await self._end_stuck(found, why)
-                    await asyncio.sleep(ROOM_SECONDS if domain.lacks_room else 0.0)
+                    await asyncio.sleep(DISK_REMOVAL_SECONDS if domain.has_write_error else 0.0)
 
     def _find_stuck(self, domain: Domain) -> Stuck | None:
         return status.find_stuck(domain, self._boot_id)
@@ -277,18 +277,18 @@ class LibvirtDriver(EngineDriver[Domain]):
     def _is_stuck(self, domain: Domain) -> bool:
         return self._find_stuck(domain) is not None
 
-    def _patience(self, domain: Domain) -> float:
+    def _stuck_seconds(self, domain: Domain) -> float:
         """Return how many seconds to wait before ending a stuck machine."""
         if domain.state == State.CRASHED:
             return 0.0
-        return self._pause_seconds if domain.paused_by_somebody else min(STUCK_SECONDS, self._pause_seconds)
+        return self.pause_seconds if domain.paused_by_somebody else min(STUCK_SECONDS, self.pause_seconds)
 
     async def _resume(self, domain: Domain) -> Domain | None:
         """Resume a paused machine, and return its state a moment later."""
         with _unless_ended(domain):
             await self._client.press(lambda connection: _find(connection, domain).resume())
         await asyncio.sleep(RESUMED_SECONDS)
-        found = (await self._look()).get(domain.machine_id)
+        found = (await self._list_objects()).get(domain.machine_id)
         if found and not self._find_stuck(found):
             log.info("libvirt.resumed", id=domain.machine_id)
         return found
@@ -368,7 +368,7 @@ def _delete(connection: Connection, domain: Domain) -> None:
 
 async def find_engine_problem(settings: LibvirtSettings) -> Problem | None:
     """Return why virtual machines cannot run, or only slowly; None if all is well."""
-    libvirt = Client(uri_of(settings))
+    libvirt = LibvirtClient(uri_of(settings))
     try:
         found = await libvirt.ask(inspect_virtualization, libvirt.timeouts.probe_seconds)
     except UnavailableError as error:

@@ -39,7 +39,7 @@ import psutil
 import structlog
 
 from vacnet.drivers.base import RefusalError
-from vacnet.drivers.libvirt.client import Client, Connection, load
+from vacnet.drivers.libvirt.client import Connection, LibvirtClient, load
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import UnavailableError
 
@@ -61,10 +61,10 @@ _BRIDGE = re.compile("vn([0-9a-f]{10})")
 _DNSMASQ_LISTENER = " FDA9FEA9:0035 "
 """Appears in `/proc/net/udp` if dnsmasq is running: it is also the name server on `FEATURES_ADDRESS`."""
 
-_IN_A_ROW = 250
+_ADDRESSES_PER_BLOCK = 250
 """How many of every 256 addresses machines use. The others include the two services and the broadcast."""
-_FIRST_ROW = 169
-NUMBERS_MAX = _IN_A_ROW * (255 - _FIRST_ROW)
+_FIRST_BLOCK = 169
+NUMBERS_MAX = _ADDRESSES_PER_BLOCK * (255 - _FIRST_BLOCK)
 
 log = structlog.get_logger(__name__)
 
@@ -87,8 +87,8 @@ def card_of(number: int) -> Card:
             f"machine number {number} has no address, because {BLOCK}/{PREFIX_LENGTH} has room for only "
             f"{NUMBERS_MAX} machines"
         )
-    row, place = divmod(number, _IN_A_ROW)
-    third = _FIRST_ROW + row
+    row, place = divmod(number, _ADDRESSES_PER_BLOCK)
+    third = _FIRST_BLOCK + row
     return Card(f"56:4d:a9:fe:{third:02x}:{place:02x}", f"169.254.{third}.{place}")
 
 
@@ -152,7 +152,7 @@ def addresses_for(processors: int) -> int:
     return max(MACHINES_MIN, min(2 * processors, NUMBERS_MAX))
 
 
-def left_network(bridge: str) -> str:
+def abandoned_network(bridge: str) -> str:
     """Return the name of a bridge's network if a factory has left it behind, else an empty string. Blocks."""
     ours = _BRIDGE.fullmatch(bridge)
     if not ours or _METADATA_LISTENER in processes.text("/proc/net/tcp"):
@@ -169,7 +169,7 @@ class AddressTakenError(UnavailableError):
 class OwnNetwork:
     """The factory's own network for its virtual machines."""
 
-    def __init__(self, client: Client, names: NetworkNames, machines: int) -> None:
+    def __init__(self, client: LibvirtClient, names: NetworkNames, machines: int) -> None:
         """Prepare a network with addresses for `machines`. It is created when it is first needed."""
         self.names = names
         self.machines = machines
@@ -216,7 +216,7 @@ class OwnNetwork:
 
     async def _remove_abandoned(self, bridge: str) -> bool:
         """Remove a bridge's network if a factory has left it behind, and return True if it was removed."""
-        if not (network := await asyncio.to_thread(left_network, bridge)):
+        if not (network := await asyncio.to_thread(abandoned_network, bridge)):
             return False
         try:
             await self._client.make(lambda connection: _remove(connection, network))

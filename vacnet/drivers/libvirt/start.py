@@ -28,9 +28,9 @@ from vacnet.config.sections import LibvirtSettings
 from vacnet.drivers.base import HangSafeReader, RefusalError, name_taken_error
 from vacnet.drivers.host import Virtualization, check_directories, inspect_virtualization
 from vacnet.drivers.libvirt import disks, status
-from vacnet.drivers.libvirt.client import AS_ROOT, Client, Connection, explain_refusal
+from vacnet.drivers.libvirt.client import AS_ROOT, Connection, LibvirtClient, explain_refusal
 from vacnet.drivers.libvirt.disks import LAYOUTS, Disk
-from vacnet.drivers.libvirt.domain import Plan, domain_xml
+from vacnet.drivers.libvirt.domain import DomainPlan, domain_xml
 from vacnet.drivers.libvirt.network import (
     FEATURES_ADDRESS,
     METADATA_ADDRESS,
@@ -58,12 +58,12 @@ from vacnet.throttle import Throttle
 log = structlog.get_logger(__name__)
 
 
-class Starter:
+class DomainStarter:
     """Defines domains on one libvirt."""
 
     def __init__(
         self,
-        client: Client,
+        client: LibvirtClient,
         settings: LibvirtSettings,
         images: Images,
         metadata: MetadataClients,
@@ -123,7 +123,7 @@ class Starter:
         log.info("libvirt.define", machine=spec.name, id=spec.id, type=plan.domain_type, network=network)
         log.debug("libvirt.xml", id=spec.id, xml=xml)
 
-    async def _plan(self, spec: Spec, *, in_use: bool) -> Plan:
+    async def _plan(self, spec: Spec, *, in_use: bool) -> DomainPlan:
         found, card = await self.host(), self._card(spec)
         await check_directories(spec.target, self.files)
         image = await self._images.hold(spec.target, spec.directory)
@@ -135,7 +135,7 @@ class Starter:
         port = await self._metadata.add(spec, card, own_network=bool(network)) if card else 0
         url = loopback_url(port, spec) if port else f"http://{METADATA_ADDRESS}"
         seeded = spec.target.seeded or not network
-        return Plan(
+        return DomainPlan(
             spec=spec,
             domain_type=found.domain_type(self.settings.domain_type),
             disks=await asyncio.to_thread(self._make_disks, spec, image, card, seeded=seeded),
@@ -216,7 +216,7 @@ def _check_name(connection: Connection, spec: Spec) -> None:
         NameTakenError: another domain has the name.
     """
     handle = connection.lookupByName(spec.name)
-    uuid, labels = handle.UUIDString(), status.labels_on(handle)
+    uuid, labels = handle.UUIDString(), status.fetch_labels(handle)
     if uuid == spec.uuid:
         return
     rename = f"shut that domain down and rename it with `virsh domrename {spec.name} NAME`"
@@ -235,7 +235,7 @@ class MetadataClients:
     """Registers machines at the metadata service."""
 
     def __init__(self, service: MetadataService, machines: Path) -> None:
-        """Start without machines. `machines` contains their directories."""
+        """`machines` contains their directories."""
         self._service = service
         self._machines = machines
         self._known: set[str] = set()
@@ -296,7 +296,6 @@ class MetadataClients:
             log.warning("libvirt.unserved", id=domain.machine_id, why=str(why))
 
     async def remove(self, machine_id: str) -> None:
-        """Remove a machine from the service."""
         self._known.discard(machine_id)
         self._throttle.forget(machine_id)
         await self._service.remove_client(machine_id)

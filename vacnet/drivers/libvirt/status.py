@@ -54,7 +54,7 @@ from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.machine import NEVER_STARTED, REBOOTED
 
 PORT_MAX = 65535
-_STRANGERS = frozenset({NO_DOMAIN, NO_METADATA, ACCESS_DENIED})
+_NOT_OURS = frozenset({NO_DOMAIN, NO_METADATA, ACCESS_DENIED})
 """Error codes that mean that a domain is not ours, or is gone. We can always read our own domains."""
 
 
@@ -89,7 +89,7 @@ class Paused(enum.IntEnum):
     POSTCOPY = 12
 
 
-PASSING = frozenset(Paused) - {Paused.USER, Paused.IO_ERROR}
+TRANSIENT_PAUSES = frozenset(Paused) - {Paused.USER, Paused.IO_ERROR}
 """libvirt ends such a pause itself, but this can take minutes if the machine has much memory."""
 
 _PAUSE_REASONS: Mapping[int, str] = MappingProxyType(
@@ -122,7 +122,6 @@ class Domain(EngineObject):
     """True if we saw it running through the current connection, so neither libvirt nor we restarted since."""
 
     def __str__(self) -> str:
-        """Return the name for messages."""
         return f"domain {self.id}"
 
     @property
@@ -136,7 +135,7 @@ class Domain(EngineObject):
         return self.state == State.OFF and self.reason == Off.UNKNOWN
 
     @property
-    def lacks_room(self) -> bool:
+    def has_write_error(self) -> bool:
         """Whether it is paused because writing to its disk failed."""
         return self.state == State.PAUSED and self.reason == Paused.IO_ERROR
 
@@ -172,7 +171,6 @@ class DomainList:
     """Lists the domains of a factory with their states and labels."""
 
     def __init__(self, factory: str) -> None:
-        """List the domains that have the label of this factory."""
         self._factory = factory
         self._labels: dict[str, Mapping[str, str]] = {}
         """The labels of all domains by UUID, including those that are not ours. They never change."""
@@ -180,7 +178,7 @@ class DomainList:
         self._ran: set[str] = set()
         """Domains that we saw running through the current connection."""
 
-    def look(self, connection: Connection) -> Mapping[str, Domain]:
+    def refresh(self, connection: Connection) -> Mapping[str, Domain]:
         """Return our domains by machine id. This call blocks.
 
         Raises:
@@ -197,7 +195,7 @@ class DomainList:
     def _find(self, handles: Mapping[str, Handle]) -> Iterator[Domain]:
         for uuid, handle in handles.items():
             if uuid not in self._labels:
-                self._labels[uuid] = labels_on(handle)
+                self._labels[uuid] = fetch_labels(handle)
             labels = self._labels[uuid]
             machine_id = machine_of(labels, self._factory, uuid)
             if machine_id and (state := _state_of(handle)) is not None:
@@ -215,7 +213,7 @@ class DomainList:
         self._labels.pop(uuid, None)
 
 
-def labels_on(handle: Handle) -> Mapping[str, str]:
+def fetch_labels(handle: Handle) -> Mapping[str, str]:
     """Return the labels of a domain, or none if it is not ours or is gone.
 
     Raises:
@@ -225,7 +223,7 @@ def labels_on(handle: Handle) -> Mapping[str, str]:
     try:
         return read_labels(handle.metadata(library.VIR_DOMAIN_METADATA_ELEMENT, NAMESPACE, 0))
     except library.libvirtError as error:
-        if error.get_error_code() in _STRANGERS:
+        if error.get_error_code() in _NOT_OURS:
             return {}
         raise
 
@@ -259,7 +257,7 @@ SYSTEM_LOGS, SESSION_LOGS = "/var/log/libvirt/qemu", "~/.cache/libvirt/qemu/log"
 """The directories in which libvirt saves the output of QEMU."""
 
 
-class Evidence(msgspec.Struct, frozen=True, kw_only=True):
+class DomainEvidence(msgspec.Struct, frozen=True, kw_only=True):
     """What we know about a domain in addition to what libvirt reports."""
 
     boot_id: str
@@ -276,8 +274,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     usage: Usage = msgspec.field(default_factory=Usage)
 
 
-def describe(domain: Domain, evidence: Evidence) -> MachineStatus:
-    """Return the status of a machine."""
+def describe(domain: Domain, evidence: DomainEvidence) -> MachineStatus:
     ending = Stuck() if domain.running else evidence.stuck or _ending(domain, evidence)
     return MachineStatus(
         machine_id=domain.machine_id,
@@ -293,7 +290,7 @@ def describe(domain: Domain, evidence: Evidence) -> MachineStatus:
     )
 
 
-def _ending(domain: Domain, evidence: Evidence) -> Stuck:
+def _ending(domain: Domain, evidence: DomainEvidence) -> Stuck:
     """Return the first reason that applies if something other than itself or vacnet ended the domain."""
     if domain.labels.get(BOOT) != evidence.boot_id:
         return Stuck(lost=REBOOTED)
@@ -310,7 +307,7 @@ def _ending(domain: Domain, evidence: Evidence) -> Stuck:
     return Stuck(lost=f"QEMU exited while libvirt or the factory was down: {log}")
 
 
-def _never_ran(domain: Domain, evidence: Evidence) -> bool:
+def _never_ran(domain: Domain, evidence: DomainEvidence) -> bool:
     """Return True if a domain was created but never started."""
     cut_off = domain.reason == Off.UNKNOWN and not evidence.has_console
     return not domain.running and (cut_off or domain.reason == Off.FAILED)
@@ -322,14 +319,14 @@ def find_stuck(domain: Domain, boot_id: str) -> Stuck | None:
         return Stuck(failed=PANICKED)
     if domain.state == State.SUSPENDED:
         return Stuck(lost="its operating system went to sleep")
-    if domain.state == State.PAUSED and domain.reason not in PASSING:
+    if domain.state == State.PAUSED and domain.reason not in TRANSIENT_PAUSES:
         return _why_paused(domain)
     started = domain.state == State.RUNNING and domain.reason == BOOTED
     return Stuck(lost=REBOOTED) if started and domain.labels.get(BOOT) != boot_id else None
 
 
 def _why_paused(domain: Domain) -> Stuck:
-    if domain.lacks_room:
+    if domain.has_write_error:
         return Stuck(failed="writing to its disk failed: is the host's disk full?")
     if domain.paused_by_somebody:
         return Stuck(lost=PAUSED)

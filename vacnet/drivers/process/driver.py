@@ -42,8 +42,6 @@ KILL_SECONDS = 10.0
 """How long a supervisor may take to kill its processes before the factory does it."""
 RECORD_SECONDS = 2.0
 """How long a supervisor may take to record the end of its payload. After that, its disk probably hangs."""
-GUARD_SECONDS = 30.0
-"""How often to check the disk usage of machines, and their memory if no cgroup limits it."""
 GRACE_SECONDS = 10.0
 """How long a machine that exceeds its limits may take to shut down; the same as Docker's default."""
 
@@ -58,15 +56,10 @@ class ProcessDriver:
     name = "process"
     models = frozenset({Model.PROCESS})
     leftovers: frozenset[str] = frozenset()
+    guard_seconds = 30.0
+    """How often to check the disk usage of machines, and their memory if no cgroup limits it."""
 
-    def __init__(
-        self,
-        settings: ProcessSettings,
-        state_directory: Path,
-        factory: str,
-        *,
-        guard_seconds: float = GUARD_SECONDS,
-    ) -> None:
+    def __init__(self, settings: ProcessSettings, state_directory: Path, factory: str) -> None:
         """Manage the machines in `machines/<id>` of `state_directory` that have the label of `factory`."""
         self._settings = settings
         self._machines = state_directory / "machines"
@@ -76,13 +69,12 @@ class ProcessDriver:
         self._found_for = settings
         self._fork_server = ForkServer()
         self._exits = Exits(self._describe)
-        self._present = set[str]()
+        self._with_folder = set[str]()
         """Machines that may have an engine folder."""
         self._searched = False
         self._files = HangSafeReader()
         self._locks = Locks()
         self._failures = FailureLog(self.name)
-        self._guard_seconds = guard_seconds
         self._tasks = Tasks[str, None]()
 
     # --- what this host offers ----------------------------------------------------------------
@@ -125,7 +117,7 @@ class ProcessDriver:
         async with self._locks.of(spec.id), _locked(spec.directory):
             folder = await _settle(spec.directory) if status.has_folder(str(spec.directory)) else None
             if folder is None:
-                self._present.add(spec.id)
+                self._with_folder.add(spec.id)
                 await self._prepare(spec, capabilities)
                 folder = await self._run(spec)
             self._watch(folder)
@@ -149,7 +141,6 @@ class ProcessDriver:
         log.debug("process.by-hand", machine=spec.name, id=spec.id, command=prepare.equivalent_command(plan))
 
     async def _command(self, spec: Spec) -> Command:
-        """Return the command that a machine runs."""
         capabilities = await self._find_capabilities()
         place = f"the program or interpreter of target {spec.target.name}"
         return await self._files.run(place, lambda: prepare.command_of(spec, capabilities))
@@ -172,7 +163,7 @@ class ProcessDriver:
         limits.remove_cgroups(limits.cgroup_folders(trees, self._factory, self._state, spec.id))
         prepare.remove_leftovers(spec.directory)
         status.remove_folder(spec.directory)
-        self._present.discard(spec.id)
+        self._with_folder.discard(spec.id)
 
     def _watch(self, folder: EngineFolder) -> None:
         """Watch for the end of a machine, and start checking limits."""
@@ -216,7 +207,7 @@ class ProcessDriver:
         """
         async with self._locks.of(machine_id):
             if await _run_in_thread(self._machines / machine_id, self._remove_ended):
-                self._present.discard(machine_id)
+                self._with_folder.discard(machine_id)
 
     def _remove_ended(self, directory: Path) -> bool:
         """Remove what is left of a machine. Return False, and remove nothing, if it is still running."""
@@ -273,7 +264,6 @@ class ProcessDriver:
         return await asyncio.to_thread(self._read_folders, known)
 
     def _describe(self, folder: EngineFolder) -> MachineStatus:
-        """Return the status of a machine for `list_machines`."""
         return status.describe(folder)
 
     def _read_folders(self, known: Container[str] = ()) -> list[EngineFolder]:
@@ -282,9 +272,9 @@ class ProcessDriver:
         Only the first call searches all directories: a host may keep hundreds of thousands of ended machines.
         """
         if not self._searched:
-            self._present.update(path.name for path in status.find_folders(self._machines))
+            self._with_folder.update(path.name for path in status.find_folders(self._machines))
             self._searched = True
-        names = (name for name in sorted(self._present) if name not in known)
+        names = (name for name in sorted(self._with_folder) if name not in known)
         folders = (status.read_folder(self._machines / name) for name in names)
         return [folder for folder in folders if folder and self._is_ours(folder.plan)]
 
@@ -298,14 +288,13 @@ class ProcessDriver:
         return self._exits.events()
 
     async def usage(self, machine_id: str) -> Usage:
-        """Return what a machine has used."""
         return await asyncio.to_thread(status.usage_in, self._machines / machine_id)
 
     # --- limits -------------------------------------------------------------------------------
 
     async def _guard(self) -> None:
         while True:
-            await asyncio.sleep(self._guard_seconds)
+            await asyncio.sleep(self.guard_seconds)
             with (
                 self._failures.tolerate("check machine limits"),
                 contextlib.suppress(UnavailableError, OSError),
@@ -344,7 +333,6 @@ class Exits:
     """Watches supervisors through pidfds, which report the end of a process within a millisecond."""
 
     def __init__(self, describe: Callable[[EngineFolder], MachineStatus]) -> None:
-        """Start without supervisors. `describe` returns the status of a machine."""
         self._describe = describe
         self._ended: asyncio.Queue[str] = asyncio.Queue()
         self._watched: dict[str, Watched] = {}
@@ -363,7 +351,7 @@ class Exits:
             self._ended.put_nowait(machine)
             return event
         if not self._watched:
-            asyncio.get_running_loop().add_reader(self._poll, self.notice)
+            asyncio.get_running_loop().add_reader(self._poll, self.collect)
         self._watched[machine] = Watched(self._describe(folder), event)
         self._handles[handle] = machine
         self._poll.register(handle, select.EPOLLIN)
@@ -371,10 +359,10 @@ class Exits:
 
     def running(self) -> dict[str, MachineStatus]:
         """Return the machines whose supervisors are running."""
-        self.notice()
+        self.collect()
         return {machine_id: watched.machine for machine_id, watched in self._watched.items()}
 
-    def notice(self) -> None:
+    def collect(self) -> None:
         """Report the supervisors that have ended since the last call."""
         for handle, _ in self._poll.poll(0):
             machine = self._handles.pop(handle)
@@ -383,12 +371,10 @@ class Exits:
             self._ended.put_nowait(machine)
 
     async def events(self) -> AsyncIterator[str]:
-        """Yield machine ids as their supervisors end."""
         while True:
             yield await self._ended.get()
 
     def close(self) -> None:
-        """Stop watching."""
         if self._poll.closed:
             return
         asyncio.get_running_loop().remove_reader(self._poll)
@@ -400,7 +386,6 @@ class Exits:
 
 
 async def _settle(directory: Path) -> EngineFolder | None:
-    """Run `status.settle` in a thread."""
     return await _run_in_thread(directory, status.settle)
 
 

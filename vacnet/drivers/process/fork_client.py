@@ -36,7 +36,6 @@ class ForkServer:
     """Starts supervisors through a fork server, which is itself started on first use."""
 
     def __init__(self) -> None:
-        """Start without a fork server."""
         self._socket: socket.socket | None = None
         self._process: subprocess.Popen[bytes] | None = None
         self._waiting: dict[str, asyncio.Future[str]] = {}

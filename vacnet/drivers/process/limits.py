@@ -57,7 +57,7 @@ class Tree(msgspec.Struct, frozen=True):
 def cgroup_trees() -> tuple[Tree, ...]:
     """Return the hierarchies in which this process can create cgroups."""
     mounted = mounts_of(processes.text(MOUNTINFO))
-    own = own_of(processes.text("/proc/self/cgroup"))
+    own = parse_cgroups(processes.text("/proc/self/cgroup"))
     v2 = _find_v2(mounted, own)
     kills = bool(v2) and _kills_at_once(v2[0].base)
     return (*_find_v1(mounted, own, CONTROLLERS if kills else (*CONTROLLERS, *V1_WITHOUT_V2)), *v2)
@@ -74,7 +74,7 @@ def mounts_of(mountinfo: str) -> dict[str, tuple[str, str]]:
     return found
 
 
-def own_of(text: str) -> dict[str, str]:
+def parse_cgroups(text: str) -> dict[str, str]:
     """Return the path of our own cgroup in the tree of each v1 controller, and of v2 under ``""``."""
     rows = (line.split(":", 2) for line in filter(None, text.split("\n")))
     return {name: path for _, names, path in rows for name in names.split(",")}

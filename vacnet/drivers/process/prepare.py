@@ -440,10 +440,10 @@ def equivalent_command(plan: Plan) -> str:
         ["cd", plan["scratch"]],
         [*become, "env", "-i", *variables, *plan["arguments"]],
     )
-    return f"M={shlex.quote(home)}; {' && '.join(_quoted(words, home) for words in steps)}"
+    return f"M={shlex.quote(home)}; {' && '.join(_quoted(arguments, home) for arguments in steps)}"
 
 
-def _quoted(words: list[str], home: str) -> str:
-    """Quote words for a shell, with the machine's directory replaced by `$M`."""
-    parts = ([shlex.quote(part) if part else "" for part in word.split(home)] for word in words)
+def _quoted(arguments: list[str], home: str) -> str:
+    """Quote arguments for a shell, with the machine's directory replaced by `$M`."""
+    parts = ([shlex.quote(part) if part else "" for part in word.split(home)] for word in arguments)
     return " ".join('"$M"'.join(part) or "''" for part in parts)

@@ -80,7 +80,6 @@ def read_folder(directory: Path) -> EngineFolder | None:
 
 
 def describe(folder: EngineFolder) -> MachineStatus:
-    """Return the status of a machine for `Driver.list_machines`."""
     ended = folder.ended or {}
     used, limit = _memory(folder)
     too_large = folder.plan["disk_bytes"] > 0 and ended.get("exit_code") == FILE_TOO_LARGE
@@ -152,8 +151,8 @@ def usage_of(folder: EngineFolder) -> Usage:
 SUPERVISOR_LOST = "its supervisor process was killed"
 END_SECONDS = 10.0
 """After how long a kill has failed; the same as Docker's."""
-BEGINNING_SECONDS = 0.002
-BEGINNING_TRIES = 5000
+START_POLL_SECONDS = 0.002
+START_POLLS = 5000
 """Together ten seconds. A supervisor writes `keeper.json` within milliseconds, unless the disk hangs."""
 
 
@@ -163,12 +162,12 @@ def settle(directory: Path) -> EngineFolder | None:
     Raises:
         UnavailableError: its supervisor hangs, or some of its processes cannot be ended.
     """
-    for _ in range(BEGINNING_TRIES):
+    for _ in range(START_POLLS):
         folder = read_folder(directory)
         if folder is None or folder.running or folder.finished:
             return folder
         if folder.held:
-            time.sleep(BEGINNING_SECONDS)
+            time.sleep(START_POLL_SECONDS)
         elif not folder.supervisor or folder.ended is not None:
             _clear(folder)
         else:
@@ -178,7 +177,7 @@ def settle(directory: Path) -> EngineFolder | None:
     raise UnavailableError(
         "supervisor.hung",
         f"the supervisor of {directory.name} did not start the machine within "
-        f"{BEGINNING_TRIES * BEGINNING_SECONDS:.0f} s",
+        f"{START_POLLS * START_POLL_SECONDS:.0f} s",
         f"check whether the disk holding {directory} is hung",
     )
 
