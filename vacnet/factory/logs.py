@@ -1,4 +1,4 @@
-"""The log, and the list of current warnings.
+"""The log, the recent faults in it, and the list of current warnings.
 
 Each event is one line on stderr, as text or as JSON. Event names are dotted and never change
 (`machine.started`, `settings.bad`). Everything that varies is in the fields, and they never contain secrets.
@@ -19,13 +19,13 @@ from itertools import chain
 from types import MappingProxyType
 from typing import Literal, TextIO, cast
 
+import msgspec
 import structlog
 from structlog.typing import Processor, WrappedLogger
 
 from vacnet.agent.events import Notify
 from vacnet.config.model import FileProblem
 from vacnet.config.text import clean
-from vacnet.factory.health import faults
 from vacnet.factory.host import boot_seconds
 from vacnet.problems import Problem
 
@@ -52,7 +52,7 @@ def set_up(form: Form, stream: TextIO | None = None) -> None:
         ),
         processors=[
             _shorten,
-            faults.note,
+            _note_fault,
             out.add_lost_count,
             structlog.processors.add_log_level,
             *(_as_json() if form == "json" else _as_text(out)),
@@ -174,6 +174,78 @@ class _LibraryHandler(logging.Handler):
             log_event("library", fields, warning=record.levelno >= logging.WARNING)
 
 
+# --- faults in the log ---------------------------------------------------------------------------------
+
+FAULT_SHOWN_SECONDS = 900.0
+"""How long a fault is shown after it was last logged. While it lasts, it is logged every ten minutes."""
+FAULTS_MAX = 20
+FAULT_REMEDY = "if this goes on, look for the cause in `journalctl -u vacnet`"
+
+
+class FaultKind(msgspec.Struct, frozen=True):
+    """A failure after which vacnet tries again, and which `vacnet health` shows."""
+
+    template: str
+    """The message, with the fields of the event as placeholders."""
+    delay_seconds: float = 0.0
+    """How long the fault must last before it is shown. When an engine restarts, a few steps always fail."""
+
+
+FAULTS: Mapping[str, FaultKind] = {
+    "engine.round-failed": FaultKind("{engine} machines: vacnet could not {doing}: {error}"),
+    "keeper.round-failed": FaultKind("this host's machines could not be checked: {error}"),
+    "loop.stalled": FaultKind(
+        "the factory stands still for seconds at a time, and starts nothing for a while after that: the "
+        "host is overloaded, or its disk hangs",
+        delay_seconds=300.0,
+    ),
+    "machine.broken": FaultKind("machine {id} meets a bug in vacnet: {error}"),
+    "machine.step-failed": FaultKind("machine {id}: the step {step} fails: {error}", delay_seconds=300.0),
+    "machine.unread": FaultKind("{engine} shows machine {id}, but it cannot be read: {why}"),
+    "metadata.failed": FaultKind(
+        "virtual machines may get no user_data, because of a bug in vacnet: {error}"
+    ),
+    "metadata.site-unreadable": FaultKind("{file}: {why}"),
+}
+"""By event. Other warnings in the log have their own conditions, or need no action."""
+
+
+class _Fault(msgspec.Struct, frozen=True):
+    first: float
+    last: float
+    delay_seconds: float
+
+
+_faults: dict[Problem, _Fault] = {}
+"""Global, like the log."""
+
+
+def _note_fault(
+    _logger: WrappedLogger, _method: str, line: MutableMapping[str, object]
+) -> MutableMapping[str, object]:
+    """Remember a log line if it reports a fault."""
+    name = str(line.get("event"))
+    if kind := FAULTS.get(name):
+        problem, now = Problem(name, kind.template.format_map(line), FAULT_REMEDY), boot_seconds()
+        before = _faults.pop(problem, None)
+        first = before.first if before and now < before.last + FAULT_SHOWN_SECONDS else now
+        _faults[problem] = _Fault(first, now, kind.delay_seconds)
+        while len(_faults) > FAULTS_MAX:
+            del _faults[next(iter(_faults))]
+    return line
+
+
+def recent_faults(now: float) -> list[Problem]:
+    """Return current and recent faults; `now` is in seconds of CLOCK_BOOTTIME."""
+    return [
+        problem
+        for problem, fault in _faults.copy().items()
+        if now < fault.last + FAULT_SHOWN_SECONDS and fault.last - fault.first >= fault.delay_seconds
+    ]
+
+
+# --- warnings ------------------------------------------------------------------------------------------
+
 WARNINGS_MAX = 20
 """How many warnings a topic may have. A broken file can cause a thousand, but the first few are enough."""
 
@@ -238,9 +310,3 @@ class Warnings:
 
     def of(self, topic: str) -> tuple[str, ...]:
         return tuple(map(str, self.about(topic)))
-
-    def passing(self) -> tuple[str, ...]:
-        return tuple(map(str, self.temporary()))
-
-    def all(self) -> tuple[str, ...]:
-        return tuple(map(str, self.current()))

@@ -8,11 +8,10 @@ import msgspec
 import pytest
 
 from tests import wording
-from tests.unit.console import scenes
+from tests.builders import make_settings
+from tests.unit.console.builders import NOW, make_machine, make_target
 from tests.unit.factory.vac_client import VacClient
 from vacnet.config.model import Target
-from vacnet.config.settings import HostDefaults, read_settings
-from vacnet.config.toml import SourceFile
 from vacnet.factory.logs import Warnings
 from vacnet.factory.vacquery import messages as vacquery
 from vacnet.factory.vacquery import server as responder
@@ -20,20 +19,13 @@ from vacnet.factory.vacquery.messages import Status, answers, parse_query
 from vacnet.factory.vacquery.server import VacResponder
 from vacnet.view.types import OutcomeState, SpaceView
 
-HOST = HostDefaults(
-    node_name="WN01.example.org",
-    processors=8,
-    state_directory="/srv",
-    runtime_directory="/srv",
-    config_directory="/srv",
-)
 SPACE = "vac01.example.org"
 LHCB = Target(name="lhcb-prod", target_share=1, fizzle_seconds=600, accounting_fqan="/lhcb")
 
 
 def _settings(lines=""):
     text = f'[space]\nname = "{SPACE}"\n[vacquery]\n{lines}'
-    return read_settings([SourceFile("vacnet.toml", text.encode())], HOST).settings
+    return make_settings(text, node_name="WN01.example.org", processors=8)
 
 
 def _view(*ends):
@@ -43,7 +35,7 @@ def _view(*ends):
     )
     return SpaceView(
         factories=(),
-        targets=(scenes.target("lhcb-prod", "open", "", outcomes=outcomes),),
+        targets=(make_target("lhcb-prod", "open", "", outcomes=outcomes),),
         starts_last_minute=0,
         rule_version=1,
     )
@@ -53,7 +45,7 @@ def _status(machines=(), targets=(LHCB,), view=None, lines=""):
     return Status(
         settings=_settings(lines),
         version="1.0",
-        time=scenes.NOW + 0.9,
+        time=NOW + 0.9,
         machines=machines,
         targets=targets,
         space=view or _view(),
@@ -72,7 +64,7 @@ def _answers(topic, status):
 @pytest.mark.parametrize("topic", vacquery.TOPICS)
 @pytest.mark.parametrize("count", [0, 3])
 def test_as_many_messages_come_as_each_announces_and_one_at_least(topic, count):
-    machines = [scenes.machine(number, "lhcb-prod", "running") for number in range(count)]
+    machines = [make_machine(number, "lhcb-prod", "running") for number in range(count)]
     targets = [Target(name=f"vo-{number}") for number in range(count)]
     found = _answers(topic, _status(machines, targets))
     names = {(message.get("machine"), message.get("machinetype")) for message in found}
@@ -82,22 +74,22 @@ def test_as_many_messages_come_as_each_announces_and_one_at_least(topic, count):
 
 
 def test_of_two_machines_with_one_name_the_later_is_told():
-    old, new = (scenes.machine(0, "lhcb-prod", "running", hours=hours) for hours in (5, 1))
+    old, new = (make_machine(0, "lhcb-prod", "running", hours=hours) for hours in (5, 1))
     (message,) = _answers("machines_query", _status([new, old]))
     assert message["created_time"] == int(new.created)
 
 
 def test_a_machine_that_has_just_started_divides_nothing_by_zero():
-    (message,) = _answers("machines_query", _status([scenes.machine(0, "lhcb-prod", "running", hours=0)]))
+    (message,) = _answers("machines_query", _status([make_machine(0, "lhcb-prod", "running", hours=0)]))
     assert message["heartbeat_time"] > message["started_time"]
 
 
 def test_starting_machines_count_as_running_and_as_young():
     machines = [
-        scenes.machine(0, "lhcb-prod", "starting", started=None, processors=2),
-        scenes.machine(1, "lhcb-prod", "running", hours=0.1, processors=2),
-        scenes.machine(2, "lhcb-prod", "running", processors=4),
-        scenes.machine(3, "other", "running"),
+        make_machine(0, "lhcb-prod", "starting", started=None, processors=2),
+        make_machine(1, "lhcb-prod", "running", hours=0.1, processors=2),
+        make_machine(2, "lhcb-prod", "running", processors=4),
+        make_machine(3, "other", "running"),
     ]
     (message,) = _answers("machinetypes_query", _status(machines))
     counted = ("running_machines", "running_processors", "running_hs06", "num_before_fizzle", "fqan")
@@ -119,7 +111,7 @@ def test_the_last_end_here_is_reported_unless_the_host_is_to_blame(ends, code):
     shutdown_message = message["shutdown_message"]
     assert (shutdown_message and shutdown_message[:3]) == code
     wording.check(shutdown_message)
-    assert (message["shutdown_time"] or 0) <= int(scenes.NOW + 0.9)
+    assert (message["shutdown_time"] or 0) <= int(NOW + 0.9)
 
 
 def test_the_factory_bears_the_name_that_vac_lists():
@@ -132,7 +124,7 @@ def test_the_factory_bears_the_name_that_vac_lists():
 def test_the_longest_names_fit_into_one_packet_of_ascii(topic):
     host = "h" * 52 + ".example.org"  # as long as Linux lets it be
     name = ("t" * 31 + "-") * 2
-    machine = scenes.machine(0, name[:63], "running", cpu_seconds=1e9 / 3, kind="SC", name=host)
+    machine = make_machine(0, name[:63], "running", cpu_seconds=1e9 / 3, kind="SC", name=host)
     settings = msgspec.structs.replace(
         _settings(f'factory = "{host}"'),
         factory=msgspec.structs.replace(_settings().factory, site="Zürich" * 40),
@@ -158,7 +150,7 @@ class _Factory:
             self.port = free.getsockname()[1]
         self.events = []
         self.reads = 0
-        self.made = [scenes.machine(number, "lhcb-prod", "running") for number in range(machines)]
+        self.made = [make_machine(number, "lhcb-prod", "running") for number in range(machines)]
         self.settings = lambda: _settings(f'listen = "127.0.0.1:{self.port}"\n{lines}')
         self.warnings = Warnings(self.events.append)
         self.manager = SimpleNamespace(live=lambda: self.made)

@@ -14,9 +14,8 @@ from pathlib import Path
 from vacnet.agent.agent import Agent
 from vacnet.agent.constraints import why_too_large
 from vacnet.agent.local_target import LocalTarget
-from vacnet.factory.health import faults
 from vacnet.factory.host import boot_seconds, tick
-from vacnet.factory.logs import Warnings
+from vacnet.factory.logs import Warnings, recent_faults
 from vacnet.machines.directory import SHUTDOWN_MESSAGE, modified_ns
 from vacnet.machines.lifecycle import State
 from vacnet.machines.spec import JOBOUTPUTS
@@ -82,7 +81,7 @@ class WorkWatch:
 
     async def run(self) -> None:
         while True:
-            self._warnings.replace("faults", faults.recent(boot_seconds()))
+            self._warnings.replace("faults", recent_faults(boot_seconds()))
             self.check_machines(time.monotonic())
             await self.check_targets(boot_seconds())
             await tick(CHECK_SECONDS)
