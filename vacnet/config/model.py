@@ -153,9 +153,8 @@ class EditError(problems.ProblemError, ValueError):
 
 
 DAY_SECONDS = 86400
-USER_DATA_OPTIONS = named_values(
-    values.secret_text(1 << 16)
-)  # long, because certificates are passed this way
+# Options can be long, because certificates are passed this way.
+USER_DATA_OPTIONS = named_values(values.secret_text(1 << 16))
 USER_DATA_FILES = named_values(patterns.SITE_FILE)
 _MODEL = choice(Model, MODEL_ALIASES)
 _SECONDS = integer(0, DAY_SECONDS)

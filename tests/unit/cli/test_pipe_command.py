@@ -30,7 +30,7 @@ def publish(tmp_path):
     return write
 
 
-def test_each_entry_is_told_with_what_is_taken_ignored_and_left_out(vacnet, publish):
+def test_each_entry_shows_what_is_used_ignored_and_left_out(vacnet, publish):
     path = publish({**GOOD, "fizle_seconds": 3, "gpus": 1}, BAD, cache_seconds=7200)
     done = vacnet("pipe", "check", path)
     assert done.returncode == Exit.BAD_SETTINGS
@@ -46,7 +46,7 @@ def test_as_json_a_good_pipe_has_its_options_and_shares(vacnet, publish):
     wording.check(second["problems"])
 
 
-def test_a_process_is_taken_also_where_root_asks(vacnet, publish):
+def test_a_process_is_accepted_even_if_root_runs_the_check(vacnet, publish):
     done = vacnet("pipe", "check", publish({**GOOD, "machine_model": "process", "root_image": ""}))
     assert done.returncode == 0
     assert "allow_machine_models" in done.stdout
@@ -58,7 +58,7 @@ def test_a_remedy_for_sites_does_not_assume_their_prefix(vacnet, publish):
     assert "[targets.PREFIX-prod]" in done.stdout
 
 
-def test_an_entry_without_a_name_is_told_by_its_number(vacnet, publish):
+def test_an_entry_without_a_valid_suffix_is_named_by_its_number(vacnet, publish):
     done = vacnet("pipe", "check", publish(GOOD, {"suffix": "a_b"}))
     assert done.returncode == Exit.BAD_SETTINGS
     assert "machinetypes[1].suffix" in done.stdout
@@ -81,7 +81,7 @@ def test_a_published_pipe_is_read_at_its_address(vacnet, publish):
     assert (missing.stdout, "404" in missing.stderr) == ("", True)
 
 
-def test_what_is_no_pipe_or_not_there_is_told_in_one_line(vacnet, publish, tmp_path):
+def test_a_missing_or_invalid_pipe_is_reported_in_one_line(vacnet, publish, tmp_path):
     done = vacnet("pipe", "check", tmp_path / "none")
     assert (done.returncode, done.stderr.count("\n")) == (Exit.NO_INPUT, 1)
     path = publish()

@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 
 from tests import wording
 from vacnet.config.key_file import KEYS_MAX, Key, add_key, drop_key, format_key, read_keys, use_key
+from vacnet.config.model import EditError
 from vacnet.config.peers_file import add_peer, remove_peer
 from vacnet.config.toml import SourceFile
 
@@ -31,7 +32,7 @@ BAD_KEYS = [
 
 
 @pytest.mark.parametrize(("line", "code"), BAD_KEYS, ids=range(len(BAD_KEYS)))
-def test_a_bad_line_is_told_without_its_key_and_the_others_stand(line, code):
+def test_an_invalid_line_is_reported_without_its_key_and_the_others_are_used(line, code):
     keys, problems = read_keys(SourceFile("k", f"member {ONE.hex()}\n{line}\n".encode()))
     assert keys == (Key("member", ONE),)
     assert [(problem.code, problem.place.line) for problem in problems] == [(code, 2)]
@@ -61,20 +62,20 @@ def test_no_key_is_ever_printed():
     assert repr(ONE) not in repr(Key("member", ONE))
 
 
-def test_of_a_file_that_is_something_else_the_first_line_is_told():
+def test_only_the_first_line_of_another_kind_of_file_is_reported():
     keys, problems = read_keys(SourceFile("k", b"root:x:0:0\n" * 50))
     assert keys == ()
     assert [problem.place.line for problem in problems] == [1, 0]
 
 
-def test_a_ring_without_a_member_key_is_fatal():
+def test_a_file_without_a_member_key_is_fatal():
     _, problems = read_keys(SourceFile("/a b/k", f"observe {ONE.hex()}\n".encode()))
     assert [(problem.code, problem.fatal) for problem in problems] == [("keys.no_member", True)]
     assert "--file '/a b/k'" in problems[0].remedy
     wording.check(problems)
 
 
-def test_a_ring_is_bounded():
+def test_the_number_of_keys_and_the_file_size_are_limited():
     text = "\n".join(format_key(bytes([number]) + ONE[1:]) for number in range(1, KEYS_MAX + 2))
     keys, problems = read_keys(SourceFile("k", text.encode()))
     assert len(keys) == KEYS_MAX
@@ -87,6 +88,19 @@ def test_a_ring_is_bounded():
 def test_any_bytes_are_keys_or_problems(data):
     keys, problems = read_keys(SourceFile("k", data))
     assert keys or problems
+
+
+def test_edits_that_would_break_the_file_are_refused():
+    text = f"{format_key(ONE)}\n{format_key(TWO, 'observe')}\n"
+    with wording.raises(EditError, "keys.observe_only"):
+        use_key(text, TWO)
+    with wording.raises(EditError, "keys.last_member"):
+        drop_key(text, ONE)
+    with wording.raises(EditError, "keys.not_found"):
+        drop_key("", ONE)
+    full = "\n".join(format_key(bytes([number]) + ONE[1:]) for number in range(KEYS_MAX))
+    with wording.raises(EditError, "keys.too_many"):
+        add_key(full, TWO, "member")
 
 
 def test_only_whole_keys_of_a_known_role_are_written():

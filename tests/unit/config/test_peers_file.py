@@ -34,7 +34,7 @@ def test_peers_are_read_in_the_order_of_their_lines():
     assert problems == ()
 
 
-def test_a_bad_line_is_told_and_the_others_stand():
+def test_an_invalid_line_is_reported_and_the_others_are_used():
     text = 'peers = [\n  "a",\n  "b:99999",\n  3,\n  "a:8885",\n  "c",\n]\n'
     peers, problems = read_peers(SourceFile("p", text.encode()))
     assert [peer.host for peer in peers] == ["a", "c"]
@@ -43,7 +43,7 @@ def test_a_bad_line_is_told_and_the_others_stand():
     assert not any(problem.fatal for problem in problems)
 
 
-def test_a_file_that_is_no_list_of_peers_says_so():
+def test_a_file_without_a_list_of_peers_is_reported():
     for text, code in (
         ("peers = [", "toml.unclosed_list"),
         ("peers = 3", "peers.not_a_list"),
@@ -80,7 +80,7 @@ def test_a_peer_is_the_same_however_its_name_is_written(one, other):
     assert read_peers(SourceFile("p", remove_peer(text, other).encode()))[0] == ()
 
 
-def test_a_peer_that_is_no_address_is_not_written():
+def test_an_invalid_peer_is_not_written():
     with wording.raises(EditError, "peers.invalid_address"):
         add_peer(PEERS, "a b")
     with wording.raises(EditError, "peers.not_a_list"):
@@ -99,7 +99,7 @@ STYLES = [
 
 
 @given(st.sampled_from(STYLES), st.lists(st.tuples(st.booleans(), HOSTS), max_size=8))
-def test_any_run_of_edits_leaves_the_list_one_would_make(text, edits):
+def test_any_sequence_of_edits_gives_the_expected_list(text, edits):
     expected = peers_of(text)
     for is_added, host in edits:
         full = format_address(*(parse_address(host) or ("", 0)))

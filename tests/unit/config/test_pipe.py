@@ -35,19 +35,19 @@ def read(*entries, site=None, **document):
 
 
 def one(site=None, **options):
-    reading = read({**ENTRY, **options}, site=site)
-    assert [str(problem) for problem in reading.quarantined] == []
-    return reading.targets[0]
+    parsed = read({**ENTRY, **options}, site=site)
+    assert [str(problem) for problem in parsed.quarantined] == []
+    return parsed.targets[0]
 
 
 def refusal(site=None, **options):
     """Return why an entry is left out, having seen that its neighbour stands."""
     neighbour = {**ENTRY, "suffix": "good"}
-    reading = read({**ENTRY, **options}, neighbour, site=site)
-    assert [target.name for target in reading.targets] == ["vo-good"]
-    assert reading.left_out == ("vo-a",)
-    assert not any(problem.fatal for problem in reading.quarantined)
-    return reading.quarantined
+    parsed = read({**ENTRY, **options}, neighbour, site=site)
+    assert [target.name for target in parsed.targets] == ["vo-good"]
+    assert parsed.left_out == ("vo-a",)
+    assert not any(problem.fatal for problem in parsed.quarantined)
+    return parsed.quarantined
 
 
 def check(problems, code, key):
@@ -70,16 +70,16 @@ def test_a_target_is_named_by_prefix_and_suffix_and_says_where_it_is_from():
 
 def test_the_sections_share_is_divided_as_the_entries_say():
     shares = [{**ENTRY, "suffix": name, "target_share": share} for name, share in (("a", 3), ("b", "1"))]
-    reading = read(*shares, {key: ENTRY[key] for key in ENTRY if key != "target_share"} | {"suffix": "c"})
-    assert [target.target_share for target in reading.targets] == [6.0, 2.0, 0.0]
+    parsed = read(*shares, {key: ENTRY[key] for key in ENTRY if key != "target_share"} | {"suffix": "c"})
+    assert [target.target_share for target in parsed.targets] == [6.0, 2.0, 0.0]
 
 
 def test_an_entry_left_out_keeps_its_part_of_the_share():
-    reading = read(ENTRY, {**ENTRY, "suffix": "b", "machine_model": "qemu"})
-    assert [target.target_share for target in reading.targets] == [4.0]
+    parsed = read(ENTRY, {**ENTRY, "suffix": "b", "machine_model": "qemu"})
+    assert [target.target_share for target in parsed.targets] == [4.0]
 
 
-def test_numbers_and_truths_may_be_text_as_in_real_pipes():
+def test_numbers_and_booleans_may_be_strings_as_in_real_pipes():
     target = one(max_processors="8", user_data_proxy="False", legacy_proxy="true", backoff_seconds=" 600 ")
     assert (target.max_processors, target.user_data_proxy, target.legacy_proxy) == (8, False, True)
     assert (target.backoff_seconds, target.backoff_max_seconds) == (600, 4800)
@@ -93,13 +93,13 @@ def test_a_pipe_asks_for_a_proxy_and_the_site_may_give_its_own_or_none():
         assert [one.needs_proxy for one in read(asking, site=settings(way)).targets] == [False]
 
 
-def test_what_signs_for_the_site_is_never_named_by_a_pipe():
-    reading = read({**ENTRY, "user_data_proxy_key": "/etc/grid-security/hostkey.pem"})
-    assert [target.user_data_proxy_key for target in reading.targets] == [""]
-    check(reading.quarantined, "key.site_only", "vo-a.user_data_proxy_key")
+def test_a_pipe_cannot_choose_the_sites_signing_key():
+    parsed = read({**ENTRY, "user_data_proxy_key": "/etc/grid-security/hostkey.pem"})
+    assert [target.user_data_proxy_key for target in parsed.targets] == [""]
+    check(parsed.quarantined, "key.site_only", "vo-a.user_data_proxy_key")
 
 
-def test_what_a_pipe_says_of_memory_and_disk_is_no_hosts_own():
+def test_memory_and_disk_set_by_a_pipe_do_not_come_from_the_host():
     assert one().host_gives == {"memory_bytes_per_processor", "disk_gb_per_processor"}
     assert one(memory_per_processor="3 GiB").host_gives == {"disk_gb_per_processor"}
     assert one(disk_gb_per_processor=20).host_gives == {"memory_bytes_per_processor"}
@@ -122,7 +122,7 @@ def test_singularity_is_apptainer():
     assert one(machine_model="singularity").machine_model is Model.APPTAINER
 
 
-def test_the_site_stands_above_the_pipe_and_the_pipe_above_the_defaults():
+def test_the_site_overrides_the_pipe_and_the_pipe_overrides_the_defaults():
     site = settings(
         'fizzle_seconds = 2\nuser_data_option_b = "section"\nmemory_per_processor = "4 GiB"\n'
         '[targets.vo-a]\nfizzle_seconds = 1\nuser_data_option_c = "target"\n'
@@ -144,7 +144,7 @@ def test_the_site_sets_the_share_of_one_target_outright():
     assert one(settings("[targets.vo-a]\ntarget_share = 0.5")).target_share == 0.5
 
 
-def test_the_least_of_a_pipe_does_not_lift_the_most_of_the_site():
+def test_a_pipes_minimum_does_not_raise_the_sites_maximum():
     problems = refusal(settings("[targets.vo-a]\nmax_processors = 4"), min_processors=8)
     check(problems, "target.max_below_min", "vo-a.max_processors")
     assert one(settings("[defaults]\nmax_processors = 4"), min_processors=8).max_processors == 8
@@ -156,9 +156,9 @@ def test_entries_of_one_fqan_are_a_group_unless_the_site_says_otherwise():
     assert one(settings('accounting_fqan = "/site"'), accounting_fqan="/vo").group == "/site"
     assert one(settings('machinegroup = "ours"'), accounting_fqan="/vo").group == "ours"
     assert one(settings('[targets.vo-a]\naccounting_fqan = "/a"'), accounting_fqan="/vo").group == "/a"
-    reading = read({**ENTRY, "group": "atlas"})
-    assert reading.targets[0].group == ""
-    assert [problem.code for problem in reading.quarantined] == ["key.site_only"]
+    parsed = read({**ENTRY, "group": "atlas"})
+    assert parsed.targets[0].group == ""
+    assert [problem.code for problem in parsed.quarantined] == ["key.site_only"]
 
 
 DISKS = [(0, 50, 50, False), (20, 10, 10, False), (20, 50, 20, True), (20, 0, 20, True), (20, None, 20, True)]
@@ -191,16 +191,16 @@ ONLY_THE_SITES = [
 
 @pytest.mark.parametrize("key", ONLY_THE_SITES)
 def test_what_only_the_site_may_say_changes_nothing_in_a_pipe(key):
-    reading = read({**ENTRY, key: "/etc"})
-    assert reading.targets[0].digest() == one().digest()
-    assert reading.targets[0].files_directory == one().files_directory
-    assert [problem.key for problem in reading.quarantined] == [f"vo-a.{key}"]
+    parsed = read({**ENTRY, key: "/etc"})
+    assert parsed.targets[0].digest() == one().digest()
+    assert parsed.targets[0].files_directory == one().files_directory
+    assert [problem.key for problem in parsed.quarantined] == [f"vo-a.{key}"]
 
 
-def test_an_unknown_key_is_reported_and_the_entry_stands():
-    reading = read({**ENTRY, "fizle_seconds": 3})
-    assert reading.targets[0].fizzle_seconds == 600
-    check(reading.quarantined, "key.unknown", "vo-a.fizle_seconds")
+def test_an_unknown_key_is_reported_and_the_entry_is_used():
+    parsed = read({**ENTRY, "fizle_seconds": 3})
+    assert parsed.targets[0].fizzle_seconds == 600
+    check(parsed.quarantined, "key.unknown", "vo-a.fizle_seconds")
 
 
 HOSTILE = [
@@ -275,10 +275,10 @@ WRONG = [
 
 
 @pytest.mark.parametrize(("key", "value"), WRONG, ids=[f"{key}={value!r:.30}" for key, value in WRONG])
-def test_a_bad_value_that_can_be_done_without_costs_no_more_than_itself(key, value):
-    reading = read({**ENTRY, key: value})
-    assert [target.digest() for target in reading.targets] == [one().digest()]
-    (problem,) = reading.quarantined
+def test_an_invalid_value_that_is_not_vital_is_ignored(key, value):
+    parsed = read({**ENTRY, key: value})
+    assert [target.digest() for target in parsed.targets] == [one().digest()]
+    (problem,) = parsed.quarantined
     assert (problem.place.file, problem.key, problem.remedy) == (URL, f"vo-a.{key}", VALUE_IGNORED)
     assert str(problem).isprintable()
 
@@ -324,21 +324,21 @@ MEANT = [
     ("key", "value", "field", "meant"), MEANT, ids=[f"{key}={value!r:.30}" for key, value, *_ in MEANT]
 )
 def test_a_value_is_taken_as_it_is_meant(key, value, field, meant):
-    reading = read({**ENTRY, key: value})
-    assert [str(problem) for problem in reading.quarantined] == []
-    assert getattr(reading.targets[0], field) == meant
+    parsed = read({**ENTRY, key: value})
+    assert [str(problem) for problem in parsed.quarantined] == []
+    assert getattr(parsed.targets[0], field) == meant
 
 
 def test_a_bad_option_of_user_data_leaves_the_others():
-    reading = read({**ENTRY, "user_data_options": {"good": "x", "bad": "\x1b"}})
-    assert reading.targets[0].user_data_options == {"good": "x"}
+    parsed = read({**ENTRY, "user_data_options": {"good": "x", "bad": "\x1b"}})
+    assert parsed.targets[0].user_data_options == {"good": "x"}
 
 
 @pytest.mark.parametrize(("key", "value"), HOSTILE, ids=[f"{key}={value!r:.30}" for key, value in HOSTILE])
 def test_a_bad_value_leaves_out_its_own_entry_with_the_reason(key, value):
-    reading = read({**ENTRY, key: value}, {**ENTRY, "suffix": "good"})
-    assert [target.name for target in reading.targets] == ["vo-good"]
-    (problem,) = reading.quarantined
+    parsed = read({**ENTRY, key: value}, {**ENTRY, "suffix": "good"})
+    assert [target.name for target in parsed.targets] == ["vo-good"]
+    (problem,) = parsed.quarantined
     assert problem.key.endswith(key)
     assert problem.code in {"value.invalid", "suffix.invalid", "suffix.too_long"}
     assert str(problem).isprintable()
@@ -368,9 +368,9 @@ GOOD = [
 
 @pytest.mark.parametrize(("key", "value"), GOOD, ids=[f"{key}={value!r:.40}" for key, value in GOOD])
 def test_what_real_pipes_say_is_taken(key, value):
-    reading = read({**ENTRY, key: value})
-    assert [str(problem) for problem in reading.quarantined] == []
-    assert len(reading.targets) == 1
+    parsed = read({**ENTRY, key: value})
+    assert [str(problem) for problem in parsed.quarantined] == []
+    assert len(parsed.targets) == 1
 
 
 OF_VAC = {
@@ -419,21 +419,21 @@ USER = '[runtimes.process]\nprocess_user = "vacwork"\n'
 
 def test_processes_need_to_be_named_by_the_site():
     entry = {key: ENTRY[key] for key in ENTRY if key != "root_image"} | {"machine_model": "process"}
-    reading = read(entry)
-    assert reading.targets == ()
-    check(reading.quarantined, "pipe.model_not_allowed", "vo-a.machine_model")
+    parsed = read(entry)
+    assert parsed.targets == ()
+    check(parsed.quarantined, "pipe.model_not_allowed", "vo-a.machine_model")
     assert read(entry, site=settings(ALLOWED)).targets[0].machine_model is Model.PROCESS
 
 
-def test_processes_of_a_factory_that_is_root_need_a_user_besides():
+def test_processes_also_need_a_user_if_the_factory_is_root():
     entry = {key: ENTRY[key] for key in ENTRY if key != "root_image"} | {"machine_model": "process"}
-    reading = read(entry, site=settings(ALLOWED, runs_as_root=True))
-    assert reading.quarantined[0].code == "target.runs_as_root"
-    assert not reading.quarantined[0].fatal
+    parsed = read(entry, site=settings(ALLOWED, runs_as_root=True))
+    assert parsed.quarantined[0].code == "target.runs_as_root"
+    assert not parsed.quarantined[0].fatal
     assert read(entry, site=settings(ALLOWED + USER, runs_as_root=True)).targets != ()
 
 
-def test_an_entry_that_leaves_files_is_left_out_where_the_site_gives_it_no_network():
+def test_an_entry_with_a_heartbeat_is_left_out_without_a_network():
     site = settings('network = "none"')
     vm = {"machine_model": "vm", "root_image": "https://images.example.org/disk"}
     assert one(site, **vm).seeded
@@ -464,32 +464,32 @@ NO_PIPES = [
 
 
 @pytest.mark.parametrize(("data", "code"), NO_PIPES, ids=[text for _, text in NO_PIPES])
-def test_a_document_that_is_no_pipe_says_what_it_is_instead(data, code):
+def test_a_document_that_is_not_a_pipe_is_explained(data, code):
     held = settings()
-    reading = read_pipe(held.pipes[0], data, held)
-    assert reading.error.code == code
-    assert URL in reading.error.text
+    parsed = read_pipe(held.pipes[0], data, held)
+    assert parsed.error.code == code
+    assert URL in parsed.error.text
     if code != "pipe.not_json":  # the reason depends on the version of the parser
-        wording.check_named(f"test_pipe: {code}", str(reading.error))
-    assert (reading.targets, reading.quarantined) == ((), ())
+        wording.check_named(f"test_pipe: {code}", str(parsed.error))
+    assert (parsed.targets, parsed.quarantined) == ((), ())
 
 
 def test_how_long_a_pipe_may_be_kept_is_bounded():
     assert read(ENTRY).cache_seconds == 3600
     assert read(ENTRY, cache_seconds="60").cache_seconds == 60
     assert read(ENTRY, cache_seconds=0).cache_seconds == 5
-    reading = read(ENTRY, cache_seconds="soon")
-    assert (reading.cache_seconds, len(reading.targets)) == (3600, 1)
-    check(reading.quarantined, "value.invalid", "cache_seconds")
+    parsed = read(ENTRY, cache_seconds="soon")
+    assert (parsed.cache_seconds, len(parsed.targets)) == (3600, 1)
+    check(parsed.quarantined, "value.invalid", "cache_seconds")
 
 
 def test_entries_without_a_suffix_of_their_own_are_left_out():
-    reading = read(ENTRY, {**ENTRY, "gain": 2}, {"target_share": 1}, "text", None)
-    assert [target.gain for target in reading.targets] == [1]
-    assert [problem.key for problem in reading.quarantined] == [
+    parsed = read(ENTRY, {**ENTRY, "gain": 2}, {"target_share": 1}, "text", None)
+    assert [target.gain for target in parsed.targets] == [1]
+    assert [problem.key for problem in parsed.quarantined] == [
         f"machinetypes[{n}].suffix" for n in range(1, 5)
     ]
-    wording.check(reading.quarantined)
+    wording.check(parsed.quarantined)
 
 
 def test_a_suffix_in_capitals_is_the_same():
@@ -497,14 +497,14 @@ def test_a_suffix_in_capitals_is_the_same():
 
 
 def test_no_more_entries_are_read_than_any_site_could_want():
-    reading = read(*({**ENTRY, "suffix": f"s{number}"} for number in range(ENTRIES_MAX + 1)))
-    assert len(reading.targets) == ENTRIES_MAX
-    check(reading.quarantined, "pipe.too_many_entries", "machinetypes")
+    parsed = read(*({**ENTRY, "suffix": f"s{number}"} for number in range(ENTRIES_MAX + 1)))
+    assert len(parsed.targets) == ENTRIES_MAX
+    check(parsed.quarantined, "pipe.too_many_entries", "machinetypes")
 
 
 def test_a_section_for_a_suffix_that_the_pipe_lacks_is_reported():
-    reading = read(ENTRY, site=settings("[targets.vo-typo]\ngain = 2"))
-    check(reading.quarantined, "suffix.not_in_pipe", "targets.vo-typo")
+    parsed = read(ENTRY, site=settings("[targets.vo-typo]\ngain = 2"))
+    check(parsed.quarantined, "suffix.not_in_pipe", "targets.vo-typo")
 
 
 JSON = st.recursive(
@@ -520,18 +520,18 @@ JSON = st.recursive(
 
 @given(st.sampled_from([*ENTRY, "tmp_binds", "exit_codes", "user_data_option_x", "gain", "proof"]), JSON)
 def test_any_value_of_an_option_gives_a_target_or_a_reason(key, value):
-    reading = read({**ENTRY, key: value})
-    assert len(reading.targets) + len(reading.quarantined) >= 1
-    assert all(str(problem).isprintable() for problem in reading.quarantined)
+    parsed = read({**ENTRY, key: value})
+    assert len(parsed.targets) + len(parsed.quarantined) >= 1
+    assert all(str(problem).isprintable() for problem in parsed.quarantined)
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_give_a_reading(data):
+def test_any_bytes_can_be_read(data):
     held = settings()
     assert read_pipe(held.pipes[0], data, held).targets == ()
 
 
-def test_of_an_entry_with_thousands_of_mistakes_the_first_are_kept():
+def test_only_the_first_of_thousands_of_mistakes_are_kept():
     entry = {"suffix": "a", **{f"unknown{number}": 1 for number in range(5000)}, "tmp_binds": 7}
     left_out, *others = read(entry).quarantined
     assert left_out.key.endswith(".tmp_binds")

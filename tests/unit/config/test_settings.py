@@ -1,4 +1,4 @@
-"""From files to settings: what holds, what is refused, and in which words."""
+"""Reading settings from files: what is accepted, what is refused, and the messages."""
 
 import re
 import sys
@@ -38,15 +38,15 @@ def read(*texts, host=HOST):
 
 
 def good(*texts, host=HOST):
-    reading = read(*texts, host=host)
-    assert reading.settings is not None, [str(problem) for problem in reading.problems]
-    return reading.settings
+    parsed = read(*texts, host=host)
+    assert parsed.settings is not None, [str(problem) for problem in parsed.problems]
+    return parsed.settings
 
 
 def messages(*texts, host=HOST):
-    reading = read(*texts, host=host)
-    assert reading.settings is None
-    return "\n".join(str(problem) for problem in reading.problems)
+    parsed = read(*texts, host=host)
+    assert parsed.settings is None
+    return "\n".join(str(problem) for problem in parsed.problems)
 
 
 def codes(*texts, host=HOST):
@@ -92,7 +92,7 @@ def test_later_files_add_to_tables_and_replace_values_with_their_places():
     assert settings.places["factory.site"] == Place("0.toml", 5)
 
 
-def test_a_value_in_place_of_a_table_is_where_the_keys_of_the_table_are_missing():
+def test_a_missing_key_is_reported_at_the_value_that_replaced_its_table():
     assert problem_of("space.no_name", SPACE, "space = 3\n").place == Place("1.toml", 1)
 
 
@@ -105,9 +105,9 @@ def test_the_override_file_is_known_by_its_name():
     assert (before.override_active, after.override_active, after.factory.draining) == (False, True, True)
 
 
-def test_all_problems_of_all_files_are_told_at_once_in_the_order_of_the_lines():
-    reading = read('[factory]\nprocesors = 1\ndraining = "yes"\n', "x = [\n", "[spce]\nname = 'x'\n")
-    places = [str(problem.place) for problem in reading.problems]
+def test_all_problems_are_reported_at_once_by_file_and_line():
+    parsed = read('[factory]\nprocesors = 1\ndraining = "yes"\n', "x = [\n", "[spce]\nname = 'x'\n")
+    places = [str(problem.place) for problem in parsed.problems]
     assert places == ["0.toml:2", "0.toml:3", "1.toml:2", "2.toml:1"]
 
 
@@ -169,7 +169,7 @@ def test_a_mistake_is_refused_with_its_line_its_value_and_what_was_expected(text
         "user_data_option_password = hunter2",
     ],
 )
-def test_a_text_without_quotes_is_told_to_have_them(line):
+def test_missing_quotes_are_suggested(line):
     (problem,) = read(f"{SPACE}[factory]\n{line}\n").problems
     assert (problem.code, problem.place.line) == ("toml.needs_quotes", 4)
     assert line.rsplit(maxsplit=1)[-1] not in str(problem)
@@ -179,7 +179,7 @@ def test_a_text_without_quotes_is_told_to_have_them(line):
 @pytest.mark.parametrize(
     "line", ["name = ", 'name = "vac', 'name "vac"', "[a b]", 'name = "a" "b"', "x = a" + " " * 5000]
 )
-def test_quotes_are_no_remedy_for_what_they_do_not_mend(line):
+def test_quotes_are_not_suggested_if_they_would_not_help(line):
     (code,) = codes(f"[factory]\n{line}\n{SPACE}")
     assert code.startswith("toml.")
     assert code != "toml.needs_quotes"
@@ -195,7 +195,7 @@ def test_quotes_are_no_remedy_for_what_they_do_not_mend(line):
         ('x = [\n"a",', 6, "toml.unclosed_list"),
     ],
 )
-def test_what_is_not_closed_is_told_where_it_begins(text, line, code):
+def test_unclosed_strings_and_lists_are_reported_with_their_line(text, line, code):
     assert refused(code, f"{SPACE}[factory]\n{text}\n").place.line == line
 
 
@@ -210,20 +210,20 @@ def test_what_is_not_closed_is_told_where_it_begins(text, line, code):
         ('site = "A" B', "toml.extra_text"),
     ],
 )
-def test_what_is_nearly_toml_is_told_how_it_is_written(line, code):
+def test_common_toml_mistakes_are_explained(line, code):
     assert refused(code, f"{SPACE}[factory]\n{line}\n").place.line == 4
 
 
-def test_a_good_date_that_is_there_twice_is_not_told_how_it_is_written():
+def test_a_repeated_date_is_reported_as_a_duplicate():
     line = "shutdown_time = 2026-12-24T18:00:00Z\n"
     assert codes(f"{SPACE}[factory]\n{line}{line}") == ["toml.duplicate_key"]
 
 
-def test_a_key_of_another_section_may_be_half_of_one_of_this():
+def test_a_misplaced_key_suggests_longer_keys_of_this_section():
     refused("key.misplaced", f"{SPACE}[targets.own]\n{OWN}processors = 4\n")
 
 
-def test_a_key_for_the_top_of_the_file_or_a_target_is_told_both():
+def test_a_misplaced_key_suggests_all_sections_that_have_it():
     refused("key.misplaced", f'{SPACE}user_data_option_x = "1"\n')
 
 
@@ -231,16 +231,16 @@ def test_the_example_of_an_address_for_queries_has_their_port():
     assert "0.0.0.0:995" in refused("value.invalid", f'{SPACE}[vacquery]\nlisten = "localhost"\n').text
 
 
-def test_a_long_list_of_names_is_not_told():
+def test_a_long_list_of_names_is_left_out():
     assert "root_image" not in str(refused("key.unknown", f"{SPACE}[defaults]\nqqq = 1"))
 
 
-def test_a_target_of_a_pipe_with_a_mistake_is_no_second_one():
+def test_an_invalid_pipe_causes_no_errors_in_its_targets():
     text = f"{SPACE}[pipes.vo]\nvacuum_pipe_url = 'ftp://x'\n[targets.vo-a]\ntarget_share = 1\n"
     assert [problem.key for problem in read(text).problems] == ["pipes.vo.vacuum_pipe_url"]
 
 
-def test_what_is_there_twice_is_told_without_the_words_of_the_parser():
+def test_duplicate_sections_and_keys_are_explained():
     refused("toml.duplicate_section", f"{SPACE}[space]\nlisten = '0.0.0.0:1'\n")
     refused("toml.duplicate_key", f"{SPACE}name = 'b'\n")
 
@@ -248,11 +248,11 @@ def test_what_is_there_twice_is_told_without_the_words_of_the_parser():
 @pytest.mark.parametrize(
     ("line", "sign"), [('name =\u00a0"vac"', "U+00A0"), ('\u200bname = "vac"', "U+200B")]
 )
-def test_a_sign_that_nobody_sees_is_named(line, sign):
+def test_an_invisible_character_is_named(line, sign):
     assert sign in refused("toml.invisible_character", f"{SPACE}[factory]\n{line}\n").text
 
 
-def test_a_configuration_of_vac_is_known_for_what_it_is():
+def test_a_vac_configuration_is_recognised():
     vac = "[settings]\nvac_space = vac01.example.org\nfactories = wn01 wn02\n[vacuum_pipe atlas]\n"
     assert read("[machinetype hello]\nuser_data = x\n").problems == (refused("toml.vac_file", vac),)
     wording.check(read_toml(SourceFile("/etc/vacnet/conf.d/vac.toml", vac.encode())))
@@ -281,7 +281,7 @@ def test_the_value_of_a_user_data_option_is_not_repeated():
     "line",
     ['user_data_file_Foo = "/srv/x"', 'user_data_option_Foo = "x"', 'user_data_files = { Foo = "/srv/x" }'],
 )
-def test_of_a_good_value_with_a_bad_name_the_name_is_told(line):
+def test_an_invalid_name_of_an_entry_is_reported(line):
     assert "Foo" in refused("name.invalid", f"{SPACE}[targets.own]\n{OWN}{line}\n").text
 
 
@@ -295,15 +295,15 @@ def test_of_a_good_value_with_a_bad_name_the_name_is_told(line):
         ("name = -1", "value.invalid"),
     ],
 )
-def test_quotes_are_told_where_only_they_are_wrong(line, code):
+def test_quotes_are_mentioned_if_only_they_are_wrong(line, code):
     refused(code, f"{SPACE}[factory]\n{line}\n")
 
 
-def test_of_a_list_the_bad_item_is_told():
+def test_the_invalid_item_of_a_list_is_named():
     refused("value.invalid", f"{SPACE}[targets.own]\n{OWN}cvmfs_repositories = ['atlas.cern.ch', 'A']\n")
 
 
-def test_of_many_entries_the_bad_one_is_told():
+def test_the_invalid_entry_of_a_table_is_named():
     refused("value.invalid", f"{SPACE}[targets.own]\n{OWN}exit_codes = {{ '0' = 200, '3' = 30 }}\n")
 
 
@@ -311,7 +311,7 @@ def test_a_problem_of_a_later_file_leaves_no_settings_at_all():
     assert read(SPACE, "[fetch]\nproxi = 1\n").settings is None
 
 
-def test_bytes_that_are_no_text_are_told_with_their_line():
+def test_invalid_utf_8_is_reported_with_its_line():
     (problem,) = read_settings([SourceFile("a", b"[space]\nname = '\xff'\n")], HOST).problems
     assert (problem.code, problem.place.line) == ("file.not_utf8", 2)
     wording.check(problem)
@@ -340,7 +340,7 @@ def test_sizes_times_and_benchmarks_are_converted():
     assert (factory.benchmark_name, factory.benchmark_per_processor) == ("HS06", 10.0)
 
 
-def test_docker_is_asked_as_the_site_says():
+def test_docker_settings_are_read():
     docker = good(
         SPACE
         + '[runtimes.docker]\nsocket = "unix:///run/podman/podman.sock"\npull_policy = "never"\n'
@@ -370,7 +370,7 @@ def test_vacs_flat_spelling_and_the_table_are_the_same_option():
     assert flat.places["user_data_options.a"] == Place("0.toml", 6)
 
 
-def test_user_data_of_the_site_stands_below_that_of_the_target():
+def test_a_targets_user_data_options_override_the_sites():
     own = target('user_data_option_a = "own"\n', SPACE + '[user_data_options]\na = "site"\nb = "site"\n')
     assert own.user_data_options == {"a": "own", "b": "site"}
 
@@ -380,19 +380,19 @@ def test_a_file_of_a_name_replaces_an_option_of_that_name_from_below():
     assert (dict(own.user_data_options), dict(own.user_data_files)) == ({}, {"a": "a.pem"})
 
 
-def test_defaults_stand_below_the_target_and_above_the_built_in():
+def test_defaults_override_only_built_in_values():
     own = target("fizzle_seconds = 7\n", SPACE + "[defaults]\nfizzle_seconds = 5\nbackoff_seconds = 30\n")
     assert (own.fizzle_seconds, own.backoff_seconds, own.backoff_max_seconds) == (7, 30, 240)
 
 
-def test_the_least_alone_raises_the_most():
+def test_a_minimum_alone_raises_the_maximum():
     own = target("min_processors = 8\nmin_wallclock_seconds = 100000\n")
     assert (own.max_processors, own.max_wallclock_seconds) == (8, 100000)
     below = target("min_processors = 8\n", SPACE + "[defaults]\nmax_processors = 4\n")
     assert below.max_processors == 8
 
 
-def test_the_longest_life_alone_is_the_shortest_too():
+def test_the_minimum_wallclock_defaults_to_the_maximum():
     assert target("max_wallclock_seconds = 3600\n").min_wallclock_seconds == 3600
 
 
@@ -423,7 +423,7 @@ def test_options_that_contradict_each_other_are_refused(text, code):
     refused(code, f"{SPACE}[targets.own]\n{OWN}{text}\n")
 
 
-def test_only_virtual_machines_of_clouds_are_told_by_a_disk():
+def test_only_cloud_images_get_a_seed_disk():
     disk = "[targets.own]\nmachine_model = 'vm'\nroot_image = 'https://images.example.org/disk'\n"
     assert not good(SPACE + disk).targets[0].seeded
     assert good(SPACE + disk + "metadata = 'seed'\nheartbeat_file = 'beat'\n").targets[0].seeded
@@ -470,7 +470,7 @@ def test_digests_tell_definitions_apart_and_nothing_else():
 
 
 @pytest.mark.parametrize("option", ["memory_per_processor = '4 GiB'\n", "disk_gb_per_processor = 20\n"])
-def test_what_a_host_gives_is_no_part_of_a_digest_and_what_a_target_asks_is(option):
+def test_a_digest_has_the_targets_resources_but_not_the_hosts(option):
     rich = f"{SPACE}[factory]\n{option}"
     assert target("").digest() == target("", rich).digest() != target(option).digest()
     assert target(option).digest() == target(option, rich).digest()
@@ -491,7 +491,7 @@ def test_digests_do_not_see_the_order_of_a_table():
     assert digest_of(b"test", one) == digest_of(b"test", other) != digest_of(b"other", one)
 
 
-def test_a_mistake_in_the_defaults_is_told_once_and_not_again_by_each_target():
+def test_a_mistake_in_the_defaults_is_reported_once():
     text = SPACE + "[defaults]\nuser_data = 'a b'\n[targets.own]\nroot_image = 'debian'\n"
     assert [problem.key for problem in read(text).problems] == ["defaults.user_data"]
 
@@ -513,7 +513,7 @@ def test_the_example_of_peers_is_an_empty_list_whose_comments_are_peers():
     assert (len(peers), problems) == (3, ())
 
 
-def test_what_is_shown_says_who_said_it():
+def test_effective_values_have_their_source():
     settings = good(
         SPACE
         + '[user_data_options]\nmy_secret = "hunter2"\n[factory]\nmemory_per_processor = "3 GiB"\n'
@@ -556,9 +556,9 @@ def test_a_secret_is_not_shown_whatever_its_name(value, shown):
 
 @given(st.text("[]{}=.\"'#\\\n \tabcspacenametargets019-_:Tu+e", max_size=60))
 def test_any_text_gives_settings_or_problems_and_never_both(text):
-    reading = read(SPACE, text)
-    assert (reading.settings is None) == bool(reading.problems)
-    assert all(problem.message and problem.place.file for problem in reading.problems)
+    parsed = read(SPACE, text)
+    assert (parsed.settings is None) == bool(parsed.problems)
+    assert all(problem.message and problem.place.file for problem in parsed.problems)
 
 
 SECTION_NAMES = [
@@ -600,12 +600,12 @@ VALUES = st.recursive(
 @given(st.sampled_from(SECTION_NAMES), st.sampled_from(KEYS), VALUES)
 def test_any_value_under_any_key_gives_settings_or_problems(name, key, value):
     for text in (f"{name} = {value}\n", f"{name}.{key} = {value}\n", f"{name}.{key}.{key} = {value}\n"):
-        reading = read(text, SPACE)
-        assert (reading.settings is None) == bool(reading.problems)
-        assert all(str(problem).isprintable() for problem in reading.problems)
+        parsed = read(text, SPACE)
+        assert (parsed.settings is None) == bool(parsed.problems)
+        assert all(str(problem).isprintable() for problem in parsed.problems)
 
 
-def test_a_target_with_a_fault_is_told_what_else_it_lacks_in_the_same_round():
+def test_invalid_values_and_contradictions_are_reported_together():
     found = codes(f'{SPACE}[targets.own]\nmax_processors = "two"\nnonsense = 1\nproof = "heartbeat"\n')
     assert found == [
         "target.no_image",
@@ -616,7 +616,7 @@ def test_a_target_with_a_fault_is_told_what_else_it_lacks_in_the_same_round():
     ]
 
 
-def test_what_follows_from_a_refused_value_alone_is_not_told():
+def test_consequences_of_an_invalid_value_are_not_reported():
     invalid = "root_image = 3\nuser_data = 4\n"
     assert codes(f"{SPACE}[targets.own]\n{invalid}") == ["value.needs_quotes"] * 2
     assert codes(f"{SPACE}[defaults]\n{invalid}[targets.own]\n") == ["value.needs_quotes"] * 2
@@ -630,11 +630,11 @@ def test_a_bad_value_is_a_mistake_also_where_a_later_file_overrides_it():
     assert (problem.place, problem.key) == (Place("1.toml", 2), "runtimes.process.process_user")
 
 
-def test_a_bad_value_is_told_once_in_one_of_several_files():
+def test_an_invalid_value_in_one_of_several_files_is_reported_once():
     assert len(messages(SPACE, "[factory]\nprocessors = 0\nnone = 1\n[targets.A_B]\n").splitlines()) == 3
 
 
-def test_what_has_no_default_is_not_told_to_be_left_to_it():
+def test_removing_a_required_setting_is_not_suggested():
     assert refused("value.invalid", '[space]\nname = "a b"\n').remedy == CORRECT_VALUE
 
 
@@ -653,7 +653,7 @@ HELD_EDITS = {
 
 
 @pytest.mark.parametrize("key", NEEDS_RESTART)
-def test_what_a_running_factory_cannot_take_over_is_told_and_stays(key):
+def test_a_setting_that_needs_a_restart_keeps_its_value_until_then(key):
     lines = {"space.name": '"vac01"', "factory.gpus": "2", "runtimes.docker.pull_policy": '"always"'}
     lines[key] = HELD_EDITS[key]
     before, after = good(SPACE), good("\n".join(f"{name} = {value}" for name, value in lines.items()))
@@ -716,7 +716,7 @@ def test_a_token_that_could_not_be_given_is_refused(text, code):
         f'[targets.own]\n{OWN}token_file = {{ password = ["hunter2"] }}\n',
     ],
 )
-def test_a_table_in_a_wrong_place_is_told_without_its_texts(text):
+def test_a_misplaced_table_is_reported_without_its_strings(text):
     shown = messages(SPACE + text)
     assert "…" in shown
     assert "hunter2" not in shown
@@ -725,7 +725,7 @@ def test_a_table_in_a_wrong_place_is_told_without_its_texts(text):
 @pytest.mark.parametrize(
     "line", ["[targets.t{}]\n", '[pipes.p{}]\nvacuum_pipe_url = "/a"\n', "key{} = 1\n"], ids=str.split
 )
-def test_twice_the_lines_take_no_four_times_the_work(line):
+def test_the_work_grows_linearly_with_the_lines(line):
     def work(count):
         calls = 0
 

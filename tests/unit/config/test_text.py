@@ -2,6 +2,7 @@
 
 import codecs
 import gzip
+import re
 
 import pytest
 from hypothesis import given
@@ -85,15 +86,18 @@ def test_user_data_that_is_no_marked_text_stays_byte_for_byte(what):
 
 
 WRONG_JSON = {
-    b'{"machinetypes": [],\n "cache_seconds": ,}': "invalid character at ',' in line 2",
-    '{"machinetypes":\n\n [“a”]}'.encode(): r"invalid character at '\u201c' in line 3",
-    '{"machinetypes":\n ["ä"]}'.encode("latin-1"): "line 2 is not UTF-8 text",
+    b'{"machinetypes": [],\n "cache_seconds": ,}': ("','", 2),
+    '{"machinetypes":\n\n [“a”]}'.encode(): (r"'\u201c'", 3),
+    '{"machinetypes":\n ["ä"]}'.encode("latin-1"): ("UTF-8", 2),
 }
 
 
 @pytest.mark.parametrize("data", WRONG_JSON)
-def test_a_document_that_is_no_json_says_where_and_what_stands_there(data):
-    assert WRONG_JSON[data] in str(read_document(data, 1 << 20, "it"))
+def test_invalid_json_is_reported_with_its_line_and_character(data):
+    problem, (found, line) = read_document(data, 1 << 20, "it"), WRONG_JSON[data]
+    assert problem.code == "pipe.not_json"
+    assert found in problem.text
+    assert re.search(rf"\b{line}\b", problem.text)
 
 
 def test_blanks_of_a_web_page_are_blanks_between_values_and_stay_within_them():
@@ -141,7 +145,7 @@ BAD_ADDRESSES = [
 @pytest.mark.parametrize(
     "text", [*BAD_ADDRESSES, "10.0.0.256", "1.2.3", "x" * 64, "a/b", "http://x", "é", "x\n"]
 )
-def test_what_is_no_address_is_none(text):
+def test_invalid_addresses_are_refused(text):
     assert parse_address(text) is None
 
 

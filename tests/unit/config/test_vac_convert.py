@@ -1,4 +1,4 @@
-"""What a site had in Vac is what it has in vacnet, and what it loses it is told."""
+"""Vac's settings keep their meaning, and whatever is lost is reported."""
 
 import tomllib
 
@@ -95,7 +95,7 @@ def test_a_pipe_keeps_its_options_and_those_of_one_of_its_machinetypes():
     assert found.target_overrides == {"vo-prod": {"max_processors": 8}}
 
 
-def test_factories_are_the_peers_but_for_this_host():
+def test_all_factories_except_this_host_become_peers():
     got = made("[settings]\nfactories = WN01.example.org wn02 . wn03.example.net\n b@d")
     assert [line.strip() for line in got.peers.splitlines() if line.startswith(" ")] == [
         '"wn02.example.org",',
@@ -132,7 +132,7 @@ LOST = [
 
 
 @pytest.mark.parametrize(("text", "code", "fatal"), LOST, ids=[row[0] for row in LOST])
-def test_what_is_left_out_is_told_with_its_line_and_what_to_do(text, code, fatal):
+def test_what_is_left_out_is_reported_with_its_line(text, code, fatal):
     (problem,) = made(text).problems
     assert problem.code == code
     wording.check(problem)

@@ -69,7 +69,7 @@ def test_files_may_have_marks_and_windows_line_ends(data):
     assert values(data) == {"settings": {"description": "Universität"}}
 
 
-def test_another_encoding_is_read_and_told():
+def test_latin_1_is_read_with_a_warning():
     found = read(TEXT.encode("latin-1"))
     assert found.sections["settings"]["description"].text == "Universität"
     (problem,) = found.problems
@@ -83,7 +83,7 @@ def test_a_stray_byte_changes_no_other_letter():
     assert [problem.place.line for problem in found.problems] == [3]
 
 
-def test_lines_that_vac_refused_are_told_and_the_others_stand():
+def test_lines_that_vac_refused_are_reported_and_the_others_are_used():
     found = read("early = 1\n[settings]\nnonsense\na = 1")
     assert found.sections["settings"]["a"].text == "1"
     assert [problem.place.line for problem in found.problems] == [1, 3]
