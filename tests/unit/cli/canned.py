@@ -1,6 +1,6 @@
-"""A factory that answers by heart: the control socket's addresses over a real Unix socket.
+"""A factory with canned answers: the control API over a real Unix socket.
 
-Its clock is that of this host, as with a real one: a command that counts back from now finds what it tells.
+It uses this host's clock, as a real one does, because commands count back from now.
 """
 
 from __future__ import annotations

@@ -92,6 +92,10 @@ def test_json_needs_no_rich(daemon):
     assert not {name for name in imported_by("machines", "--json", socket=daemon) if name.startswith("rich")}
 
 
+def _environment(daemon):
+    return {**os.environ, "PYTHONPATH": str(ROOT), "VACNET_SOCKET": str(daemon)}
+
+
 def one_line(text):
     """Return the only line of a message."""
     lines = text.splitlines()
@@ -137,7 +141,7 @@ def test_wrong_use_names_the_word_and_the_help_to_read(vacnet, words, told):
     assert "--help`" in line
 
 
-def test_a_machine_that_is_not_there_is_named_by_the_daemons_own_words(program, daemon):
+def test_a_refusal_of_an_older_factory_is_printed_as_it_is(program, daemon):
     done = program("logs", "vac01-99.example.org", socket=daemon)
     assert done.returncode == Exit.NO_INPUT
     assert one_line(done.stderr) == f"vacnet: {MISSING.error}"
@@ -165,26 +169,24 @@ def test_a_file_that_cannot_be_written_is_named(program, tmp_path):
 
 
 @pytest.mark.parametrize("words", [("machines", "--all"), ("--help",), ("key", "--help")])
-def test_a_reader_that_goes_away_is_no_error_worth_a_word(daemon, words):
+def test_a_closed_pipe_ends_a_command_silently(daemon, words):
     program = [sys.executable, "-c", PROGRAM, *words]
     reader, writer = os.pipe()
     os.close(reader)
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "VACNET_SOCKET": str(daemon)}
     done = subprocess.run(
-        program, stdout=writer, stderr=subprocess.PIPE, env=environment, timeout=30, check=False
+        program, stdout=writer, stderr=subprocess.PIPE, env=_environment(daemon), timeout=30, check=False
     )
     os.close(writer)
     assert (done.returncode, done.stderr) == (Exit.CLOSED_PIPE, b"")
 
 
-def test_output_on_a_full_disk_is_a_failure_in_words(program, daemon):
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "VACNET_SOCKET": str(daemon)}
+def test_output_on_a_full_disk_is_a_failure(program, daemon):
     with Path("/dev/full").open("w") as full:
         done = subprocess.run(
             [sys.executable, "-c", PROGRAM, "machines", "--json"],
             stdout=full,
             stderr=subprocess.PIPE,
-            env=environment,
+            env=_environment(daemon),
             text=True,
             timeout=30,
             check=False,
@@ -194,14 +196,12 @@ def test_output_on_a_full_disk_is_a_failure_in_words(program, daemon):
 
 
 def test_a_closed_stdout_is_no_fault(daemon):
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "VACNET_SOCKET": str(daemon)}
     shell = ["sh", "-c", '"$0" -c "$1" machines >&-', sys.executable, PROGRAM]
-    done = subprocess.run(shell, capture_output=True, env=environment, timeout=30, check=False)
+    done = subprocess.run(shell, capture_output=True, env=_environment(daemon), timeout=30, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
 
 
 def test_ctrl_c_ends_a_command_without_a_traceback(daemon):
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "VACNET_SOCKET": str(daemon)}
     with subprocess.Popen(
         # A shell starts what runs in its background, these tests among it, with the signal ignored.
         [
@@ -214,7 +214,7 @@ def test_ctrl_c_ends_a_command_without_a_traceback(daemon):
         ],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
-        env=environment,
+        env=_environment(daemon),
     ) as following:
         assert following.stdout
         assert following.stderr
@@ -295,14 +295,14 @@ def test_wrong_use_says_what_to_type(vacnet, daemon, words):
         "man --directory HOME/none",
     ],
 )
-def test_a_file_that_is_not_there_is_told_with_what_is(vacnet, tmp_path, words):
+def test_a_missing_file_is_reported_with_suggestions(vacnet, tmp_path, words):
     (tmp_path / "space.key").write_text(f"member {'ab' * 32}\n")
     done = vacnet(*(word.replace("HOME", str(tmp_path)) for word in words.split()))
     assert (done.returncode, done.stdout) == (Exit.NO_INPUT, "")
     wording.check(one_line(done.stderr))
 
 
-def test_a_link_that_leads_nowhere_is_told_as_one(vacnet, tmp_path):
+def test_a_broken_link_is_reported(vacnet, tmp_path):
     (tmp_path / "space.key").symlink_to("gone.key")
     done = vacnet("key", "list", "--file", tmp_path / "space.key")
     wording.check(one_line(done.stderr))
@@ -319,14 +319,14 @@ def test_a_link_that_leads_nowhere_is_told_as_one(vacnet, tmp_path):
         "man --directory HOME/file",
     ],
 )
-def test_what_is_of_another_kind_than_it_should_be_is_named(vacnet, tmp_path, words):
+def test_a_file_in_place_of_a_directory_and_the_reverse_are_reported(vacnet, tmp_path, words):
     (tmp_path / "file").write_text("")
     done = vacnet(*(word.replace("HOME", str(tmp_path)) for word in words.split()))
     assert (done.returncode, done.stdout) == (Exit.FAILED, "")
     wording.check(one_line(done.stderr))
 
 
-def test_a_file_that_holds_no_keys_is_not_said_to_be_good(vacnet, tmp_path):
+def test_a_file_without_keys_is_an_error(vacnet, tmp_path):
     (tmp_path / "bad").write_text("neither role nor key here\n")
     done = vacnet("key", "list", "--file", tmp_path / "bad")
     assert (done.returncode, done.stdout) == (Exit.BAD_SETTINGS, "")
@@ -334,7 +334,7 @@ def test_a_file_that_holds_no_keys_is_not_said_to_be_good(vacnet, tmp_path):
 
 
 @pytest.mark.parametrize("command", ["why", "target hold --reason x", "target release"])
-def test_a_target_that_the_factory_does_not_know_is_told_with_the_nearest(vacnet, short_path, command):
+def test_a_similar_name_is_suggested_for_an_unknown_target(vacnet, short_path, command):
     problem = Problem("target.unknown", "no target 'lhcb-prd'", "see `vacnet targets`")
     refused = ErrorAnswer(error=str(problem), problem=problem)
     asked = {f"/v1/targets/lhcb-prd/{what}": refused for what in ("why", "hold")}
@@ -344,7 +344,7 @@ def test_a_target_that_the_factory_does_not_know_is_told_with_the_nearest(vacnet
     assert done.stderr == f"vacnet: {problem.text}; {suggest('lhcb-prd', ['lhcb-prod'])}\n"
 
 
-def test_a_key_or_a_space_that_only_options_can_tell_is_asked_for_by_name(vacnet, tmp_path):
+def test_without_settings_the_missing_options_are_named(vacnet, tmp_path):
     (tmp_path / "space.key").write_text(f"member {'ab' * 32}\n")
     at = ("--config", tmp_path / "none")
     nothing = vacnet("machines", "--peer", "192.0.2.1", *at).stderr
@@ -360,7 +360,7 @@ def test_a_key_or_a_space_that_only_options_can_tell_is_asked_for_by_name(vacnet
     assert "--name SPACE" in wrong
 
 
-def test_all_names_are_told_where_they_are_few_and_none_is_near():
+def test_a_few_names_are_listed_if_none_is_similar():
     assert suggest("x", map(str, range(100))) == ""
     far, near = suggest("x", ["alpha", "beta"]), suggest("betta", ["alpha", "beta"])
     assert ("alpha" in far, "alpha" in near, "beta" in near) == (True, False, True)

@@ -111,7 +111,7 @@ def test_every_command_has_a_page_with_all_its_options_and_examples():
         assert ".SH EXAMPLES" in text, words
 
 
-def test_an_option_stands_with_what_is_typed_behind_it():
+def test_an_option_is_shown_with_its_placeholder():
     by_words = {page.words: page.roff(PAGES).replace("\\-", "-") for page in PAGES}
     assert ".B --reason STR\n" in by_words["drain",]
     assert ".B --timeout FLOAT\n" in by_words["drain",]
@@ -181,7 +181,7 @@ TYPED = (
 
 @pytest.fixture
 def home(tmp_path, daemon, monkeypatch):
-    """Return a directory with a `vacnet` to run, which asks the factory that answers by heart."""
+    """Return a directory with a `vacnet` to run, which asks the factory with canned answers."""
     program = tmp_path / "bin" / "vacnet"
     program.parent.mkdir()
     program.write_text(f'#!/bin/sh\nPYTHONPATH={ROOT} exec {sys.executable} -c "{PROGRAM}" "$@"\n')
@@ -264,7 +264,7 @@ def test_a_shell_completes_names_that_the_factory_knows(home, shell, line, word)
 @pytest.mark.parametrize(
     "line", ["vacnet why --at ", "vacnet why --js", "vacnet why", "vacnet peers add vac", "vacnet drain "]
 )
-def test_no_names_stand_where_something_else_does(home, line):
+def test_names_are_not_offered_in_other_places(home, line):
     assert not {"lhcb-prod", "vac02.example.org"} & set(_bash(home, line).split())
 
 
@@ -288,7 +288,7 @@ NEW_NAMES = {("peers", "add")}
 """Commands that take a name which is not there yet."""
 
 
-def test_every_argument_that_is_called_so_is_completed_to_what_the_factory_knows(vacnet, daemon):
+def test_every_argument_that_takes_a_name_is_completed(vacnet, daemon):
     completed = {
         (page.words, name): argument.parameter.completer is not None
         for page in pages(APP)
@@ -306,13 +306,13 @@ def test_every_argument_that_is_called_so_is_completed_to_what_the_factory_knows
             assert {line.partition("\t")[0] for line in told} >= set(known) > set(), (words, name)
 
 
-def test_names_are_one_a_line_and_of_ended_machines_the_ids(vacnet, daemon):
+def test_names_are_printed_one_per_line(vacnet, daemon):
     done = vacnet("completion", "--names", "targets", "--socket", daemon)
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.splitlines() == ["atlas-mcore", "lhcb-prod", "ska-sim"]
 
 
-def test_who_does_not_answer_in_time_has_no_names_and_there_is_no_word_of_it(vacnet, short_path):
+def test_a_slow_factory_gives_no_names_and_no_message(vacnet, short_path):
     with socket.socket(socket.AF_UNIX) as mute:
         mute.bind(str(short_path / "mute.sock"))
         mute.listen()

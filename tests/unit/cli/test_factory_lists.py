@@ -45,7 +45,7 @@ def read_acl(state):
     return [line[3] for line in lines]
 
 
-def test_each_factory_is_a_target_at_the_number_of_its_gossip():
+def test_each_factory_is_a_target_at_its_gossip_port():
     found = read_sd(MIXED)
     assert list(found) == [
         "vac01.example.org:8885",
@@ -61,7 +61,7 @@ def test_each_factory_is_a_target_at_the_number_of_its_gossip():
     }
 
 
-def test_a_port_given_is_that_of_all():
+def test_a_given_port_applies_to_all():
     assert {address.rpartition(":")[2] for address in read_sd(MIXED, 9100)} == {"9100"}
 
 
@@ -81,7 +81,7 @@ def test_every_scene_can_be_read(scene):
     assert read_acl(state)
 
 
-def test_a_name_that_was_never_heard_cannot_keep_squid_from_its_start():
+def test_an_unheard_name_is_left_out_so_that_squid_can_start():
     assert read_acl(scenes.space((UNHEARD, HERE))) == ["vac01.example.org"]
 
 
@@ -91,12 +91,12 @@ def test_the_lists_look_as_they_did():
     wording.check_named("factories-prometheus-sd", told + "\n")
 
 
-def test_a_space_of_nobody_is_an_empty_list():
+def test_an_empty_space_gives_empty_lists():
     assert read_sd(scenes.space(())) == {}
     assert read_acl(scenes.space(())) == []
 
 
-def test_whom_nothing_leads_to_is_named_and_not_guessed():
+def test_a_factory_without_an_address_is_left_out_and_named():
     state = scenes.space((LOST, HERE, GONE))
     assert without_address(state) == ["a b"]
     assert list(read_sd(state)) == ["vac01.example.org:8885"]

@@ -33,7 +33,7 @@ def test_a_factory_that_the_one_here_does_not_know_is_no_input(vacnet, daemon):
     assert (done.returncode, done.stdout) == (Exit.NO_INPUT, "")
 
 
-def test_whom_to_ask_is_said_once(vacnet, daemon):
+def test_factory_and_peer_exclude_each_other(vacnet, daemon):
     done = vacnet("machines", "--factory", "vac02", "--peer", "192.0.2.1", socket=daemon)
     assert done.returncode == Exit.WRONG_USE
     wording.check(done.stderr)
@@ -54,7 +54,7 @@ def test_whom_to_ask_is_said_once(vacnet, daemon):
         ("--all", "/v1/machines", 200, ""),
     ],
 )
-def test_a_list_that_may_not_be_whole_says_so(vacnet, short_path, words, path, ended, told):
+def test_a_list_that_may_be_truncated_says_so(vacnet, short_path, words, path, ended, told):
     machines = scenes.MACHINES["working"]
     one = structs.replace(machines.machines[0], state="ended", ended=1.0)
     many = structs.replace(machines, machines=(one,) * ended)
@@ -70,7 +70,7 @@ def test_targets_can_be_named_and_all_others_are_left_out(vacnet, daemon):
     assert {tally["target"] for tally in json.loads(done.stdout)["tallies"]} == {"ska-sim"}
 
 
-def test_a_target_of_which_nothing_ended_is_no_slip_of_the_pen(vacnet, daemon):
+def test_history_refuses_only_targets_that_do_not_exist(vacnet, daemon):
     done = vacnet("history", "--by", "factory", "lhcb-prod", socket=daemon)
     assert done.returncode == 0
     wrong = vacnet("history", "lhcb-prd", socket=daemon)
@@ -108,13 +108,13 @@ def test_a_machine_that_has_just_ended_is_accounted_for(vacnet, short_path):
     assert [one["name"] for one in json.loads(done.stdout)["machines"]] == [MACHINE.name]
 
 
-def test_by_factory_says_on_stderr_how_little_that_is(vacnet, daemon):
+def test_by_factory_warns_that_it_counts_only_recent_outcomes(vacnet, daemon):
     done = vacnet("history", "--by", "factory", "--json", socket=daemon)
     assert HEARD_ONLY in done.stderr
     assert {tally["factory"] for tally in json.loads(done.stdout)["tallies"]} == {"vac01", "vac02", "vac03"}
 
 
-def test_a_moment_of_another_day_is_told_with_its_date(vacnet, daemon):
+def test_a_moment_of_another_day_is_reported_with_its_date(vacnet, daemon):
     told = vacnet("why", "--at", "26h", socket=daemon).stderr
     assert re.search(r"^vacnet: --at 26h .* \d{4}-\d\d-\d\d \d\d:\d\d$", told, re.MULTILINE)
 
@@ -129,7 +129,7 @@ def test_where_no_target_is_offered_it_is_said_why(vacnet, short_path, refused):
     assert (as_json.stdout, as_json.stderr) == ("", plain.stdout)
 
 
-def test_what_is_wrong_with_the_target_stands_below_the_answer(vacnet, short_path):
+def test_problems_of_the_target_follow_the_answer(vacnet, short_path):
     told = "pipe: a.user_data_proxy: is true"
     flawed = WhyState(factory="f", time=scenes.NOW, why=IDLE, flaws=(told,))
     with answering(short_path / "control.sock", answers() | {"/v1/targets/a/why": flawed}) as socket:

@@ -93,7 +93,7 @@ def test_the_last_hundred_of_many_events_are_shown_without_reading_all():
         (("--machine", "vac01-04"), Exit.NO_INPUT),
     ],
 )
-def test_nothing_that_fits_is_said_with_what_may_be_meant(vacnet, short_path, words, code):
+def test_no_match_is_reported_with_suggestions(vacnet, short_path, words, code):
     with answering(short_path / "control.sock", {**ALL, "/v1/space": scenes.HEALTHY}) as socket:
         done = vacnet("events", *words, socket=socket)
     assert (done.returncode, done.stdout, len(done.stderr.splitlines())) == (code, "", 1)

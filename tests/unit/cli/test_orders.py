@@ -32,7 +32,7 @@ class _Answering(Client):
     ],
     ids=["machines are left", "they are ended already", "an engine is away"],
 )
-def test_now_is_named_where_it_would_end_something(state, *, hinted):
+def test_drain_now_is_suggested_only_if_it_would_stop_machines(state, *, hinted):
     with pytest.raises(CommandError) as failed:
         wait_until_drained(_Answering(state), 0.0, "")
     assert failed.value.exit_code == Exit.TOO_SLOW

@@ -87,7 +87,7 @@ def test_where_the_terminal_knows_only_ascii_no_other_sign_is_printed(program, d
     assert done.stdout.isascii()
 
 
-def test_what_the_readers_encoding_cannot_carry_is_shown_as_its_number(program, tmp_path):
+def test_characters_outside_the_encoding_are_escaped(program, tmp_path):
     done = program("config", "init", "--config", tmp_path / "Łódź", PYTHONIOENCODING="ascii")
     assert (done.returncode, done.stderr) == (0, "")
     assert "\\u0141" in done.stdout
@@ -134,13 +134,13 @@ def test_nothing_to_show_is_said_on_stderr(vacnet, short_path):
 
 
 @pytest.mark.parametrize("words", [("logs",), ("logs", "vac01-03.example.org")])
-def test_a_tail_of_none_is_refused_in_words(vacnet, daemon, words):
+def test_a_tail_of_none_is_refused(vacnet, daemon, words):
     done = vacnet(*words, "--tail", "0", socket=daemon)
     assert (done.returncode, done.stdout) == (Exit.WRONG_USE, "")
     assert "--tail 0" in done.stderr
 
 
-def test_targets_can_be_named_and_a_slip_of_the_pen_is_told_with_the_nearest(vacnet, daemon):
+def test_targets_can_be_named_and_a_misspelt_one_gets_a_suggestion(vacnet, daemon):
     done = vacnet("targets", "ska-sim", socket=daemon)
     assert "ska-sim" in done.stdout
     assert "lhcb-prod" not in done.stdout
@@ -203,14 +203,14 @@ def test_the_settings_lead_to_their_factory(vacnet, running, words):
 
 
 @pytest.mark.parametrize("words", [*ASKING[:7], *CANNOT_ASK], ids=" ".join)
-def test_where_none_answers_the_place_is_told(vacnet, config, words):
+def test_without_a_factory_the_socket_is_named(vacnet, config, words):
     done = vacnet(*words, "--config", config, **NO_VARIABLE)
     assert done.returncode == Exit.NO_DAEMON
     assert str(config.parent / "state/control.sock") in done.stderr
 
 
 @pytest.mark.parametrize("words", [["peers", "list"], ["key", "list"]], ids=" ".join)
-def test_what_the_files_alone_say_is_told_as_such(vacnet, config, words):
+def test_lists_from_files_say_that_no_factory_answers(vacnet, config, words):
     done = vacnet(*words, "--config", config, **NO_VARIABLE)
     assert done.returncode == 0
     assert str(config.parent / "state/control.sock") in done.stderr
@@ -237,7 +237,7 @@ def test_the_socket_that_the_settings_name_is_asked(vacnet, config, short_path):
         assert vacnet("machines", "--config", config, **NO_VARIABLE).returncode == 0
 
 
-def test_settings_under_repair_still_lead_to_the_factory_that_runs_on(vacnet, running):
+def test_invalid_settings_still_lead_to_the_running_factory(vacnet, running):
     main = running / "vacnet.toml"
     main.write_text(main.read_text() + "\n[nonsense]\n")
     assert vacnet("space", "--once", "--config", running, **NO_VARIABLE).returncode == 0
@@ -269,7 +269,7 @@ print("done")
 """
 
 
-def test_a_terminal_shows_what_is_waited_for_until_it_is_over():
+def test_a_terminal_shows_a_status_line_while_waiting():
     mine, theirs = pty.openpty()
     with subprocess.Popen(
         [sys.executable, "-c", PROGRAM],
@@ -301,7 +301,7 @@ def _read_until(terminal, words):
     return shown
 
 
-def test_a_pipe_has_nothing_of_it(monkeypatch):
+def test_a_pipe_gets_no_status_line(monkeypatch):
     told = io.StringIO()
     monkeypatch.setattr("vacnet.cli.output.PATIENCE_SECONDS", 0.0)
     monkeypatch.setattr(sys, "stderr", told)

@@ -36,7 +36,7 @@ def berlin(monkeypatch):
         ("2027-06-01T12:00", "2027-06-01T12:00:00+02:00"),
     ],
 )
-def test_what_is_meant(text, meant):
+def test_future_times(text, meant):
     now = datetime.fromisoformat("2026-11-24T12:03:01+01:00")
     assert parse_time(text, now, past=False) == datetime.fromisoformat(meant).timestamp()
 
@@ -83,7 +83,7 @@ def test_which_time_is_meant_in_a_night_in_which_the_clocks_change(text, now, pa
         ("today", "2026-10-25T12:00:00+01:00", "2026-10-25T00:00:00+02:00"),
     ],
 )
-def test_which_time_gone_by_is_meant(text, now, meant):
+def test_past_times(text, now, meant):
     """Summer time ends on 25 October 2026 and begins on 29 March."""
     told = parse_time(text, datetime.fromisoformat(now), past=True)
     assert told == datetime.fromisoformat(meant).timestamp()
@@ -92,13 +92,13 @@ def test_which_time_gone_by_is_meant(text, now, meant):
 @pytest.mark.parametrize(
     "text", ["", "soon", "25:00", "12:60", "2", "h", "-2h", "1.5h", "2 h", "٢h", "18:00pm"]
 )
-def test_what_is_no_time_is_refused_in_words(text):
+def test_an_invalid_time_is_refused(text):
     with pytest.raises(TimeError) as caught:
         parse_time(text, datetime.fromisoformat("2026-11-24T12:03:01+01:00"), past=False)
     assert caught.value.problem.code == "time.invalid"
 
 
 @pytest.mark.parametrize("text", ["2026-11-24T12:00", "2026-11-24", "0h"])
-def test_what_has_passed_is_refused_in_words(text):
+def test_a_time_that_has_passed_is_refused(text):
     with wording.raises(TimeError, "time.not-future"):
         parse_time(text, datetime.fromisoformat("2026-11-24T12:03:01+01:00"), past=False)

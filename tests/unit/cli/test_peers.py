@@ -69,7 +69,7 @@ def test_removing_what_is_not_there_fails_and_changes_nothing(vacnet, config):
 
 
 @pytest.mark.parametrize("peer", ["a b:c", "vac04:99999"])
-def test_what_is_no_address_is_refused(vacnet, config, peer):
+def test_an_invalid_address_is_refused(vacnet, config, peer):
     done = vacnet("peers", "add", peer, "--config", config)
     assert done.returncode == Exit.WRONG_USE
     wording.check(done.stderr)
@@ -77,7 +77,7 @@ def test_what_is_no_address_is_refused(vacnet, config, peer):
 
 
 @pytest.mark.parametrize("peer", ["127.0.0.1:5997", "me.example.org:5997"])
-def test_nobody_is_his_own_peer(vacnet, config, peer):
+def test_a_factory_cannot_be_its_own_peer(vacnet, config, peer):
     (config / "conf.d").mkdir(exist_ok=True)
     own = '[space]\nlisten = ["127.0.0.1:5997"]\n[factory]\nname = "me.example.org"\n'
     (config / "conf.d/own.toml").write_text(own)
@@ -87,7 +87,7 @@ def test_nobody_is_his_own_peer(vacnet, config, peer):
     assert (config / "peers.toml").read_text() == PEERS
 
 
-def test_who_was_met_and_is_not_listed_is_said_to_be_so(vacnet, config, daemon):
+def test_removing_a_discovered_peer_explains_how_to_exclude_it(vacnet, config, daemon):
     done = vacnet("peers", "remove", "vac05.example.org", "--config", config, socket=daemon)
     assert done.returncode == Exit.NO_INPUT
     assert DISCOVERED in done.stderr
@@ -146,7 +146,7 @@ def test_the_list_without_a_daemon_has_the_daemons_form_as_json(vacnet, config):
     assert [peer["name"] for peer in answer["peers"]] == ["vac02.example.org", "vac03.example.org:5996"]
 
 
-def test_a_file_that_cannot_be_read_as_toml_is_marked_and_told_to_programs_too(vacnet, config):
+def test_a_file_that_cannot_be_read_as_toml_is_marked_and_reported_to_programs_too(vacnet, config):
     (config / "peers.toml").write_text("# ours\npeers [\n")
     wrong = f"{config}/peers.toml:2: "
     assert f"! {wrong}" in " ".join(vacnet("peers", "list", "--config", config).stdout.split())
@@ -166,7 +166,7 @@ def test_settings_with_problems_do_not_hinder_an_edit(vacnet, config):
     assert "vac04" in (config / "peers.toml").read_text()
 
 
-def test_a_file_that_is_no_toml_is_told_with_its_line_and_stays(vacnet, config):
+def test_a_file_that_is_no_toml_is_reported_with_its_line_and_stays(vacnet, config):
     (config / "peers.toml").write_text("# ours\npeers [\n")
     done = vacnet("peers", "add", "vac04.example.org", "--config", config)
     assert done.returncode == Exit.BAD_SETTINGS
@@ -175,7 +175,7 @@ def test_a_file_that_is_no_toml_is_told_with_its_line_and_stays(vacnet, config):
 
 
 @pytest.mark.parametrize("heard", [0.4, 372.0, None])
-def test_when_the_factory_here_heard_it_last_is_said(vacnet, short_path, heard):
+def test_a_silent_peer_is_reported_with_when_it_was_last_heard(vacnet, short_path, heard):
     (short_path / "space.key").write_text(f"member {bytes(range(32)).hex()}\n")
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as mute:
         mute.bind(("127.0.0.1", 0))
@@ -199,7 +199,7 @@ def _checked_peer(done):
     return peer
 
 
-def test_who_said_goodbye_is_not_asked_unless_the_file_has_it(vacnet, short_path):
+def test_a_departed_peer_is_checked_only_if_it_is_in_the_file(vacnet, short_path):
     (short_path / "space.key").write_text(f"member {bytes(range(32)).hex()}\n")
     (short_path / "vacnet.toml").write_text(_settings(short_path))
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as mute:
@@ -228,7 +228,7 @@ peers_file = "{directory}/peers.toml"
 """
 
 
-def test_of_whom_the_host_says_that_nothing_listens_is_not_said_that_it_runs(vacnet, short_path):
+def test_a_closed_port_counts_more_than_a_recent_heartbeat(vacnet, short_path):
     (short_path / "space.key").write_text(f"member {bytes(range(32)).hex()}\n")
     (short_path / "vacnet.toml").write_text(_settings(short_path))
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as deaf:
@@ -289,7 +289,7 @@ def test_a_factory_that_answers_is_named_with_its_round_trip():
     assert probe.round_trip_seconds is not None
 
 
-def test_the_first_error_is_told_and_not_what_follows_from_it():
+def test_the_first_error_is_reported_and_not_what_follows_from_it():
     prober = Prober(KEY, [("127.255.255.255", 8885)])  # to connect to a broadcast address is refused
     prober._send(full=True)
     (probe,) = prober._probes
@@ -297,14 +297,14 @@ def test_the_first_error_is_told_and_not_what_follows_from_it():
     assert probe.problem.code == "peer.blocked"
 
 
-def test_a_path_that_takes_short_datagrams_only_is_told():
+def test_a_path_that_takes_short_datagrams_only_is_reported():
     probe = _probe(lambda hello, length: messages.Welcome(hello.nonce, name="f1") if length < 1000 else None)
     assert probe.problem.code == "peer.small-mtu"
     wording.check(probe.problem)
 
 
 @pytest.mark.parametrize("lowest", [2, 0])
-def test_a_factory_without_a_common_version_is_told_and_who_is_to_be_updated(lowest):
+def test_without_a_common_version_the_older_side_is_named(lowest):
     most = 3 if lowest else 0
     probe = _probe(
         lambda hello, _: messages.Welcome(hello.nonce, name="f1", version_min=lowest, version_max=most)

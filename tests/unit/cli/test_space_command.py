@@ -40,7 +40,7 @@ def _at_once(monkeypatch):
     monkeypatch.setattr(output, "POLL_SECONDS", 0.0)
 
 
-def test_each_change_is_told_and_the_space_is_printed_when_it_is_so(vacnet, short_path):
+def test_until_reports_each_change_and_then_prints_the_space(vacnet, short_path):
     states = (scenes.DRAINING, scenes.DRAINING, LAST, GONE)
     with answering(short_path / "control.sock", Turning(states)) as socket:
         done = vacnet("space", "--until", "drained", "--json", socket=socket)
@@ -49,7 +49,7 @@ def test_each_change_is_told_and_the_space_is_printed_when_it_is_so(vacnet, shor
     wording.check(done.stderr)
 
 
-def test_what_is_not_so_in_time_is_told_with_what_is_left(vacnet, short_path):
+def test_a_timeout_reports_what_is_left(vacnet, short_path):
     with answering(short_path / "control.sock", answers("draining")) as socket:
         done = vacnet("space", "--until", "drained", "--timeout", "0", socket=socket)
     assert (done.returncode, done.stdout) == (Exit.TOO_SLOW, "")
@@ -85,7 +85,7 @@ def test_what_cannot_be_waited_for_is_refused(vacnet, daemon, words):
 
 @pytest.mark.turns
 @pytest.mark.parametrize("way", ["q", "\x03", "SIGTERM", "SIGHUP"])
-def test_it_is_left_in_order_and_gives_the_screen_back(daemon, way):
+def test_quitting_restores_the_screen(daemon, way):
     with terminal(daemon) as shown:
         shown.wait_for("q quit")
         if way.startswith("SIG"):
@@ -114,7 +114,7 @@ def test_without_a_screen_or_a_keyboard_it_takes_no_screen(daemon, closed):
     assert (">&-" in closed.split()) or "lhcb-prod" in done.stdout
 
 
-def test_no_color_is_heard_by_the_screen(daemon):
+def test_the_dashboard_respects_no_color(daemon):
     with terminal(daemon, NO_COLOR="1") as shown:
         shown.wait_for("q quit")
         shown.type("2")
@@ -135,7 +135,7 @@ def test_a_wider_window_shows_more(daemon):
         assert shown.code() == 0
 
 
-def test_a_daemon_that_goes_leaves_the_picture_and_comes_back_into_it(short_path):
+def test_the_dashboard_survives_a_restart_of_the_factory(short_path):
     socket = short_path / "control.sock"
     with ExitStack() as running:
         daemon = running.enter_context(ExitStack())

@@ -41,7 +41,7 @@ async def served(*words):
         ({"Origin": "http://evil.example.org"}, 403),
     ],
 )
-async def test_only_its_own_page_may_look(headers, status):
+async def test_requests_from_other_sites_are_refused(headers, status):
     async with served("--help") as site, ClientSession() as browser:
         for path in ("/", "/static/js/textual.js"):
             async with browser.get(site.address + path, headers=headers) as answer:
@@ -83,7 +83,7 @@ async def test_the_page_fetches_nothing_from_elsewhere():
     assert "static/js/textual.js" in page
 
 
-async def test_a_visitor_sees_the_screen_and_takes_its_process_along():
+async def test_a_visitor_sees_the_screen_and_its_process_ends_when_it_leaves():
     words = ("space", "--simulate", "conf/scenarios/queue-empties.toml")
     async with served(*words) as site, ClientSession() as browser, asyncio.timeout(PATIENCE_SECONDS):
         async with browser.ws_connect(f"{site.address}/ws?width=100&height=30") as visit:
@@ -97,7 +97,7 @@ async def test_a_visitor_sees_the_screen_and_takes_its_process_along():
             await asyncio.sleep(0.01)
 
 
-async def test_more_visitors_than_the_host_can_bear_are_turned_away():
+async def test_visitors_over_the_limit_are_refused():
     async with served("--help") as site, ClientSession() as browser:
         site.visitors = VISITORS_MAX
         async with browser.get(f"{site.address}/ws") as answer:
@@ -111,7 +111,7 @@ def test_a_browser_gives_no_orders(vacnet):
     wording.check(done.stderr)
 
 
-def test_a_port_in_use_is_told_once(vacnet):
+def test_a_port_in_use_is_reported_once(vacnet):
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()
@@ -121,7 +121,7 @@ def test_a_port_in_use_is_told_once(vacnet):
     wording.check(done.stderr, hide=[address])
 
 
-def test_an_address_that_is_none_is_told(vacnet):
+def test_an_invalid_listen_address_is_refused(vacnet):
     done = vacnet("space", "--web", "--listen", "not an address")
     assert done.returncode == 2
     assert "--listen" in done.stderr

@@ -31,7 +31,7 @@ def _settings(**changes):
     return FactorySettings(name="f", processors=1, **changes)
 
 
-def test_words_say_since_when_why_and_who():
+def test_a_drain_is_described_with_time_reason_and_user():
     since = time.time()
     clock = time.strftime("%H:%M", time.gmtime(since))
     assert f" {clock}" in _drain(since=since).words()
@@ -39,7 +39,7 @@ def test_words_say_since_when_why_and_who():
     wording.check([_drain(since=0.0).words(), _drain(since=0.0, now=True).words()])
 
 
-def test_a_time_that_is_near_is_told_to_the_second():
+def test_a_time_that_is_near_is_reported_to_the_second():
     wording.check([_drain(since=0.0, by=by).in_full() for by in (20.0, 3_620.0)])
 
 
@@ -51,11 +51,11 @@ def test_a_machine_that_is_being_ended_does_not_last_until_its_deadline():
     assert now < orders.ends_by(stopping) < now + 3_600
 
 
-def test_another_day_is_told_with_its_date():
+def test_another_day_is_reported_with_its_date():
     wording.check(_drain(since=0.0, by=90_000.0, boot_id="b").in_full())
 
 
-def test_what_the_record_keeps_comes_back_and_ends_with_its_boot():
+def test_a_stored_drain_is_restored_unless_a_reboot_ends_it():
     lasting, passing = _drain(by=5.0), _drain(boot_id="boot-1")
     assert orders.decode_drain(orders.encode(lasting), "boot-2") == lasting
     assert orders.decode_drain(orders.encode(passing), "boot-1") == passing
@@ -64,7 +64,7 @@ def test_what_the_record_keeps_comes_back_and_ends_with_its_boot():
 
 
 @pytest.mark.parametrize("kept", ["{", "[]", '{"reason": 1}'])
-def test_what_is_no_drain_is_an_error(kept):
+def test_an_invalid_stored_drain_is_an_error(kept):
     with pytest.raises(ValueError, match=r"."):
         orders.decode_drain(kept, "boot-1")
 
@@ -84,7 +84,7 @@ def test_an_outage_of_the_site_drains_beside_an_order_with_its_own_deadline():
     assert orders.deadline(_settings(shutdown_time=500), _drain(by=400.0), 300.0) == 300.0
 
 
-def test_the_earlier_of_two_deadlines_holds_and_now_is_its_own():
+def test_the_earlier_of_two_deadlines_counts():
     assert orders.deadline(_settings(), _drain()) is None
     assert orders.deadline(_settings(shutdown_time=500), _drain(by=400.0)) == 400.0
     assert orders.deadline(_settings(shutdown_time=300), _drain(by=400.0)) == 300
@@ -95,7 +95,7 @@ HERE = HostHold(reason="bad image", who="andrew", since=1_700_000_000.0)
 SAID = Hold(3, "f2", 90.0, held=True, reason="ticket 4711")
 
 
-def test_what_is_kept_is_read_again():
+def test_stored_holds_are_restored():
     holds = Holds().with_here("a", HERE).with_space("b", SAID, wall=1000.0, now=100.0)
     assert decode_holds(encode(holds)) == holds
     assert decode_holds("") == Holds()
@@ -115,6 +115,6 @@ def test_a_hold_of_this_host_is_replaced_and_ended():
     assert holds.with_here("a", None).words() == {}
 
 
-def test_what_is_no_hold_is_told():
+def test_invalid_stored_holds_are_an_error():
     with pytest.raises(ValueError, match="Expected `object`"):
         decode_holds('{"here": 7}')

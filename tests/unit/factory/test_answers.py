@@ -1,4 +1,4 @@
-"""What monitors are told of a factory: conditions by stable names, and numbers."""
+"""What a factory reports to monitoring: conditions by stable names, and numbers."""
 
 import os
 from random import Random
@@ -43,11 +43,11 @@ def _told(agent, warned=None):
     return {one.name: one.words for one in conditions(agent, warned or _warned(), NOW)}
 
 
-def test_a_well_factory_has_none():
+def test_a_healthy_factory_has_no_conditions():
     assert _told(_agent(HostFacts())) == {}
 
 
-def test_vetoes_topics_and_engines_are_told_by_name():
+def test_vetoes_topics_and_engines_are_reported_by_name():
     away = MappingProxyType({Model.PROCESS: "no bubblewrap"})
     agent = _agent(HostFacts(draining="draining: new DIMMs", engines_away=away))
     told = _told(agent, _warned(settings="line 3", override="o.toml"))
@@ -59,11 +59,11 @@ def test_vetoes_topics_and_engines_are_told_by_name():
     }
 
 
-def test_bad_settings_at_the_start_are_told_as_a_restriction_alone():
+def test_bad_settings_at_the_start_are_reported_as_a_restriction_alone():
     assert _told(_agent(HostFacts(settings_bad="line 3"))) == {}
 
 
-def test_a_host_that_suspects_itself_is_told_as_a_black_hole():
+def test_a_host_that_suspects_itself_is_reported_as_a_black_hole():
     suspicion = Suspicion(count=1, since=NOW, until=NOW + 600.0, failed=5.0, tried=5.0)
     (found,) = conditions(_agent(HostFacts(), {"a": suspicion}), _warned(), NOW)
     assert found.name == "black-hole"
@@ -78,13 +78,13 @@ def _tried(agent, *, waits):
     return _told(agent)
 
 
-def test_a_target_that_cannot_be_made_is_told_when_it_is_no_hiccup():
+def test_a_target_that_cannot_start_is_reported_only_if_that_persists():
     agent = _agent(HostFacts())
     assert _tried(agent, waits=[10.0, 20.0, 40.0]) == {}
     assert "HTTP 404" in _tried(agent, waits=[80.0])["not-made"]
 
 
-def test_a_target_that_could_not_be_made_is_well_when_a_machine_runs_or_nobody_tried_for_long():
+def test_the_report_ends_when_a_machine_runs_or_there_was_no_attempt_for_long():
     agent = _agent(HostFacts())
     _tried(agent, waits=[80.0])
     ledger = agent.scheduler.targets["a"].local
@@ -119,7 +119,7 @@ def test_peers_are_counted_and_those_that_are_quiet_are_named(tmp_path):
     assert msgspec.json.decode(msgspec.json.encode(found), type=type(found)) == found
 
 
-async def test_a_history_that_takes_long_to_count_is_of_the_moment_when_it_is_told(monkeypatch):
+async def test_a_slow_history_has_the_time_at_which_it_was_finished(monkeypatch):
     clock = SimpleNamespace(now=1e9)
     monkeypatch.setattr(answers, "time", SimpleNamespace(time=lambda: clock.now))
 

@@ -1,4 +1,4 @@
-"""Clients of the control socket and of the metrics that mean no good keep nobody else from asking."""
+"""Hostile clients of the control socket and of the metrics do not block other clients."""
 
 import asyncio
 import resource
@@ -86,7 +86,7 @@ async def _rest(reader):
 
 
 @pytest.mark.parametrize("said", HALF.values(), ids=HALF)
-async def test_who_does_not_finish_a_question_is_let_go_and_makes_room(site, said):
+async def test_a_client_that_does_not_finish_its_request_is_disconnected(site, said):
     held = [await site.connect(said) for _ in range(FEW)]
     assert [b" 200 " in await _rest(reader) for reader, _ in held] == [False] * FEW
     assert await site.is_served()
@@ -94,7 +94,7 @@ async def test_who_does_not_finish_a_question_is_let_go_and_makes_room(site, sai
         writer.close()
 
 
-async def test_who_does_not_read_its_answer_is_let_go(site):
+async def test_a_client_that_does_not_read_its_answer_is_disconnected(site):
     site.answers.__class__ = _Verbose
     reader, writer = await site.connect(ASK)
     await reader.readline()
@@ -104,7 +104,7 @@ async def test_who_does_not_read_its_answer_is_let_go(site):
     writer.close()
 
 
-async def test_a_head_without_an_end_is_not_kept(site):
+async def test_an_endless_header_is_not_stored(site):
     reader, writer = await site.connect(b"GET /v1/space HTTP/1.1\r\n")
     sent = await _sent_until_closed(writer, b"x: y\r\n" * 10_000)
     assert sent < 8 * server.BOUNDS.bytes_in
@@ -122,7 +122,7 @@ async def _sent_until_closed(writer, piece):
     return sent
 
 
-async def test_who_comes_while_too_many_are_there_is_told_so_and_the_next_is_served(site):
+async def test_a_client_over_the_limit_is_refused_and_a_later_one_is_served(site):
     held = [await site.connect() for _ in range(FEW)]
     reader, writer = await site.connect(ASK)
     answer = await _rest(reader)
@@ -144,7 +144,7 @@ def many_files():
 
 
 @pytest.mark.slow
-async def test_ten_thousand_connections_leave_no_more_than_the_few(site, many_files):
+async def test_ten_thousand_connections_do_not_exceed_the_limit(site, many_files):
     most = 0
     for _ in range(WAVES):
         crowd = await asyncio.gather(*(site.connect(ASK) for _ in range(CROWD)))
@@ -157,7 +157,7 @@ async def test_ten_thousand_connections_leave_no_more_than_the_few(site, many_fi
     assert await site.is_served()
 
 
-async def test_who_listens_may_stay_but_only_so_many_may_listen(site):
+async def test_streams_have_no_time_limit_but_their_number_is_limited(site):
     listening = [await site.connect(LISTEN) for _ in range(FEW - 1)]
     for reader, _ in listening:
         await reader.readuntil(f"seconds={QUIET}".encode())
@@ -189,7 +189,7 @@ async def port():
     await port.server.close()
 
 
-async def test_a_head_without_an_end_is_not_kept_for_prometheus_either(port):
+async def test_an_endless_header_is_not_stored_by_the_metrics_server(port):
     _, writer = await asyncio.open_connection(*port.address)
     writer.write(b"GET /metrics HTTP/1.1\r\n")
     sent = await _sent_until_closed(writer, b"x: y\r\n" * 10_000)

@@ -225,7 +225,7 @@ async def test_a_log_comes_in_pieces_by_a_name_with_any_characters(client, tail)
     assert log == f"tail={tail} follow=True".encode()
 
 
-async def test_who_follows_a_machine_that_says_nothing_hears_at_once_that_it_is_there(client):
+async def test_following_a_silent_machine_gets_the_status_at_once(client):
     """A command waits five seconds for an answer, and then for ever for what is said."""
     reader, writer = await asyncio.open_unix_connection(str(client.socket_path))
     writer.write(b"GET /v1/machines/quiet/log?follow=1 HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -234,13 +234,13 @@ async def test_who_follows_a_machine_that_says_nothing_hears_at_once_that_it_is_
     writer.transport.abort()
 
 
-async def test_who_follows_a_machine_may_wait_longer_for_its_words_than_for_an_answer(client):
+async def test_following_a_log_has_no_timeout(client):
     impatient = Client(client.socket_path, timeout_seconds=0.5)
     log = await asyncio.to_thread(lambda: b"".join(impatient.log("slow", follow=True)))
     assert log == b"at last"
 
 
-async def test_a_recording_comes_as_long_as_was_asked_or_is_refused_in_words(client):
+async def test_a_recording_comes_as_long_as_was_asked_or_is_refused(client):
     assert await asyncio.to_thread(lambda: b"".join(client.recording(7))) == b"seconds=7"
     with wording.raises(ClientError, "recording.too-many") as caught:
         await asyncio.to_thread(lambda: list(client.recording(1)))
@@ -248,7 +248,7 @@ async def test_a_recording_comes_as_long_as_was_asked_or_is_refused_in_words(cli
 
 
 @pytest.mark.parametrize("seconds", [LOUD, QUIET])
-async def test_who_goes_away_is_no_error_and_what_it_heard_is_let_go_of(tmp_path, caplog, seconds):
+async def test_a_disconnect_is_no_error_and_closes_the_stream(tmp_path, caplog, seconds):
     answers = Canned()
     control = ControlServer(tmp_path / "c.sock", "no-such-group", answers, Ordered())
     await control.start()
@@ -262,7 +262,7 @@ async def test_who_goes_away_is_no_error_and_what_it_heard_is_let_go_of(tmp_path
     assert [record.getMessage() for record in caplog.records] == []
 
 
-async def test_a_machine_that_is_not_there_is_told_in_the_factorys_words(client):
+async def test_the_log_of_an_unknown_machine_is_refused(client):
     with wording.raises(ClientError, "machine.unknown") as caught:
         await asyncio.to_thread(lambda: list(client.log("other")))
     assert caught.value.exit_code == 66
@@ -273,7 +273,7 @@ async def test_a_record_that_cannot_be_read_is_no_internal_error(client):
         await asyncio.to_thread(client.why, "unread")
 
 
-async def test_a_fault_inside_is_told_in_words_and_the_next_question_is_answered(client):
+async def test_an_internal_error_is_reported_and_the_next_request_is_answered(client):
     with wording.raises(ClientError, "request.failed"):
         await asyncio.to_thread(client.peers)
     assert await asyncio.to_thread(client.space) == SPACE
@@ -289,7 +289,7 @@ async def test_a_fault_inside_is_told_in_words_and_the_next_question_is_answered
         ("/v2/space", 404),
     ],
 )
-async def test_whatever_is_refused_is_refused_in_words(client, path, status):
+async def test_a_bad_request_gets_an_error_answer(client, path, status):
     answer = await asyncio.to_thread(_raw, client.socket_path, path)
     assert answer[0] == status
     refusal = msgspec.json.decode(answer[1], type=ErrorAnswer)
@@ -337,7 +337,7 @@ async def test_a_socket_on_which_a_factory_listens_is_left_to_it(control, tmp_pa
     assert await asyncio.to_thread(Client(path).space) == SPACE
 
 
-def test_a_factory_that_hangs_is_told_when_it_takes_no_more_connections(tmp_path):
+def test_a_factory_that_hangs_is_reported_when_it_takes_no_more_connections(tmp_path):
     path = tmp_path / "control.sock"
     with socket.socket(socket.AF_UNIX) as hung, ExitStack() as waiting:
         hung.bind(str(path))
@@ -348,7 +348,7 @@ def test_a_factory_that_hangs_is_told_when_it_takes_no_more_connections(tmp_path
     assert caught.value.exit_code == 75
 
 
-async def test_a_socket_of_another_user_is_told(control, tmp_path, monkeypatch):
+async def test_a_socket_of_another_user_is_reported(control, tmp_path, monkeypatch):
     def refuse(*_):
         raise PermissionError(errno.EACCES, "Permission denied")
 
@@ -365,7 +365,7 @@ async def test_a_file_that_is_no_socket_is_never_removed(tmp_path):
     assert path.read_text() == "precious"
 
 
-async def test_a_path_too_long_for_a_socket_is_told(tmp_path):
+async def test_a_path_too_long_for_a_socket_is_reported(tmp_path):
     with wording.raises(SocketFileError, "socket.too-long"):
         await ControlServer(tmp_path / ("x" * 120), "no-such-group", Canned(), Ordered()).start()
 
@@ -405,7 +405,7 @@ async def test_an_order_that_cannot_be_done_is_refused_in_the_factorys_words(cli
         ("/v1/machines/x/start", b"{}", 404),
     ],
 )
-async def test_orders_that_cannot_be_read_are_refused_in_words(client, path, body, status):
+async def test_orders_that_cannot_be_read_are_refused(client, path, body, status):
     answer = await asyncio.to_thread(_raw, client.socket_path, path, body)
     assert answer[0] == status
     refusal = msgspec.json.decode(answer[1], type=ErrorAnswer)
@@ -423,7 +423,7 @@ def test_without_a_daemon_it_says_how_to_start_one_and_where_it_looked(tmp_path)
     assert caught.value.exit_code == 69
 
 
-def test_a_socket_nobody_listens_on_is_told_like_no_daemon(tmp_path):
+def test_a_socket_nobody_listens_on_is_reported_like_no_daemon(tmp_path):
     path = tmp_path / "left.sock"
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as left:
         left.bind(str(path))
@@ -443,13 +443,13 @@ def test_a_socket_nobody_listens_on_is_told_like_no_daemon(tmp_path):
     ],
     ids=["silent", "ssh", "newer", "older", "empty", "unfinished"],
 )
-def test_whatever_else_answers_is_told_in_words(tmp_path, answer, code, exit_code):
+def test_an_unexpected_answer_is_explained(tmp_path, answer, code, exit_code):
     with _stub(tmp_path / "stub.sock", answer), wording.raises(ClientError, code) as caught:
         Client(tmp_path / "stub.sock", timeout_seconds=0.2).space()
     assert caught.value.exit_code == exit_code
 
 
-def test_a_factory_that_ends_in_the_middle_of_a_log_is_told_as_one(tmp_path):
+def test_a_factory_that_ends_in_the_middle_of_a_log_is_reported_as_one(tmp_path):
     answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nhi\n\r\n"
     with socket.socket(socket.AF_UNIX) as listening:
         listening.bind(str(tmp_path / "s"))
@@ -534,7 +534,7 @@ def _raw(path, question, order=None):
     return response.status, body
 
 
-def test_a_socket_below_a_file_is_told_without_python_code(tmp_path):
+def test_a_socket_below_a_file_is_reported_without_python_code(tmp_path):
     (tmp_path / "file").touch()
     with wording.raises(ClientError, "control.bad-socket"):
         Client(tmp_path / "file" / "control.sock").space()

@@ -124,7 +124,7 @@ def _replay(pieces: Iterator[bytes] | tuple[bytes, ...], until: float = 0.0) -> 
     return replay(entries(pieces), SECRETS, "1", until)
 
 
-def test_an_agent_driven_anew_sends_and_knows_the_same(recorded: tuple[bytes, ...]) -> None:
+def test_a_replayed_agent_sends_the_same_and_has_the_same_view(recorded: tuple[bytes, ...]) -> None:
     replayed = _replay(recorded)
     assert replayed.counts["checks"] == 3
     assert replayed.counts["datagrams"] > 20
@@ -133,7 +133,7 @@ def test_an_agent_driven_anew_sends_and_knows_the_same(recorded: tuple[bytes, ..
     assert replayed.seconds == pytest.approx(45)
 
 
-def test_it_ends_where_it_is_told_to(recorded: tuple[bytes, ...]) -> None:
+def test_a_replay_stops_at_the_given_time(recorded: tuple[bytes, ...]) -> None:
     assert 14 < _replay(recorded, until=16).seconds <= 16
 
 
@@ -166,7 +166,7 @@ def test_a_key_that_is_missing_is_named_by_its_id() -> None:
 
 
 @pytest.mark.parametrize("place", [2, -2])
-def test_one_other_byte_sent_is_told_with_its_place(recorded: tuple[bytes, ...], place: int) -> None:
+def test_one_different_byte_is_reported_with_its_entry(recorded: tuple[bytes, ...], place: int) -> None:
     pieces = list(recorded)
     number = next(n for n in range(len(pieces) - 1, 1, -1) if _sent(pieces[n]))
     kind, *fields, sent = msgpack.unpackb(pieces[number])
@@ -183,7 +183,7 @@ def _sent(piece: bytes) -> list[object]:
     return list(fields[-1]) if isinstance(fields[-1], list) else []
 
 
-def test_other_knowledge_is_found_by_the_next_check(recorded: tuple[bytes, ...]) -> None:
+def test_a_different_view_is_found_by_the_next_check(recorded: tuple[bytes, ...]) -> None:
     pieces = list(recorded)
     number = max(n for n, piece in enumerate(pieces) if msgpack.unpackb(piece)[0] == "check")
     pieces[number] = msgpack.packb(["check", msgpack.unpackb(pieces[number])[1], bytes(16)])
@@ -200,7 +200,7 @@ def test_an_event_left_out_is_noticed(recorded: tuple[bytes, ...]) -> None:
     assert caught.value.problem.code == "recording.diverged"
 
 
-def test_what_broke_the_agent_then_breaks_it_again_and_it_goes_on(recorded: tuple[bytes, ...]) -> None:
+def test_an_event_that_raises_is_counted_and_the_replay_goes_on(recorded: tuple[bytes, ...]) -> None:
     broken = recording.encode_input(_past(0), [], 100.0)  # type: ignore[arg-type] # no agent takes this
     replayed = _replay((*recorded[:2], broken, *recorded[2:]))
     assert replayed.counts["broken"] == 1
@@ -228,12 +228,12 @@ def test_a_recording_may_end_anywhere(recorded: tuple[bytes, ...]) -> None:
     ],
     ids=["empty", "garbage", "script", "format", "no-state", "no-agent", "bad-entry", "version"],
 )
-def test_what_is_no_recording_is_told_in_words(pieces: tuple[bytes, ...], code: str) -> None:
+def test_a_file_that_is_not_a_usable_recording_is_refused(pieces: tuple[bytes, ...], code: str) -> None:
     with wording.raises(RecordingError, f"recording.{code}"):
         _replay(pieces)
 
 
-def test_an_agent_in_the_midst_is_refused(recorded: tuple[bytes, ...]) -> None:
+def test_a_second_state_is_refused(recorded: tuple[bytes, ...]) -> None:
     with wording.raises(RecordingError, "recording.damaged"):
         _replay((*recorded[:2], recorded[1]))
 
@@ -260,7 +260,7 @@ def _evil() -> Iterator[object]:
 
 
 @pytest.mark.parametrize("evil", list(_evil()), ids=range(len(list(_evil()))))
-def test_what_no_recording_holds_is_not_made(evil: object) -> None:
+def test_unexpected_objects_are_not_created(evil: object) -> None:
     with pytest.raises(RecordingError):
         thaw(pickle.dumps(evil), SECRETS, SPACE)
 

@@ -68,11 +68,11 @@ def waits(monkeypatch):
     monkeypatch.undo()
 
 
-def test_a_page_is_what_it_was_when_it_is_unpacked():
+def test_a_snapshot_survives_packing():
     assert unpacked(Snapshot(1.0, packed(PAGE))) == PAGE
 
 
-def test_a_page_of_an_older_version_lacks_what_is_newer_and_one_of_a_newer_has_more():
+def test_snapshots_of_older_and_newer_versions_can_be_read():
     older = msgspec.msgpack.decode(msgspec.msgpack.encode(PAGE))
     for target in older[0]["targets"]:
         del target["outcomes"], target["last_code"]
@@ -89,7 +89,7 @@ def test_a_bomb_is_not_unpacked():
         unpacked(Snapshot(1.0, bomb))
 
 
-async def test_a_picture_is_kept_again_and_again_and_found_again(tmp_path, waits, until):
+async def test_snapshots_are_stored_regularly_and_can_be_found(tmp_path, waits, until):
     album, seen = Snapshots(tmp_path), Present()
     album.begin(seen)
     await until(lambda: seen.looks >= 4)
@@ -123,14 +123,14 @@ async def test_a_large_space_is_kept_less_often(tmp_path, waits, until):
     assert waits[1] > 100.0
 
 
-async def test_without_pictures_there_is_no_beginning(tmp_path):
+async def test_without_snapshots_there_is_no_first_time(tmp_path):
     album = Snapshots(tmp_path)
     answer = await album.past(HERE, 5.0, 5.0, 0)
     await album.close()
     assert (answer.first, answer.made, answer.space) == (None, None, None)
 
 
-async def test_a_disk_at_fault_is_told_once_and_the_factory_goes_on(tmp_path, told):
+async def test_a_disk_error_is_logged_once_and_the_factory_goes_on(tmp_path, told):
     album = Snapshots(tmp_path / "none")
     album.begin(Present())
     answer = await album.past(HERE, 5.0, 5.0, 0)
@@ -140,7 +140,7 @@ async def test_a_disk_at_fault_is_told_once_and_the_factory_goes_on(tmp_path, to
     assert answer.first is None
 
 
-async def test_a_full_disk_is_told_once_until_the_words_are_others_and_keeping_goes_on(
+async def test_a_full_disk_is_logged_again_only_if_the_error_changes(
     tmp_path, told, waits, until, monkeypatch
 ):
     words = ["database or disk is full"]
@@ -170,7 +170,7 @@ async def test_a_full_disk_is_told_once_until_the_words_are_others_and_keeping_g
     assert warned[-1] == []
 
 
-async def test_a_picture_that_could_not_be_taken_ends_no_album(tmp_path, told, waits, until):
+async def test_a_failed_snapshot_does_not_stop_later_ones(tmp_path, told, waits, until):
     album, seen = Snapshots(tmp_path), Present()
     seen.machines_now = cast("Machines", None)
     album.begin(seen)
@@ -184,7 +184,7 @@ async def test_a_picture_that_could_not_be_taken_ends_no_album(tmp_path, told, w
     assert len(waits) >= 2
 
 
-async def test_a_picture_that_nobody_can_read_has_its_time_and_can_be_stepped_over(tmp_path):
+async def test_an_unreadable_snapshot_has_its_time_and_can_be_skipped(tmp_path):
     pictures = SnapshotLog(tmp_path / FILE)
     for time, body in ((1.0, packed(PAGE)), (2.0, b"rubbish"), (3.0, zlib.compress(b"\x91\xc0"))):
         pictures.add(time, body)
@@ -231,9 +231,7 @@ def test_the_last_lines_are_those_that_splitting_gives(tmp_path_factory, text, l
         assert asyncio.run(_all(log, lines)) == expected
 
 
-async def test_what_is_written_while_it_is_followed_comes_and_the_end_of_the_machine_ends_it(
-    tmp_path, monkeypatch
-):
+async def test_following_a_log_yields_new_output_until_the_machine_ends(tmp_path, monkeypatch):
     monkeypatch.setattr(recordings, "POLL_SECONDS", 0.001)
     log = tmp_path / "console.log"
     log.write_bytes(b"first ")
@@ -277,7 +275,7 @@ def _lines():
     [(_cut, 1, b""), (_cut_by_a_process, 0, b"the last straw\n")],
     ids=["from outside", "by its keeper"],
 )
-async def test_who_follows_a_log_whose_middle_is_taken_out_is_sent_what_is_new(
+async def test_following_a_log_survives_the_removal_of_its_middle(
     tmp_path, monkeypatch, cut, over, expected, tail
 ):
     monkeypatch.setattr(recordings, "POLL_SECONDS", 0.0)
@@ -302,7 +300,7 @@ def _add(log, words):
         file.write(words)
 
 
-async def test_who_is_behind_the_cut_hears_what_is_left_out(tmp_path):
+async def test_a_reader_inside_the_removed_part_gets_the_line_that_replaces_it(tmp_path):
     log = tmp_path / "console.log"
     log.write_bytes(b"head\nbody\n")
     place = recordings.LogReader(log, 0)

@@ -1,6 +1,7 @@
 """Asking another factory for its machines: pages over loss, names, and words for one that is silent."""
 
 import asyncio
+import socket
 from types import SimpleNamespace
 from uuid import UUID
 
@@ -9,14 +10,16 @@ import pytest
 from tests import wording
 from tests.builders import make_settings
 from tests.unit.gossip.net import Net, ring
+from vacnet.cli import remote as cli_remote
 from vacnet.factory.api import remote
+from vacnet.factory.api.client import ClientError
 from vacnet.factory.api.orders import unknown_machine
 from vacnet.factory.api.remote import RemoteFactories
 from vacnet.factory.api.types import RefusedError
 from vacnet.factory.host import boot_seconds
 from vacnet.gossip.core import Datagram, QueryReceived
 from vacnet.gossip.messages import Topic
-from vacnet.gossip.rows import MachineItem, QueryResult
+from vacnet.gossip.rows import Detail, MachineItem, QueryResult
 
 RUNNING, ENDED = 30, 5
 BORN = boot_seconds() - 100.0
@@ -64,20 +67,25 @@ class There:
         self.asked += 1
         if self.asked <= self.lost or address != self.net.address("f1.example.org"):
             return
+        for answer in self.answer(data):
+            if self.asking.take(answer):
+                assert not self.asking.take(answer), "an answer counts once"
+
+    def answer(self, data):
         gossip = self.net.gossip("f1.example.org")
         gossip.receive(data, self.net.address("f0.example.org"), self.net.now)
         for happening in gossip.events():
             if isinstance(happening, QueryReceived):
                 gossip.answer(happening.query, _gathered(happening), boot_seconds())
-        for answer in gossip.drain():
-            if isinstance(answer, Datagram) and self.asking.take(answer.data):
-                assert not self.asking.take(answer.data), "an answer counts once"
+        return [answer.data for answer in gossip.drain() if isinstance(answer, Datagram)]
 
     async def machines(self, ended=0):
         return (await self.asking.machines(self.asking.find("f1"), ended)).machines
 
 
 def _gathered(asked):
+    if asked.query.topic == Topic.DETAILS:
+        return QueryResult(details=(Detail("factory", "f1.example.org"),))
     items = ITEMS[Topic(asked.query.topic)]
     ids = [item.id for item in items]
     first = ids.index(asked.query.after) + 1 if asked.query.after else 0
@@ -96,7 +104,7 @@ async def test_all_machines_come_over_loss_with_times_of_this_hosts_clock(lost):
     assert all(least < one.hours * 3600 < most for one in came)
 
 
-async def test_of_those_that_ended_so_many_of_the_last_come_behind_oldest_first():
+async def test_the_last_ended_machines_follow_oldest_first():
     came = await There().machines(ended=3)
     assert [one.state for one in came] == ["running"] * RUNNING + ["ended"] * 3
     assert [one.id for one in came[-3:]] == [item.id for item in ITEMS[Topic.ENDED][:3]][::-1]
@@ -116,7 +124,7 @@ async def test_a_factory_that_does_not_answer_is_reported_with_when_it_was_heard
         await there.machines()
 
 
-async def test_whoever_is_not_known_or_cannot_be_told_apart_is_not_asked():
+async def test_an_unknown_or_ambiguous_name_is_refused():
     there = There()
     assert there.asking.find("f1") is there.asking.find("f1.example.org")
     with wording.raises(RefusedError, "factory.unknown"):
@@ -158,3 +166,28 @@ def test_a_machine_with_the_name_of_another_factory_is_looked_for_there(machine,
     error = unknown_machine(machine, agent, make_settings(), f"logs {machine}")
     assert (error.status, error.problem.code) == (404, code)
     wording.check(error)
+
+
+async def test_a_command_reads_the_machines_from_the_first_address_that_answers(monkeypatch):
+    monkeypatch.setattr(cli_remote, "SILENCE_SECONDS", 1.0)
+    there = There()
+    key = there.net.gossip("f0.example.org").keys.sealing
+    with socket.socket(type=socket.SOCK_DGRAM) as silent, socket.socket(type=socket.SOCK_DGRAM) as live:
+        silent.bind(("127.0.0.1", 0))
+        live.bind(("127.0.0.1", 0))
+
+        def reply():
+            data, sender = live.recvfrom(2048)
+            for answer in there.answer(data):
+                live.sendto(answer, sender)
+
+        def read(*peers):
+            access = cli_remote.Access(tuple(peer.getsockname() for peer in peers), key, "test")
+            return asyncio.to_thread(cli_remote.read_machines, access, 3)
+
+        asyncio.get_running_loop().add_reader(live, reply)
+        found = await read(silent, live)
+        asyncio.get_running_loop().remove_reader(live)
+        with wording.raises(ClientError, "remote.no-answer", hide=[silent.getsockname()[1]]):
+            await read(silent)
+    assert (found.factory, len(found.machines)) == ("f1.example.org", RUNNING + 3)
