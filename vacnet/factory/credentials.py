@@ -11,9 +11,12 @@ from vacnet.factory.host import HostMonitor, tick
 from vacnet.factory.logs import Warnings
 from vacnet.factory.targets import TargetCatalog
 from vacnet.fetch.credentials import CredentialSource, CredentialStatus
+from vacnet.problems import Problem
 
 LOOK_SECONDS = 5.0
-NOT_YET = CredentialStatus(missing="this target's credentials have not been checked yet")
+NOT_YET = CredentialStatus(
+    error=Problem("credentials.unchecked", "this target's credentials have not been checked yet")
+)
 
 
 class CredentialWatch:
@@ -58,18 +61,18 @@ class CredentialWatch:
             self._tell()
 
     def _tell(self) -> None:
-        self._host.set_credentials({name: finding.missing for name, finding in self._found.items()})
+        self._host.set_credentials({name: str(finding.error or "") for name, finding in self._found.items()})
         self._warnings.replace("credentials", _lines(self._found))
 
 
-def _lines(found: Mapping[str, CredentialStatus]) -> Iterator[str]:
+def _lines(found: Mapping[str, CredentialStatus]) -> Iterator[Problem]:
     """Yield a line for each problem, not for each target, because the targets of a pipe often share one."""
     names = defaultdict[CredentialStatus, list[str]](list)
     for name in sorted(found):
         if found[name] is not NOT_YET:
             names[found[name]].append(name)
     for finding, those in names.items():
-        if finding.missing:
-            yield f"nothing starts here for {', '.join(those)}: {finding.missing}"
+        if finding.error:
+            yield finding.error.about(f"nothing starts here for {', '.join(those)}")
         elif finding.warning:
-            yield f"{', '.join(those)}: {finding.warning}"
+            yield finding.warning.about(", ".join(those))

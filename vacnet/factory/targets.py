@@ -61,11 +61,12 @@ class TargetCatalog:
 
     def bad_pipes(self) -> tuple[Flaw, ...]:
         """Return the pipes that cannot be read at present."""
-        return tuple(Flaw(name=name, words=words) for name, words in self._pipes.problems.items())
+        return tuple(Flaw(name=name, words=str(problem)) for name, problem in self._pipes.problems.items())
 
     def why_missing(self, name: str) -> str:
         """Return why there is no target with this name, and what to do."""
-        return not_offered(name, self.refused(), self._warnings.of("settings"), self._pipes.problems)
+        bad_pipes = {prefix: str(problem) for prefix, problem in self._pipes.problems.items()}
+        return not_offered(name, self.refused(), self._warnings.of("settings"), bad_pipes)
 
     def warn_of_pipes(self) -> None:
         """Warn of pipes that cannot be read, and of bad entries in the other pipes."""

@@ -13,17 +13,22 @@ from vacnet.drivers.base import HangSafeReader
 from vacnet.fetch.tokens import Tokens
 from vacnet.fetch.x509_proxy import Signer, make_proxy, read_signer
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
 
 
 class CredentialStatus(msgspec.Struct, frozen=True):
-    """Whether a target's credentials are available. The texts are for admins, and empty if all is well."""
+    """Whether a target's credentials are available."""
 
     option: str = ""
     """The target's option that requires them."""
-    missing: str = ""
+    error: Problem | None = None
     """Why a machine that starts now would not get them."""
-    warning: str = ""
+    warning: Problem | None = None
     """A problem that does not affect machines yet."""
+
+    @property
+    def missing(self) -> str:
+        return str(self.error or "")
 
 
 class CredentialSource:
@@ -67,14 +72,15 @@ class CredentialSource:
             if target.needs_proxy:
                 await self._signer(target, time.time() + target.max_wallclock_seconds)
             option = "token_file" if target.token_file else "token_command"
-            return CredentialStatus(
-                option, warning=(await self._tokens.get(target)).stale if target.has_token else ""
-            )
+            stale = (await self._tokens.get(target)).stale if target.has_token else None
         except UnavailableError as error:
-            return CredentialStatus(option, str(error))
+            problem = error.problem
         except Exception as error:  # noqa: BLE001 (an odd certificate must not affect other targets)
-            words = f"the credentials cannot be used ({type(error).__name__}: {error}); replace them"
-            return CredentialStatus(option, words)
+            text = f"the credentials cannot be used ({type(error).__name__}: {error})"
+            problem = Problem("credentials.unusable", text, "replace them")
+        else:
+            return CredentialStatus(option, warning=stale)
+        return CredentialStatus(option, error=problem)
 
     async def _signer(self, target: Target, until_wall: float) -> Signer:
         place = f"the certificate or key for {target.name}'s X.509 proxies"

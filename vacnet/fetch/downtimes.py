@@ -10,14 +10,18 @@ import asyncio
 import math
 import random
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from urllib.parse import urlencode
 
+from msgspec.structs import replace
+
 from vacnet.agent.events import Notify
 from vacnet.config.sections import DowntimeSettings
-from vacnet.fetch.fetcher import Fetched, Fetcher
-from vacnet.fetch.gocdb import NotDowntimesError, Outage, Outages, Service, read_outages, read_services
+from vacnet.fetch.fetcher import Check, Fetched, Fetcher, format_utc, is_valid, with_consequence
+from vacnet.fetch.gocdb import Outage, Outages, Service, read_outages, read_services
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
 
 KIND = "downtimes"
 TOPIC = "downtime"
@@ -27,22 +31,21 @@ SERVICES_BYTES_MAX = 8 << 20
 POLL_SECONDS = 1800.0
 """The longest interval. It is long because every host of every site asks the same server."""
 RETRY_SECONDS = 300.0
-REVIEW_SECONDS = 5.0
+CHECK_SECONDS = 5.0
 """How often to check whether a drain has to begin or end."""
 HOUR = 3600.0
 
 
 class Downtimes:
-    """Tells which outages require this host to drain. GOCDB is polled while `run` is running."""
+    """Tracks which outages require this host to drain. GOCDB is polled while `run` is running."""
 
     def __init__(
         self,
         fetcher: Fetcher,
         wall: Callable[[], float],
         changed: Callable[[], None],
-        report_problems: Callable[[str, Iterable[str]], None],
+        report_problems: Callable[[str, Iterable[Problem]], None],
         notify: Callable[[Notify], None],
-        retry_seconds: float = RETRY_SECONDS,
     ) -> None:
         """No outages are known until `set_settings` is called.
 
@@ -52,14 +55,12 @@ class Downtimes:
             changed: called by `run` when `draining` or `deadline` has changed.
             report_problems: called with `TOPIC` and all current problems after each poll.
             notify: called with an event when a drain begins or ends.
-            retry_seconds: wait after a failure.
         """
         self._fetcher = fetcher
         self._wall = wall
         self._changed = changed
         self._report_problems = report_problems
         self._notify = notify
-        self._retry_seconds = retry_seconds
         self._settings = DowntimeSettings()
         self._document = b""
         """The last valid answer."""
@@ -67,12 +68,12 @@ class Downtimes:
         """All services of the site. Only fetched while services that are not in the settings have outages."""
         self._known = Outages()
         self._reported: tuple[Outage | None, float | None] = None, None
-        self._edited = asyncio.Event()
+        self._settings_changed = asyncio.Event()
 
     # --- current outages --------------------------------------------------------------------------------
 
     def draining(self) -> Outage | None:
-        """Return the outage because of which no machines should start now, if there is one."""
+        """Return the outage that prevents machines from starting now, if there is one."""
         now, before = self._wall(), self._settings.hours_before * HOUR
         return next((one for one in self._known.outages if one.start - before <= now < one.end), None)
 
@@ -93,17 +94,17 @@ class Downtimes:
         if settings == before:
             return
         if (settings.gocdb_url, settings.site) != (before.gocdb_url, before.site):
-            self._document = self._copy() if settings.gocdb_url else b""
+            self._document = self._cached_document() if settings.gocdb_url else b""
             services = self._fetcher.copy(self._services_url(), kind=KIND) if settings.gocdb_url else None
             self._services = read_services(services.body) if services else frozenset()
         self._known = self._read(self._document) if self._document else Outages()
         self._report_problems(TOPIC, self._known.problems)
-        self._edited.set()
+        self._settings_changed.set()
 
-    def _copy(self) -> bytes:
+    def _cached_document(self) -> bytes:
         """Return the newest valid answer on disk, which may be the one to last month's query."""
         copies = [self._fetcher.copy(self._url(months_ago), kind=KIND) for months_ago in (0, 1)]
-        return next((copy.body for copy in copies if copy and not self._why_invalid(copy.body)), b"")
+        return next((copy.body for copy in copies if copy and is_valid(copy.body, self._read)), b"")
 
     def _url(self, months_ago: int = 0) -> str:
         """Return the address of all downtimes that end after the beginning of a month.
@@ -119,9 +120,9 @@ class Downtimes:
     def _services_url(self) -> str:
         return self._query(method="get_service", sitename=self._settings.site)
 
-    def _query(self, **asked: str) -> str:
+    def _query(self, **parameters: str) -> str:
         """Build a query. The empty `scope` is needed, or GOCDB only returns services in its default scope."""
-        return f"{self._settings.gocdb_url}?{urlencode({**asked, 'scope': ''})}"
+        return f"{self._settings.gocdb_url}?{urlencode({**parameters, 'scope': ''})}"
 
     def _read(self, document: bytes) -> Outages:
         return read_outages(document, self._settings.site, self._settings.services, self._services)
@@ -131,10 +132,10 @@ class Downtimes:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._poll())
             while True:
-                self._review()
-                await asyncio.sleep(REVIEW_SECONDS)
+                self._report_changes()
+                await asyncio.sleep(CHECK_SECONDS)
 
-    def _review(self) -> None:
+    def _report_changes(self) -> None:
         before, self._reported = self._reported, (self.draining(), self.deadline())
         if self._reported == before:
             return
@@ -144,93 +145,71 @@ class Downtimes:
         if outage is None:
             self._notify(Notify("downtime.over"))
         else:
-            times = {"start": _date(outage.start), "end": _date(outage.end)}
+            times = {"start": format_utc(outage.start), "end": format_utc(outage.end)}
             self._notify(Notify("downtime.drains", {**times, "why": outage.description}, warning=True))
 
     async def _poll(self) -> None:
         while True:
-            self._edited.clear()
-            seconds = await self._ask() if self._settings.gocdb_url else math.inf
-            self._review()
-            try:
-                async with asyncio.timeout(None if math.isinf(seconds) else seconds):
-                    await self._edited.wait()
-            except TimeoutError:
-                pass
+            self._settings_changed.clear()
+            seconds = await self._fetch_outages() if self._settings.gocdb_url else None
+            self._report_changes()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._settings_changed.wait(), seconds)
 
-    async def _ask(self) -> float:
+    async def _fetch_outages(self) -> float:
         """Poll GOCDB once, and return how many seconds to wait before the next time."""
         settings = self._settings
         try:
-            fetched = await self._fetcher.get(
-                self._url(),
-                bytes_max=BYTES_MAX,
-                cache_seconds=POLL_SECONDS / 4,
-                kind=KIND,
-                check=self._why_invalid,
-                confirm_gone_seconds=math.inf,  # a wrong address must not end known outages
-            )
+            fetched = await self._get(self._url(), BYTES_MAX, self._read)
         except UnavailableError as error:
-            held = (
+            problem: Problem | None = with_consequence(
+                error.problem,
                 "GOCDB's last answer is still in use"
                 if self._document
-                else "Downtimes cannot drain this host until GOCDB returns valid data"
+                else "Downtimes cannot drain this host until GOCDB returns valid data",
             )
-            problem = f"{error}. {held}"
         else:
             problem = _stale(fetched)
             if settings == self._settings:
                 self._document, self._known = fetched.body, self._read(fetched.body)
             if self._known.others_until > self._wall():
-                problem = await self._ask_for_services() or problem
-        self._report_problems(TOPIC, (*([f"[downtime] {problem}"] if problem else ()), *self._known.problems))
+                problem = await self._fetch_services() or problem
+        failed = [replace(problem, text=f"[downtime] {problem.text}")] if problem else []
+        self._report_problems(TOPIC, (*failed, *self._known.problems))
         # Random, because all hosts of a site may have been started at the same time.
-        return self._retry_seconds if problem else random.uniform(0.5, 1.0) * POLL_SECONDS
+        return RETRY_SECONDS if problem else random.uniform(0.5, 1.0) * POLL_SECONDS
 
-    async def _ask_for_services(self) -> str:
-        """Fetch the site's services, which show whether the whole site is down; return any problem."""
+    async def _fetch_services(self) -> Problem | None:
+        """Fetch the site's services, which show whether the whole site is down."""
         settings = self._settings
         try:
-            fetched = await self._fetcher.get(
-                self._services_url(),
-                bytes_max=SERVICES_BYTES_MAX,
-                cache_seconds=POLL_SECONDS / 4,
-                kind=KIND,
-                check=_why_invalid_services,
-                confirm_gone_seconds=math.inf,
-            )
+            fetched = await self._get(self._services_url(), SERVICES_BYTES_MAX, _check_services)
         except UnavailableError as error:
-            return (
-                f"{error}. An outage of the whole site cannot drain this host until GOCDB lists its services"
-            )
+            consequence = "An outage of the whole site cannot drain this host until GOCDB lists its services"
+            return with_consequence(error.problem, consequence)
         if settings == self._settings:
             self._services = read_services(fetched.body)
             self._known = self._read(self._document)
         return _stale(fetched)
 
-    def _why_invalid(self, document: bytes) -> str:
-        """Explain why a document does not contain a site's downtimes; empty if it does."""
-        try:
-            self._read(document)
-        except NotDowntimesError as error:
-            return str(error)
-        return ""
-
-
-def _why_invalid_services(document: bytes) -> str:
-    try:
-        return (
-            "" if read_services(document) else "it lists no service in production; check site in [downtime]"
+    async def _get(self, url: str, bytes_max: int, check: Check) -> Fetched:
+        return await self._fetcher.get(
+            url,
+            bytes_max=bytes_max,
+            cache_seconds=POLL_SECONDS / 4,
+            kind=KIND,
+            check=check,
+            confirm_gone_seconds=math.inf,  # a wrong address must not end known outages
         )
-    except NotDowntimesError as error:
-        return str(error)
 
 
-def _stale(fetched: Fetched) -> str:
-    return (
-        f"{fetched.stale}. Still using the answer from {_date(fetched.fetched_wall)}" if fetched.stale else ""
-    )
+def _check_services(document: bytes) -> None:
+    if not read_services(document):
+        raise UnavailableError(
+            "gocdb.no-services", "it lists no service in production", "check site in [downtime]"
+        )
 
 
-def _date(wall: float) -> str:
-    return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%d %H:%M UTC")
+def _stale(fetched: Fetched) -> Problem | None:
+    consequence = f"Still using the answer from {format_utc(fetched.fetched_wall)}"
+    return fetched.stale and with_consequence(fetched.stale, consequence)

@@ -1,4 +1,4 @@
-"""Fetches files through a cache that bridges outages.
+"""Fetches files through a cache, which is also used while a source is down.
 
 A copy is used for `cache_seconds` after its source last confirmed it. Then the source is asked for a newer
 one. If that fails for any reason (network, server, size, time, or `check` refuses the content), the old copy
@@ -19,27 +19,32 @@ import os
 import ssl
 import time
 from collections.abc import Callable
+from datetime import UTC, datetime
 from pathlib import Path
 
 import aiohttp
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from vacnet.config.sections import FetchSettings
 from vacnet.drivers.base import HangSafeReader
 from vacnet.fetch import http
 from vacnet.fetch.http import Address, Content, Validators, WithdrawnError, parse_url, redact_url
-from vacnet.fetch.recent import Recent
 from vacnet.machines.directory import UNFINISHED, write_atomically
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
+from vacnet.tasks import Tasks
 
 RETRY_PAUSE_SECONDS = 5.0
 CONNECTIONS_MAX = 8
+FAILURES_MAX = 1000
+"""More than all targets of a factory need. Without a limit, addresses of old releases would pile up."""
 
 _log = structlog.get_logger("vacnet.fetch")
 
-Check = Callable[[bytes], str]
-"""Returns what is wrong with a body, or an empty text if nothing is."""
+Check = Callable[[bytes], object]
+"""Raises `UnavailableError` if a body is invalid."""
 
 
 class Fetched(msgspec.Struct, frozen=True):
@@ -48,8 +53,27 @@ class Fetched(msgspec.Struct, frozen=True):
     body: bytes
     fetched_wall: float
     """When its source last confirmed that this is the newest version, in Unix seconds."""
-    stale: str
-    """Why an old copy is used; empty if it is not older than requested."""
+    stale: Problem | None = None
+    """Why an old copy is used; None if it is not older than requested."""
+
+
+def with_consequence(problem: Problem, sentence: str) -> Problem:
+    """Append a sentence that says what happens until the problem is fixed."""
+    if problem.remedy:
+        return replace(problem, remedy=f"{problem.remedy}. {sentence}")
+    return replace(problem, text=f"{problem.text}. {sentence}")
+
+
+def format_utc(wall: float) -> str:
+    return f"{datetime.fromtimestamp(wall, UTC):%Y-%m-%d %H:%M} UTC"
+
+
+def is_valid(body: bytes, check: Check) -> bool:
+    try:
+        check(body)
+    except UnavailableError:
+        return False
+    return True
 
 
 class _Request(msgspec.Struct, frozen=True):
@@ -62,10 +86,38 @@ class _Request(msgspec.Struct, frozen=True):
 
 class _Failure(msgspec.Struct, frozen=True):
     error: UnavailableError
-    until: float
-    """The source is not asked again before this time."""
+    retry_at: float
     gone_at: float | None
     """When the source first said that the content is gone; None if it did not."""
+
+
+class Failures:
+    """The last failure of each source, so that a source that has just failed is not asked again."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self.latest: dict[object, _Failure] = {}
+        """Oldest first."""
+
+    def pausing(self, source: object) -> UnavailableError | None:
+        """Return the last error of a source if it is too early to try again."""
+        failure = self.latest.get(source)
+        return failure.error.with_traceback(None) if failure and self._clock() < failure.retry_at else None
+
+    def add(
+        self, source: object, error: UnavailableError, confirm_gone_seconds: float = 0.0
+    ) -> UnavailableError:
+        """Remember an error and return it. For `confirm_gone_seconds`, "gone" counts as a plain error."""
+        now, previous = self._clock(), self.latest.pop(source, None)
+        gone_at = previous.gone_at if previous else None
+        if isinstance(error, WithdrawnError):
+            gone_at = now if gone_at is None else gone_at
+            if now - gone_at < confirm_gone_seconds:
+                error = UnavailableError(error.problem)
+        self.latest[source] = _Failure(error, now + max(RETRY_PAUSE_SECONDS, error.retry_seconds), gone_at)
+        if len(self.latest) > FAILURES_MAX:
+            del self.latest[next(iter(self.latest))]
+        return error
 
 
 class Fetcher:
@@ -77,7 +129,6 @@ class Fetcher:
         cache: Path,
         version: str,
         wall: Callable[[], float] = time.time,
-        retry_pause_seconds: float = RETRY_PAUSE_SECONDS,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """Connections are only opened when they are needed.
@@ -87,34 +138,28 @@ class Fetcher:
             cache: directory for copies, with a folder for each kind; created if it is missing.
             version: vacnet's version, for the User-Agent.
             wall: returns Unix time.
-            retry_pause_seconds: how long a source is not asked again after a failure.
             clock: returns the seconds of a monotonic clock.
         """
         self.settings = settings
         self._cache = Cache(cache)
         self._version = version
-        self._wall = wall
-        self._retry_pause_seconds = retry_pause_seconds
-        self._clock = clock
+        self.wall = wall
         self.files = HangSafeReader()
         self._session: aiohttp.ClientSession | None = None
-        self._running: dict[_Request, asyncio.Task[Fetched]] = {}
-        self._failures = Recent[_Request, _Failure]()
+        self._requests = Tasks[_Request, Fetched]()
+        self._failures = Failures(clock)
 
     async def set_settings(self, settings: FetchSettings) -> None:
         """Apply new settings; if they differ, connections are closed and earlier failures forgotten."""
         if settings == self.settings:
             return
         self.settings = settings
-        self._failures.clear()
+        self._failures.latest.clear()
         await self._close_session()
 
     async def close(self) -> None:
         """Cancel all requests and close all connections."""
-        running = list(self._running.values())
-        for task in running:
-            task.cancel()
-        await asyncio.gather(*running, return_exceptions=True)
+        await self._requests.close()
         await self._close_session()
 
     async def get(
@@ -125,7 +170,7 @@ class Fetcher:
         cache_seconds: float,
         kind: str,
         limit: str = "",
-        check: Check = lambda _body: "",
+        check: Check = lambda _body: None,
         confirm_gone_seconds: float = 0.0,
     ) -> Fetched:
         """Fetch what is at an address, or return a copy.
@@ -136,22 +181,15 @@ class Fetcher:
             cache_seconds: how long a copy is used after its last confirmation. Local files are always read.
             kind: the folder for the copy, such as ``pipes``.
             limit: the setting in ``[fetch]`` that `bytes_max` comes from, if any.
-            check: returns what is wrong with the content, which then counts as a failure.
-            confirm_gone_seconds: if the source says that the content is gone, this is only believed if it
-            still says so
-                after this time.
+            check: raises an error for invalid content, which then counts as a failure.
+            confirm_gone_seconds: how long a source must report the content as gone before that counts.
 
         Raises:
             UnavailableError: it is unavailable, and there is no copy.
             WithdrawnError: the source says that it is gone. The copy has been deleted.
         """
         request = _Request(parse_url(url), kind, bytes_max, limit, confirm_gone_seconds)
-        task = self._running.get(request)
-        if task is None:
-            task = asyncio.create_task(self._get(request, cache_seconds, check))
-            self._running[request] = task
-            task.add_done_callback(lambda done: self._forget(request, done))
-        return await asyncio.shield(task)
+        return await self._requests.run(request, lambda: self._get(request, cache_seconds, check))
 
     def copy(self, url: str, *, kind: str) -> Fetched | None:
         """Return the last copy without asking its source; None if there is none. Blocks for a moment."""
@@ -159,68 +197,50 @@ class Fetcher:
             copy = self._cache.read(kind, parse_url(url))
         except UnavailableError:
             return None
-        return Fetched(copy.body, copy.confirmed_wall, "") if copy else None
-
-    def _forget(self, request: _Request, done: asyncio.Task[Fetched]) -> None:
-        self._running.pop(request, None)
-        if not done.cancelled():
-            done.exception()  # otherwise asyncio warns if nobody is waiting for the result any more
+        return Fetched(copy.body, copy.confirmed_wall) if copy else None
 
     async def _get(self, request: _Request, cache_seconds: float, check: Check) -> Fetched:
         copy = await asyncio.to_thread(self._cache.read, request.kind, request.address)
-        if copy is not None and (len(copy.body) > request.bytes_max or check(copy.body)):
+        if copy is not None and (len(copy.body) > request.bytes_max or not is_valid(copy.body, check)):
             copy = None
         # If the copy is from the future, the clock was wrong, so its age is unknown.
-        if copy and not request.address.path and 0 <= self._wall() - copy.confirmed_wall < cache_seconds:
-            return Fetched(copy.body, copy.confirmed_wall, "")
+        if copy and not request.address.path and 0 <= self.wall() - copy.confirmed_wall < cache_seconds:
+            return Fetched(copy.body, copy.confirmed_wall)
         try:
             return await self._renew(request, copy, check)
         except UnavailableError as error:
-            words = f"{redact_url(request.address.url)}: {error}"
+            problem = error.problem.about(redact_url(request.address.url))
             if isinstance(error, WithdrawnError):
                 await asyncio.to_thread(self._cache.drop, request.kind, request.address)
-                raise WithdrawnError(words) from None
+                raise WithdrawnError(problem) from None
             if copy is None:
-                raise UnavailableError(words) from None
-            return Fetched(copy.body, copy.confirmed_wall, words)
+                raise UnavailableError(problem) from None
+            return Fetched(copy.body, copy.confirmed_wall, problem)
 
-    async def _renew(self, request: _Request, copy: Copy | None, check: Check) -> Fetched:
-        before = self._failures.get(request)
-        if before and self._clock() < before.until:
-            raise before.error.with_traceback(None)
+    async def _renew(self, request: _Request, copy: CachedCopy | None, check: Check) -> Fetched:
+        if last_error := self._failures.pausing(request):
+            raise last_error
         try:
-            answer = await self._ask(request, copy)
-            if answer.body is not None and (wrong := check(answer.body)):
-                raise UnavailableError(wrong)  # noqa: TRY301 (handled like any other failure)
+            content = await self._request(request, copy)
+            if content.body is not None:
+                check(content.body)
         except UnavailableError as error:
-            if before is None:
+            if request not in self._failures.latest:
                 _log.warning("unavailable", address=redact_url(request.address.url), why=str(error))
-            failure = self._failure(request, error, before)
-            self._failures.put(request, failure)
-            raise failure.error from None
-        self._failures.pop(request, None)
-        return await asyncio.to_thread(self._keep, request, copy, answer)
+            raise self._failures.add(request, error, request.confirm_gone_seconds) from None
+        self._failures.latest.pop(request, None)
+        return await asyncio.to_thread(self._save, request, copy, content)
 
-    def _failure(self, request: _Request, error: UnavailableError, before: _Failure | None) -> _Failure:
-        """Describe a failure. That the content is gone is not believed before `confirm_gone_seconds`."""
-        now = self._clock()
-        gone_at = before.gone_at if before else None
-        if isinstance(error, WithdrawnError):
-            gone_at = now if gone_at is None else gone_at
-            if now - gone_at < request.confirm_gone_seconds:
-                error = UnavailableError(str(error))
-        return _Failure(error, now + max(self._retry_pause_seconds, error.retry_seconds), gone_at)
-
-    def _keep(self, request: _Request, copy: Copy | None, answer: Content) -> Fetched:
-        now = self._wall()
-        if answer.body is None and copy is not None:
+    def _save(self, request: _Request, copy: CachedCopy | None, content: Content) -> Fetched:
+        now = self.wall()
+        if content.body is None and copy is not None:
             self._cache.confirm(request.kind, request.address, now)
-            return Fetched(copy.body, now, "")
-        body = answer.body or b""
-        self._cache.write(request.kind, request.address, body, answer.validators, now)
-        return Fetched(body, now, "")
+            return Fetched(copy.body, now)
+        body = content.body or b""
+        self._cache.write(request.kind, request.address, body, content.validators, now)
+        return Fetched(body, now)
 
-    async def _ask(self, request: _Request, copy: Copy | None) -> Content:
+    async def _request(self, request: _Request, copy: CachedCopy | None) -> Content:
         if (path := request.address.path) is not None:
             body = await self.files.run(
                 str(path), lambda: http.read_file(path, request.bytes_max, request.limit)
@@ -239,7 +259,9 @@ class Fetcher:
         """
         if self._session is None:
             self._session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(limit=CONNECTIONS_MAX, ssl=_trust(self.settings.ca_file)),
+                connector=aiohttp.TCPConnector(
+                    limit=CONNECTIONS_MAX, ssl=_tls_context(self.settings.ca_file)
+                ),
                 headers={"User-Agent": f"vacnet/{self._version}"},
                 cookie_jar=aiohttp.DummyCookieJar(),
                 auto_decompress=False,
@@ -252,7 +274,7 @@ class Fetcher:
             await session.close()
 
 
-def _trust(ca_file: str) -> ssl.SSLContext:
+def _tls_context(ca_file: str) -> ssl.SSLContext:
     """Trust the system's CA certificates and those in `ca_file`, which can also be an OpenSSL directory.
 
     Raises:
@@ -266,8 +288,9 @@ def _trust(ca_file: str) -> ssl.SSLContext:
     except OSError as error:
         why = "it contains no PEM certificate" if isinstance(error, ssl.SSLError) else error.strerror
         raise UnavailableError(
-            f"ca_file {ca_file} in [fetch] cannot be used ({why}); set it to a PEM file or a directory "
-            "prepared by `openssl rehash`"
+            "tls.bad-ca-file",
+            f"ca_file {ca_file} in [fetch] cannot be used ({why})",
+            "set it to a PEM file or a directory prepared by `openssl rehash`",
         ) from None
     return context
 
@@ -276,16 +299,16 @@ def _trust(ca_file: str) -> ssl.SSLContext:
 
 BYTES_MAX = 64 << 20
 COPIES_MAX = 500
-HEAD_BYTES_MAX = 16 << 10
+HEADER_BYTES_MAX = 16 << 10
 SUFFIX = ".copy"
 
 
-class _Head(msgspec.Struct, frozen=True):
+class _Header(msgspec.Struct, frozen=True):
     digest: str
     validators: Validators
 
 
-class Copy(msgspec.Struct, frozen=True):
+class CachedCopy(msgspec.Struct, frozen=True):
     """A copy from the cache."""
 
     body: bytes
@@ -302,21 +325,19 @@ class Cache:
     the file. Its mode is 0600, because user_data may contain secrets.
     """
 
-    def __init__(self, directory: Path, bytes_max: int = BYTES_MAX, copies_max: int = COPIES_MAX) -> None:
+    def __init__(self, directory: Path) -> None:
         """Remove files that a killed factory left incomplete. The directory need not exist."""
         self._directory = directory
-        self._bytes_max = bytes_max
-        self._copies_max = copies_max
         for path in directory.glob(f"*/*{UNFINISHED}"):
             path.unlink(missing_ok=True)
 
-    def read(self, kind: str, address: Address) -> Copy | None:
+    def read(self, kind: str, address: Address) -> CachedCopy | None:
         """Read the copy of an address; None if it is missing or damaged."""
         path = self._path(kind, address)
         try:
             with path.open("rb") as file:
-                head = msgspec.json.decode(file.readline(HEAD_BYTES_MAX), type=_Head)
-                body = file.read(self._bytes_max)
+                head = msgspec.json.decode(file.readline(HEADER_BYTES_MAX), type=_Header)
+                body = file.read(BYTES_MAX)
                 confirmed = os.fstat(file.fileno()).st_mtime
         except FileNotFoundError:
             return None
@@ -329,12 +350,12 @@ class Cache:
         if _digest(body) != head.digest:
             _log.warning("ignoring a damaged copy", file=str(path), why="its digest does not match")
             return None
-        return Copy(body, head.validators, confirmed)
+        return CachedCopy(body, head.validators, confirmed)
 
     def write(self, kind: str, address: Address, body: bytes, validators: Validators, wall: float) -> None:
         """Replace the copy of an address, confirmed at `wall`. If the disk is full, this is only logged."""
         path = self._path(kind, address)
-        head = msgspec.json.encode(_Head(_digest(body), validators))
+        head = msgspec.json.encode(_Header(_digest(body), validators))
         try:
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             write_atomically(path, head + b"\n" + body, 0o600, durable=True)
@@ -344,11 +365,10 @@ class Cache:
             _log.warning("a copy cannot be saved", kind=kind, why=error.strerror, directory=str(path.parent))
 
     def drop(self, kind: str, address: Address) -> None:
-        """Delete the copy of an address, if there is one."""
         self._path(kind, address).unlink(missing_ok=True)
 
     def confirm(self, kind: str, address: Address, wall: float) -> None:
-        """Store that the source confirmed the copy at `wall`."""
+        """Record that the source confirmed the copy at `wall`."""
         with contextlib.suppress(OSError):
             os.utime(self._path(kind, address), (wall, wall))
 
@@ -361,7 +381,7 @@ class Cache:
         total, count = newest.stat().st_size, 1
         for status, path in sorted(copies, key=lambda found: found[0].st_mtime, reverse=True):
             total, count = total + status.st_size, count + 1
-            if total > self._bytes_max or count > self._copies_max:
+            if total > BYTES_MAX or count > COPIES_MAX:
                 path.unlink(missing_ok=True)
 
 

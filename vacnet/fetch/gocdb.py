@@ -15,6 +15,9 @@ from xml.parsers import expat
 
 import msgspec
 
+from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem, ProblemError
+
 ROOT = "results"
 DOWNTIME = "DOWNTIME"
 SERVICE = "SERVICE_ENDPOINT"
@@ -28,7 +31,7 @@ ELEMENTS_MAX = 10_000
 DEPTH = 2
 """Nesting level of downtimes and services; the root element is level 1."""
 DEPTH_MAX = 16
-KEPT = frozenset(
+FIELDS = frozenset(
     {
         *("HOSTNAME", "SERVICE_TYPE", "HOSTED_BY", "SEVERITY", "DESCRIPTION", "INSERT_DATE"),
         *("FORMATED_START_DATE", "FORMATED_END_DATE", "IN_PRODUCTION"),
@@ -39,10 +42,6 @@ Service = tuple[str, str]
 """Host name and type, in lower case."""
 
 _REMEDY = "check gocdb_url in [downtime]"
-
-
-class NotDowntimesError(Exception):
-    """A document is not valid GOCDB data. The text explains why."""
 
 
 class Outage(msgspec.Struct, frozen=True):
@@ -62,7 +61,7 @@ class Outages(msgspec.Struct, frozen=True):
     """Those of the requested services and of the whole site."""
     others_until: float = 0.0
     """When the last outage of any other service ends. Until then, the whole site may be down."""
-    problems: tuple[str, ...] = ()
+    problems: tuple[Problem, ...] = ()
     """Outages that were ignored because of invalid times."""
 
 
@@ -78,28 +77,28 @@ def read_outages(
         registered: all services of the site, needed to find outages of the whole site.
 
     Raises:
-        NotDowntimesError: the document is something else.
+        UnavailableError: the document is something else.
     """
     wanted = {service.casefold() for service in services}
     outages: dict[Outage, None] = {}
-    of_services: dict[tuple[Service, Outage], None] = {}
-    problems: dict[str, None] = {}
-    for found in _Reader(DOWNTIME).read(document):
+    service_outages: dict[tuple[Service, Outage], None] = {}
+    problems: dict[Problem, None] = {}
+    for fields in _Reader(DOWNTIME).read(document):
         if (
-            found.get("SEVERITY", "").upper() != OUTAGE
-            or found.get("HOSTED_BY", "").casefold() != site.casefold()
+            fields.get("SEVERITY", "").upper() != OUTAGE
+            or fields.get("HOSTED_BY", "").casefold() != site.casefold()
         ):
             continue
         try:
-            service, outage = _service(found), _outage(found)
-        except ValueError as error:
-            problems[f"downtime {_text(found, 'PRIMARY_KEY') or '?'} is ignored: {error}"] = None
+            service, outage = _service(fields), _outage(fields)
+        except ProblemError as error:
+            problems[error.problem.about(f"downtime {_text(fields, 'PRIMARY_KEY') or '?'} is ignored")] = None
             continue
-        of_services[service, outage] = None
+        service_outages[service, outage] = None
         if not wanted.isdisjoint(service):
             outages[outage] = None
-    others_until = max((one.end for _, one in of_services if one not in outages), default=0.0)
-    outages |= dict.fromkeys(_of_whole_site(of_services, registered))
+    others_until = max((one.end for _, one in service_outages if one not in outages), default=0.0)
+    outages |= dict.fromkeys(_site_wide_outages(service_outages, registered))
     return Outages(tuple(sorted(outages, key=lambda one: one.start)), others_until, tuple(problems))
 
 
@@ -107,64 +106,66 @@ def read_services(document: bytes) -> frozenset[Service]:
     """Find a site's services in production in the response to `get_service`.
 
     Raises:
-        NotDowntimesError: the document is something else.
+        UnavailableError: the document is something else.
     """
-    found = _Reader(SERVICE).read(document)
-    return frozenset(_service(one) for one in found if one.get("IN_PRODUCTION", "Y") == "Y")
+    entries = _Reader(SERVICE).read(document)
+    return frozenset(_service(one) for one in entries if one.get("IN_PRODUCTION", "Y") == "Y")
 
 
-def _service(found: Mapping[str, str]) -> Service:
-    return found.get("HOSTNAME", "").casefold(), found.get("SERVICE_TYPE", "").casefold()
+def _service(fields: Mapping[str, str]) -> Service:
+    return fields.get("HOSTNAME", "").casefold(), fields.get("SERVICE_TYPE", "").casefold()
 
 
-def _of_whole_site(
-    of_services: Iterable[tuple[Service, Outage]], registered: frozenset[Service]
+def _site_wide_outages(
+    service_outages: Iterable[tuple[Service, Outage]], registered: frozenset[Service]
 ) -> Iterator[Outage]:
     """Yield the periods when all services are down, described like the outage that took down the last one."""
     changes = [
         (time, begins, service, outage)
-        for service, outage in of_services
+        for service, outage in service_outages
         if service in registered
         for begins, time in enumerate((outage.end, outage.start))
     ]
-    now, last = Counter[Service](), Outage(0.0, 0.0, "")
+    down, last = Counter[Service](), Outage(0.0, 0.0, "")
     for time, begins, service, outage in sorted(changes, key=lambda change: change[:2]):
         if begins:
-            now[service] += 1
-            if len(now) == len(registered) and now[service] == 1:
+            down[service] += 1
+            if len(down) == len(registered) and down[service] == 1:
                 last = outage
             continue
-        if len(now) == len(registered) and now[service] == 1:
+        if len(down) == len(registered) and down[service] == 1:
             yield msgspec.structs.replace(last, end=time)
-        now[service] -= 1
-        if not now[service]:
-            del now[service]
+        down[service] -= 1
+        if not down[service]:
+            del down[service]
 
 
-def _outage(found: Mapping[str, str]) -> Outage:
-    start, end = _time(found, "FORMATED_START_DATE"), _time(found, "FORMATED_END_DATE")
+def _outage(fields: Mapping[str, str]) -> Outage:
+    start, end = _time(fields, "FORMATED_START_DATE"), _time(fields, "FORMATED_END_DATE")
     if not 0 < end - start <= SECONDS_MAX:
-        times = f"from {found['FORMATED_START_DATE']} to {found['FORMATED_END_DATE']}"
-        wrong = "more than a year" if end > start else "but must end after it begins"
-        raise ValueError(f"it runs {times}, {wrong}; correct the dates in GOCDB")
-    entered = found.get("INSERT_DATE", "")
+        times = f"from {fields['FORMATED_START_DATE']} to {fields['FORMATED_END_DATE']}"
+        flaw = "more than a year" if end > start else "but must end after it begins"
+        raise ProblemError("downtime.bad-period", f"it runs {times}, {flaw}", "correct the dates in GOCDB")
+    entered = fields.get("INSERT_DATE", "")
     announced = not entered.isdecimal() or int(entered) < start
-    return Outage(start, end, _text(found, "DESCRIPTION"), announced)
+    return Outage(start, end, _text(fields, "DESCRIPTION"), announced)
 
 
-def _time(found: Mapping[str, str], key: str) -> float:
-    text = found.get(key, "")
+def _time(fields: Mapping[str, str], key: str) -> float:
+    text = fields.get(key, "")
     try:
         return datetime.strptime(text, TIME_FORMAT).replace(tzinfo=UTC).timestamp()
     except ValueError:
-        raise ValueError(
-            f"{key} is {text[:40]!a}, not a time such as 2026-12-20 06:00; correct the dates in GOCDB"
+        raise ProblemError(
+            "downtime.bad-time",
+            f"{key} is {text[:40]!a}, not a time such as 2026-12-20 06:00",
+            "correct the dates in GOCDB",
         ) from None
 
 
-def _text(found: Mapping[str, str], key: str) -> str:
+def _text(fields: Mapping[str, str], key: str) -> str:
     """Return a text in a single line, without control characters."""
-    return _printable(" ".join(found.get(key, "").split()))
+    return _printable(" ".join(fields.get(key, "").split()))
 
 
 def _printable(text: str) -> str:
@@ -172,11 +173,11 @@ def _printable(text: str) -> str:
 
 
 class _Reader:
-    """Extracts the elements in `KEPT` of each downtime or service."""
+    """Extracts the elements in `FIELDS` of each downtime or service."""
 
     def __init__(self, element: str) -> None:
         self._element = element
-        self.found: list[dict[str, str]] = []
+        self._entries: list[dict[str, str]] = []
         self._depth = 0
         self._key = ""
         """The element whose text is being read; empty if the text is to be ignored."""
@@ -185,7 +186,7 @@ class _Reader:
         """Parse a document, and return a dictionary of elements for each downtime or service.
 
         Raises:
-            NotDowntimesError: the document is something else.
+            UnavailableError: the document is something else.
         """
         parser = expat.ParserCreate()
         parser.buffer_text = True
@@ -196,22 +197,28 @@ class _Reader:
         try:
             parser.Parse(document, True)  # noqa: FBT003 (its only form)
         except (expat.ExpatError, ValueError, LookupError) as error:  # the last two: unknown encoding
-            raise NotDowntimesError(f"the response is invalid XML ({error}); {_REMEDY}") from None
-        return self.found
+            raise UnavailableError(
+                "gocdb.bad-xml", f"the response is invalid XML ({error})", _REMEDY
+            ) from None
+        return self._entries
 
     def _start(self, name: str, attributes: dict[str, str]) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise NotDowntimesError(
-                f"the XML elements are nested more than {DEPTH_MAX} levels deep; {_REMEDY}"
+            raise UnavailableError(
+                "gocdb.too-deep", f"the XML elements are nested more than {DEPTH_MAX} levels deep", _REMEDY
             )
         if self._depth == 1 and name != ROOT:
-            raise NotDowntimesError(f"the root element is <{_printable(name[:20])}>, not <{ROOT}>; {_REMEDY}")
+            raise UnavailableError(
+                "gocdb.wrong-root", f"the root element is <{_printable(name[:20])}>, not <{ROOT}>", _REMEDY
+            )
         if self._depth == DEPTH and name == self._element:
-            if len(self.found) == ELEMENTS_MAX:
-                raise NotDowntimesError(f"there are more than {ELEMENTS_MAX} {name} elements; {_REMEDY}")
-            self.found.append({"PRIMARY_KEY": attributes.get("PRIMARY_KEY", "")[:TEXT_CHARACTERS_MAX]})
-        self._key = name if self._depth == DEPTH + 1 and name in KEPT and self.found else ""
+            if len(self._entries) == ELEMENTS_MAX:
+                raise UnavailableError(
+                    "gocdb.too-many", f"there are more than {ELEMENTS_MAX} {name} elements", _REMEDY
+                )
+            self._entries.append({"PRIMARY_KEY": attributes.get("PRIMARY_KEY", "")[:TEXT_CHARACTERS_MAX]})
+        self._key = name if self._depth == DEPTH + 1 and name in FIELDS and self._entries else ""
 
     def _end(self, _name: str) -> None:
         self._depth -= 1
@@ -219,9 +226,9 @@ class _Reader:
 
     def _add(self, text: str) -> None:
         if self._key:
-            downtime = self.found[-1]
+            downtime = self._entries[-1]
             downtime[self._key] = (downtime.get(self._key, "") + text)[:TEXT_CHARACTERS_MAX]
 
 
-def _refuse_doctype(*_declared: object) -> None:
-    raise NotDowntimesError(f"the response has a DOCTYPE and is probably a web page; {_REMEDY}")
+def _refuse_doctype(*_declaration: object) -> None:
+    raise UnavailableError("gocdb.doctype", "the response has a DOCTYPE and is probably a web page", _REMEDY)

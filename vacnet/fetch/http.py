@@ -18,7 +18,7 @@ import os
 import ssl
 import time
 import zlib
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from email.utils import parsedate_to_datetime
 from pathlib import Path
@@ -28,9 +28,10 @@ import aiohttp
 import msgspec
 
 from vacnet.config.sections import FetchSettings
-from vacnet.config.text import explain_resolver_error
+from vacnet.config.text import resolver_problem
 from vacnet.fetch.files import open_regular
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
 
 
 class WithdrawnError(UnavailableError):
@@ -66,13 +67,15 @@ def parse_url(text: str) -> Address:
         parts = urlsplit(text)
         parts.port  # noqa: B018 (reading it checks it)
     except ValueError as error:
-        raise UnavailableError(f"{redact_url(text)} is not a valid URL: {error}") from None
+        raise UnavailableError("url.invalid", f"{redact_url(text)} is not a valid URL: {error}") from None
     if parts.scheme == "file" and parts.netloc in {"", "localhost"} and parts.path.startswith("/"):
         return Address(text, Path(unquote(parts.path)))
     if parts.scheme in {"http", "https"} and parts.hostname:
         return Address(text)
-    expected = "expected http://, https://, file:///PATH or an absolute path"
-    raise UnavailableError(f"{redact_url(text)} cannot be fetched: {expected}")
+    raise UnavailableError(
+        "url.unsupported",
+        f"{redact_url(text)} cannot be fetched: expected http://, https://, file:///PATH or an absolute path",
+    )
 
 
 def redact_url(text: str) -> str:
@@ -100,24 +103,27 @@ def redirect_target(start: str, current: str, location: str) -> str:
         path = parse_url(target).path
     except (ValueError, UnavailableError):
         raise UnavailableError(
+            "redirect.invalid",
             f"the server redirects to {redact_url(location)}, which is not a valid http:// or https:// "
-            "address"
+            "address",
         ) from None
     if path is not None:
         raise UnavailableError(
-            f"the server redirects to a file on this host ({redact_url(target)}); vacnet does not follow "
-            "such redirects"
+            "redirect.to-file",
+            f"the server redirects to a file on this host ({redact_url(target)})",
+            "vacnet does not follow such redirects",
         )
-    was, now, first = urlsplit(current), urlsplit(target), urlsplit(start)
-    if (was.scheme, now.scheme) == ("https", "http"):
+    new, first = urlsplit(target), urlsplit(start)
+    if (urlsplit(current).scheme, new.scheme) == ("https", "http"):
         raise UnavailableError(
-            f"the server redirects from https to http ({redact_url(target)}); vacnet does not follow "
-            "such redirects. If http is OK here, use that address instead"
+            "redirect.insecure",
+            f"the server redirects from https to http ({redact_url(target)})",
+            "vacnet does not follow such redirects. If http is OK here, use that address instead",
         )
-    same = (now.scheme, now.hostname, now.port) == (first.scheme, first.hostname, first.port)
+    same_origin = (new.scheme, new.hostname, new.port) == (first.scheme, first.hostname, first.port)
     user, at, _ = first.netloc.rpartition("@")
-    netloc = now.netloc.rpartition("@")[2]
-    return urlunsplit(now._replace(netloc=f"{user}{at}{netloc}" if same else netloc))
+    netloc = new.netloc.rpartition("@")[2]
+    return urlunsplit(new._replace(netloc=f"{user}{at}{netloc}" if same_origin else netloc))
 
 
 # --- requests ---------------------------------------------------------------------------------------
@@ -140,8 +146,7 @@ class Validators(msgspec.Struct, frozen=True):
     last_modified: str = ""
 
     @classmethod
-    def of(cls, response: aiohttp.ClientResponse) -> Validators:
-        """Read the validators of a response."""
+    def from_response(cls, response: aiohttp.ClientResponse) -> Validators:
         etag, modified = (response.headers.get(name, "") for name in ("ETag", "Last-Modified"))
         return cls(etag[:VALIDATOR_MAX], modified[:VALIDATOR_MAX])
 
@@ -172,7 +177,7 @@ async def get(
     servers cannot get around it. `limit` is the name of the setting that `bytes_max` comes from, if any.
 
     Raises:
-        UnavailableError: the request failed. The text explains why, without credentials.
+        UnavailableError: the request failed.
     """
     headers = {"Accept-Encoding": "gzip"} | validators.conditions()
     try:
@@ -188,17 +193,17 @@ async def get(
                 body = await _read_body(response, bytes_max, limit)
             finally:
                 response.close()  # some of it may be unread, so the connection cannot be reused
-            return Content(body, Validators.of(response))
+            return Content(body, Validators.from_response(response))
     except aiohttp.ConnectionTimeoutError as error:
-        words = explain_error(error, settings.proxy)
+        raise UnavailableError(request_problem(error, settings.proxy)) from None
     except TimeoutError:
-        words = (
+        raise UnavailableError(
+            "http.timeout",
             f"the server did not complete its response within {settings.timeout_seconds:g} seconds "
-            "(timeout_seconds in [fetch])"
-        )
+            "(timeout_seconds in [fetch])",
+        ) from None
     except (aiohttp.ClientError, OSError, ValueError, RuntimeError) as error:  # RuntimeError: session closed
-        words = explain_error(error, settings.proxy)
-    raise UnavailableError(words)
+        raise UnavailableError(request_problem(error, settings.proxy)) from None
 
 
 @asynccontextmanager
@@ -233,8 +238,10 @@ async def open_url(
             response.close()
         url = redirect_target(start, url, location)
     raise UnavailableError(
+        "redirect.too-many",
         f"the server redirected the request more than {REDIRECTS_MAX} times, most recently to "
-        f"{redact_url(url)}; check the address"
+        f"{redact_url(url)}",
+        "check the address",
     )
 
 
@@ -258,14 +265,10 @@ async def _read_body(response: aiohttp.ClientResponse, bytes_max: int, limit: st
     if encoding in {"gzip", "x-gzip"}:
         return await asyncio.to_thread(_unpack_gzip, bytes(body), bytes_max, limit)
     raise UnavailableError(
-        f"the server compressed the content with {encoding[:40]!r}, which vacnet cannot read; set the "
-        "server to use gzip or no compression"
+        "http.encoding",
+        f"the server compressed the content with {encoding[:40]!r}, which vacnet cannot read",
+        "set the server to use gzip or no compression",
     )
-
-
-def _too_large(bytes_max: int, limit: str) -> UnavailableError:
-    raise_it = f", or raise {limit} in [fetch]" if limit else ""
-    return UnavailableError(f"the content exceeds {bytes_max} bytes; check the address or file{raise_it}")
 
 
 def _unpack_gzip(packed: bytes, bytes_max: int, limit: str) -> bytes:
@@ -274,14 +277,25 @@ def _unpack_gzip(packed: bytes, bytes_max: int, limit: str) -> bytes:
     try:
         body = member.decompress(packed, bytes_max + 1)
     except zlib.error:
-        raise UnavailableError("the server sent corrupt gzip data; tell whoever runs the server") from None
+        raise UnavailableError(
+            "gzip.corrupt", "the server sent corrupt gzip data", "tell whoever runs the server"
+        ) from None
     if len(body) > bytes_max:
         raise _too_large(bytes_max, limit)
     if not member.eof or member.unused_data:
         raise UnavailableError(
-            "the server's gzip data is truncated or has trailing data; tell whoever runs the server"
+            "gzip.truncated",
+            "the server's gzip data is truncated or has trailing data",
+            "tell whoever runs the server",
         )
     return body
+
+
+def _too_large(bytes_max: int, limit: str) -> UnavailableError:
+    or_raise = f", or raise {limit} in [fetch]" if limit else ""
+    return UnavailableError(
+        "fetch.too-large", f"the content exceeds {bytes_max} bytes", f"check the address or file{or_raise}"
+    )
 
 
 def read_file(path: Path, bytes_max: int, limit: str = "") -> bytes:
@@ -294,9 +308,9 @@ def read_file(path: Path, bytes_max: int, limit: str = "") -> bytes:
         with open_regular(path) as file:
             body = file.read(bytes_max + 1)
     except OSError as error:
-        raise UnavailableError(f"the file cannot be read: {error.strerror}") from None
+        raise UnavailableError("file.unreadable", f"the file cannot be read: {error.strerror}") from None
     except ValueError as error:
-        raise UnavailableError(f"the path is not valid: {error}") from None
+        raise UnavailableError("file.bad-path", f"the path is not valid: {error}") from None
     if len(body) > bytes_max:
         raise _too_large(bytes_max, limit)
     return body
@@ -307,9 +321,9 @@ def read_file(path: Path, bytes_max: int, limit: str = "") -> bytes:
 GONE_STATUSES = frozenset({401, 403, 404, 410, 451})
 """After one of these, older copies are no longer used, because a publisher has no other way to withdraw
 something. After any other error they are (RFC 9110 section 15.5, RFC 5861 section 4)."""
-REFUSALS = frozenset({401, 403, 451})
+REFUSAL_STATUSES = frozenset({401, 403, 451})
 """Proxies send these as well. Over plain HTTP there is no way to tell whether a proxy or the server did."""
-ASKS_TO_WAIT = frozenset({429, 503})
+RETRY_STATUSES = frozenset({429, 503})
 RETRY_SECONDS_MAX = 3600.0
 """Limits Retry-After, so that a server's mistake cannot cut a site off for days."""
 
@@ -317,20 +331,20 @@ RETRY_SECONDS_MAX = 3600.0
 def status_error(response: aiohttp.ClientResponse, proxy: str) -> UnavailableError:
     """Build the error for a response with an error status; `proxy` is the proxy that was used, if any."""
     phrase = (response.reason or "")[:60]
-    who = "the server"
-    if _is_by_proxy(response.headers):
-        who = "a web proxy"
-    elif proxy and response.url.scheme == "http" and response.status in REFUSALS:
-        who = f"the proxy {redact_url(proxy)} or the server"
-    words = f"{who} answered with status {response.status} {phrase if phrase.isprintable() else ''}".rstrip()
-    if response.status in GONE_STATUSES and who == "the server":
-        return WithdrawnError(words)
-    return UnavailableError(
-        words, retry_seconds=_retry_after(response.headers) if response.status in ASKS_TO_WAIT else 0.0
-    )
+    code, sender = "http.status", "the server"
+    if _is_from_proxy(response.headers):
+        code, sender = "proxy.status", "a web proxy"
+    elif proxy and response.url.scheme == "http" and response.status in REFUSAL_STATUSES:
+        code, sender = "proxy.refused", f"the proxy {redact_url(proxy)} or the server"
+    elif response.status in GONE_STATUSES:
+        code = "http.gone"
+    status = f"{response.status} {phrase if phrase.isprintable() else ''}".rstrip()
+    kind = WithdrawnError if code == "http.gone" else UnavailableError
+    retry_seconds = _retry_after(response.headers) if response.status in RETRY_STATUSES else 0.0
+    return kind(code, f"{sender} answered with status {status}", retry_seconds=retry_seconds)
 
 
-def _is_by_proxy(headers: Mapping[str, str]) -> bool:
+def _is_from_proxy(headers: Mapping[str, str]) -> bool:
     """Whether the error comes from a proxy instead of the server, by Squid's header or that of RFC 9209."""
     return "X-Squid-Error" in headers or "error=" in headers.get("Proxy-Status", "")
 
@@ -353,15 +367,12 @@ def _http_date(text: str) -> float:
         return 0.0
 
 
-_Words = Callable[[Exception, str], str]
-
-
-_RENAME = "use a host name that the certificate covers"
+_USE_COVERED_NAME = "use a host name that the certificate covers"
 _CERTIFICATE_REMEDIES = {
     9: "check this host's clock",
     10: "check this host's clock, or tell whoever runs the server",
-    62: _RENAME,
-    64: _RENAME,
+    62: _USE_COVERED_NAME,
+    64: _USE_COVERED_NAME,
 }
 """Keys are `X509_V_ERR_` numbers from OpenSSL's x509_vfy.h: not yet valid, expired, wrong host, wrong IP."""
 _SET_CA_FILE = "if a private CA issued it, set ca_file in [fetch] to the path of that CA's certificate"
@@ -372,69 +383,74 @@ _NO_TLS = frozenset({"wrong version number", "record layer failure", "packet len
 _TLS_REMEDY = "check that the server supports TLS 1.2 or newer and requires no client certificate"
 
 
-def _tls_words(error: Exception, _proxy: str) -> str:
+def _tls_problem(error: Exception) -> Problem:
     cause = getattr(error, "certificate_error", None) or getattr(error, "os_error", None) or error.__cause__
     if isinstance(cause, ssl.SSLCertVerificationError):
-        remedy = _CERTIFICATE_REMEDIES.get(cause.verify_code, _SET_CA_FILE)
-        return f"the server's certificate is not trusted ({cause.verify_message.rstrip('.')}); {remedy}"
+        text = f"the server's certificate is not trusted ({cause.verify_message.rstrip('.')})"
+        return Problem("tls.untrusted", text, _CERTIFICATE_REMEDIES.get(cause.verify_code, _SET_CA_FILE))
     why = (getattr(cause, "reason", "") or type(error).__name__).replace("_", " ").lower()
-    remedy = "check that this port serves https" if why in _NO_TLS else _TLS_REMEDY
-    return f"the TLS connection failed ({why}); {remedy}"
+    text = f"the TLS connection failed ({why})"
+    if why in _NO_TLS:
+        return Problem("tls.not-offered", text, "check that this port serves https")
+    return Problem("tls.failed", text, _TLS_REMEDY)
 
 
-_WITHOUT_NUMBER = {
+_IMPLIED_ERRNOS = {
     aiohttp.ConnectionTimeoutError: errno.ETIMEDOUT,
     ConnectionResetError: errno.ECONNRESET,  # in the middle of a TLS handshake
 }
 
 
-def _unreachable_words(error: Exception, proxy: str) -> str:
+def _connect_problem(error: Exception, proxy: str) -> Problem:
     cause = getattr(error, "os_error", error)
     number = getattr(cause, "errno", None) or next(
-        (number for kind, number in _WITHOUT_NUMBER.items() if isinstance(cause, kind)), 0
+        (number for kind, number in _IMPLIED_ERRNOS.items() if isinstance(cause, kind)), 0
     )
     why = os.strerror(number) if number > 0 else type(cause).__name__
     if proxy:
-        return f"the proxy {redact_url(proxy)} cannot be reached ({why}); check proxy in [fetch]"
-    return f"the server cannot be reached ({why}); check the address, the network and the firewalls"
+        return Problem(
+            "proxy.unreachable",
+            f"the proxy {redact_url(proxy)} cannot be reached ({why})",
+            "check proxy in [fetch]",
+        )
+    return Problem(
+        "http.unreachable",
+        f"the server cannot be reached ({why})",
+        "check the address, the network and the firewalls",
+    )
 
 
-def _resolver_words(error: Exception, _proxy: str) -> str:
-    host, why = getattr(error, "host", ""), explain_resolver_error(getattr(error, "os_error", OSError()))
-    return f"the host name {host} cannot be resolved: {why}"
+_CLOSED = Problem("http.closed", "the server closed the connection before completing its response")
 
 
-WORDS: tuple[tuple[tuple[type[Exception], ...], _Words], ...] = (
-    (
-        (aiohttp.ClientHttpProxyError,),
-        lambda e, proxy: (
-            f"the proxy {redact_url(proxy)} did not connect to the server (status "
-            f"{getattr(e, 'status', 0)}); see the proxy's log"
-        ),
-    ),
-    ((aiohttp.ClientSSLError,), _tls_words),
-    ((aiohttp.ClientConnectorDNSError,), _resolver_words),
-    ((aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError), _unreachable_words),
-    (
-        (aiohttp.ServerDisconnectedError, aiohttp.ClientPayloadError, aiohttp.ClientOSError),
-        lambda e, proxy: (
-            _tls_words(e, proxy)  # in TLS 1.3 a server rejects a client only after the handshake
-            if isinstance(e.__cause__, ssl.SSLError)
-            else "the server closed the connection before completing its response"
-        ),
-    ),
-    ((aiohttp.InvalidURL,), lambda _e, _p: "the address is not a valid URL"),
-    ((aiohttp.ClientResponseError,), lambda _e, _p: "the server does not speak HTTP; check the port"),
-    ((OSError,), _unreachable_words),
-    (
-        (aiohttp.ClientConnectionError, RuntimeError),  # the session was closed
-        lambda _e, _p: "the request ended early because [fetch] was changed; it will be retried",
-    ),
-    ((Exception,), lambda e, _: f"the request failed ({type(e).__name__})"),
-)
-"""The first match counts. aiohttp's own messages are not used, because they may contain credentials."""
+def request_problem(error: Exception, proxy: str) -> Problem:
+    """Explain why a request failed; `proxy` is the proxy that was used, if any.
 
-
-def explain_error(error: Exception, proxy: str) -> str:
-    """Explain to an admin why a request failed; `proxy` is the proxy that was used, if any."""
-    return next(words(error, proxy) for kinds, words in WORDS if isinstance(error, kinds))
+    aiohttp's own messages are not used, because they may contain credentials.
+    """
+    match error:
+        case aiohttp.ClientHttpProxyError():
+            text = f"the proxy {redact_url(proxy)} did not connect to the server (status {error.status})"
+            problem = Problem("proxy.no-tunnel", text, "see the proxy's log")
+        case aiohttp.ClientSSLError():
+            problem = _tls_problem(error)
+        case aiohttp.ClientConnectorDNSError():
+            problem = resolver_problem(error.os_error).about(f"the host name {error.host} cannot be resolved")
+        case aiohttp.ClientConnectorError() | aiohttp.ConnectionTimeoutError():
+            problem = _connect_problem(error, proxy)
+        case aiohttp.ServerDisconnectedError() | aiohttp.ClientPayloadError() | aiohttp.ClientOSError():
+            # In TLS 1.3, a server rejects a client only after the handshake.
+            problem = _tls_problem(error) if isinstance(error.__cause__, ssl.SSLError) else _CLOSED
+        case aiohttp.InvalidURL():
+            problem = Problem("url.invalid", "the address is not a valid URL")
+        case aiohttp.ClientResponseError():
+            problem = Problem("http.not-http", "the server does not speak HTTP", "check the port")
+        case OSError():
+            problem = _connect_problem(error, proxy)
+        case aiohttp.ClientConnectionError() | RuntimeError():  # the session was closed
+            problem = Problem(
+                "http.interrupted", "the request ended early because [fetch] was changed; it will be retried"
+            )
+        case _:
+            problem = Problem("http.failed", f"the request failed ({type(error).__name__})")
+    return problem

@@ -1,7 +1,7 @@
 """Stores images on disk, each only once and under its digest, and limits the space that they take.
 
-``images/<sha256>.image`` is a complete image, which is never changed. ``<address>.json`` tells which image an
-address returned last. ``<address>.part`` is an incomplete download, with its own JSON file. When it is
+``images/<sha256>.image`` is a complete image, which is never changed. ``<address>.json`` records which image
+an address returned last. ``<address>.part`` is an incomplete download, with its own JSON file. When it is
 complete, it is synced and renamed, so there is no state in between if the factory is killed.
 
 Machines hold images through hard links in their own directories. So an image is in use if it has more than
@@ -29,7 +29,7 @@ from vacnet.fetch.http import Address, Validators
 from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import UnavailableError
 from vacnet.quantities import size
-from vacnet.record.disk_full import file_remedy
+from vacnet.record.disk_full import file_remedy, free_bytes
 
 IMAGE = ".image"
 PART = ".part"
@@ -44,7 +44,7 @@ _LINK_REMEDIES = {
     errno.EPERM: "the file system must support hard links",
 }
 
-_Note = TypeVar("_Note")
+_T = TypeVar("_T")
 
 
 class CachedImage(msgspec.Struct, frozen=True):
@@ -70,7 +70,7 @@ class Part(msgspec.Struct, frozen=True, omit_defaults=True):
     """The length of its file; not stored in the JSON file."""
 
 
-class _Idle(msgspec.Struct, frozen=True):
+class _UnusedFile(msgspec.Struct, frozen=True):
     """A file that can be removed."""
 
     path: Path
@@ -92,11 +92,10 @@ class ImageCache:
 
     def latest(self, address: Address) -> CachedImage | None:
         """Return the image that an address returned last, if it is still in the cache."""
-        cached = _read_note(self._note_path(address), CachedImage)
+        cached = _read_json(self._info_path(address), CachedImage)
         return cached if cached and self.has(cached.sha256) else None
 
     def has(self, sha256: str) -> bool:
-        """Whether an image is in the cache."""
         return self.path(sha256).is_file()
 
     def path(self, sha256: str) -> Path:
@@ -110,13 +109,13 @@ class ImageCache:
     def remember(self, address: Address, cached: CachedImage) -> None:
         """Store which image an address returned. If the disk is full, it will be requested again instead."""
         with contextlib.suppress(OSError):
-            write_atomically(self._note_path(address), msgspec.json.encode(cached), 0o600)
+            write_atomically(self._info_path(address), msgspec.json.encode(cached), 0o600)
 
     def forget(self, address: Address) -> None:
         """Forget which image an address returned. The image itself stays in the cache."""
-        self._note_path(address).unlink(missing_ok=True)
+        self._info_path(address).unlink(missing_ok=True)
 
-    def link(self, sha256: str, place: Path) -> bool:
+    def link(self, sha256: str, destination: Path) -> bool:
         """Link an image to a path, replacing any file there; False if the image has been removed.
 
         Raises:
@@ -124,16 +123,18 @@ class ImageCache:
         """
         with self._lock:
             try:
-                place.unlink(missing_ok=True)
-                os.link(self.path(sha256), place)
-                os.utime(place)
+                destination.unlink(missing_ok=True)
+                os.link(self.path(sha256), destination)
+                os.utime(destination)
             except FileNotFoundError:
                 return False
             except OSError as error:
                 remedy = _LINK_REMEDIES.get(error.errno or 0) or file_remedy(error)
                 raise UnavailableError(
-                    f"the image cannot be linked from {self.directory} to {place.parent} ({error.strerror}); "
-                    f"{remedy}"
+                    "image.link-failed",
+                    f"the image cannot be linked from {self.directory} to {destination.parent} "
+                    f"({error.strerror})",
+                    remedy,
                 ) from None
         return True
 
@@ -145,12 +146,12 @@ class ImageCache:
 
     def part(self, address: Address) -> Part | None:
         """Return the incomplete download of an address that can be resumed, if there is one."""
-        note = _read_note(self._part_note_path(address), Part)
+        info = _read_json(self._part_info_path(address), Part)
         try:
             received_bytes = self.part_path(address).stat().st_size
         except FileNotFoundError:
             return None
-        return msgspec.structs.replace(note, received_bytes=received_bytes) if note else None
+        return msgspec.structs.replace(info, received_bytes=received_bytes) if info else None
 
     def begin(self, address: Address, part: Part) -> None:
         """Create an empty part. An old one is removed first, so that content and JSON file always match.
@@ -160,13 +161,12 @@ class ImageCache:
         """
         self.drop_part(address)
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        write_atomically(self._part_note_path(address), msgspec.json.encode(part), 0o600)
+        write_atomically(self._part_info_path(address), msgspec.json.encode(part), 0o600)
         self.part_path(address).touch()
 
     def drop_part(self, address: Address) -> None:
-        """Remove an incomplete download."""
         self.part_path(address).unlink(missing_ok=True)
-        self._part_note_path(address).unlink(missing_ok=True)
+        self._part_info_path(address).unlink(missing_ok=True)
 
     @contextlib.contextmanager
     def downloading(self, address: Address) -> Iterator[None]:
@@ -192,7 +192,7 @@ class ImageCache:
         with self._lock:
             os.utime(part)
             part.replace(self.path(sha256))
-        self._part_note_path(address).unlink(missing_ok=True)
+        self._part_info_path(address).unlink(missing_ok=True)
         descriptor = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
             os.fsync(descriptor)
@@ -217,9 +217,9 @@ class ImageCache:
         """
         removed: list[str] = []
         with self._lock:
-            idle = sorted(self._idle(), key=lambda file: file.used)
-            excess_bytes = self._excess(need_bytes, budget_bytes, sum(file.size_bytes for file in idle))
-            for file in idle:
+            unused = sorted(self._unused(), key=lambda file: file.used)
+            excess_bytes = self._excess(need_bytes, budget_bytes, sum(file.size_bytes for file in unused))
+            for file in unused:
                 if excess_bytes <= 0:
                     break
                 file.path.unlink(missing_ok=True)
@@ -229,30 +229,33 @@ class ImageCache:
             self._downloading[part] = _size(part) + need_bytes
         return removed
 
-    def _excess(self, need_bytes: int, budget_bytes: int, idle_bytes: int) -> int:
+    def _excess(self, need_bytes: int, budget_bytes: int, unused_bytes: int) -> int:
         """Return how many bytes must be removed for the cache's limit and for the disk's free space."""
         sizes = {file: _size(file) for file in self._files()}
         reserved = sum(max(0, end - sizes.get(part, 0)) for part, end in self._downloading.items())
-        taken, free_bytes = sum(sizes.values()) + reserved, free(self.directory) - reserved
-        in_cache, on_disk = taken + need_bytes - budget_bytes, need_bytes + SPARE_BYTES - free_bytes
-        if in_cache > idle_bytes:
+        used_bytes, available = sum(sizes.values()) + reserved, free_bytes(self.directory) - reserved
+        in_cache, on_disk = used_bytes + need_bytes - budget_bytes, need_bytes + SPARE_BYTES - available
+        if in_cache > unused_bytes:
             raise UnavailableError(
-                f"the cache has no room for another {size(need_bytes)}: {size(taken - idle_bytes)} is in use"
-                f", and images_max in [fetch] is {size(budget_bytes)}; raise images_max"
+                "image.cache-full",
+                f"the cache has no room for another {size(need_bytes)}: {size(used_bytes - unused_bytes)} "
+                f"is in use, and images_max in [fetch] is {size(budget_bytes)}",
+                "raise images_max",
             )
-        if on_disk > idle_bytes:
+        if on_disk > unused_bytes:
             condition = " after current downloads" if reserved else ""
             raise UnavailableError(
-                f"{self.directory} has no room for another {size(need_bytes)}: "
-                f"{size(max(0, free_bytes))} is left{condition}, and downloads must not use the last "
-                f"{size(SPARE_BYTES)}; free some space"
+                "image.disk-full",
+                f"{self.directory} has no room for another {size(need_bytes)}: {size(max(0, available))} is "
+                f"left{condition}, and downloads must not use the last {size(SPARE_BYTES)}",
+                "free some space",
             )
         return max(in_cache, on_disk)
 
     def _files(self) -> list[Path]:
         return [*self.directory.glob(f"*{IMAGE}"), *self.directory.glob(f"*{PART}")]
 
-    def _idle(self) -> Iterator[_Idle]:
+    def _unused(self) -> Iterator[_UnusedFile]:
         """Yield all files that no machine and no download is using."""
         for path in self._files():
             try:
@@ -261,27 +264,21 @@ class ImageCache:
                 continue  # a part that has just been removed
             is_old = time.time() - status.st_mtime > FRESH_SECONDS
             if status.st_nlink == 1 and is_old and path not in self._downloading:
-                yield _Idle(path, status.st_mtime, status.st_size)
+                yield _UnusedFile(path, status.st_mtime, status.st_size)
 
-    def _note_path(self, address: Address) -> Path:
+    def _info_path(self, address: Address) -> Path:
         return self.directory / f"{address.key}.json"
 
-    def _part_note_path(self, address: Address) -> Path:
+    def _part_info_path(self, address: Address) -> Path:
         return self.directory / f"{address.key}{PART}.json"
 
 
-def _read_note(path: Path, kind: type[_Note]) -> _Note | None:
+def _read_json(path: Path, kind: type[_T]) -> _T | None:
     """Read a JSON file; None if it is missing or damaged, and its image is then requested again."""
     try:
         return msgspec.json.decode(path.read_bytes(), type=kind)
     except (OSError, msgspec.DecodeError):
         return None
-
-
-def free(directory: Path) -> int:
-    """Return the free bytes on a directory's disk."""
-    status = os.statvfs(directory)
-    return status.f_bavail * status.f_frsize
 
 
 def _size(path: Path) -> int:

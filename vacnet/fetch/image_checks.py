@@ -20,93 +20,84 @@ import base64
 import binascii
 import hashlib
 import re
-import struct
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
+from functools import lru_cache
+from io import BufferedReader
 from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
 from vacnet.config.model import Target
+from vacnet.drivers.libvirt.disks import qcow2_bytes
 from vacnet.fetch.files import open_regular
-from vacnet.fetch.recent import Recent
 from vacnet.machines.driver import DiskImage, ImageFormat, UnavailableError
+from vacnet.problems import Problem
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate, Name
 
 
-class ImageChecks:
-    """Checks images and remembers the results. All methods block.
+RESULTS_MAX = 1000
+"""More than all targets of a factory need."""
 
-    Results are stored by the image's digest, so an image is read only once, even if many machines need it at
-    the same time. Local files are recognised by their inode, size and modification time.
+_locks = WeakValueDictionary[Path, threading.Lock]()
+
+
+def check_image(target: Target, path: Path, sha256: str = "") -> DiskImage:
+    """Check an image's format, digests and signature. `sha256` is its digest, if that is known. Blocks.
+
+    Results are cached, so an image is read only once, even if many machines need it at the same time. Local
+    files are recognised by their inode, size and modification time.
+
+    Raises:
+        UnavailableError: the target must not use the image.
     """
-
-    def __init__(self, authorities: Path) -> None:
-        """`authorities` is a directory of trusted CA certificates."""
-        self._authorities = authorities
-        self._locks = WeakValueDictionary[Path, threading.Lock]()
-        self._sha512 = Recent[str, str]()
-        self._signed = Recent[tuple[str, str], None]()
-        self._local = Recent[tuple[int, ...], str]()
-
-    def check_fetched(self, target: Target, sha256: str, path: Path) -> DiskImage:
-        """Check a downloaded image with this SHA-256.
-
-        Raises:
-            UnavailableError: the target must not use the image.
-        """
-        image = inspect_image(path)
-        with self._locks.setdefault(path, threading.Lock()):
-            self._check(target, sha256, path)
-        return image
-
-    def check_local(self, target: Target, path: Path) -> DiskImage:
-        """Check an image that is a file on this host.
-
-        Raises:
-            UnavailableError: the target must not use the image.
-        """
-        image = inspect_image(path)
-        if target.image_sha256 or target.image_sha512 or target.image_signing_dn:
-            with self._locks.setdefault(path, threading.Lock()):
-                status = path.stat()
-                fingerprint = status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns
-                sha256 = self._local.get(fingerprint) or _digest(path, "sha256")
-                self._local.put(fingerprint, sha256)
-                self._check(target, sha256, path)
-        return image
-
-    def _check(self, target: Target, sha256: str, path: Path) -> None:
-        if target.image_sha256 not in {"", sha256}:
-            raise _wrong_digest("SHA-256", sha256, "image_sha256")
+    image = inspect_image(path)
+    with _locks.setdefault(path, threading.Lock()):
+        status = path.stat()
+        version = sha256 or (status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns)
+        if target.image_sha256:
+            _compare_digest("SHA-256", sha256 or _digest(path, version, "sha256"), target.image_sha256)
         if target.image_sha512:
-            sha512 = self._sha512.get(sha256) or _digest(path, "sha512")
-            self._sha512.put(sha256, sha512)
-            if sha512 != target.image_sha512:
-                raise _wrong_digest("SHA-512", sha512, "image_sha512")
-        signed = sha256, target.image_signing_dn
-        if target.image_signing_dn and signed not in self._signed:
-            check_signature(path, target.image_signing_dn, self._authorities)
-            self._signed.put(signed, None)
+            _compare_digest("SHA-512", _digest(path, version, "sha512"), target.image_sha512)
+        if target.image_signing_dn:
+            _check_signature_once(path, version, target.image_signing_dn)
+    return image
 
 
-def _digest(path: Path, kind: str) -> str:
+@lru_cache(RESULTS_MAX)
+def _digest(path: Path, _version: Hashable, algorithm: str) -> str:
+    with _open_image(path) as file:
+        return hashlib.file_digest(file, algorithm).hexdigest()
+
+
+@lru_cache(RESULTS_MAX)
+def _check_signature_once(path: Path, _version: Hashable, pattern: str) -> None:
+    check_signature(path, pattern, AUTHORITIES)
+
+
+@contextmanager
+def _open_image(path: Path) -> Iterator[BufferedReader]:
     try:
         with open_regular(path) as file:
-            return hashlib.file_digest(file, kind).hexdigest()
+            yield file
     except OSError as error:
-        raise UnavailableError(f"the image cannot be read: {error.strerror}") from None
+        raise UnavailableError("image.unreadable", f"the image cannot be read: {error.strerror}") from None
 
 
-def _wrong_digest(kind: str, found: str, option: str) -> UnavailableError:
-    return UnavailableError(
-        f"the image's {kind} is {found}, which does not match {option}; correct {option} or replace the image"
-    )
+def _compare_digest(algorithm: str, actual: str, expected: str) -> None:
+    if actual != expected:
+        option = f"image_{algorithm.replace('-', '').lower()}"
+        raise UnavailableError(
+            "image.wrong-digest",
+            f"the image's {algorithm} is {actual}, which does not match {option}",
+            f"correct {option} or replace the image",
+        )
 
 
 # --- format -----------------------------------------------------------------------------------------
@@ -123,7 +114,7 @@ MAGIC_NUMBERS: tuple[tuple[int, bytes, ImageFormat], ...] = (
 )
 """Offset, bytes, format. ISO comes before RAW, because some CD-ROM images also have a boot sector."""
 
-PACKED: tuple[tuple[bytes, str], ...] = (
+COMPRESSED: tuple[tuple[bytes, str], ...] = (
     (b"\x1f\x8b", "gzip"),
     (b"\xfd7zXZ\x00", "xz"),
     (b"\x28\xb5\x2f\xfd", "zstd"),
@@ -139,11 +130,6 @@ FOREIGN_DISKS: tuple[tuple[bytes, str], ...] = (
 PAGES: tuple[tuple[bytes, str], ...] = ((b"<", "an HTML or XML page"), (b"{", "JSON"))
 """Error pages, which servers often return instead of an image."""
 
-_QCOW2 = struct.Struct(">4xIQ56xQ")
-"""Version, offset of the backing file's name, incompatible features."""
-_EXTERNAL_DATA = 1 << 2
-_WITH_FEATURES = 3
-
 
 def inspect_image(path: Path) -> DiskImage:
     """Determine an image's format and size. Blocks while it reads 36 KiB.
@@ -151,46 +137,36 @@ def inspect_image(path: Path) -> DiskImage:
     Raises:
         UnavailableError: the file cannot be read, or is not an image that machines can use.
     """
-    try:
-        with open_regular(path) as file:
-            head = file.read(HEAD_BYTES)
-    except OSError as error:
-        raise UnavailableError(f"the image cannot be read: {error.strerror}") from None
+    with _open_image(path) as file:
+        head = file.read(HEAD_BYTES)
     found = next((kind for at, magic, kind in MAGIC_NUMBERS if head[at : at + len(magic)] == magic), None)
     if found is None:
-        raise UnavailableError(_describe(head))
+        raise UnavailableError(_format_problem(head))
     if found is ImageFormat.QCOW2:
-        _refuse_references(head)
+        qcow2_bytes(head)  # refuses images that refer to other files
     return DiskImage(path, found, path.stat().st_size)
 
 
-def _describe(head: bytes) -> str:
+def _format_problem(head: bytes) -> Problem:
     """Explain what a file is that is not an image."""
-    for magic, packer in PACKED:
-        if head.startswith(magic):
-            return f"the image is compressed with {packer}; use an uncompressed image"
-    for magic, kind in FOREIGN_DISKS:
-        if head.startswith(magic):
-            return (
-                f"the image is a {kind} disk, which vacnet does not support; convert it with "
-                "`qemu-img convert -O qcow2 IMAGE NEW_IMAGE`"
-            )
-    begin = head.lstrip()
-    words = next((words for magic, words in PAGES if begin.startswith(magic)), "")
-    seems = f"the file is {words}, not a disk image" if words else "the file is not a disk image"
-    seems = seems if head else "the file is empty"
-    return f"{seems}; expected a qcow2 image, an ISO image or a raw disk with a boot sector"
-
-
-def _refuse_references(head: bytes) -> None:
-    if len(head) < _QCOW2.size:
-        raise UnavailableError("the qcow2 image is incomplete; replace it")
-    version, backing, features = _QCOW2.unpack_from(head)
-    if backing or (version >= _WITH_FEATURES and features & _EXTERNAL_DATA):
-        raise UnavailableError(
-            "the qcow2 image refers to another file, which is not allowed; make the image self-contained "
-            "with `qemu-img convert -O qcow2 IMAGE NEW_IMAGE`"
+    if compressor := _identify(head, COMPRESSED):
+        return Problem(
+            "image.compressed", f"the image is compressed with {compressor}", "use an uncompressed image"
         )
+    if kind := _identify(head, FOREIGN_DISKS):
+        return Problem(
+            "image.foreign-format",
+            f"the image is a {kind} disk, which vacnet does not support",
+            "convert it with `qemu-img convert -O qcow2 IMAGE NEW_IMAGE`",
+        )
+    page = _identify(head.lstrip(), PAGES)
+    text = f"the file is {page}, not a disk image" if page else "the file is not a disk image"
+    remedy = "expected a qcow2 image, an ISO image or a raw disk with a boot sector"
+    return Problem("image.not-a-disk", text if head else "the file is empty", remedy)
+
+
+def _identify(head: bytes, names: tuple[tuple[bytes, str], ...]) -> str:
+    return next((name for magic, name in names if head.startswith(magic)), "")
 
 
 # --- signature --------------------------------------------------------------------------------------
@@ -200,7 +176,7 @@ AUTHORITIES = Path("/etc/grid-security/certificates")
 BLOCK_BYTES = 32 << 10
 CHAIN_MAX = 5
 AUTHORITY_BYTES_MAX = 1 << 20
-PIECE_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20
 NEEDS = f"needs the Python package cryptography; run `{quote(sys.executable)} -m pip install cryptography`"
 """The command works in every environment, such as that of a clone or of a distribution's package."""
 
@@ -209,15 +185,21 @@ _VALUE = r'"%s"\s*:\s*"([A-Za-z0-9+/=\\n\s]+)"'
 
 
 def has_cryptography() -> bool:
-    """Whether the extra `x509` is installed, which signed images and proxies need."""
+    return not check_cryptography("")
+
+
+def check_cryptography(option: str) -> Problem | None:
+    """Check that the extra `x509` is installed, which `option` needs."""
     try:
         import cryptography  # noqa: F401 (only checks whether it is installed)
     except ImportError:
-        return False
-    return True
+        # This command works in every environment, such as that of a clone or of a distribution's package.
+        remedy = f"run `{quote(sys.executable)} -m pip install cryptography`"
+        return Problem("cryptography.missing", f"{option} needs the Python package cryptography", remedy)
+    return None
 
 
-def check_signature(path: Path, pattern: str, authorities: Path = AUTHORITIES) -> None:
+def check_signature(path: Path, pattern: str, authorities: Path) -> None:
     """Make sure that an image was signed by the right person. Blocks while it reads the whole image.
 
     Args:
@@ -228,8 +210,8 @@ def check_signature(path: Path, pattern: str, authorities: Path = AUTHORITIES) -
     Raises:
         UnavailableError: the signature is missing, invalid or from somebody else, or cannot be checked.
     """
-    if not has_cryptography():
-        raise UnavailableError(f"image_signing_dn {NEEDS}")
+    if problem := check_cryptography("image_signing_dn"):
+        raise UnavailableError(problem)
     from cryptography import x509  # optional: only signed images and proxies need it
 
     certificate_pem, signature, digest = _read_signature(path)
@@ -237,24 +219,30 @@ def check_signature(path: Path, pattern: str, authorities: Path = AUTHORITIES) -
         signer = x509.load_pem_x509_certificate(certificate_pem)
     except ValueError:
         raise UnavailableError(
-            "the certificate in the image's signature cannot be read; replace the image"
+            "signature.bad-certificate",
+            "the certificate in the image's signature cannot be read",
+            "replace the image",
         ) from None
     _verify(signer, signature, digest)
     _check_chain(signer, authorities)
-    name = one_line(signer.subject)
+    name = _format_name(signer.subject)
     try:
-        is_right = re.search(pattern, name) is not None
+        matches = re.search(pattern, name) is not None
     except re.error:
-        words = f"image_signing_dn = {pattern} is not a valid regular expression; correct it"
-        raise UnavailableError(words) from None
-    if not is_right:
         raise UnavailableError(
-            f"the image was signed by {name}, which does not match image_signing_dn = {pattern}; correct "
-            "image_signing_dn or replace the image"
+            "signature.bad-pattern",
+            f"image_signing_dn = {pattern} is not a valid regular expression",
+            "correct it",
+        ) from None
+    if not matches:
+        raise UnavailableError(
+            "signature.wrong-signer",
+            f"the image was signed by {name}, which does not match image_signing_dn = {pattern}",
+            "correct image_signing_dn or replace the image",
         )
 
 
-def one_line(name: Name) -> str:
+def _format_name(name: Name) -> str:
     """Format a name like OpenSSL's one-line form, ``/DC=ch/DC=cern/CN=...``, which patterns expect."""
     return "".join(f"/{part.rfc4514_attribute_name}={part.value!s}" for part in name)
 
@@ -265,9 +253,9 @@ def _read_signature(path: Path) -> tuple[bytes, bytes, bytes]:
     with open_regular(path) as file:
         left = file.seek(0, 2) - BLOCK_BYTES
         file.seek(0)
-        while left > 0 and (piece := file.read(min(left, PIECE_BYTES))):
-            digest.update(piece)
-            left -= len(piece)
+        while left > 0 and (chunk := file.read(min(left, CHUNK_BYTES))):
+            digest.update(chunk)
+            left -= len(chunk)
         block = file.read(BLOCK_BYTES).rstrip(b"\x00").decode("ascii", "replace")
     found = [re.search(_VALUE % key, block) for key in ("certificate", "signature")]
     try:
@@ -278,7 +266,9 @@ def _read_signature(path: Path) -> tuple[bytes, bytes, bytes]:
         certificate = signature = b""
     if not certificate or not signature:
         raise UnavailableError(
-            "the image has no signature, but image_signing_dn requires one; use a signed image"
+            "signature.missing",
+            "the image has no signature, but image_signing_dn requires one",
+            "use a signed image",
         )
     return certificate, signature, digest.digest()
 
@@ -291,13 +281,17 @@ def _verify(signer: Certificate, signature: bytes, digest: bytes) -> None:
     key = signer.public_key()
     if not isinstance(key, rsa.RSAPublicKey):
         raise UnavailableError(
-            "the image is signed, but not with an RSA key; use an image with an RSA signature"
+            "signature.not-rsa",
+            "the image is signed, but not with an RSA key",
+            "use an image with an RSA signature",
         )
     try:
         key.verify(signature, digest, padding.PKCS1v15(), utils.Prehashed(SHA256()))
     except InvalidSignature:
         raise UnavailableError(
-            "the image's signature is not valid: the image was damaged or changed; replace it"
+            "signature.invalid",
+            "the image's signature is not valid: the image was damaged or changed",
+            "replace it",
         ) from None
 
 
@@ -307,15 +301,16 @@ def _check_chain(signer: Certificate, authorities: Path) -> None:
     certificate = signer
     for _ in range(CHAIN_MAX):
         if not _is_valid_now(certificate):
-            is_early = certificate.not_valid_before_utc > datetime.now(UTC)
-            expired = "use an image whose signing certificate is still valid"
+            name = _format_name(certificate.subject)
+            text = f"the image's signature is not valid, because the certificate of {name}"
+            if certificate.not_valid_before_utc > datetime.now(UTC):
+                raise UnavailableError(
+                    "signature.not-yet-valid", f"{text} is not valid yet", "check this host's clock"
+                )
+            remedy = "use an image whose signing certificate is still valid"
             if certificate is not signer:
-                expired = f"replace that certificate in {authorities}"
-            words = "is not valid yet; check this host's clock" if is_early else f"has expired; {expired}"
-            whose = one_line(certificate.subject)
-            raise UnavailableError(
-                f"the image's signature is not valid, because the certificate of {whose} {words}"
-            )
+                remedy = f"replace that certificate in {authorities}"
+            raise UnavailableError("signature.expired", f"{text} has expired", remedy)
         issuer = next((other for other in trusted if _issued(certificate, other)), None)
         if issuer is None:
             break
@@ -325,8 +320,10 @@ def _check_chain(signer: Certificate, authorities: Path) -> None:
             break
         certificate = issuer
     raise UnavailableError(
-        f"the image signer's certificate, {one_line(signer.subject)}, cannot be traced to a valid "
-        f"CA in {authorities}; add its full chain of CA certificates, including the root"
+        "signature.untrusted",
+        f"the image signer's certificate, {_format_name(signer.subject)}, cannot be traced to a valid CA in "
+        f"{authorities}",
+        "add its full chain of CA certificates, including the root",
     )
 
 

@@ -3,12 +3,12 @@
 A cached image that is pinned by `image_sha256` is used without asking its server. For others, the server is
 asked for a newer version at most once in `CONFIRM_SECONDS`. If that fails, the cached image is used with a
 warning, unless the server says that it is gone. Requests for the same address share one download. If it takes
-longer than `wait_seconds`, callers get an error with its progress, so that another host can start the
+longer than `WAIT_SECONDS`, callers get an error with its progress, so that another host can start the
 machine, while the download continues. It is resumed after a restart.
 
 An image's format, digests and signature are checked each time that it is used. So after an error in the
 settings has been corrected, it need not be downloaded again. A `root_image` that is not an HTTP address is a
-file on this host, which is used in place.
+file on this host, which is used in destination.
 """
 
 from __future__ import annotations
@@ -18,22 +18,21 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.events import Notify
 from vacnet.config.model import Target
 from vacnet.drivers.base import HangSafeReader
-from vacnet.fetch import image_checks
-from vacnet.fetch.fetcher import RETRY_PAUSE_SECONDS, Fetcher
+from vacnet.fetch.fetcher import Failures, Fetcher
 from vacnet.fetch.http import Address, Validators, WithdrawnError, parse_url, redact_url
 from vacnet.fetch.image_cache import CachedImage, ImageCache
-from vacnet.fetch.image_checks import ImageChecks, inspect_image
+from vacnet.fetch.image_checks import check_image, inspect_image
 from vacnet.fetch.image_download import Download, DownloadProgress
-from vacnet.fetch.recent import Recent
 from vacnet.fetch.user_data import is_local, local_path
 from vacnet.machines.driver import ROOT_IMAGE, DiskImage, UnavailableError
+from vacnet.problems import Problem
 from vacnet.record.disk_full import file_remedy
+from vacnet.tasks import StillRunningError, Tasks
 
 CONFIRM_SECONDS = 60.0
 WAIT_SECONDS = 20.0
@@ -46,50 +45,24 @@ DOWNLOADS_MAX = 2
 """More simultaneous downloads would not be faster, and pipes share the same connections."""
 
 
-class _Fetch(msgspec.Struct):
-    """A download that is running or queued."""
-
-    task: asyncio.Task[CachedImage]
-    progress: DownloadProgress
-
-
 class _DownloadingError(UnavailableError):
-    """The image is still being downloaded. The text tells the progress."""
+    """The image is still being downloaded. The text is the progress."""
 
 
 class FetchedImages:
     """Implements `machines.driver.Images`. Call `close` before closing the fetcher."""
 
-    def __init__(
-        self,
-        fetcher: Fetcher,
-        directory: Path,
-        notify: Callable[[Notify], None],
-        *,
-        wall: Callable[[], float] = time.time,
-        wait_seconds: float = WAIT_SECONDS,
-        authorities: Path = image_checks.AUTHORITIES,
-    ) -> None:
-        """Nothing is downloaded or created until it is needed.
-
-        Args:
-            fetcher: provides connections and settings.
-            directory: ``images/`` in the state directory, on the same file system as ``machines/``.
-            notify: called with each event.
-            wall: returns Unix time.
-            wait_seconds: how long callers wait for a download.
-            authorities: directory of CA certificates for signatures.
-        """
+    def __init__(self, fetcher: Fetcher, directory: Path, notify: Callable[[Notify], None]) -> None:
+        """`directory` is ``images/`` in the state directory, on the same file system as ``machines/``."""
         self._fetcher = fetcher
-        self._files = ImageCache(directory)
+        self._cache = ImageCache(directory)
         self._notify = notify
-        self._wall = wall
-        self._wait_seconds = wait_seconds
-        self._site_files = HangSafeReader(wait_seconds)
-        self._fetches: dict[Address, _Fetch] = {}
-        self._failures = Recent[Address, tuple[UnavailableError, float]]()
-        self._checks = ImageChecks(authorities)
-        self._turns = asyncio.Semaphore(DOWNLOADS_MAX)
+        self._local_files = HangSafeReader(WAIT_SECONDS)
+        self._downloads = Tasks[Address, CachedImage]()
+        self._progress: dict[Address, DownloadProgress] = {}
+        """For each download that is running, but not for those that are queued."""
+        self._failures = Failures(time.monotonic)
+        self._download_slots = asyncio.Semaphore(DOWNLOADS_MAX)
 
     async def hold(self, target: Target, directory: Path) -> DiskImage:
         """Link the target's image to a machine's directory, after checking it.
@@ -99,25 +72,21 @@ class FetchedImages:
         """
         try:
             if is_local(target.root_image):
-                return await self._site_files.run(
+                return await self._local_files.run(
                     target.root_image,
-                    lambda: self._check_local(target),
+                    lambda: check_image(target, local_path(target, target.root_image)),
                     "checking a large image can take several minutes; if it takes much longer, check the "
                     "disk or file server",
                 )
             return await self._link(target, directory / ROOT_IMAGE)
-        except _DownloadingError as progress:
-            where = redact_url(target.root_image)
-            words = f"{target.name}'s image is being downloaded from {where}: {progress}"
-            raise UnavailableError(words) from None
-        except (UnavailableError, OSError) as error:  # OSError: a file was removed meanwhile
-            where = redact_url(target.root_image)
-            why = error.strerror if isinstance(error, OSError) else error
-            words = f"{target.name}'s image is unavailable from {where}: {why}"
-            raise UnavailableError(words) from None
-
-    def _check_local(self, target: Target) -> DiskImage:
-        return self._checks.check_local(target, local_path(target, target.root_image))
+        except _DownloadingError as error:
+            state, problem = "being downloaded", error.problem
+        except UnavailableError as error:
+            state, problem = "unavailable", error.problem
+        except OSError as error:  # a file was removed meanwhile
+            state, problem = "unavailable", Problem("image.unreadable", str(error.strerror))
+        where = redact_url(target.root_image)
+        raise UnavailableError(problem.about(f"{target.name}'s image is {state} from {where}"))
 
     async def release(self, directory: Path) -> None:
         """Remove the link from the directory of a machine."""
@@ -125,86 +94,73 @@ class FetchedImages:
 
     async def close(self) -> None:
         """Cancel downloads. What they have received stays on disk, and the next start resumes them."""
-        tasks = [fetch.task for fetch in self._fetches.values()]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await self._downloads.close()
 
-    async def _link(self, target: Target, place: Path) -> DiskImage:
+    async def _link(self, target: Target, destination: Path) -> DiskImage:
         """Link the target's image to a path, unless it is already there."""
-        if await asyncio.to_thread(place.is_file):
-            return await asyncio.to_thread(inspect_image, place)
+        if await asyncio.to_thread(destination.is_file):
+            return await asyncio.to_thread(inspect_image, destination)
         sha256 = await self._find(target)
         try:
-            path = self._files.path(sha256)
-            image = await asyncio.to_thread(self._checks.check_fetched, target, sha256, path)
+            image = await asyncio.to_thread(check_image, target, self._cache.path(sha256), sha256)
         except UnavailableError:
             # Without validators, the server cannot be asked whether the image has changed: download it again.
             address = parse_url(target.root_image)
-            cached = await asyncio.to_thread(self._files.latest, address)
+            cached = await asyncio.to_thread(self._cache.latest, address)
             if cached is not None and cached.validators == Validators():
-                await asyncio.to_thread(self._files.forget, address)
+                await asyncio.to_thread(self._cache.forget, address)
             raise
-        if not await asyncio.to_thread(self._files.link, sha256, place):
-            raise UnavailableError("the image was just removed from the cache and will be downloaded again")
-        return DiskImage(place, image.format, image.size_bytes)
+        if not await asyncio.to_thread(self._cache.link, sha256, destination):
+            raise UnavailableError(
+                "image.evicted", "the image was just removed from the cache and will be downloaded again"
+            )
+        return DiskImage(destination, image.format, image.size_bytes)
 
     async def _find(self, target: Target) -> str:
         """Make sure that the target's image is in the cache, and return its SHA-256."""
         pinned = target.image_sha256
-        is_cached = bool(pinned) and await asyncio.to_thread(self._files.has, pinned)
-        if is_cached:
+        if pinned != "" and await asyncio.to_thread(self._cache.has, pinned):
             return pinned
         address = parse_url(target.root_image)
-        cached = await asyncio.to_thread(self._files.latest, address)
+        cached = await asyncio.to_thread(self._cache.latest, address)
         if cached is not None and cached.withdrawn:
             cached = None
-        if cached and 0 <= self._wall() - cached.confirmed_wall < CONFIRM_SECONDS:
+        if cached and 0 <= self._fetcher.wall() - cached.confirmed_wall < CONFIRM_SECONDS:
             return cached.sha256
         return (await self._wait_for(address, cached)).sha256
 
     async def _wait_for(self, address: Address, cached: CachedImage | None) -> CachedImage:
         """Wait for the download from an address; if the server does not respond, return the cached image."""
-        error, until = self._failures.get(address, (None, 0.0))
-        if error is not None and until > asyncio.get_running_loop().time():
+        if error := self._failures.pausing(address):
             if cached is None:
-                raise error.with_traceback(None)
+                raise error
             return cached
-        fetch = self._fetches.get(address) or self._start(address)
-        done, _ = await asyncio.wait([fetch.task], timeout=self._wait_seconds)
-        if done:
-            return fetch.task.result()
-        if cached is None or fetch.progress != DownloadProgress():
-            words = str(fetch.progress)
-            if not fetch.progress.received_bytes:  # it may be queued
-                words += f" (at most {DOWNLOADS_MAX} images are downloaded at a time)"
-            raise _DownloadingError(words)
-        return cached
+        try:
+            return await self._downloads.run(address, lambda: self._fetch(address), WAIT_SECONDS)
+        except StillRunningError:
+            progress = self._progress.get(address, DownloadProgress())
+        if cached is not None and progress == DownloadProgress():
+            return cached
+        text = str(progress)
+        if not progress.received_bytes:  # it may be queued
+            text += f" (at most {DOWNLOADS_MAX} images are downloaded at a time)"
+        raise _DownloadingError("image.downloading", text)
 
     # --- downloads ------------------------------------------------------------------------------
 
-    def _start(self, address: Address) -> _Fetch:
-        progress = DownloadProgress()
-        fetch = _Fetch(asyncio.create_task(self._fetch(address, progress)), progress)
-        self._fetches[address] = fetch
-        fetch.task.add_done_callback(lambda done: self._forget(address, done))
-        return fetch
-
-    def _forget(self, address: Address, done: asyncio.Task[CachedImage]) -> None:
-        del self._fetches[address]
-        if not done.cancelled():
-            done.exception()  # otherwise asyncio warns if nobody is waiting for the result any more
-
-    async def _fetch(self, address: Address, progress: DownloadProgress) -> CachedImage:
+    async def _fetch(self, address: Address) -> CachedImage:
         """Download the image at an address, or return the cached one if that fails."""
-        async with self._turns:
+        async with self._download_slots:
             # Looked up only now, because another download may have removed it while this one was queued.
-            cached = await asyncio.to_thread(self._files.latest, address)
+            cached = await asyncio.to_thread(self._cache.latest, address)
+            progress = self._progress[address] = DownloadProgress()
             try:
                 found = await self._download(address, cached, progress)
             except UnavailableError as error:
                 return await self._use_cached(address, cached, progress, error)
-        self._failures.pop(address, None)
+            finally:
+                del self._progress[address]
+        self._failures.latest.pop(address, None)
         return found
 
     async def _use_cached(
@@ -219,48 +175,47 @@ class FetchedImages:
         Raises:
             UnavailableError: there is no cached image, or the server says that it is gone.
         """
-        until = asyncio.get_running_loop().time() + max(RETRY_PAUSE_SECONDS, error.retry_seconds)
-        self._failures.put(address, (error, until))
+        self._failures.add(address, error)
         if cached is not None and isinstance(error, WithdrawnError):
             cached = replace(cached, withdrawn=True)
-            await asyncio.to_thread(self._files.remember, address, cached)
+            await asyncio.to_thread(self._cache.remember, address, cached)
         if cached is None or cached.withdrawn:
-            self._notify_of("image.failed", address, warning=True, why=str(error), progress=str(progress))
+            self._report("image.failed", address, warning=True, why=str(error), progress=str(progress))
             raise error
-        self._notify_of("image.stale", address, warning=True, why=str(error))
+        self._report("image.stale", address, warning=True, why=str(error))
         return cached
 
     async def _download(
         self, address: Address, cached: CachedImage | None, progress: DownloadProgress
     ) -> CachedImage:
-        began = asyncio.get_running_loop().time()
+        started = asyncio.get_running_loop().time()
         settings = self._fetcher.settings
-        download = Download(self._fetcher.session(), settings, self._files, address, progress)
-        age_seconds = max(0.0, self._wall() - cached.got_wall) if cached else 0.0
+        download = Download(self._fetcher.session(), settings, self._cache, address, progress)
+        age_seconds = max(0.0, self._fetcher.wall() - cached.got_wall) if cached else 0.0
         reporting = asyncio.create_task(self._report_progress(address, progress))
         try:
             validators = await download.run(cached, age_seconds)
         finally:
             reporting.cancel()
             for name in download.evicted:
-                self._notify_of("image.thrown-out", address, file=name)
-        now = self._wall()
+                self._report("image.thrown-out", address, file=name)
+        now = self._fetcher.wall()
         if validators is None and cached is not None:
             found = replace(cached, confirmed_wall=now, withdrawn=False)
         else:
             if cached is not None:
                 await asyncio.to_thread(self._refuse_page, address, cached, validators or Validators())
             try:
-                sha256 = await asyncio.to_thread(self._files.finish, address)
+                sha256 = await asyncio.to_thread(self._cache.finish, address)
             except OSError as error:
-                where = self._files.directory
-                words = f"the image cannot be saved in {where} ({error.strerror}); {file_remedy(error)}"
-                raise UnavailableError(words) from None
+                where = self._cache.directory
+                text = f"the image cannot be saved in {where} ({error.strerror})"
+                raise UnavailableError("image.not-saved", text, file_remedy(error)) from None
             found = CachedImage(sha256, validators or Validators(), now, now)
-            seconds = round(asyncio.get_running_loop().time() - began, 1)
+            seconds = round(asyncio.get_running_loop().time() - started, 1)
             size_bytes = progress.received_bytes
-            self._notify_of("image.fetched", address, bytes=size_bytes, seconds=seconds, sha256=sha256)
-        await asyncio.to_thread(self._files.remember, address, found)
+            self._report("image.fetched", address, bytes=size_bytes, seconds=seconds, sha256=sha256)
+        await asyncio.to_thread(self._cache.remember, address, found)
         return found
 
     def _refuse_page(self, address: Address, cached: CachedImage, validators: Validators) -> None:
@@ -270,17 +225,17 @@ class FetchedImages:
             UnavailableError: the download is not an image.
         """
         try:
-            inspect_image(self._files.part_path(address))
+            inspect_image(self._cache.part_path(address))
         except UnavailableError as error:
-            self._files.drop_part(address)
+            self._cache.drop_part(address)
             if validators != Validators():  # so that it is not downloaded again until it changes
-                self._files.remember(address, replace(cached, validators=validators))
-            raise UnavailableError(str(error), retry_seconds=NO_IMAGE_SECONDS) from None
+                self._cache.remember(address, replace(cached, validators=validators))
+            raise UnavailableError(error.problem, retry_seconds=NO_IMAGE_SECONDS) from None
 
     async def _report_progress(self, address: Address, progress: DownloadProgress) -> None:
         while True:
             await asyncio.sleep(PROGRESS_SECONDS)
-            self._notify_of("image.fetching", address, progress=str(progress))
+            self._report("image.fetching", address, progress=str(progress))
 
-    def _notify_of(self, name: str, address: Address, *, warning: bool = False, **fields: object) -> None:
+    def _report(self, name: str, address: Address, *, warning: bool = False, **fields: object) -> None:
         self._notify(Notify(name, {"image": redact_url(address.url), **fields}, warning=warning))

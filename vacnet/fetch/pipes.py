@@ -13,17 +13,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from datetime import UTC, datetime
 from types import MappingProxyType
 
 import structlog
+from msgspec.structs import replace
 
 from vacnet.config.model import PipeSource, Settings
-from vacnet.config.pipe import CACHE_SECONDS_MIN, ParsedPipe, read_pipe
-from vacnet.config.reader import show_value
-from vacnet.fetch.fetcher import Fetched, Fetcher
+from vacnet.config.pipe import CACHE_SECONDS_MIN, ParsedPipe, read_document, read_pipe
+from vacnet.fetch.fetcher import Fetched, Fetcher, format_utc, with_consequence
 from vacnet.fetch.http import WithdrawnError
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
 
 KIND = "pipes"
 RETRY_SECONDS = 10.0
@@ -44,7 +44,6 @@ class PipePoller:
         fetcher: Fetcher,
         changed: Callable[[Mapping[str, ParsedPipe]], None],
         wall: Callable[[], float],
-        retry_seconds: float = RETRY_SECONDS,
         problems_changed: Callable[[], None] = lambda: None,
     ) -> None:
         """There are no pipes until `set_settings` is called.
@@ -53,20 +52,18 @@ class PipePoller:
             fetcher: fetches the documents.
             changed: called with all pipes by prefix whenever one has changed.
             wall: returns Unix time.
-            retry_seconds: wait after the first failure, doubled after each further one.
             problems_changed: called whenever `problems` has changed.
         """
         self._fetcher = fetcher
         self._changed = changed
         self._wall = wall
-        self._retry_seconds = retry_seconds
         self._problems_changed = problems_changed
         self._settings: Settings | None = None
         self._documents: dict[str, bytes] = {}
         self._pipes: dict[str, ParsedPipe] = {}
-        self._problems: dict[str, str] = {}
+        self._problems: dict[str, Problem] = {}
         self._tasks: dict[str, tuple[PipeSource, asyncio.Task[None]]] = {}
-        self._woken = asyncio.Event()
+        self._settings_changed = asyncio.Event()
 
     @property
     def pipes(self) -> Mapping[str, ParsedPipe]:
@@ -74,7 +71,7 @@ class PipePoller:
         return MappingProxyType(self._pipes)
 
     @property
-    def problems(self) -> Mapping[str, str]:
+    def problems(self) -> Mapping[str, Problem]:
         """What is wrong with each pipe by prefix, without pipes that are fine."""
         return MappingProxyType(self._problems)
 
@@ -90,14 +87,14 @@ class PipePoller:
             self._problems.pop(prefix, None)
         parsed = {source.prefix: self._parse_fetched(source, settings) for source in settings.pipes}
         self._set_pipes({prefix: pipe for prefix, pipe in parsed.items() if pipe})
-        self._woken.set()
+        self._settings_changed.set()
 
     async def run(self) -> None:
         """Poll until cancelled, with a task for each pipe."""
         async with asyncio.TaskGroup() as group:
             while True:
-                await self._woken.wait()
-                self._woken.clear()
+                await self._settings_changed.wait()
+                self._settings_changed.clear()
                 wanted = {source.prefix: source for source in self._sources()}
                 for prefix, (source, task) in list(self._tasks.items()):
                     if wanted.get(prefix) != source:
@@ -116,7 +113,7 @@ class PipePoller:
             copy = self._fetcher.copy(source.vacuum_pipe_url, kind=KIND)
             document = copy.body if copy else b""
         pipe = _parse(source, document, settings)
-        if pipe.problem:
+        if pipe.error:
             return None
         self._documents[source.prefix] = document
         return pipe
@@ -126,12 +123,12 @@ class PipePoller:
         while True:
             fetched = await self._fetch(source)
             failures = failures + 1 if source.prefix in self._problems else 0
-            await asyncio.sleep(self._pause(source, fetched, failures))
+            await asyncio.sleep(self._delay(source, fetched, failures))
 
-    def _pause(self, source: PipeSource, fetched: Fetched | None, failures: int) -> float:
+    def _delay(self, source: PipeSource, fetched: Fetched | None, failures: int) -> float:
         """Return how many seconds to wait before the pipe is fetched again."""
         if failures or fetched is None:
-            return min(RETRY_SECONDS_MAX, self._retry_seconds * 2.0 ** min(failures - 1, 20))
+            return min(RETRY_SECONDS_MAX, RETRY_SECONDS * 2.0 ** min(failures - 1, 20))
         if not source.vacuum_pipe_url.startswith(("http://", "https://")):
             return FILE_SECONDS
         age = max(0.0, self._wall() - fetched.fetched_wall)
@@ -151,47 +148,42 @@ class PipePoller:
                 cache_seconds=self._cache_seconds(source),
                 kind=KIND,
                 limit="pipe_bytes_max",
-                check=lambda body: _why_wrong(source, body, settings),
+                check=lambda body: _check(source, body, settings),
                 confirm_gone_seconds=CONFIRM_GONE_SECONDS,
             )
         except WithdrawnError as error:
-            words = (
-                f"{error}. This has been the server's answer for ten minutes, so this pipe now has no "
-                "targets; running machines carry on. Check vacuum_pipe_url, or ask the pipe's "
-                "publisher"
+            text = (
+                f"{error.problem.text}. This has been the server's answer for ten minutes, so this pipe now "
+                "has no targets; running machines carry on"
             )
-            self._update(source, WITHDRAWN, words)
-            return None
+            remedy = "check vacuum_pipe_url, or ask the pipe's publisher"
+            self._update(source, WITHDRAWN, Problem("pipe.withdrawn", text, remedy))
         except UnavailableError as error:
-            self._update(source, None, f"{error}. {self._instead(source)}")
-            return None
+            self._fail(source, error.problem)
         except Exception as error:  # noqa: BLE001 (a bug that one pipe triggers must not affect the others)
             _log.exception("a pipe could not be fetched", prefix=source.prefix)
-            words = (
-                f"the pipe could not be fetched because of a bug in vacnet ({type(error).__name__}); please "
-                "report it"
-            )
-            self._update(source, None, f"{words}. {self._instead(source)}")
-            return None
-        date = datetime.fromtimestamp(fetched.fetched_wall, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
-        words = f"{fetched.stale}. Using the copy from {date}" if fetched.stale else ""
-        self._update(source, fetched.body, words)
-        return fetched
+            self._fail(source, _bug("fetched", error))
+        else:
+            consequence = f"Using the copy from {format_utc(fetched.fetched_wall)}"
+            self._update(source, fetched.body, fetched.stale and with_consequence(fetched.stale, consequence))
+            return fetched
+        return None
 
-    def _instead(self, source: PipeSource) -> str:
-        """Say what is used while a pipe is unavailable."""
-        if source.prefix in self._pipes:  # without a copy on disk, which may have been full
-            return "Still using the last version"
-        return "There is no older copy, so this pipe has no targets"
+    def _fail(self, source: PipeSource, problem: Problem) -> None:
+        if source.prefix in self._pipes:  # in memory only: the disk may have been full
+            consequence = "Still using the last version"
+        else:
+            consequence = "There is no older copy, so this pipe has no targets"
+        self._update(source, None, with_consequence(problem, consequence))
 
-    def _update(self, source: PipeSource, document: bytes | None, problem: str) -> None:
+    def _update(self, source: PipeSource, document: bytes | None, problem: Problem | None) -> None:
         """Store the result of a fetch, unless the settings have changed meanwhile."""
         if self._settings is None or source not in self._settings.pipes:
             return
-        before = self._problems.pop(source.prefix, "")
+        before = self._problems.pop(source.prefix, None)
         if problem:
-            self._problems[source.prefix] = f"[pipes.{source.prefix}] {problem}"
-        if self._problems.get(source.prefix, "") != before:
+            self._problems[source.prefix] = replace(problem, text=f"[pipes.{source.prefix}] {problem.text}")
+        if self._problems.get(source.prefix) != before:
             self._problems_changed()
         if document is None:
             return
@@ -207,20 +199,23 @@ class PipePoller:
             self._changed(self.pipes)
 
 
-def _why_wrong(source: PipeSource, document: bytes, settings: Settings) -> str:
-    """Explain why a document is not a valid pipe; empty if it is one. The text can follow its address."""
-    return _parse(source, document, settings).problem.replace(show_value(source.vacuum_pipe_url), "it", 1)
+def _check(source: PipeSource, document: bytes, settings: Settings) -> None:
+    if problem := _parse(source, document, settings).error:
+        raise UnavailableError(problem)
 
 
 def _parse(source: PipeSource, document: bytes, settings: Settings) -> ParsedPipe:
-    """Parse a document. If that triggers a bug, `problem` says so, and other pipes are still polled."""
+    """Parse a document. If that triggers a bug, `error` says so, and other pipes are still polled."""
     try:
-        return read_pipe(source, document, settings)
-    except Exception as error:  # noqa: BLE001 (the document may be hostile)
+        pipe = read_pipe(source, document, settings)
+        # The fetcher puts the address in front of errors, without credentials, so they must not repeat it.
+        error = pipe.error and read_document(document, settings.fetch.pipe_bytes_max, "it")
+    except Exception as bug:  # noqa: BLE001 (the document may be hostile)
         _log.exception("a pipe could not be read", prefix=source.prefix)
-        return ParsedPipe(
-            problem=(
-                f"the pipe could not be read because of a bug in vacnet ({type(error).__name__}); please "
-                "report it"
-            )
-        )
+        return ParsedPipe(error=_bug("read", bug))
+    return ParsedPipe(error=error) if isinstance(error, Problem) else pipe
+
+
+def _bug(action: str, error: Exception) -> Problem:
+    text = f"the pipe could not be {action} because of a bug in vacnet ({type(error).__name__})"
+    return Problem("pipe.bug", text, "please report it")

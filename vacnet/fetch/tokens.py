@@ -20,19 +20,20 @@ from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
 from pathlib import Path
 
 import msgspec
 
 from vacnet.config.model import Target
 from vacnet.drivers.base import HangSafeReader
+from vacnet.fetch.fetcher import format_utc, with_consequence
 from vacnet.fetch.http import read_file
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
 
 BYTES_MAX = 1 << 16
 COMMAND_SECONDS = 30.0
-END_SECONDS = 0.5
+KILL_SECONDS = 0.5
 """How long to wait for a killed command to end."""
 FILE_INTERVAL_SECONDS = 5.0
 RETRY_SECONDS = 30.0
@@ -41,6 +42,8 @@ COMMAND_INTERVAL_SECONDS_MIN = 10.0
 COMMAND_INTERVAL_SECONDS_MAX = 3600.0
 DEFAULT_LIFETIME_SECONDS = 3600.0
 """How long a token without an expiry time is used."""
+EXPIRY_MAX = 4_102_444_800.0
+"""The year 2100. Expiry times are limited to this, because Python cannot format much later dates."""
 
 _TOKEN = re.compile(rb"[A-Za-z0-9._~+/-]+=*")
 """RFC 6750 section 2.1."""
@@ -52,8 +55,8 @@ class Token:
 
     body: bytes = field(repr=False)
     expires_wall: float
-    stale: str = ""
-    """Why there is no newer token; empty if this is the newest."""
+    stale: Problem | None = None
+    """Why there is no newer token; None if this is the newest."""
 
 
 class _Claims(msgspec.Struct):
@@ -65,7 +68,7 @@ class _Source(msgspec.Struct):
 
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
     last: Token | None = None
-    problem: str = ""
+    problem: Problem | None = None
     read_again_at: float = 0.0
     """Seconds of the monotonic clock."""
 
@@ -90,20 +93,22 @@ class Tokens:
             if time.monotonic() >= source.read_again_at:
                 await self._renew(target, source)
         if source.last is None or source.last.expires_wall <= time.time():
-            raise UnavailableError(source.problem or f"the token from {_named(target)} has expired; renew it")
+            text = f"the token from {_describe_source(target)} has expired"
+            raise UnavailableError(source.problem or Problem("token.expired", text, "renew it"))
         if not source.problem:
             return source.last
-        until = f"Using the last token until {_at(source.last.expires_wall)}"
-        return replace(source.last, stale=f"{source.problem}. {until}")
+        until = f"Using the last token until {format_utc(source.last.expires_wall)}"
+        return replace(source.last, stale=with_consequence(source.problem, until))
 
     async def _renew(self, target: Target, source: _Source) -> None:
         try:
             source.last = _parse_token(await self._read(target))
-            source.problem = ""
+            source.problem = None
             left = source.last.expires_wall - time.time()
             seconds = min(COMMAND_INTERVAL_SECONDS_MAX, max(COMMAND_INTERVAL_SECONDS_MIN, left / 2))
         except UnavailableError as error:
-            source.problem, seconds = f"no usable token from {_named(target)}: {error}", RETRY_SECONDS
+            source.problem = error.problem.about(f"no usable token from {_describe_source(target)}")
+            seconds = RETRY_SECONDS
         source.read_again_at = time.monotonic() + (FILE_INTERVAL_SECONDS if target.token_file else seconds)
 
     async def _read(self, target: Target) -> bytes:
@@ -112,15 +117,11 @@ class Tokens:
         return await run_command(target.token_command)
 
 
-def _named(target: Target) -> str:
+def _describe_source(target: Target) -> str:
     """Name the file or command that a target's tokens come from, without arguments, which may be secret."""
     if target.token_file:
         return f"token_file {target.token_file}"
     return f"token_command {shlex.split(target.token_command)[0]}"
-
-
-def _at(wall: float) -> str:
-    return f"{datetime.fromtimestamp(wall, UTC):%Y-%m-%d %H:%M} UTC"
 
 
 def _parse_token(text: bytes) -> Token:
@@ -131,21 +132,24 @@ def _parse_token(text: bytes) -> Token:
     """
     body = text.strip()
     if not body:
-        raise UnavailableError("the token is empty; check how it is generated")
+        raise UnavailableError("token.empty", "the token is empty", "check how it is generated")
     if _TOKEN.fullmatch(body) is None:
         raise UnavailableError(
-            "the token has invalid characters, such as spaces; the file or command output must contain only "
-            "the token"
+            "token.invalid",
+            "the token has invalid characters, such as spaces",
+            "the file or command output must contain only the token",
         )
-    expires_wall = _expiry_of(body)
+    expires_wall = _expiry(body)
     if expires_wall is None:
         expires_wall = time.time() + DEFAULT_LIFETIME_SECONDS
     elif expires_wall <= time.time():
-        raise UnavailableError(f"the token expired on {_at(expires_wall)}; renew it")
+        raise UnavailableError(
+            "token.expired", f"the token expired on {format_utc(expires_wall)}", "renew it"
+        )
     return Token(body, expires_wall)
 
 
-def _expiry_of(body: bytes) -> float | None:
+def _expiry(body: bytes) -> float | None:
     """Return the expiry time of a JSON Web Token in Unix seconds; None if it has none, or is another kind."""
     parts = body.split(b".")
     if len(parts) != 3:  # noqa: PLR2004 (header, claims, signature)
@@ -155,11 +159,7 @@ def _expiry_of(body: bytes) -> float | None:
         end = msgspec.json.decode(claims, type=_Claims).exp
     except (ValueError, msgspec.MsgspecError, RecursionError):
         return None
-    return None if end is None else max(0.0, min(end, FAR_WALL))
-
-
-FAR_WALL = 4_102_444_800.0
-"""The year 2100. Expiry times are limited to this, because Python cannot format much later dates."""
+    return None if end is None else max(0.0, min(end, EXPIRY_MAX))
 
 
 # --- commands ---------------------------------------------------------------------------------------------
@@ -183,39 +183,47 @@ async def run_command(line: str) -> bytes:
         )
     except OSError as error:
         remedy = _RUN_REMEDIES.get(error.errno or 0, "correct its path or permissions")
-        raise UnavailableError(f"the command cannot be run ({error.strerror}); {remedy}") from None
+        raise UnavailableError(
+            "token.cannot-run", f"the command cannot be run ({error.strerror})", remedy
+        ) from None
     try:
         async with asyncio.timeout(COMMAND_SECONDS):
-            printed = await _read_all(child)
+            output = await _read_all(child)
             code = await child.wait()
     except BaseException as error:
-        await _end(child)
+        await _kill(child)
         if isinstance(error, TimeoutError):
             raise UnavailableError(
-                f"the command timed out after {COMMAND_SECONDS:g} s; run it by hand to see why"
+                "token.timeout",
+                f"the command timed out after {COMMAND_SECONDS:g} s",
+                "run it by hand to see why",
             ) from None
         raise
     if code:
         end = f"failed with exit code {code}" if code > 0 else f"was killed by signal {-code}"
-        raise UnavailableError(f"the command {end}; run it by hand as the factory's user to see why")
-    return printed
+        raise UnavailableError(
+            "token.command-failed", f"the command {end}", "run it by hand as the factory's user to see why"
+        )
+    return output
 
 
 async def _read_all(child: Process) -> bytes:
     output = child.stdout or asyncio.StreamReader()
     try:
         await output.readexactly(BYTES_MAX + 1)
-    except asyncio.IncompleteReadError as all_of_it:
-        return all_of_it.partial
-    raise UnavailableError(f"the command printed more than {BYTES_MAX} bytes; it must print only the token")
+    except asyncio.IncompleteReadError as end_of_output:
+        return end_of_output.partial
+    raise UnavailableError(
+        "token.too-large", f"the command printed more than {BYTES_MAX} bytes", "it must print only the token"
+    )
 
 
-async def _end(child: Process) -> None:
+async def _kill(child: Process) -> None:
     """Kill a command and everything that it started."""
     with suppress(ProcessLookupError):
         os.killpg(child.pid, signal.SIGKILL)
     with suppress(TimeoutError):
-        async with asyncio.timeout(END_SECONDS):
+        async with asyncio.timeout(KILL_SECONDS):
             while child.stdout and await child.stdout.read(BYTES_MAX):  # until its pipe is closed
                 pass
             await child.wait()

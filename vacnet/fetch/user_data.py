@@ -23,6 +23,7 @@ from vacnet.fetch.fetcher import Fetcher
 from vacnet.fetch.http import parse_url, read_file, redact_url
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Template
+from vacnet.problems import Problem
 
 CACHE_SECONDS = 10.0
 """Machines that start within this time share one request."""
@@ -30,10 +31,11 @@ LIMIT = "user_data_bytes_max"
 _WEB_PAGE = re.compile(
     rb"\s*(<\?xml[^>]*>\s*|<!--.{0,1000}?-->\s*)*<(!doctype\s+)?html\b", re.IGNORECASE | re.DOTALL
 )
-WEB_PAGE = "the content is a web page, perhaps a login or error page; check the address or file"
-_NOTHING = b" \t\r\n\0"
+_BLANK = b" \t\r\n\0"
 """After a power failure, a file may have the right length but contain only zeros."""
-EMPTY = "the file is empty, perhaps because of a full disk or a power cut; recreate the file"
+EMPTY = Problem(
+    "user-data.empty", "the file is empty, perhaps because of a full disk or a power cut", "recreate the file"
+)
 
 
 class UserDataSource(CredentialSource):
@@ -51,9 +53,9 @@ class UserDataSource(CredentialSource):
             UnavailableError: it cannot be fetched or read, or is not valid.
         """
         body = await self._read(target, "user_data", target.user_data)
-        if not body.strip(_NOTHING):
+        if not body.strip(_BLANK):
             where = redact_url(target.user_data)
-            raise UnavailableError(f"{target.name}'s user_data is unavailable: {where}: {EMPTY}")
+            raise UnavailableError(EMPTY.about(f"{target.name}'s user_data is unavailable: {where}"))
         return Template(body, target.user_data)
 
     async def file(self, target: Target, name: str) -> bytes:
@@ -76,16 +78,20 @@ class UserDataSource(CredentialSource):
                 cache_seconds=CACHE_SECONDS,
                 kind="user_data",
                 limit=LIMIT,
-                check=why_wrong,
+                check=_refuse_web_page,
             )
             return normalize_user_data(fetched.body)
         except UnavailableError as error:
-            raise UnavailableError(f"{target.name}'s {what} is unavailable: {error}") from None
+            raise UnavailableError(error.problem.about(f"{target.name}'s {what} is unavailable")) from None
 
 
-def why_wrong(body: bytes) -> str:
-    """Explain why fetched content is not user_data; empty if it may be."""
-    return WEB_PAGE if _WEB_PAGE.match(body.removeprefix(BOM_UTF8)) else ""
+def _refuse_web_page(body: bytes) -> None:
+    if _WEB_PAGE.match(body.removeprefix(BOM_UTF8)):
+        raise UnavailableError(
+            "user-data.web-page",
+            "the content is a web page, perhaps a login or error page",
+            "check the address or file",
+        )
 
 
 def is_local(name: str) -> bool:
@@ -102,10 +108,9 @@ def read_local(target: Target, name: str, bytes_max: int) -> bytes:
     path = local_path(target, name)
     try:
         body = read_file(path, bytes_max, LIMIT)
+        _refuse_web_page(body)
     except UnavailableError as error:
-        raise UnavailableError(f"{path}: {error}") from None
-    if wrong := why_wrong(body):
-        raise UnavailableError(f"{path}: {wrong}")
+        raise UnavailableError(error.problem.about(str(path))) from None
     return normalize_user_data(body)
 
 
@@ -116,24 +121,30 @@ def local_path(target: Target, name: str) -> Path:
         UnavailableError: the name is invalid, or the file is outside `files_directory`.
     """
     if not name:
-        raise UnavailableError("no address or file is set; set one in the target's section")
+        raise UnavailableError("file.not-set", "no address or file is set", "set one in the target's section")
     if name.startswith(("/", "file://")):
         return parse_url(name).path or Path(name)
     if "://" in name or not target.files_directory:
-        words = "is neither an http(s) address nor the name of a file below files_directory; correct it"
-        raise UnavailableError(f"{redact_url(name)} {words}")
+        raise UnavailableError(
+            "file.bad-name",
+            f"{redact_url(name)} is neither an http(s) address nor the name of a file below files_directory",
+            "correct it",
+        )
     base = Path(target.files_directory).resolve()
     try:
         path = (base / name).resolve()
     except RuntimeError:
-        words = (
-            f"{name!r} cannot be read, because symbolic links in its path form a loop; correct these links"
-        )
-        raise UnavailableError(words) from None
+        raise UnavailableError(
+            "file.link-loop",
+            f"{name!r} cannot be read, because symbolic links in its path form a loop",
+            "correct these links",
+        ) from None
     except (OSError, ValueError):  # a zero byte
-        raise UnavailableError(f"{name!r} is not a file; correct the name") from None
+        raise UnavailableError("file.bad-name", f"{name!r} is not a file", "correct the name") from None
     if not path.is_relative_to(base):
         raise UnavailableError(
-            f"{name!r} points to {path}, which is outside files_directory; put the file in {base}"
+            "file.outside",
+            f"{name!r} points to {path}, which is outside files_directory",
+            f"put the file in {base}",
         )
     return path

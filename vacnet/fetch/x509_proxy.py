@@ -19,8 +19,9 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from vacnet.config.model import Target
+from vacnet.fetch.fetcher import format_utc
 from vacnet.fetch.http import read_file
-from vacnet.fetch.image_checks import NEEDS, has_cryptography
+from vacnet.fetch.image_checks import check_cryptography
 from vacnet.machines.driver import UnavailableError
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ KEY = "x509key.pem"
 FILE_BYTES_MAX = 1 << 20
 KEY_BITS = 2048
 EXPONENT = 65_537
-CLOCK_SECONDS = 300
+CLOCK_SKEW_SECONDS = 300
 """Proxies are valid from this long ago, because other sites' clocks may be behind."""
 
 _PROXY_CERT_INFO = "1.3.6.1.5.5.7.1.14"
@@ -51,9 +52,9 @@ class Signer(msgspec.Struct, frozen=True):
 
 def signer_paths(target: Target) -> tuple[Path, Path]:
     """Return the paths of the certificate and the key for a target's proxies."""
-    above = Path(target.files_directory).parent
-    certificate = target.user_data_proxy_cert or above / CERTIFICATE
-    return Path(certificate), Path(target.user_data_proxy_key or target.user_data_proxy_cert or above / KEY)
+    parent = Path(target.files_directory).parent
+    certificate = target.user_data_proxy_cert or parent / CERTIFICATE
+    return Path(certificate), Path(target.user_data_proxy_key or target.user_data_proxy_cert or parent / KEY)
 
 
 def read_signer(target: Target, until_wall: float) -> Signer:
@@ -62,22 +63,25 @@ def read_signer(target: Target, until_wall: float) -> Signer:
     Raises:
         UnavailableError: they are missing, invalid, or expire before `until_wall`.
     """
-    if not has_cryptography():
-        raise UnavailableError(f"user_data_proxy {NEEDS}")
+    if problem := check_cryptography("user_data_proxy"):
+        raise UnavailableError(problem)
     certificate_path, key_path = signer_paths(target)
     if key_path.resolve().is_relative_to(Path(target.files_directory).resolve()):
         is_one_file = target.user_data_proxy_cert and not target.user_data_proxy_key
         option = "user_data_proxy_cert" if is_one_file else "user_data_proxy_key"
         raise UnavailableError(
-            f"{key_path} is in files_directory, so a pipe could pass it to machines as user_data; move it "
-            f"elsewhere and set {option} to its new path"
+            "x509.key-exposed",
+            f"{key_path} is in files_directory, so a pipe could pass it to machines as user_data",
+            f"move it elsewhere and set {option} to its new path",
         )
     certificates = _read_certificates(certificate_path)
     _check_times(certificate_path, certificates, until_wall)
     key = _read_key(key_path)
     if key.public_key() != certificates[0].public_key():
         raise UnavailableError(
-            f"{key_path} does not match the first certificate in {certificate_path}; replace one of them"
+            "x509.key-mismatch",
+            f"{key_path} does not match the first certificate in {certificate_path}",
+            "replace one of them",
         )
     return Signer(certificates, key)
 
@@ -87,9 +91,10 @@ def _read(path: Path, what: str) -> bytes:
         return read_file(path, FILE_BYTES_MAX)
     except UnavailableError as error:
         raise UnavailableError(
-            f"user_data_proxy is true, but the {what} {path} cannot be used ({error}); put a {what} there "
-            "that the factory's user can read, or set "
-            f"user_data_proxy_{'cert' if what == 'certificate' else 'key'} to another path"
+            "x509.unreadable",
+            f"user_data_proxy is true, but the {what} {path} cannot be used ({error})",
+            f"put a {what} there that the factory's user can read, or set "
+            f"user_data_proxy_{'cert' if what == 'certificate' else 'key'} to another path",
         ) from None
 
 
@@ -99,7 +104,9 @@ def _read_certificates(path: Path) -> tuple[Certificate, ...]:
     try:
         return tuple(x509.load_pem_x509_certificates(_read(path, "certificate")))
     except ValueError:
-        raise UnavailableError(f"{path} contains no readable certificate; expected PEM format") from None
+        raise UnavailableError(
+            "x509.bad-certificate", f"{path} contains no readable certificate", "expected PEM format"
+        ) from None
 
 
 def _read_key(path: Path) -> RSAPrivateKey | EllipticCurvePrivateKey:
@@ -112,36 +119,44 @@ def _read_key(path: Path) -> RSAPrivateKey | EllipticCurvePrivateKey:
     except TypeError:
         file, copy = shlex.quote(str(path)), shlex.quote(f"{path}.key")
         raise UnavailableError(
-            f"the key {path} is password-protected; run `openssl pkey -in {file} -out {copy}` to "
-            f"decrypt it, and set user_data_proxy_key to {path}.key"
+            "x509.key-encrypted",
+            f"the key {path} is password-protected",
+            f"run `openssl pkey -in {file} -out {copy}` to decrypt it, and set user_data_proxy_key to "
+            f"{path}.key",
         ) from None
     except ValueError:
         raise UnavailableError(
-            f"{path} contains no readable PEM key; put the key there, or set user_data_proxy_key to "
-            "the key's path"
+            "x509.bad-key",
+            f"{path} contains no readable PEM key",
+            "put the key there, or set user_data_proxy_key to the key's path",
         ) from None
     if not isinstance(key, rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey):
-        raise UnavailableError(f"the key in {path} must be RSA or EC; replace it and its certificate")
+        raise UnavailableError(
+            "x509.key-type", f"the key in {path} must be RSA or EC", "replace it and its certificate"
+        )
     return key
 
 
 def _check_times(path: Path, certificates: tuple[Certificate, ...], until_wall: float) -> None:
     """Make sure that all certificates are valid from now until `until_wall`."""
-    begins = max(one.not_valid_before_utc for one in certificates)
-    ends = min(one.not_valid_after_utc for one in certificates)
-    if begins.timestamp() > time.time():
-        raise UnavailableError(f"{path} is not valid until {_at(begins)}; check this host's clock, or wait")
-    if ends.timestamp() <= time.time():
-        raise UnavailableError(f"{path} expired on {_at(ends)}; renew the certificate")
-    if ends.timestamp() < until_wall:
+    not_before = max(one.not_valid_before_utc for one in certificates).timestamp()
+    not_after = min(one.not_valid_after_utc for one in certificates).timestamp()
+    if not_before > time.time():
         raise UnavailableError(
-            f"{path} expires on {_at(ends)}, before the deadline of a machine that starts now; renew the "
-            "certificate, or lower max_wallclock_seconds"
+            "x509.not-yet-valid",
+            f"{path} is not valid until {format_utc(not_before)}",
+            "check this host's clock, or wait",
         )
-
-
-def _at(moment: datetime) -> str:
-    return f"{moment:%Y-%m-%d %H:%M} UTC"
+    if not_after <= time.time():
+        raise UnavailableError(
+            "x509.expired", f"{path} expired on {format_utc(not_after)}", "renew the certificate"
+        )
+    if not_after < until_wall:
+        raise UnavailableError(
+            "x509.expires-soon",
+            f"{path} expires on {format_utc(not_after)}, before the deadline of a machine that starts now",
+            "renew the certificate, or lower max_wallclock_seconds",
+        )
 
 
 def make_proxy(signer: Signer, until_wall: int, *, legacy: bool) -> bytes:
@@ -160,14 +175,14 @@ def make_proxy(signer: Signer, until_wall: int, *, legacy: bool) -> bytes:
 
     key = rsa.generate_private_key(EXPONENT, KEY_BITS)
     issuer, serial = signer.certificates[0], secrets.randbits(63) + 1
-    begins = max(issuer.not_valid_before_utc.timestamp(), time.time() - CLOCK_SECONDS)
+    not_before = max(issuer.not_valid_before_utc.timestamp(), time.time() - CLOCK_SKEW_SECONDS)
     builder = (
         x509.CertificateBuilder()
         .issuer_name(issuer.subject)
         .subject_name(_with_common_name(issuer.subject, "limited proxy" if legacy else str(serial)))
         .public_key(key.public_key())
         .serial_number(serial)
-        .not_valid_before(datetime.fromtimestamp(int(begins), UTC))
+        .not_valid_before(datetime.fromtimestamp(int(not_before), UTC))
         .not_valid_after(datetime.fromtimestamp(until_wall, UTC))
         .add_extension(_key_usage(), critical=True)
     )

@@ -1,4 +1,4 @@
-"""Records as the services take them: field names, sums, and clocks that were set."""
+"""The formats of accounting records: field names, sums, and clocks that were changed."""
 
 import csv
 import io
@@ -74,7 +74,7 @@ def test_a_job_record_has_the_fields_of_apel():
 
 
 @pytest.mark.parametrize(("benchmark", "version"), LEVELS)
-def test_the_speed_of_a_processor_is_told_as_the_version_has_it(benchmark, version):
+def test_the_benchmark_score_has_the_format_of_each_version(benchmark, version):
     text = apel.job_records([replace(MACHINE, benchmark_name=benchmark)], OWNER, version)
     assert text.startswith(f"APEL-individual-job-message: {version}\n")
     assert [line for line in text.splitlines() if line.startswith("ServiceLevel")] == LEVELS[

@@ -8,6 +8,7 @@ from vacnet.factory import credentials
 from vacnet.factory.credentials import NOT_YET, CredentialWatch
 from vacnet.factory.logs import Warnings
 from vacnet.fetch.credentials import CredentialStatus
+from vacnet.problems import Problem
 
 
 class Source:
@@ -28,14 +29,18 @@ async def test_each_is_told_as_soon_as_it_is_known(monkeypatch, until):
     catalog = SimpleNamespace(all=lambda: [*targets, Target(name="free")])
     told, warnings = {}, Warnings(lambda _event: None)
     host = SimpleNamespace(set_credentials=lambda found: (told.clear(), told.update(found)))
-    expired = CredentialStatus(missing="expired; renew it")
-    source = Source(a=expired, b=expired, c=CredentialStatus(warning="the last token is used"))
+    expired = CredentialStatus(error=Problem("token.expired", "expired", "renew it"))
+    source = Source(
+        a=expired, b=expired, c=CredentialStatus(warning=Problem("file.unreadable", "the last token is used"))
+    )
     watch = CredentialWatch(catalog, source, host, warnings)
     watch.note_targets()
-    assert told == dict.fromkeys(("a", "b", "c", "slow"), NOT_YET.missing)
+    assert told == dict.fromkeys(("a", "b", "c", "slow"), str(NOT_YET.error))
     running = asyncio.create_task(watch.run())
     await until(
-        lambda: told == {"a": expired.missing, "b": expired.missing, "c": "", "slow": NOT_YET.missing}
+        lambda: (
+            told == {"a": str(expired.error), "b": str(expired.error), "c": "", "slow": str(NOT_YET.error)}
+        )
     )
     assert list(warnings.of("credentials")) == [
         "nothing starts here for a, b: expired; renew it",
@@ -53,8 +58,8 @@ async def test_one_that_hangs_holds_up_no_later_look_at_others(monkeypatch, unti
     source = Source(a=CredentialStatus())
     watch = CredentialWatch(catalog, source, host, Warnings(lambda _event: None))
     running = asyncio.create_task(watch.run())
-    await until(lambda: told == {"a": "", "slow": NOT_YET.missing})
-    source.found["a"] = CredentialStatus(missing="expired; renew it")
+    await until(lambda: told == {"a": "", "slow": str(NOT_YET.error)})
+    source.found["a"] = CredentialStatus(error=Problem("token.expired", "expired", "renew it"))
     await until(lambda: told["a"] == "expired; renew it")
     running.cancel()
     await asyncio.wait([running])

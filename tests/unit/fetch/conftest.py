@@ -1,8 +1,18 @@
 """A fetcher with its cache in a temporary directory and a wall clock set by hand."""
 
+from functools import partial
+
 import pytest
 
 from tests.unit.fetch.fetch_samples import Wall, new_fetcher
+
+
+@pytest.fixture(autouse=True)
+def retry_pause(monkeypatch):
+    """Return a function that sets the pause after a failure, which is 0 by default."""
+    set_seconds = partial(monkeypatch.setattr, "vacnet.fetch.fetcher.RETRY_PAUSE_SECONDS")
+    set_seconds(0.0)
+    return set_seconds
 
 
 @pytest.fixture

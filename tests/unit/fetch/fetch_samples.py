@@ -1,9 +1,15 @@
-"""What the tests of fetch share: a clock set by hand, a fetcher, and one way to get."""
+"""What the tests of fetch share: a clock set by hand, a fetcher, and ways to expect problems."""
 
+import re
 import time
+from contextlib import contextmanager
 
+import pytest
+
+from tests import wording
 from vacnet.config.sections import FetchSettings
 from vacnet.fetch.fetcher import Fetcher
+from vacnet.machines.driver import UnavailableError
 
 BYTES_MAX = 100_000
 
@@ -18,14 +24,12 @@ class Wall:
         return self.now
 
 
-def new_fetcher(cache, wall, *, retry_pause_seconds=0.0, clock=time.monotonic, **settings):
+def new_fetcher(cache, wall, *, clock=time.monotonic, **settings):
     chosen = {"timeout_seconds": 10.0, **settings}
-    return Fetcher(
-        FetchSettings(**chosen), cache, "1.2.3", wall, retry_pause_seconds=retry_pause_seconds, clock=clock
-    )
+    return Fetcher(FetchSettings(**chosen), cache, "1.2.3", wall, clock)
 
 
-async def get(fetcher, url, *, cache_seconds=0.0, check=lambda _body: "", confirm_gone_seconds=0.0):
+async def get(fetcher, url, *, cache_seconds=0.0, check=lambda _body: None, confirm_gone_seconds=0.0):
     return await fetcher.get(
         url,
         bytes_max=BYTES_MAX,
@@ -34,3 +38,24 @@ async def get(fetcher, url, *, cache_seconds=0.0, check=lambda _body: "", confir
         check=check,
         confirm_gone_seconds=confirm_gone_seconds,
     )
+
+
+@contextmanager
+def raises(*codes):
+    """Expect an `UnavailableError` with one of these codes."""
+    with pytest.raises(UnavailableError) as caught:
+        yield caught
+    assert caught.value.problem.code in codes
+
+
+@contextmanager
+def raises_recorded(code):
+    with raises(code) as caught:
+        yield caught
+    record(caught.value.problem)
+
+
+def record(problem, varying=None):
+    """Check a problem's wording, without server ports and what the pattern `varying` matches."""
+    text = re.sub(r"(?<=127\.0\.0\.1:)\d+", "PORT", f"[{problem.code}] {problem}")
+    wording.check(re.sub(varying, "...", text) if varying else text)

@@ -1,4 +1,4 @@
-"""Servers on loopback for the tests of fetch: one that says exactly what it is told to."""
+"""A loopback server for the tests of fetch, which sends exactly the bytes that it is given."""
 
 from __future__ import annotations
 

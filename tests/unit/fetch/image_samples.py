@@ -1,4 +1,4 @@
-"""What the tests of images share: an image, a server that keeps it as honest ones do, a cache on it."""
+"""Sample images, a well-behaved image server and an image cache, for the tests of images."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ from collections.abc import Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from unittest.mock import patch
 
 from tests.unit.fetch.fetch_samples import Wall, new_fetcher
 from tests.unit.fetch.fetch_servers import answer
 from vacnet.agent.events import Notify
 from vacnet.config.model import Model, Target
+from vacnet.fetch import images
+from vacnet.fetch.image_download import DownloadProgress
 from vacnet.fetch.images import FetchedImages
 
 AT_LEAST_SECONDS = 30.0
@@ -36,17 +39,17 @@ def sha256(body):
 
 @dataclass
 class Source:
-    """A server's image, told as RFC 9110 says."""
+    """An image server that follows RFC 9110."""
 
     body: bytes
     etag: str = '"one"'
     last_modified: str = ""
     cut_after: int = 0
-    """Of the first answer with a body, so many bytes are sent; when they are taken the connection ends."""
+    """The first body is cut off after this many bytes, once `taken` says that they have arrived."""
     taken: Callable[[], bool] = bool
     ranges: bool = True
     sent: list[int] = field(default_factory=list)
-    """Bytes of body that each answer began with."""
+    """The offset at which each body began."""
     gate: asyncio.Event | None = None
     """Waited for in the middle of a body."""
 
@@ -100,7 +103,7 @@ class Site:
     state: Path
     cache: FetchedImages
     wall: Wall
-    told: list[Notify]
+    events: list[Notify]
 
     def target(self, url, **options):
         return Target(name="grid-vm", machine_model=Model.VM, root_image=url, **options)
@@ -110,16 +113,18 @@ class Site:
         home.mkdir(parents=True, exist_ok=True)
         return home
 
-    def has(self, amount):
-        """Tell whether so much of the one download under way is here."""
-        return any(amount in words for words in self.under_way())
+    def has(self, count_bytes):
+        """Whether a download has received at least this much."""
+        return any(progress.received_bytes >= count_bytes for progress in self.under_way())
 
     def under_way(self):
         """Return how far each download is."""
-        return [str(fetch.progress) for fetch in self.cache._fetches.values()]
+        return [
+            self.cache._progress.get(address, DownloadProgress()) for address in self.cache._downloads.running
+        ]
 
     def names(self):
-        return [notice.name for notice in self.told]
+        return [notice.name for notice in self.events]
 
     def images(self):
         return sorted((self.state / "images").glob("*.image"))
@@ -128,18 +133,12 @@ class Site:
 @asynccontextmanager
 async def site(state, *, wait_seconds=AT_LEAST_SECONDS, wall=None, **settings):
     """Have a cache for as long as a block runs; a second one on the same state is a restart."""
-    wall, told = wall or Wall(), []
-    fetcher = new_fetcher(state / "fetch", wall, retry_pause_seconds=0.0, **settings)
-    cache = FetchedImages(
-        fetcher,
-        state / "images",
-        told.append,
-        wall=wall,
-        wait_seconds=wait_seconds,
-        authorities=state / "authorities",
-    )
-    try:
-        yield Site(state, cache, wall, told)
-    finally:
-        await cache.close()
-        await fetcher.close()
+    wall, events = wall or Wall(), []
+    fetcher = new_fetcher(state / "fetch", wall, **settings)
+    with patch.object(images, "WAIT_SECONDS", wait_seconds):
+        cache = FetchedImages(fetcher, state / "images", events.append)
+        try:
+            yield Site(state, cache, wall, events)
+        finally:
+            await cache.close()
+            await fetcher.close()

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.unit.fetch.fetch_samples import raises
 from tests.unit.fetch.fetch_servers import serving
 from tests.unit.fetch.image_samples import Source, raw_image, site
 from tests.unit.machines.metadata_samples import resident
 from vacnet.fetch import image_cache
 from vacnet.machines import uploads
-from vacnet.machines.driver import UnavailableError
 from vacnet.machines.uploads import Outputs, UploadError
 
 MIB = 1 << 20
@@ -42,7 +42,7 @@ async def _half(here, server):
         return (await here.cache.hold(target, here.machine())).path.read_bytes()
 
     task = asyncio.create_task(held())
-    while not here.has("2.0 MiB of 4.0 MiB"):  # noqa: ASYNC110 (progress has no event)
+    while not here.has(2 * MIB - PAGE):  # noqa: ASYNC110 (progress has no event)
         await asyncio.sleep(0.001)
     return task
 
@@ -55,9 +55,7 @@ async def middle(directory):
             holding = await _half(here, server)
             filler = fill(directory)
             _open(source)
-            with pytest.raises(
-                UnavailableError, match=r"/images is on a full disk; free some space, or lower"
-            ):
+            with raises("disk.full"):
                 await holding
             assert list((directory / "images").iterdir()) == []
         filler.unlink()
@@ -88,9 +86,9 @@ async def outputs(directory):
     taken.save("log", b"older")
     filler = fill(directory)
     for body in (b"newer", bytes(MIB)):
-        with pytest.raises(UploadError, match="the host's disk is full") as refused:
+        with pytest.raises(UploadError) as refused:
             taken.save("log", body)
-        assert refused.value.status == 507
+        assert (refused.value.status, refused.value.problem.code) == (507, "upload.disk-full")
     assert (machine.directory / "joboutputs/log").read_bytes() == b"older"
     filler.unlink()
     taken.save("log", b"newer")

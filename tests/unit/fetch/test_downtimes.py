@@ -1,4 +1,4 @@
-"""Downtimes kept fresh: the last good answer holds, and outages begin and end by the clock."""
+"""Polling downtimes: the last valid answer stays in use, and outages begin and end on time."""
 
 import asyncio
 import contextlib
@@ -7,7 +7,7 @@ import time
 import msgspec
 import pytest
 
-from tests.unit.fetch.fetch_samples import new_fetcher
+from tests.unit.fetch.fetch_samples import new_fetcher, record
 from tests.unit.fetch.fetch_servers import answer, says, serving
 from tests.unit.fetch.test_gocdb import CE, END, REGISTERED, SE, SITE, START, document, downtime
 from vacnet.config.sections import DowntimeSettings
@@ -24,19 +24,17 @@ class Site:
 
     def __init__(self, fetcher, wall):
         self.wall = wall
-        self.troubles = ()
+        self.problems = ()
         self.events = []
         self.changes = 0
-        self.downtimes = Downtimes(
-            fetcher, wall, self._changed, self._troubled, self.events.append, retry_seconds=0.001
-        )
+        self.downtimes = Downtimes(fetcher, wall, self._changed, self._report, self.events.append)
 
     def _changed(self):
         self.changes += 1
 
-    def _troubled(self, topic, lines):
+    def _report(self, topic, problems):
         assert topic == "downtime"
-        self.troubles = tuple(lines)
+        self.problems = tuple(problems)
 
     def follow(self, server, **changes):
         url = server.url("/gocdbpi/public/")
@@ -60,7 +58,8 @@ async def until(condition):
 
 @pytest.fixture
 def site(fetcher, wall, monkeypatch):
-    monkeypatch.setattr(downtimes, "REVIEW_SECONDS", 0.001)
+    monkeypatch.setattr(downtimes, "CHECK_SECONDS", 0.001)
+    monkeypatch.setattr(downtimes, "RETRY_SECONDS", 0.001)
     wall.now = START - 30 * HOUR
     return Site(fetcher, wall)
 
@@ -112,46 +111,48 @@ async def test_an_outage_of_all_services_drains_also_after_a_restart(site, cache
         site.follow(server)
         async with site.running():
             await until(site.downtimes.draining)
-            assert (site.downtimes.deadline(), site.troubles) == (START, ())
+            assert (site.downtimes.deadline(), site.problems) == (START, ())
         restarted = Site(new_fetcher(cache, site.wall), site.wall)
         restarted.follow(server)
     assert restarted.downtimes.draining().end == END
 
 
-@pytest.mark.parametrize("services", [answer(b"", status="500 No"), answer(b"<results/>")])
-async def test_it_is_told_when_nobody_knows_whether_the_whole_site_is_down(site, services):
+@pytest.mark.parametrize(
+    "services", [answer(b"", status="500 No"), answer(b"<results/>")], ids=["error", "empty"]
+)
+async def test_a_missing_list_of_services_is_reported(site, services):
     site.wall.now = START
     async with serving(gocdb(services)) as server:
         site.follow(server)
         async with site.running():
-            await until(lambda: site.troubles)
-    assert "An outage of the whole site cannot drain this host" in site.troubles[0]
+            await until(lambda: site.problems)
+    record(site.problems[0])
     assert site.downtimes.draining() is None
 
 
 @pytest.mark.parametrize(
-    ("bad", "told"),
+    ("bad", "code"),
     [
-        (answer(b"", status="503 Service Unavailable"), "503"),
-        (answer(b"", status="404 Not Found"), "404"),
-        (answer(b"<!DOCTYPE html><html>Log in</html>"), "is probably a web page"),
-        (answer(b"x" * (BYTES_MAX + 1)), "exceeds"),
-        (answer(b""), "no element found"),
+        (answer(b"", status="503 Service Unavailable"), "http.status"),
+        (answer(b"", status="404 Not Found"), "http.gone"),
+        (answer(b"<!DOCTYPE html><html>Log in</html>"), "gocdb.doctype"),
+        (answer(b"x" * (BYTES_MAX + 1)), "fetch.too-large"),
+        (answer(b""), "gocdb.bad-xml"),
     ],
     ids=["busy", "nowhere", "web page", "huge", "empty"],
 )
 async def test_the_last_answer_holds_whatever_comes_after_it_also_after_a_restart(
-    site, cache, bad, told, monkeypatch
+    site, cache, bad, code, monkeypatch
 ):
     monkeypatch.setattr(downtimes, "POLL_SECONDS", 0.0)
     site.wall.now = START
     async with serving(says(OUTAGE, bad)) as server:
         site.follow(server)
         async with site.running():
-            await until(lambda: site.troubles)
+            await until(lambda: site.problems)
             assert site.downtimes.draining().end == END
-            assert told in site.troubles[0]
-            assert site.troubles[0].endswith("Still using the answer from 2026-12-20 06:00 UTC")
+            assert site.problems[0].code == code
+            record(site.problems[0])
         site.wall.now = START + HOUR
         again = new_fetcher(cache, site.wall)
         restarted = Site(again, site.wall)
@@ -173,12 +174,12 @@ async def test_in_a_new_month_the_answer_of_the_last_one_still_counts(site, cach
     assert restarted.downtimes.draining()
 
 
-async def test_without_any_answer_nobody_is_drained_and_a_line_says_so(site):
+async def test_without_any_answer_there_is_a_warning_and_no_drain(site):
     async with serving(says(answer(b"", status="500 No"))) as server:
         site.follow(server)
         async with site.running():
-            await until(lambda: site.troubles)
-    assert site.troubles[0].endswith("Downtimes cannot drain this host until GOCDB returns valid data")
+            await until(lambda: site.problems)
+    record(site.problems[0])
     assert site.downtimes.draining() is None
 
 
@@ -208,7 +209,7 @@ async def test_settings_take_effect_at_once(site):
             await until(lambda: site.events[-1].name == "downtime.over")
 
 
-async def test_nobody_is_asked_by_default(site):
+async def test_gocdb_is_not_polled_by_default(site):
     async with site.running():
         await asyncio.sleep(0)
-    assert (site.downtimes.draining(), site.downtimes.deadline(), site.troubles) == (None, None, ())
+    assert (site.downtimes.draining(), site.downtimes.deadline(), site.problems) == (None, None, ())

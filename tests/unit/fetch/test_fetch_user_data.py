@@ -5,12 +5,12 @@ import threading
 
 import pytest
 
+from tests.unit.fetch.fetch_samples import raises, raises_recorded, record
 from tests.unit.fetch.fetch_servers import answer, says, serving
 from vacnet.config.model import Target
 from vacnet.drivers.base import HangSafeReader
 from vacnet.fetch import user_data
 from vacnet.fetch.user_data import CACHE_SECONDS, UserDataSource, read_local
-from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Template
 
 
@@ -51,14 +51,14 @@ async def test_no_machine_is_made_of_a_template_that_was_withdrawn(fetcher, dire
         target = _target(directory, server.url())
         await UserDataSource(fetcher).template(target)
         wall.now += CACHE_SECONDS
-        with pytest.raises(UnavailableError, match="status 410 Gone"):
+        with raises("http.gone"):
             await UserDataSource(fetcher).template(target)
 
 
-async def test_a_template_not_to_be_had_is_no_outcome_but_not_now(fetcher, directory):
+async def test_a_missing_template_is_unavailable(fetcher, directory):
     async with serving(says(answer(status="404 Not Found"))) as server:
         target = _target(directory, server.url())
-        with pytest.raises(UnavailableError, match=r"vo-a's user_data is unavailable: .*status 404"):
+        with raises_recorded("http.gone"):
             await UserDataSource(fetcher).template(target)
 
 
@@ -68,20 +68,21 @@ LOGIN = b"""<!DOCTYPE html>
 
 
 @pytest.mark.parametrize(
-    ("body", "words"),
+    ("body", "code"),
     [
-        (LOGIN, "the content is a web page"),
-        (b"\xef\xbb\xbf\n<!-- proxy --><HTML lang=en>", "the content is a web page"),
-        (b'<?xml version="1.0"?>\n' + LOGIN, "the content is a web page"),
-        (b"\n", "the file is empty"),
-        (bytes(4096), "the file is empty"),
+        (LOGIN, "user-data.web-page"),
+        (b"\xef\xbb\xbf\n<!-- proxy --><HTML lang=en>", "user-data.web-page"),
+        (b'<?xml version="1.0"?>\n' + LOGIN, "user-data.web-page"),
+        (b"\n", "user-data.empty"),
+        (bytes(4096), "user-data.empty"),
     ],
+    ids=["page", "after a comment", "after a declaration", "blank", "zeros"],
 )
-async def test_a_web_page_or_nothing_is_no_template(fetcher, directory, body, words):
+async def test_a_web_page_or_an_empty_file_is_not_a_template(fetcher, directory, body, code):
     (directory / "fetched-by-cron").write_bytes(body)
     async with serving(says(answer(body))) as server:
         for place in (server.url(), "fetched-by-cron"):
-            with pytest.raises(UnavailableError, match=words):
+            with raises_recorded(code):
                 await UserDataSource(fetcher).template(_target(directory, place))
 
 
@@ -112,7 +113,7 @@ async def test_nothing_leads_out_of_the_directory(fetcher, directory, name):
     (directory / "link").symlink_to(directory.parent / "outside")
     (directory / "linked").symlink_to(directory.parent)
     (directory / "loop").symlink_to("loop")
-    with pytest.raises(UnavailableError, match=r"outside files_directory|links in its path form a loop"):
+    with raises_recorded("file.link-loop" if name == "loop" else "file.outside"):
         await UserDataSource(fetcher).file(_target(directory), name)
 
 
@@ -122,33 +123,30 @@ async def test_a_link_that_stays_inside_is_followed(fetcher, directory):
 
 
 @pytest.mark.parametrize(
-    ("name", "words"),
+    ("name", "code"),
     [
-        ("", "no address or file is set"),
-        ("missing", "No such file"),
-        ("sub", "not a regular file"),
-        ("ftp://host/x", "neither an http.s. address nor the name of a file"),
-        ("nul\0byte", "is not a file"),
-        ("/nul\0byte", "the path is not valid"),
+        ("", "file.not-set"),
+        ("missing", "file.unreadable"),
+        ("sub", "file.unreadable"),
+        ("ftp://host/x", "file.bad-name"),
+        ("nul\0byte", "file.bad-name"),
+        ("/nul\0byte", "file.bad-path"),
     ],
 )
-async def test_what_is_not_there_is_told_in_words(fetcher, directory, name, words):
-    with pytest.raises(UnavailableError, match=words):
+async def test_a_bad_file_name_is_reported(fetcher, directory, name, code):
+    with raises(code) as caught:
         await UserDataSource(fetcher).file(_target(directory), name)
+    record(caught.value.problem, "embedded null.*")  # Python's message differs between versions
 
 
 async def test_without_a_directory_a_name_means_nothing(fetcher):
-    with pytest.raises(
-        UnavailableError, match=r"neither an http.s. address nor the name of a file below files_directory"
-    ):
+    with raises("file.bad-name"):
         await UserDataSource(fetcher).file(Target(name="vo-a"), "hostkey.pem")
 
 
 async def test_a_file_over_the_bound_is_refused(fetcher, directory):
     (directory / "large").write_bytes(b"x" * (2 << 20))
-    with pytest.raises(
-        UnavailableError, match=r"exceeds 1048576 bytes; check .*, or raise user_data_bytes_max in"
-    ):
+    with raises_recorded("fetch.too-large"):
         await UserDataSource(fetcher).file(_target(directory), "large")
 
 
@@ -165,7 +163,7 @@ async def test_a_file_server_that_hangs_holds_up_no_machine_of_others(fetcher, d
     source = UserDataSource(fetcher)
     try:
         for number in range(40):
-            with pytest.raises(UnavailableError, match=rf"/nfs/{number} could not be read"):
+            with raises("files.hung"):
                 await source.template(_target(directory, f"/nfs/{number}"))
         assert await asyncio.to_thread(lambda: "other work goes on")
     finally:

@@ -1,4 +1,4 @@
-"""Copies: whole or not there, private, bounded."""
+"""Cached copies are complete or absent, private, and limited in number and size."""
 
 import asyncio
 import os
@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.fetch.fetch_samples import get, new_fetcher
-from vacnet.fetch.fetcher import Cache
+from tests.unit.fetch.fetch_samples import get, new_fetcher, raises, raises_recorded
+from vacnet.fetch.fetcher import Cache, Failures
 from vacnet.fetch.http import Address, Validators, parse_url
 from vacnet.machines.driver import UnavailableError
 
@@ -55,8 +55,10 @@ def test_a_flipped_bit_makes_a_copy_none(tmp_path):
     assert cache.read("pipes", PIPE) is None
 
 
-def test_the_cache_is_bounded_in_number_and_size_and_forgets_the_oldest(tmp_path):
-    cache = Cache(tmp_path, bytes_max=10_000, copies_max=5)
+def test_the_cache_is_bounded_in_number_and_size_and_forgets_the_oldest(tmp_path, monkeypatch):
+    monkeypatch.setattr("vacnet.fetch.fetcher.BYTES_MAX", 10_000)
+    monkeypatch.setattr("vacnet.fetch.fetcher.COPIES_MAX", 5)
+    cache = Cache(tmp_path)
     for number in range(20):
         cache.write("pipes", Address(f"http://a/{number}"), b"x" * 10, NONE, 1000.0 + number)
     assert [number for number in range(20) if cache.read("pipes", Address(f"http://a/{number}"))] == [
@@ -115,32 +117,26 @@ async def test_a_file_that_went_away_leaves_its_copy(fetcher, tmp_path):
     await get(fetcher, str(path))
     path.unlink()
     again = await get(fetcher, str(path))
-    assert (again.body, again.stale) == (
-        b"one",
-        f"{path}: the file cannot be read: No such file or directory",
-    )
+    assert (again.body, again.stale.code) == (b"one", "file.unreadable")
 
 
-@pytest.mark.parametrize(
-    ("path", "words"),
-    [("/dev/zero", "not a regular file"), ("/proc", "not a regular file"), ("/nonexistent", "No such file")],
-)
-async def test_what_is_no_regular_file_is_refused(fetcher, path, words):
-    with pytest.raises(UnavailableError, match=words):
+@pytest.mark.parametrize("path", ["/dev/zero", "/proc", "/nonexistent"])
+async def test_what_is_no_regular_file_is_refused(fetcher, path):
+    with raises_recorded("file.unreadable"):
         await get(fetcher, path)
 
 
 async def test_a_named_pipe_without_a_writer_does_not_hang(fetcher, tmp_path):
     os.mkfifo(tmp_path / "fifo")
     async with asyncio.timeout(5):
-        with pytest.raises(UnavailableError, match="not a regular file"):
+        with raises("file.unreadable"):
             await get(fetcher, str(tmp_path / "fifo"))
 
 
 async def test_a_large_file_is_refused(fetcher, tmp_path):
     with (tmp_path / "large").open("wb") as file:
         file.truncate(100 << 20)
-    with pytest.raises(UnavailableError, match="exceeds 100000 bytes"):
+    with raises("fetch.too-large"):
         await get(fetcher, str(tmp_path / "large"))
 
 
@@ -161,3 +157,12 @@ def test_a_cache_leaves_alone_what_is_not_its_own(tmp_path):
     left.touch()
     Cache(tmp_path)
     assert (machine.exists(), image.exists(), left.exists()) == (True, True, False)
+
+
+def test_only_the_most_recent_failures_are_remembered(monkeypatch, retry_pause):
+    monkeypatch.setattr("vacnet.fetch.fetcher.FAILURES_MAX", 2)
+    retry_pause(60.0)
+    failures = Failures(lambda: 0.0)
+    for source in "abac":
+        failures.add(source, UnavailableError("http.status", source))
+    assert [source for source in "abc" if failures.pausing(source)] == ["a", "c"]

@@ -6,7 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vacnet.fetch.gocdb import ELEMENTS_MAX, NotDowntimesError, read_outages, read_services
+from tests import wording
+from tests.unit.fetch.fetch_samples import raises, record
+from vacnet.fetch.gocdb import ELEMENTS_MAX, read_outages, read_services
+from vacnet.machines.driver import UnavailableError
 
 SITE = "UKI-EXAMPLE"
 SERVICES = ("uk.ac.gridpp.vac", "ce07.example.org")
@@ -101,22 +104,19 @@ def test_the_whole_site_is_down_while_all_its_services_are(downtimes, hours):
 
 
 @pytest.mark.parametrize(
-    ("changes", "told"),
+    ("changes", "code"),
     [
-        (
-            {"FORMATED_END_DATE": "2026-12-19 15:00"},
-            "from 2026-12-20 06:00 to 2026-12-19 15:00, but must end after it begins",
-        ),
-        ({"FORMATED_END_DATE": "2099-12-19 15:00"}, "2026-12-20 06:00 to 2099"),
-        ({"FORMATED_END_DATE": "soon"}, "FORMATED_END_DATE is 'soon', not a time such as"),
-        ({"FORMATED_START_DATE": None}, "FORMATED_START_DATE is '', not a time such as"),
+        ({"FORMATED_END_DATE": "2026-12-19 15:00"}, "downtime.bad-period"),
+        ({"FORMATED_END_DATE": "2099-12-19 15:00"}, "downtime.bad-period"),
+        ({"FORMATED_END_DATE": "soon"}, "downtime.bad-time"),
+        ({"FORMATED_START_DATE": None}, "downtime.bad-time"),
     ],
 )
-def test_one_whose_times_make_no_sense_is_left_out_and_told(changes, told):
+def test_a_downtime_with_invalid_times_is_ignored_and_reported(changes, code):
     found = read(downtime(**changes), downtime(DESCRIPTION="good"))
     assert [outage.description for outage in found.outages] == ["good"]
-    assert found.problems[0].startswith("downtime 110001G0 is ignored: ")
-    assert told in found.problems[0]
+    assert [problem.code for problem in found.problems] == [code]
+    wording.check(found.problems)
 
 
 @pytest.mark.parametrize(("entered", "announced"), [(START - 1, True), (START + 60, False)])
@@ -142,32 +142,31 @@ EXTERNAL = '<!DOCTYPE results [<!ENTITY a SYSTEM "file:///etc/hostname">]><resul
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "code"),
     [
-        (b"", "no element found"),
-        (b"<!DOCTYPE html><html></html>", "is probably a web page"),
-        (b"<html><body>Log in</body></html>", "the root element is <html>"),
-        (b"<error>Invalid parameter</error>", "the root element is <error>"),
-        (b'{"downtimes": []}', "not well-formed"),
-        (document(downtime())[:-20], "unclosed token"),
-        (BOMB.encode(), "a DOCTYPE"),
-        (EXTERNAL.encode(), "a DOCTYPE"),
-        (b"<results>&a;</results>", "undefined entity"),
-        (b'<?xml version="1.0" encoding="utf-7"?><results/>', "encoding"),
-        (b'<?xml version="1.0" encoding="nonsense"?><results/>', "unknown encoding"),
-        (b"<results>" + b"<a>" * 100_000, "nested more than 16 levels deep"),
-        (
-            b"<results>" + b"<DOWNTIME/>" * (ELEMENTS_MAX + 1) + b"</results>",
-            "more than 10000 DOWNTIME elements",
-        ),
+        (b"", "gocdb.bad-xml"),
+        (b"<!DOCTYPE html><html></html>", "gocdb.doctype"),
+        (b"<html><body>Log in</body></html>", "gocdb.wrong-root"),
+        (b"<error>Invalid parameter</error>", "gocdb.wrong-root"),
+        (b'{"downtimes": []}', "gocdb.bad-xml"),
+        (document(downtime())[:-20], "gocdb.bad-xml"),
+        (BOMB.encode(), "gocdb.doctype"),
+        (EXTERNAL.encode(), "gocdb.doctype"),
+        (b"<results>&a;</results>", "gocdb.bad-xml"),
+        (b'<?xml version="1.0" encoding="utf-7"?><results/>', "gocdb.bad-xml"),
+        (b'<?xml version="1.0" encoding="nonsense"?><results/>', "gocdb.bad-xml"),
+        (b"<results>" + b"<a>" * 100_000, "gocdb.too-deep"),
+        (b"<results>" + b"<DOWNTIME/>" * (ELEMENTS_MAX + 1) + b"</results>", "gocdb.too-many"),
     ],
+    ids=lambda value: value if isinstance(value, str) else f"{len(value)} bytes",
 )
-def test_what_is_no_list_of_downtimes_is_refused_with_the_reason(text, told):
-    with pytest.raises(NotDowntimesError, match=told):
+def test_a_document_that_is_not_a_list_of_downtimes_is_refused(text, code):
+    with raises(code) as caught:
         read_outages(text, SITE, SERVICES)
+    record(caught.value.problem, r"(?<=\().*(?=\))")  # without the XML parser's own message
 
 
-def test_a_list_without_any_is_good():
+def test_an_empty_list_is_valid():
     assert read() == read_outages(b"<results/>", SITE, SERVICES)
 
 
@@ -176,5 +175,5 @@ GOOD = document(downtime(), downtime(SERVICE_TYPE="SRM"), downtime(INSERT_DATE="
 
 @given(st.integers(0, len(GOOD)), st.integers(0, 40), st.binary(max_size=12))
 def test_no_damage_causes_any_other_error(at, removed, put):
-    with contextlib.suppress(NotDowntimesError):
+    with contextlib.suppress(UnavailableError):
         read_outages(GOOD[:at] + put + GOOD[at + removed :], SITE, SERVICES)

@@ -1,4 +1,4 @@
-"""Fetching over HTTP: conditional, bounded in size and in time, suspicious of redirects."""
+"""Fetching over HTTP: conditional requests, limits on size and time, and redirects."""
 
 import asyncio
 import gzip
@@ -7,7 +7,7 @@ import tracemalloc
 
 import pytest
 
-from tests.unit.fetch.fetch_samples import BYTES_MAX, get, new_fetcher
+from tests.unit.fetch.fetch_samples import BYTES_MAX, get, new_fetcher, raises, raises_recorded, record
 from tests.unit.fetch.fetch_servers import answer, says, serving, silent_port
 from vacnet.fetch import http
 from vacnet.fetch.http import WithdrawnError
@@ -18,11 +18,11 @@ async def test_a_body_comes_as_it_was_sent_and_the_request_says_who_asks(fetcher
     body = bytes(range(256))
     async with serving(says(answer(body))) as server:
         fetched = await get(fetcher, server.url())
-    assert (fetched.body, fetched.fetched_wall, fetched.stale) == (body, wall.now, "")
+    assert (fetched.body, fetched.fetched_wall, fetched.stale) == (body, wall.now, None)
     assert server.requests[0].headers["user-agent"] == "vacnet/1.2.3"
 
 
-async def test_a_copy_that_is_young_enough_is_given_unasked(fetcher, wall):
+async def test_a_fresh_copy_is_used_without_a_request(fetcher, wall):
     async with serving(says(answer(b"one"), answer(b"two"))) as server:
         await get(fetcher, server.url(), cache_seconds=60)
         wall.now += 59
@@ -46,7 +46,7 @@ async def test_not_modified_confirms_the_copy_by_the_validators_it_came_with(fet
         await get(fetcher, server.url())
         wall.now += 100
         again = await get(fetcher, server.url())
-        assert (again.body, again.fetched_wall, again.stale) == (b"one", wall.now, "")
+        assert (again.body, again.fetched_wall, again.stale) == (b"one", wall.now, None)
         assert (await get(fetcher, server.url(), cache_seconds=10)).body == b"one"
     assert len(server.requests) == 2
     assert "if-none-match" not in server.requests[0].headers
@@ -56,7 +56,7 @@ async def test_not_modified_confirms_the_copy_by_the_validators_it_came_with(fet
 
 async def test_not_modified_without_a_copy_is_a_failure(fetcher):
     async with serving(says(answer(status="304 Not Modified"))) as server:
-        with pytest.raises(UnavailableError, match="status 304"):
+        with raises("http.status"):
             await get(fetcher, server.url())
 
 
@@ -77,7 +77,8 @@ async def test_a_failure_after_a_success_gives_the_copy_and_says_why_it_is_old(f
         wall.now += 100
         again = await get(fetcher, server.url())
     assert (again.body, again.fetched_wall) == (b"good", fetched_at)
-    assert again.stale == f"{server.url()}: the server answered with status 500 Oops"
+    assert again.stale.code == "http.status"
+    record(again.stale)
 
 
 @pytest.mark.parametrize(
@@ -93,7 +94,8 @@ async def test_a_refusal_by_a_proxy_says_nothing_of_the_document(fetcher, header
         await get(fetcher, server.url())
         kept = await get(fetcher, server.url())
     assert kept.body == b"first"
-    assert "a web proxy answered with status 403 Forbidden" in kept.stale
+    assert kept.stale.code == "proxy.status"
+    record(kept.stale)
 
 
 @pytest.mark.parametrize(
@@ -109,40 +111,34 @@ async def test_over_http_a_refusal_may_be_that_of_the_proxy(cache, wall, status,
             with pytest.raises(WithdrawnError):
                 await get(fetcher, address)
         else:
-            words = f"the proxy http://127.0.0.1:{proxy.port} or the server answered with status {status}"
-            assert words in (await get(fetcher, address)).stale
+            stale = (await get(fetcher, address)).stale
+            assert stale.code == "proxy.refused"
+            record(stale)
         await fetcher.close()
 
 
 @pytest.mark.parametrize("status", ["401", "403 Forbidden", "404 Not Found", "410 Gone", "451"])
-async def test_what_its_source_withdrew_is_not_used_any_more_also_when_the_source_is_away_later(
-    fetcher, status
-):
+async def test_withdrawn_content_is_not_used_even_if_the_source_goes_down_later(fetcher, status):
     async with serving(says(answer(b"bad"), answer(b"", status))) as server:
         await get(fetcher, server.url())
-        with pytest.raises(WithdrawnError, match=f"{server.url()}: the server answered with status {status}"):
+        with pytest.raises(WithdrawnError, match=status):
             await get(fetcher, server.url())
-    with pytest.raises(UnavailableError, match="cannot be reached"):
+    with raises("http.unreachable"):
         await get(fetcher, server.url())
 
 
-async def test_a_no_that_may_be_a_slip_is_believed_when_it_is_said_again_later(cache, wall):
+async def test_content_only_counts_as_gone_once_that_is_confirmed(cache, wall):
     fetcher = new_fetcher(cache, wall, clock=wall)
     no, oops = answer(b"", "404 Not Found"), answer(b"", "500 Oops")
     async with serving(says(answer(b"good"), no, answer(b"good"), no, oops, no, no)) as server:
 
         async def later(seconds):
             wall.now += seconds
-            return (await get(fetcher, server.url(), confirm_gone_seconds=600.0)).stale[-13:]
+            stale = (await get(fetcher, server.url(), confirm_gone_seconds=600.0)).stale
+            return stale and stale.code
 
-        assert [await later(seconds) for seconds in (0, 0, 700, 0, 300, 299)] == [
-            "",
-            "404 Not Found",
-            "",
-            "404 Not Found",
-            "tatus 500 Oops"[-13:],
-            "404 Not Found",
-        ]
+        codes = [await later(seconds) for seconds in (0, 0, 700, 0, 300, 299)]
+        assert codes == [None, "http.gone", None, "http.gone", "http.status", "http.gone"]
         with pytest.raises(WithdrawnError):
             await later(1)
     await fetcher.close()
@@ -155,16 +151,18 @@ async def test_a_server_that_is_gone_leaves_the_copy_also_after_a_restart(cache,
     again = await get(restarted, server.url())
     await restarted.close()
     assert again.body == b"good"
-    assert "cannot be reached (Connection refused)" in again.stale
+    assert again.stale.code == "http.unreachable"
+    record(again.stale)
 
 
 async def test_a_body_that_is_not_what_was_asked_for_never_replaces_the_copy(fetcher, cache, wall):
     def check(body):
-        return "it is a web page" if body.startswith(b"<") else ""
+        if body.startswith(b"<"):
+            raise UnavailableError("test.web-page", "it is a web page")
 
     async with serving(says(answer(b"good"), answer(b"<html>login</html>"))) as server:
         await get(fetcher, server.url(), check=check)
-        assert (await get(fetcher, server.url(), check=check)).stale == f"{server.url()}: it is a web page"
+        assert (await get(fetcher, server.url(), check=check)).stale.code == "test.web-page"
         restarted = new_fetcher(cache, wall)
         assert (await get(restarted, server.url(), check=check)).body == b"good"
         await restarted.close()
@@ -180,9 +178,9 @@ async def _endless(_request, writer):
         await writer.drain()
 
 
-async def test_an_endless_body_is_left_as_soon_as_it_is_over_the_bound(fetcher):
+async def test_an_endless_body_is_abandoned_at_the_limit(fetcher):
     async with serving(_endless) as server:
-        with pytest.raises(UnavailableError, match=f"exceeds {BYTES_MAX} bytes"):
+        with raises_recorded("fetch.too-large"):
             await get(fetcher, server.url())
 
 
@@ -200,7 +198,7 @@ async def test_100_mb_cost_no_memory(fetcher):
 
     async with serving(story) as server:
         tracemalloc.start()
-        with pytest.raises(UnavailableError, match="exceeds"):
+        with raises("fetch.too-large"):
             await get(fetcher, server.url())
         peak = tracemalloc.get_traced_memory()[1]
         tracemalloc.stop()
@@ -214,13 +212,13 @@ async def test_a_content_length_over_the_bound_is_believed_at_once(fetcher):
         await asyncio.Event().wait()
 
     async with serving(story) as server:
-        with pytest.raises(UnavailableError, match="exceeds"):
+        with raises("fetch.too-large"):
             await get(fetcher, server.url())
 
 
 async def test_a_content_length_that_promises_more_than_comes_is_a_failure(fetcher):
     async with serving(says(answer(b"half", Content_Length="1000"))) as server:
-        with pytest.raises(UnavailableError, match="closed the connection"):
+        with raises_recorded("http.closed"):
             await get(fetcher, server.url())
 
 
@@ -237,21 +235,21 @@ async def test_gzip_is_unpacked(fetcher):
 
 
 @pytest.mark.parametrize(
-    ("packed", "encoding", "words"),
+    ("packed", "encoding", "code"),
     [
-        (lambda: gzip.compress(b"\0" * (50 << 20)), "gzip", "exceeds"),
-        (lambda: gzip.compress(b"pipe")[:-4], "gzip", "the server's gzip data is truncated"),
-        (lambda: gzip.compress(b"") * 2000, "gzip", "the server's gzip data is truncated"),
-        (lambda: b"no gzip at all", "gzip", "corrupt"),
-        (lambda: b"pipe", "br", "the server compressed the content with 'br'"),
+        (lambda: gzip.compress(b"\0" * (50 << 20)), "gzip", "fetch.too-large"),
+        (lambda: gzip.compress(b"pipe")[:-4], "gzip", "gzip.truncated"),
+        (lambda: gzip.compress(b"") * 2000, "gzip", "gzip.truncated"),
+        (lambda: b"no gzip at all", "gzip", "gzip.corrupt"),
+        (lambda: b"pipe", "br", "http.encoding"),
     ],
     ids=["bomb", "cut short", "many empty members", "not gzip", "another encoding"],
 )
-async def test_bad_encodings_are_refused_without_taking_memory(fetcher, packed, encoding, words):
+async def test_bad_encodings_are_refused_without_taking_memory(fetcher, packed, encoding, code):
     body = packed()
     async with serving(says(answer(body, Content_Encoding=encoding))) as server:
         tracemalloc.start()
-        with pytest.raises(UnavailableError, match=words):
+        with raises_recorded(code):
             await get(fetcher, server.url())
         peak = tracemalloc.get_traced_memory()[1]
         tracemalloc.stop()
@@ -278,13 +276,13 @@ async def test_silence_and_dripping_end_at_the_time_limit(cache, wall, story):
     fetcher = new_fetcher(cache, wall, timeout_seconds=0.3)
     async with serving(story) as server:
         began = time.monotonic()
-        with pytest.raises(UnavailableError, match=r"did not complete its response within 0\.3 seconds"):
+        with raises_recorded("http.timeout"):
             await get(fetcher, server.url())
         assert 0.25 < time.monotonic() - began < 5
     await fetcher.close()
 
 
-async def test_those_who_ask_at_the_same_time_share_one_download(fetcher):
+async def test_simultaneous_requests_share_one_download(fetcher):
     arrived = asyncio.Event()
     go_on = asyncio.Event()
 
@@ -303,8 +301,9 @@ async def test_those_who_ask_at_the_same_time_share_one_download(fetcher):
     assert len(server.requests) == 1
 
 
-async def test_after_a_failure_the_source_is_left_alone_for_a_while(cache, wall):
-    fetcher = new_fetcher(cache, wall, retry_pause_seconds=60.0)
+async def test_after_a_failure_the_source_is_left_alone_for_a_while(cache, wall, retry_pause):
+    retry_pause(60.0)
+    fetcher = new_fetcher(cache, wall)
     async with serving(says(answer(status="500 Oops"))) as server:
         for _ in range(10):
             with pytest.raises(UnavailableError, match="500 Oops"):
@@ -314,7 +313,7 @@ async def test_after_a_failure_the_source_is_left_alone_for_a_while(cache, wall)
 
 
 @pytest.mark.parametrize(
-    ("status", "told", "seconds"),
+    ("status", "retry_after", "seconds"),
     [
         ("429 Too Many Requests", "120", 120),
         ("503 Service Unavailable", "Fri, 15 Jan 2027 08:02:00 GMT", 120),
@@ -327,10 +326,11 @@ async def test_after_a_failure_the_source_is_left_alone_for_a_while(cache, wall)
     ],
 )
 async def test_a_server_is_left_alone_for_as_long_as_it_asks_within_bounds(
-    cache, wall, status, told, seconds
+    cache, wall, status, retry_after, seconds, retry_pause
 ):
-    fetcher = new_fetcher(cache, wall, retry_pause_seconds=5.0, clock=wall)
-    refusal = answer(b"", status, Retry_After=told, Date="Fri, 15 Jan 2027 08:00:00 GMT")
+    retry_pause(5.0)
+    fetcher = new_fetcher(cache, wall, clock=wall)
+    refusal = answer(b"", status, Retry_After=retry_after, Date="Fri, 15 Jan 2027 08:00:00 GMT")
     async with serving(says(answer(b"good"), refusal, answer(b"new"))) as server:
         bodies = []
         for wait in (0, 0, seconds - 1, 1):
@@ -352,17 +352,17 @@ async def test_a_redirect_is_followed_also_when_relative(fetcher):
 
 
 @pytest.mark.parametrize(
-    ("location", "words"),
+    ("location", "code"),
     [
-        ("file:///etc/passwd", "redirects to a file"),
-        ("ftp://127.0.0.1/x", "redirects to ftp://127.0.0.1/x, which is not a valid http:// or https://"),
-        ("/example.pipe", "redirected the request more than 5 times"),
-        ("http://[bad", "not an address|redirects"),
+        ("file:///etc/passwd", "redirect.to-file"),
+        ("ftp://127.0.0.1/x", "redirect.invalid"),
+        ("/example.pipe", "redirect.too-many"),
+        ("http://[bad", "redirect.invalid"),
     ],
 )
-async def test_bad_redirects_are_not_followed(fetcher, location, words):
+async def test_bad_redirects_are_not_followed(fetcher, location, code):
     async with serving(says(answer(status="301 Moved", Location=location))) as server:
-        with pytest.raises(UnavailableError, match=words):
+        with raises_recorded(code):
             await get(fetcher, server.url())
     assert len(server.requests) <= 6
 
@@ -377,7 +377,7 @@ async def test_credentials_are_sent_and_appear_nowhere_else(cache, wall, capsys)
     async with serving(says(answer(b"good"), answer(status="500 Oops"))) as server:
         url = server.url("/p?token=hidden2").replace("//", "//user:hidden1@")
         await get(fetcher, url)
-        stale = (await get(fetcher, url)).stale
+        stale = str((await get(fetcher, url)).stale or "")
     refused = ""
     try:
         await get(fetcher, url + "&more=hidden3")
@@ -386,9 +386,9 @@ async def test_credentials_are_sent_and_appear_nowhere_else(cache, wall, capsys)
     await fetcher.close()
     assert server.requests[0].headers["authorization"].startswith("Basic ")
     kept = _names_and_contents(cache)
-    told = stale + refused + kept + "".join(capsys.readouterr())
+    shown = stale + refused + kept + "".join(capsys.readouterr())
     assert (bool(kept), bool(stale), bool(refused)) == (True, True, True)
-    assert "hidden" not in told
+    assert "hidden" not in shown
 
 
 async def test_credentials_do_not_follow_a_redirect_to_another_origin(fetcher):
@@ -400,12 +400,12 @@ async def test_credentials_do_not_follow_a_redirect_to_another_origin(fetcher):
     assert "authorization" not in other.requests[0].headers
 
 
-async def test_the_proxy_of_the_settings_is_asked_and_named_when_it_is_away(cache, wall):
+async def test_the_configured_proxy_is_used_and_named_when_it_is_down(cache, wall):
     async with serving(says(answer(b"by proxy"))) as proxy:
         fetcher = new_fetcher(cache, wall, proxy=f"http://site:secret@127.0.0.1:{proxy.port}")
         assert (await get(fetcher, "http://pipes.example.org/a.pipe")).body == b"by proxy"
         assert proxy.requests[0].line == "GET http://pipes.example.org/a.pipe HTTP/1.1"
-    with pytest.raises(UnavailableError, match=r"the proxy http://\*\*\*@127\.0\.0\.1") as failed:
+    with raises_recorded("proxy.unreachable") as failed:
         await get(fetcher, "http://pipes.example.org/b.pipe")
     await fetcher.close()
     assert "secret" not in str(failed.value)
@@ -418,20 +418,19 @@ async def test_cookies_are_not_kept(fetcher):
     assert "cookie" not in server.requests[1].headers
 
 
-async def test_garbage_instead_of_http_is_told_in_words(fetcher):
+async def test_a_response_that_is_not_http_is_reported(fetcher):
     async with serving(says(b"SSH-2.0-OpenSSH_9.2\r\n\r\n")) as server:
-        with pytest.raises(UnavailableError, match="does not speak HTTP"):
+        with raises_recorded("http.not-http"):
             await get(fetcher, server.url())
 
 
 @pytest.mark.parametrize("url", ["ftp://a/b", "relative", "http://", "http://a:99999/", "file://host/etc/x"])
 async def test_addresses_of_other_kinds_are_refused(fetcher, url):
-    with pytest.raises(UnavailableError, match=r"expected http://|is not a valid URL"):
+    with raises("url.unsupported", "url.invalid"):
         await get(fetcher, url)
 
 
-async def test_a_firewall_that_drops_is_told_as_what_it_is(fetcher, monkeypatch):
+async def test_a_firewall_that_drops_packets_is_reported_as_a_timeout(fetcher, monkeypatch):
     monkeypatch.setattr(http, "CONNECT_SECONDS", 0.2)
-    told = pytest.raises(UnavailableError, match=r"cannot be reached \(Connection timed out\)")
-    with silent_port() as port, told:
+    with silent_port() as port, raises_recorded("http.unreachable"):
         await get(fetcher, f"http://127.0.0.1:{port}/example.pipe")

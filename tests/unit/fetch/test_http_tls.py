@@ -11,10 +11,12 @@ import aiohttp
 import pytest
 
 from tests.left_out import leave_out
-from tests.unit.fetch.fetch_samples import get, new_fetcher
+from tests.unit.fetch.fetch_samples import get, new_fetcher, raises, raises_recorded, record
 from tests.unit.fetch.fetch_servers import answer, says, serving
-from vacnet.fetch.http import explain_error
+from vacnet.fetch.http import request_problem
 from vacnet.machines.driver import UnavailableError
+
+OPENSSL_MESSAGE = r"(?<=\().*(?=\))"
 
 
 def _certificate(directory, alternative_name="IP:127.0.0.1"):
@@ -63,7 +65,7 @@ async def test_the_authority_of_the_settings_is_trusted(cache, wall, tls, certif
 
 
 @pytest.mark.parametrize("as_directory", [False, True], ids=["file", "directory"])
-async def test_the_authorities_of_the_system_are_trusted_beside_that_of_the_settings(
+async def test_the_system_authorities_are_trusted_in_addition_to_ca_file(
     cache, wall, tmp_path, monkeypatch, *, as_directory
 ):
     public, site = (_certificate(tmp_path / name) for name in ("public", "site"))
@@ -79,8 +81,9 @@ async def test_the_authorities_of_the_system_are_trusted_beside_that_of_the_sett
 async def test_an_unknown_authority_is_refused_with_what_to_do(cache, wall, tls):
     fetcher = new_fetcher(cache, wall)
     async with serving(says(answer(b"secure")), tls) as server:
-        with pytest.raises(UnavailableError, match=r"certificate is not trusted \(self.signed.* ca_file"):
+        with raises("tls.untrusted") as caught:
             await get(fetcher, server.url())
+    record(caught.value.problem, OPENSSL_MESSAGE)
     await fetcher.close()
 
 
@@ -90,8 +93,9 @@ async def test_a_certificate_of_another_host_and_a_port_without_tls_have_their_o
     other = _certificate(tmp_path / "other", "DNS:other.example")
     fetcher = new_fetcher(cache, wall, ca_file=str(other[0]))
     async with serving(says(answer(b"secure")), _tls(other)) as server:
-        with pytest.raises(UnavailableError, match="use a host name that the certificate covers"):
+        with raises("tls.untrusted") as caught:
             await get(fetcher, server.url())
+    record(caught.value.problem, OPENSSL_MESSAGE)
 
     async def refuse(_reader, writer):
         writer.write(b"HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -100,12 +104,12 @@ async def test_a_certificate_of_another_host_and_a_port_without_tls_have_their_o
 
     async with await asyncio.start_server(refuse, "127.0.0.1", 0) as plain:
         port = plain.sockets[0].getsockname()[1]
-        with pytest.raises(UnavailableError, match="check that this port serves https"):
+        with raises("tls.not-offered"):
             await get(fetcher, f"https://127.0.0.1:{port}/")
     await fetcher.close()
 
 
-async def test_a_server_that_wants_a_client_certificate_is_told_as_one(cache, wall, tls, certificate):
+async def test_a_server_that_requires_a_client_certificate_is_a_tls_failure(cache, wall, tls, certificate):
     tls.maximum_version, tls.verify_mode = ssl.TLSVersion.TLSv1_2, ssl.CERT_REQUIRED
     fetcher = new_fetcher(cache, wall, ca_file=str(certificate[0]))
     with socket.create_server(("127.0.0.1", 0)) as listening:
@@ -116,7 +120,7 @@ async def test_a_server_that_wants_a_client_certificate_is_told_as_one(cache, wa
 
         thread = threading.Thread(target=refuse)
         thread.start()
-        with pytest.raises(UnavailableError, match="requires no client certificate"):
+        with raises("tls.failed"):
             await get(fetcher, f"https://127.0.0.1:{listening.getsockname()[1]}/")
         thread.join()
     await fetcher.close()
@@ -127,7 +131,9 @@ def test_a_refusal_after_the_handshake_is_one_of_tls_too():
     error, refusal = aiohttp.ClientOSError(1, "refused"), ssl.SSLError(1, "refused")
     refusal.reason = "TLSV13_ALERT_CERTIFICATE_REQUIRED"
     error.__cause__ = refusal
-    assert "the TLS connection failed (tlsv13 alert certificate required)" in explain_error(error, "")
+    problem = request_problem(error, "")
+    assert problem.code == "tls.failed"
+    record(problem)
 
 
 async def test_a_redirect_from_https_to_http_is_not_followed(cache, wall, tls, certificate):
@@ -135,7 +141,7 @@ async def test_a_redirect_from_https_to_http_is_not_followed(cache, wall, tls, c
     async with serving(says(answer(b"plain"))) as plain:
         moved = answer(status="302 Found", Location=plain.url())
         async with serving(says(moved), tls) as server:
-            with pytest.raises(UnavailableError, match="redirects from https to http"):
+            with raises_recorded("redirect.insecure"):
                 await get(fetcher, server.url())
     await fetcher.close()
     assert plain.requests == []
@@ -143,13 +149,14 @@ async def test_a_redirect_from_https_to_http_is_not_followed(cache, wall, tls, c
 
 async def test_an_authority_file_that_cannot_be_used_is_named(cache, wall):
     fetcher = new_fetcher(cache, wall, ca_file="/nonexistent/ca.pem")
-    with pytest.raises(UnavailableError, match=r"ca_file /nonexistent/ca\.pem in \[fetch\] cannot be used"):
+    with raises_recorded("tls.bad-ca-file"):
         await get(fetcher, "https://127.0.0.1:1/")
     await fetcher.close()
 
 
-async def test_changed_settings_are_in_force_at_once(cache, wall, tls, certificate):
-    fetcher = new_fetcher(cache, wall, retry_pause_seconds=60.0)
+async def test_changed_settings_are_in_force_at_once(cache, wall, tls, certificate, retry_pause):
+    retry_pause(60.0)
+    fetcher = new_fetcher(cache, wall)
     async with serving(says(answer(b"secure")), tls) as server:
         with pytest.raises(UnavailableError):
             await get(fetcher, server.url())

@@ -1,4 +1,4 @@
-"""Signed images: CernVM's form, whose signature it has to be, and every way in which that fails."""
+"""CernVM's image signatures, and every way in which their check can fail."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import json
 import sys
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from shlex import quote
 
 import pytest
 from cryptography import x509
@@ -14,6 +15,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from cryptography.x509.oid import NameOID
 
+from tests import wording
 from tests.unit.fetch.image_samples import raw_image
 from vacnet.fetch.image_checks import BLOCK_BYTES, check_signature
 from vacnet.machines.driver import UnavailableError
@@ -60,8 +62,8 @@ SIGNER = made("cvm-sign01.cern.ch", MIDDLE)
 
 def signed(path, by=SIGNER, body=BODY, *, broken_json=False):
     """Write a signed image as CernVM does it."""
-    told = json.dumps({"ucernvm-version": "2.0-1.cernvm.x86_64"}).encode().ljust(BLOCK_BYTES, b"\0")
-    signature = by.key.sign(body + told, padding.PKCS1v15(), hashes.SHA256())
+    description = json.dumps({"ucernvm-version": "2.0-1.cernvm.x86_64"}).encode().ljust(BLOCK_BYTES, b"\0")
+    signature = by.key.sign(body + description, padding.PKCS1v15(), hashes.SHA256())
     block = json.dumps(
         {
             "certificate": base64.b64encode(by.pem()).decode(),
@@ -69,7 +71,7 @@ def signed(path, by=SIGNER, body=BODY, *, broken_json=False):
         }
     )
     block = block.replace(", ", "\n") if broken_json else block
-    path.write_bytes(body + told + block.encode().ljust(BLOCK_BYTES, b"\0"))
+    path.write_bytes(body + description + block.encode().ljust(BLOCK_BYTES, b"\0"))
     return path
 
 
@@ -83,15 +85,17 @@ def authorities(tmp_path):
     return home
 
 
-def test_an_image_signed_by_whom_the_pattern_names_is_good(tmp_path, authorities):
+def test_an_image_with_a_matching_signer_is_accepted(tmp_path, authorities):
     check_signature(signed(tmp_path / "disk"), PATTERN, authorities)
     check_signature(signed(tmp_path / "real", broken_json=True), PATTERN, authorities)
 
 
 def refused(path, authorities, pattern=PATTERN):
+    """Return the code of the refusal, after checking its wording."""
     with pytest.raises(UnavailableError) as refusal:
         check_signature(path, pattern, authorities)
-    return str(refusal.value)
+    wording.check(refusal.value, hide=[quote(sys.executable)])
+    return refusal.value.problem.code
 
 
 def test_one_byte_changed_is_seen(tmp_path, authorities):
@@ -99,52 +103,45 @@ def test_one_byte_changed_is_seen(tmp_path, authorities):
     body = bytearray(image.read_bytes())
     body[70_000] ^= 1
     image.write_bytes(body)
-    assert "the image's signature is not valid" in refused(image, authorities)
+    assert refused(image, authorities) == "signature.invalid"
 
 
 def test_an_image_without_a_signature_is_refused(tmp_path, authorities):
     image = tmp_path / "disk"
     image.write_bytes(BODY)
-    assert "the image has no signature" in refused(image, authorities)
+    assert refused(image, authorities) == "signature.missing"
     image.write_bytes(b"short")
-    assert "the image has no signature" in refused(image, authorities)
+    assert refused(image, authorities) == "signature.missing"
 
 
 def test_another_signer_is_refused(tmp_path, authorities):
     image = signed(tmp_path / "disk", made("somebody.cern.ch", MIDDLE))
-    assert "signed by /DC=ch/DC=cern/CN=somebody.cern.ch, which does not" in refused(image, authorities)
+    assert refused(image, authorities) == "signature.wrong-signer"
 
 
 @pytest.mark.parametrize(
-    ("signer", "words"),
+    ("signer", "code"),
     [
-        (made("cvm-sign01.cern.ch"), "cannot be traced to a valid CA in"),
-        (
-            made("cvm-sign01.cern.ch", made("Example Grid", authority=True)),
-            "cannot be traced to a valid CA in",
-        ),
-        (made("cvm-sign01.cern.ch", made("plain.cern.ch", MIDDLE)), "cannot be traced to a valid CA in"),
-        (made("cvm-sign01.cern.ch", MIDDLE, days=-1), "CN=cvm-sign01.cern.ch has expired"),
+        (made("cvm-sign01.cern.ch"), "signature.untrusted"),
+        (made("cvm-sign01.cern.ch", made("Example Grid", authority=True)), "signature.untrusted"),
+        (made("cvm-sign01.cern.ch", made("plain.cern.ch", MIDDLE)), "signature.untrusted"),
+        (made("cvm-sign01.cern.ch", MIDDLE, days=-1), "signature.expired"),
     ],
     ids=["by himself", "by an authority of the same name", "by no authority", "out of date"],
 )
-def test_a_name_that_nobody_vouches_for_is_refused(tmp_path, authorities, signer, words):
-    assert words in refused(signed(tmp_path / "disk", signer), authorities)
+def test_a_name_that_nobody_vouches_for_is_refused(tmp_path, authorities, signer, code):
+    assert refused(signed(tmp_path / "disk", signer), authorities) == code
 
 
 def test_without_authorities_nobody_is_trusted(tmp_path):
-    words = refused(signed(tmp_path / "disk"), tmp_path / "none")
-    assert "add its full chain of CA certificates" in words
+    assert refused(signed(tmp_path / "disk"), tmp_path / "none") == "signature.untrusted"
 
 
-def test_a_pattern_that_is_none_is_told(tmp_path, authorities):
-    assert "image_signing_dn = ( is not a valid regular expression" in refused(
-        signed(tmp_path / "disk"), authorities, "("
-    )
+def test_an_invalid_pattern_is_reported(tmp_path, authorities):
+    assert refused(signed(tmp_path / "disk"), authorities, "(") == "signature.bad-pattern"
 
 
 def test_without_the_library_no_image_counts_as_signed(tmp_path, authorities, monkeypatch):
     image = signed(tmp_path / "disk")
     monkeypatch.setitem(sys.modules, "cryptography", None)
-    words = refused(image, authorities)
-    assert "image_signing_dn needs the Python package cryptography; run `" in words
+    assert refused(image, authorities) == "cryptography.missing"

@@ -1,15 +1,16 @@
 """Servers of images that lie, drip or change their mind in the middle, and a cache that is nearly full."""
 
 import asyncio
+import hashlib
 import os
 import time
 
 import pytest
 
+from tests.unit.fetch.fetch_samples import raises, raises_recorded, record
 from tests.unit.fetch.fetch_servers import answer, says, serving
 from tests.unit.fetch.image_samples import Source, raw_image, sha256, site
-from vacnet.fetch import image_cache, image_checks
-from vacnet.machines.driver import UnavailableError
+from vacnet.fetch import image_cache
 
 BODY, NEWER = raw_image(), raw_image(fill=b"newer")
 HERE = 120_000
@@ -21,8 +22,8 @@ async def _break_off(server, source, state):
     """Have a part of an image in a state directory."""
     source.cut_after = HERE
     async with site(state) as here:
-        source.taken = lambda: here.has("117 KiB of")
-        with pytest.raises(UnavailableError, match="closed the connection before completing its response"):
+        source.taken = lambda: here.has(HERE)
+        with raises("http.closed"):
             await here.cache.hold(here.target(server.url()), here.machine())
 
 
@@ -68,7 +69,7 @@ async def test_a_server_without_ranges_sends_all_of_it_again(tmp_path):
     assert source.sent == [0, 0]
 
 
-async def test_a_part_that_is_all_of_it_is_not_got_again(tmp_path, monkeypatch):
+async def test_a_complete_part_is_not_downloaded_again(tmp_path, monkeypatch):
     """A factory that was killed while it read an image of many gigabytes for its digest."""
     source = Source(BODY)
     with monkeypatch.context() as patch:
@@ -79,10 +80,7 @@ async def test_a_part_that_is_all_of_it_is_not_got_again(tmp_path, monkeypatch):
         patch.setattr(image_cache.ImageCache, "finish", killed)
         async with serving(source) as server:
             async with site(tmp_path) as here:
-                with pytest.raises(
-                    UnavailableError,
-                    match=r"the image cannot be saved in /.* \(Input/output error\); check the host",
-                ):
+                with raises_recorded("image.not-saved"):
                     await here.cache.hold(here.target(server.url()), here.machine())
             patch.undo()
             assert await _held_after(server, tmp_path) == BODY
@@ -102,21 +100,13 @@ def drip(head, drop):
 
 
 @pytest.mark.parametrize(
-    ("story", "seconds", "words"),
+    ("story", "seconds", "code"),
     [
-        (
-            drip(answer(Content_Length="200000"), b"x"),
-            1.0,
-            r"the server is too slow \(\d+ B in [\d.]+ seconds\); the download will be retried",
-        ),
-        (
-            drip(b"HTTP/1.1 200 OK\r\n", b"X-Drip: x\r\n"),
-            0.2,
-            r"the server sent nothing for 0.2 s \(timeout_seconds in \[fetch\]\)",
-        ),
+        (drip(answer(Content_Length="200000"), b"x"), 1.0, "download.too-slow"),
+        (drip(b"HTTP/1.1 200 OK\r\n", b"X-Drip: x\r\n"), 0.2, "download.stalled"),
     ],
 )
-async def test_a_server_that_drips_is_given_up_and_others_get_their_turn(tmp_path, story, seconds, words):
+async def test_a_server_that_drips_is_given_up_and_others_get_their_turn(tmp_path, story, seconds, code):
     async with (
         serving(story) as slow,
         serving(Source(BODY)) as other,
@@ -129,18 +119,15 @@ async def test_a_server_that_drips_is_given_up_and_others_get_their_turn(tmp_pat
             return_exceptions=True,
         )
     for failed in held[:2]:
-        with pytest.raises(UnavailableError, match=words):
-            raise failed
+        assert failed.problem.code == code
+    record(held[0].problem, r"\d+ B in [\d.]+")
     assert len(other.requests) == 1
 
 
-async def test_one_whose_end_nobody_could_tell_is_refused(tmp_path):
+async def test_an_image_without_a_length_is_refused(tmp_path):
     cut = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n" + BODY[:HERE]
     async with serving(says(cut)) as server, site(tmp_path) as here:
-        with pytest.raises(
-            UnavailableError,
-            match="does not send the image's length, so an incomplete download would go unnoticed",
-        ):
+        with raises_recorded("download.no-length"):
             await here.cache.hold(here.target(server.url()), here.machine())
     assert here.images() == []
 
@@ -151,20 +138,20 @@ async def test_one_whose_end_nobody_could_tell_is_refused(tmp_path):
 async def test_chunks_that_lie_are_no_image(tmp_path, body):
     lie = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n" + body
     async with serving(says(lie)) as server, site(tmp_path) as here:
-        with pytest.raises(UnavailableError, match=r"closed the connection before|does not speak HTTP"):
+        with raises("http.closed", "http.not-http"):
             await here.cache.hold(here.target(server.url()), here.machine())
     assert here.images() == []
 
 
 async def test_sixty_machines_at_once_cost_one_reading(tmp_path, monkeypatch):
     read = []
-    digest = image_checks._digest
+    file_digest = hashlib.file_digest
 
-    def counted(path, kind):
-        read.append(kind)
-        return digest(path, kind)
+    def counted(file, algorithm):
+        read.append(algorithm)
+        return file_digest(file, algorithm)
 
-    monkeypatch.setattr(image_checks, "_digest", counted)
+    monkeypatch.setattr(hashlib, "file_digest", counted)
     image = tmp_path / "own.img"
     image.write_bytes(raw_image(MIB * 8))
     async with site(tmp_path) as here:
@@ -197,8 +184,8 @@ def _disk_of(bytes_max):
     return free
 
 
-async def test_what_nobody_has_goes_before_the_disk_is_called_full(tmp_path, monkeypatch):
-    monkeypatch.setattr(image_cache, "free", _disk_of(3 * MIB))
+async def test_unused_images_are_evicted_before_the_disk_counts_as_full(tmp_path, monkeypatch):
+    monkeypatch.setattr(image_cache, "free_bytes", _disk_of(3 * MIB))
     async with serving(_many) as server, site(tmp_path) as here:
         for number in range(3):
             await _have(here, server, number, used=number)
@@ -208,13 +195,11 @@ async def test_what_nobody_has_goes_before_the_disk_is_called_full(tmp_path, mon
         }
 
 
-async def test_what_came_for_a_machine_is_there_when_it_is_tried_again(tmp_path):
+async def test_a_new_image_is_kept_until_its_machine_is_retried(tmp_path):
     """Ten minutes later at most; another target's image does not throw it out before."""
     async with serving(_many) as server, site(tmp_path, images_bytes_max=MIB) as here:
         await _have(here, server, 0, used=int(time.time()) - 600)
-        with pytest.raises(
-            UnavailableError, match=r"1.0 MiB is in use, and images_max in \[fetch\] is 1.0 MiB"
-        ):
+        with raises_recorded("image.cache-full"):
             await here.cache.hold(here.target(server.url("/1")), here.machine(1))
         await _have(here, server, 0, used=int(time.time()) - 1000)
         await here.cache.hold(here.target(server.url("/2")), here.machine(2))
@@ -223,11 +208,11 @@ async def test_what_came_for_a_machine_is_there_when_it_is_tried_again(tmp_path)
 
 
 @pytest.mark.parametrize("images_bytes_max", [4 * MIB, 400 * MIB])
-async def test_nothing_is_thrown_out_in_vain(tmp_path, monkeypatch, images_bytes_max):
-    monkeypatch.setattr(image_cache, "free", _disk_of(4 * MIB))
+async def test_nothing_is_evicted_if_that_would_not_be_enough(tmp_path, monkeypatch, images_bytes_max):
+    monkeypatch.setattr(image_cache, "free_bytes", _disk_of(4 * MIB))
     async with serving(_many) as server, site(tmp_path, images_bytes_max=images_bytes_max) as here:
         for number in range(2):
             await _have(here, server, number, used=number)
-        with pytest.raises(UnavailableError, match=r"has no room for another 8.0 MiB"):
+        with raises("image.cache-full" if images_bytes_max == 4 * MIB else "image.disk-full"):
             await here.cache.hold(here.target(server.url("/8")), here.machine(8))
         assert len(here.images()) == 2

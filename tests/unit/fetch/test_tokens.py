@@ -1,4 +1,4 @@
-"""Tokens of a file or command: the newest, the last one while it is good, or why there is none."""
+"""Tokens from a file or a command, and what happens when they cannot be renewed."""
 
 import base64
 import json
@@ -8,6 +8,7 @@ import psutil
 import pytest
 from msgspec import structs
 
+from tests.unit.fetch.fetch_samples import raises_recorded, record
 from tests.unit.machines.harness import until
 from vacnet.config.model import Target
 from vacnet.drivers.base import HangSafeReader
@@ -43,10 +44,10 @@ def command(tmp_path, script):
     return Target(name="t", token_command=f"{program} --client secret-word")
 
 
-async def why(source, target):
+async def refusal(source, target):
     with pytest.raises(UnavailableError) as raised:
         await source.get(target)
-    return str(raised.value)
+    return raised.value.problem
 
 
 async def test_a_file_gives_the_newest_token(tmp_path, source):
@@ -56,11 +57,12 @@ async def test_a_file_gives_the_newest_token(tmp_path, source):
         assert (await source.get(target)).body == token.encode()
 
 
-async def test_a_file_that_is_too_large_is_told_without_a_setting_for_others(tmp_path, source):
+async def test_a_file_that_is_too_large_is_reported_without_naming_a_setting(tmp_path, source):
     path = tmp_path / "token"
     path.write_text("x" * (tokens.BYTES_MAX + 1))
-    told = await why(source, Target(name="t", token_file=str(path)))
-    assert told.endswith("the content exceeds 65536 bytes; check the address or file")
+    problem = await refusal(source, Target(name="t", token_file=str(path)))
+    assert problem.code == "fetch.too-large"
+    record(problem)
 
 
 async def test_the_last_token_bridges_a_failure_for_as_long_as_it_is_good(tmp_path, source, monkeypatch):
@@ -69,45 +71,45 @@ async def test_the_last_token_bridges_a_failure_for_as_long_as_it_is_good(tmp_pa
     good = await source.get(target)
     path.unlink()
     bridged = await source.get(target)
-    assert (good.body, good.stale) == (bridged.body, "")
-    assert f"no usable token from token_file {path}: the file cannot be read" in bridged.stale
-    assert "Using the last token until 20" in bridged.stale
+    assert (good.body, good.stale) == (bridged.body, None)
+    record(bridged.stale, r"\d{4}-\d\d-\d\d \d\d:\d\d")
     later = time.time() + 601
     monkeypatch.setattr(tokens.time, "time", lambda: later)
-    assert "the file cannot be read" in await why(source, target)
+    assert (await refusal(source, target)).code == "file.unreadable"
 
 
 @pytest.mark.parametrize(
-    ("script", "words"),
+    ("script", "code"),
     [
-        ("exit 3", "the command failed with exit code 3"),
-        ("kill -9 $$", "the command was killed by signal 9"),
-        ("true", "the token is empty"),
-        ("yes | head -c 1000000", "the command printed more than 65536 bytes"),
-        ("echo error: no account", "must contain only the token"),
-        (f"echo {jwt(exp=1_700_000_000)}", "the token expired on 20"),
-        (f"echo {jwt(exp=-(10**15))}", "the token expired on 1970-01-01"),
-        ("echo secret-token >&2; exit 1", "the command failed with exit code 1"),
+        ("exit 3", "token.command-failed"),
+        ("kill -9 $$", "token.command-failed"),
+        ("true", "token.empty"),
+        ("yes | head -c 1000000", "token.too-large"),
+        ("echo error: no account", "token.invalid"),
+        (f"echo {jwt(exp=1_700_000_000)}", "token.expired"),
+        (f"echo {jwt(exp=-(10**15))}", "token.expired"),
+        ("echo secret-token >&2; exit 1", "token.command-failed"),
     ],
+    ids=["fails", "killed", "empty", "long", "prose", "expired", "before 1970", "stderr"],
 )
-async def test_a_command_that_gives_none_is_told_without_what_it_printed(tmp_path, source, script, words):
-    said = await why(source, command(tmp_path, script))
-    assert words in said
-    assert said.startswith(f"no usable token from token_command {tmp_path}/token: ")
-    assert "secret" not in said
+async def test_a_failed_command_is_reported_without_its_output(tmp_path, source, script, code):
+    problem = await refusal(source, command(tmp_path, script))
+    assert problem.code == code
+    assert "secret" not in str(problem)
+    record(problem)
 
 
 async def test_a_command_that_is_missing_is_named(source):
     target = structs.replace(Target(name="t"), token_command="/no/such x")  # noqa: S106 (a path)
-    assert "the command cannot be run (No such file or directory); correct its path or, " in await why(
-        source, target
-    )
+    with raises_recorded("token.cannot-run"):
+        await source.get(target)
 
 
 async def test_a_command_that_hangs_is_ended_with_all_that_it_started(tmp_path, source, monkeypatch):
     monkeypatch.setattr(tokens, "COMMAND_SECONDS", 0.5)
     target = command(tmp_path, f"sleep 600 & echo $! >{tmp_path}/child; wait")
-    assert "the command timed out after 0.5 s" in await why(source, target)
+    with raises_recorded("token.timeout"):
+        await source.get(target)
     await until(lambda: _has_ended(int((tmp_path / "child").read_text())))
 
 
@@ -130,7 +132,7 @@ async def test_a_command_runs_once_for_all_and_again_when_half_of_the_time_is_ov
 
 
 @pytest.mark.parametrize("claims", ["[]", '{"exp": "soon"}', "not json", "[" * 40_000, '{"exp": 1e300}'])
-async def test_what_a_token_says_of_itself_need_not_make_sense(tmp_path, source, claims):
+async def test_invalid_claims_are_ignored(tmp_path, source, claims):
     path, coded = tmp_path / "token", base64.urlsafe_b64encode(claims.encode()).decode().rstrip("=")
     path.write_text(f"a.{coded}.b")
     assert (await source.get(Target(name="t", token_file=str(path)))).expires_wall > time.time()

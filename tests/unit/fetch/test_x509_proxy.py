@@ -10,9 +10,9 @@ from cryptography import x509
 from msgspec import structs
 
 from tests.unit.fetch.certificates import write_site
+from tests.unit.fetch.fetch_samples import raises, record
 from vacnet.config.model import Target
 from vacnet.drivers.base import HangSafeReader
-from vacnet.fetch import image_checks
 from vacnet.fetch.credentials import CredentialSource
 from vacnet.fetch.x509_proxy import make_proxy, read_signer
 
@@ -61,7 +61,7 @@ def test_it_is_limited_and_ends_with_its_machine(tmp_path, target):
     assert (tmp_path / "x509key.pem").read_bytes() not in proxy
 
 
-def test_an_old_one_is_known_by_its_name(tmp_path, target):
+def test_a_legacy_proxy_is_recognised_by_its_name(tmp_path, target):
     write_site(tmp_path)
     until = int(time.time()) + HOUR
     made = x509.load_pem_x509_certificate(make_proxy(read_signer(target, until), until, legacy=True))
@@ -69,25 +69,27 @@ def test_an_old_one_is_known_by_its_name(tmp_path, target):
     assert [one.oid._name for one in made.extensions] == ["keyUsage"]
 
 
-async def _why(target):
-    return (await CredentialSource(HangSafeReader()).check(target)).missing
+async def _refusal(target):
+    """Return the code of the problem with a target's credentials, if any, after checking its wording."""
+    problem = (await CredentialSource(HangSafeReader()).check(target)).error
+    if problem:
+        record(problem, r"\d{4}-\d\d-\d\d \d\d:\d\d")
+    return problem and problem.code
 
 
 @pytest.mark.parametrize(
-    ("site", "words"),
+    ("site", "code"),
     [
-        ({}, ""),
-        ({"ends": HOUR - 60}, "x509cert.pem expires on 20"),
-        ({"ends": -60}, "x509cert.pem expired on 20"),
-        ({"begins": 600}, "x509cert.pem is not valid until 20"),
-        ({"password": b"secret"}, "x509key.pem is password-protected; run `openssl pkey"),
+        ({}, None),
+        ({"ends": HOUR - 60}, "x509.expires-soon"),
+        ({"ends": -60}, "x509.expired"),
+        ({"begins": 600}, "x509.not-yet-valid"),
+        ({"password": b"secret"}, "x509.key-encrypted"),
     ],
 )
-async def test_no_machine_starts_that_its_certificate_would_not_outlive(tmp_path, target, site, words):
+async def test_no_machine_starts_that_its_certificate_would_not_outlive(tmp_path, target, site, code):
     write_site(tmp_path, **site)
-    why = await _why(target)
-    assert words in why
-    assert bool(why) == bool(words)
+    assert await _refusal(target) == code
 
 
 def _swap_key(tmp_path):
@@ -96,21 +98,19 @@ def _swap_key(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("spoil", "words"),
+    ("spoil", "code"),
     [
-        (lambda path: (path / "x509cert.pem").unlink(), "but the certificate"),
-        (lambda path: (path / "x509key.pem").unlink(), "but the key"),
-        (lambda path: (path / "x509cert.pem").write_text("hello"), "contains no readable certificate"),
-        (lambda path: (path / "x509key.pem").write_text("hello"), "contains no readable PEM key"),
-        (_swap_key, "does not match the first certificate"),
+        (lambda path: (path / "x509cert.pem").unlink(), "x509.unreadable"),
+        (lambda path: (path / "x509key.pem").unlink(), "x509.unreadable"),
+        (lambda path: (path / "x509cert.pem").write_text("hello"), "x509.bad-certificate"),
+        (lambda path: (path / "x509key.pem").write_text("hello"), "x509.bad-key"),
+        (_swap_key, "x509.key-mismatch"),
     ],
 )
-async def test_what_is_wrong_with_the_files_is_told_with_their_names(tmp_path, target, spoil, words):
+async def test_bad_files_are_reported_with_their_paths(tmp_path, target, spoil, code):
     write_site(tmp_path)
     spoil(tmp_path)
-    why = await _why(target)
-    assert words in why
-    assert str(tmp_path) in why
+    assert await _refusal(target) == code
 
 
 async def test_another_place_may_hold_both_in_one_file(tmp_path, target):
@@ -119,20 +119,21 @@ async def test_another_place_may_hold_both_in_one_file(tmp_path, target):
     both.write_bytes(
         b"".join((tmp_path / "there" / name).read_bytes() for name in ("x509cert.pem", "x509key.pem"))
     )
-    assert await _why(structs.replace(target, user_data_proxy_cert=str(both))) == ""
+    assert await _refusal(structs.replace(target, user_data_proxy_cert=str(both))) is None
 
 
 async def test_a_key_that_a_pipe_could_name_for_its_user_data_is_refused(tmp_path, target):
     write_site(tmp_path / "files")
     inside = structs.replace(target, user_data_proxy_cert=str(tmp_path / "files/x509cert.pem"))
-    assert "is in files_directory, so a pipe could pass it to machines" in await _why(inside)
+    assert await _refusal(inside) == "x509.key-exposed"
 
 
 async def test_the_package_that_it_takes_is_named(tmp_path, target, monkeypatch):
     write_site(tmp_path)
-    monkeypatch.setattr("vacnet.fetch.x509_proxy.has_cryptography", lambda: False)
-    assert f"run `{sys.executable} -m pip install cryptography`" in await _why(target)
-    assert image_checks.has_cryptography()
+    monkeypatch.setitem(sys.modules, "cryptography", None)
+    with raises("cryptography.missing") as caught:
+        read_signer(target, time.time())
+    assert sys.executable in caught.value.problem.remedy
 
 
 @pytest.mark.parametrize(
@@ -145,5 +146,5 @@ async def test_the_package_that_it_takes_is_named(tmp_path, target, monkeypatch)
         ({"user_data_options": {"x509_proxy": "text"}}, False),
     ],
 )
-def test_none_is_made_where_the_site_gives_its_own_or_nobody_wants_one(target, options, is_made):
+def test_no_proxy_is_made_if_the_site_has_its_own_or_none_is_wanted(target, options, is_made):
     assert structs.replace(target, **options).needs_proxy is is_made

@@ -1,4 +1,4 @@
-"""What a factory asks of its record while it starts and works takes no longer for a long past."""
+"""A long history does not slow down the queries of a starting or running factory."""
 
 import sqlite3
 from collections.abc import Callable

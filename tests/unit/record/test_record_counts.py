@@ -1,4 +1,4 @@
-"""Starts and ends counted: each once, whether a machine's row is still there or its accounting alone."""
+"""Each start and end is counted once, even after the machine's row has been deleted."""
 
 import asyncio
 import sqlite3
@@ -184,7 +184,7 @@ async def test_only_ends_since_then_are_counted_and_what_runs_has_not_ended(reco
     assert await record.tallies(HOUR + 201) == []
 
 
-async def test_the_record_tells_when_it_begins(record):
+async def test_the_record_knows_its_oldest_time(record):
     assert await record.oldest_time() is None
     await record.create_machine(machine(1))
     assert await record.oldest_time() == machine(1).created_wall

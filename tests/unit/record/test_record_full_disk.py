@@ -51,7 +51,7 @@ def test_each_error_of_a_file_has_its_own_remedy():
     wording.check(problems)
 
 
-async def test_a_reserve_file_that_cannot_be_made_is_told_with_the_real_reason(tmp_path):
+async def test_a_reserve_file_that_cannot_be_created_is_reported_with_the_cause(tmp_path):
     reserve = tmp_path / "ballast"
     reserve.mkdir()
     record = await Clocks().open(tmp_path / "vacnet.db")

@@ -113,7 +113,7 @@ async def test_nothing_changes_a_machine_that_has_ended(record):
     assert await record.machines(unfinished=True) == []
 
 
-async def test_the_end_of_an_unknown_machine_is_told_and_not_accounted(record):
+async def test_the_end_of_an_unknown_machine_is_refused_and_not_accounted(record):
     assert not await record.finish_machine("nobody", finish=finish())
     assert await accounting_rows(record) == []
 

@@ -45,7 +45,7 @@ async def test_a_record_whose_file_goes_while_it_is_open_loses_nothing(clocks, t
     assert [(row.number, row.state) for row in rows] == [(1, "ended"), (2, "created")]
 
 
-async def test_a_record_that_cannot_be_restored_says_so_and_is_when_it_can(clocks, tmp_path):
+async def test_a_failed_restore_is_reported_and_retried(clocks, tmp_path):
     path = tmp_path / "state" / "vacnet.db"
     record = await clocks.open(path)
     path.parent.rename(tmp_path / "hidden")

@@ -206,7 +206,7 @@ async def test_a_number_that_is_another_processs_by_now_is_not_named(clocks, pat
             await clocks.open(path)
 
 
-async def test_a_state_directory_that_cannot_be_made_is_told(clocks, tmp_path):
+async def test_a_state_directory_that_cannot_be_created_is_reported(clocks, tmp_path):
     (tmp_path / "file").write_text("")
     with wording.raises(RecordError, "record.bad-directory"):
         await clocks.open(tmp_path / "file" / "vacnet.db")

@@ -1,4 +1,4 @@
-"""What a factory knows again after a restart and after a reboot."""
+"""What a factory restores after a restart and after a reboot."""
 
 import os
 import sqlite3
@@ -139,7 +139,7 @@ def test_after_a_reboot_as_much_is_left_as_wall_time_says(connection, passed, le
     assert (kept.count, kept.failed, kept.tried, kept.rate) == (2, 9.0, 10.0, 0.02)
 
 
-def test_one_that_is_over_is_forgotten(connection):
+def test_a_suspicion_that_has_ended_is_forgotten(connection):
     keep_suspicion(connection, "work", NOT_SUSPECTED, KEPT)
     assert suspicions(connection, KEPT) == {}
 

@@ -1,4 +1,4 @@
-"""The ring of pictures: bounded by bytes, found by time with steps, begun again where it cannot be used."""
+"""The snapshot log: limited in size, searched by time, and replaced if it is damaged."""
 
 import resource
 import sqlite3
@@ -28,20 +28,20 @@ def path(tmp_path):
 
 @contextmanager
 def opened(path, bytes_max=BYTES_MAX):
-    pictures = SnapshotLog(path, bytes_max)
+    snapshots = SnapshotLog(path, bytes_max)
     try:
-        yield pictures
+        yield snapshots
     finally:
-        pictures.close()
+        snapshots.close()
 
 
 @contextmanager
 def ring(bytes_max=BYTES_MAX):
     """Open one of its own: a property is tried many times in one test."""
-    with TemporaryDirectory(prefix="vn-pictures") as directory:
+    with TemporaryDirectory(prefix="vn-snapshots") as directory:
         path = Path(directory, "pictures.db")
-        with opened(path, bytes_max) as pictures:
-            yield path, pictures
+        with opened(path, bytes_max) as snapshots:
+            yield path, snapshots
 
 
 def kept(path):
@@ -53,9 +53,9 @@ def kept(path):
         connection.close()
 
 
-def test_an_empty_album_has_no_picture_and_no_beginning(path):
-    with opened(path) as pictures:
-        assert (pictures.first(), pictures.find(1e10), pictures.find(1e10, 5), pictures.find(0, -5)) == (
+def test_an_empty_log_has_no_snapshot_and_no_first_time(path):
+    with opened(path) as snapshots:
+        assert (snapshots.first(), snapshots.find(1e10), snapshots.find(1e10, 5), snapshots.find(0, -5)) == (
             None,
             None,
             None,
@@ -63,12 +63,12 @@ def test_an_empty_album_has_no_picture_and_no_beginning(path):
         )
 
 
-def test_the_last_picture_until_a_moment_is_found_and_none_before_the_first(path):
-    with opened(path) as pictures:
+def test_the_last_snapshot_at_or_before_a_time_is_found(path):
+    with opened(path) as snapshots:
         for number in range(3):
-            pictures.add(100.0 + 10 * number, b"%d" % number)
-        assert pictures.first() == 100.0
-        found = {at: pictures.find(at) for at in (99.9, 100.0, 109.9, 110.0, 5e9)}
+            snapshots.add(100.0 + 10 * number, b"%d" % number)
+        assert snapshots.first() == 100.0
+        found = {at: snapshots.find(at) for at in (99.9, 100.0, 109.9, 110.0, 5e9)}
     assert found == {
         99.9: None,
         100.0: Snapshot(100.0, b"0"),
@@ -79,23 +79,23 @@ def test_the_last_picture_until_a_moment_is_found_and_none_before_the_first(path
 
 
 @given(st.integers(1, 12), st.integers(0, 130), st.integers(-15, 15))
-def test_steps_go_as_far_as_there_are_pictures(count, at, step):
-    with ring() as (_, pictures):
+def test_steps_stop_at_the_first_and_the_last_snapshot(count, at, step):
+    with ring() as (_, snapshots):
         times = [10.0 * (number + 1) for number in range(count)]
         for time in times:
-            pictures.add(time, b"x")
+            snapshots.add(time, b"x")
         until = sum(time <= at for time in times)
         place = until - 1 + step
         expected = None if until == 0 and step <= 0 else times[max(0, min(place, count - 1))]
-        found = pictures.find(float(at), step)
+        found = snapshots.find(float(at), step)
     assert (found.time if found else None) == expected
 
 
 @given(st.lists(st.integers(0, 120), min_size=1, max_size=40))
 def test_what_is_kept_is_never_more_than_the_ring_holds_and_the_newest_stay(sizes):
-    with ring(100) as (path, pictures):
+    with ring(100) as (path, snapshots):
         for number, size in enumerate(sizes):
-            pictures.add(float(number), bytes(size))
+            snapshots.add(float(number), bytes(size))
             found = kept(path)
             assert found[-1] == (float(number), size), "the newest is always there, whatever its size"
             assert len(found) == 1 or sum(one for _, one in found) <= 100
@@ -103,40 +103,40 @@ def test_what_is_kept_is_never_more_than_the_ring_holds_and_the_newest_stay(size
 
 
 def test_what_is_kept_outlives_the_factory_and_counts_again(path):
-    with opened(path, 100) as pictures:
-        pictures.add(1.0, bytes(60))
-    with opened(path, 100) as pictures:
-        pictures.add(2.0, bytes(60))
-        assert pictures.first() == 2.0
+    with opened(path, 100) as snapshots:
+        snapshots.add(1.0, bytes(60))
+    with opened(path, 100) as snapshots:
+        snapshots.add(2.0, bytes(60))
+        assert snapshots.first() == 2.0
         assert kept(path) == [(2.0, 60)]
 
 
 def test_a_smaller_ring_lets_go_of_what_is_too_much(path):
-    with opened(path) as pictures:
+    with opened(path) as snapshots:
         for number in range(10):
-            pictures.add(float(number), bytes(100))
-    with opened(path, 250) as pictures:
-        pictures.add(10.0, bytes(100))
+            snapshots.add(float(number), bytes(100))
+    with opened(path, 250) as snapshots:
+        snapshots.add(10.0, bytes(100))
     assert kept(path) == [(9.0, 100), (10.0, 100)]
 
 
-def test_a_clock_that_went_back_hides_no_picture(path):
-    with opened(path) as pictures:
-        pictures.add(100.0, b"first")
-        pictures.add(50.0, b"after the clock was set")
-        assert pictures.find(60.0) == Snapshot(50.0, b"after the clock was set")
-        assert pictures.find(60.0, -1) == Snapshot(100.0, b"first"), "steps go as pictures were made"
-        assert pictures.first() == 50.0
+def test_a_clock_that_went_back_hides_no_snapshot(path):
+    with opened(path) as snapshots:
+        snapshots.add(100.0, b"first")
+        snapshots.add(50.0, b"after the clock was set")
+        assert snapshots.find(60.0) == Snapshot(50.0, b"after the clock was set")
+        assert snapshots.find(60.0, -1) == Snapshot(100.0, b"first"), "steps go as snapshots were made"
+        assert snapshots.first() == 50.0
 
 
 @pytest.mark.parametrize("rubbish", [b"no database at all", b"SQLite format 3\x00" + bytes(range(256)) * 40])
-def test_a_file_that_is_no_database_is_begun_anew(path, rubbish):
+def test_a_file_that_is_not_a_database_is_replaced(path, rubbish):
     path.write_bytes(rubbish)
     path.with_name("pictures.db-wal").write_bytes(b"rubbish too")
-    with opened(path) as pictures:
-        assert pictures.first() is None
-        pictures.add(1.0, b"one")
-        assert pictures.find(2.0) == Snapshot(1.0, b"one")
+    with opened(path) as snapshots:
+        assert snapshots.first() is None
+        snapshots.add(1.0, b"one")
+        assert snapshots.find(2.0) == Snapshot(1.0, b"one")
 
 
 def test_nobody_else_may_read_it(path):
@@ -144,49 +144,49 @@ def test_nobody_else_may_read_it(path):
         assert path.stat().st_mode & 0o777 == 0o600
 
 
-def test_where_there_is_no_folder_it_is_told(tmp_path):
+def test_a_missing_folder_is_an_error(tmp_path):
     with pytest.raises(OSError, match="No such file"):
         SnapshotLog(tmp_path / "none" / "pictures.db")
 
 
-def test_a_full_disk_is_told_and_takes_nothing_of_what_is_there(path):
+def test_a_full_disk_is_an_error_and_loses_no_snapshot(path):
     """A file may not grow here, which is what SQLite sees of a full disk: a write that fails."""
-    with opened(path) as pictures:
-        pictures.add(1.0, b"one")
+    with opened(path) as snapshots:
+        snapshots.add(1.0, b"one")
         before = resource.getrlimit(resource.RLIMIT_FSIZE)
         resource.setrlimit(resource.RLIMIT_FSIZE, (64 << 10, before[1]))
         try:
             with pytest.raises(sqlite3.Error):
-                pictures.add(2.0, bytes(1 << 20))
+                snapshots.add(2.0, bytes(1 << 20))
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, before)
-        assert pictures.find(5.0) == Snapshot(1.0, b"one")
-        pictures.add(3.0, b"three")
-        assert pictures.find(5.0, -1) == Snapshot(1.0, b"one")
+        assert snapshots.find(5.0) == Snapshot(1.0, b"one")
+        snapshots.add(3.0, b"three")
+        assert snapshots.find(5.0, -1) == Snapshot(1.0, b"one")
 
 
-def test_a_picture_that_was_not_written_does_not_count(path):
-    with opened(path, 1_000) as pictures:
-        pictures.add(1.0, bytes(600))
-        pictures._connection.execute("PRAGMA query_only = ON")
+def test_a_snapshot_that_was_not_written_does_not_count(path):
+    with opened(path, 1_000) as snapshots:
+        snapshots.add(1.0, bytes(600))
+        snapshots._connection.execute("PRAGMA query_only = ON")
         for _ in range(5):
             with pytest.raises(sqlite3.Error):
-                pictures.add(2.0, bytes(300))
-        pictures._connection.execute("PRAGMA query_only = OFF")
-        pictures.add(3.0, bytes(300))
+                snapshots.add(2.0, bytes(300))
+        snapshots._connection.execute("PRAGMA query_only = OFF")
+        snapshots.add(3.0, bytes(300))
     assert kept(path) == [(1.0, 600), (3.0, 300)]
 
 
-def test_it_is_asked_and_written_by_several_threads_at_once(path):
-    with opened(path, 5_000) as pictures:
+def test_several_threads_can_read_and_write_at_once(path):
+    with opened(path, 5_000) as snapshots:
         troubles = []
 
         def work(number):
             try:
                 for step in range(40):
-                    pictures.add(float(step), bytes(100))
-                    assert pictures.find(1e9, -step) is not None
-                    assert pictures.first() is not None
+                    snapshots.add(float(step), bytes(100))
+                    assert snapshots.find(1e9, -step) is not None
+                    assert snapshots.first() is not None
             except BaseException as error:  # noqa: BLE001 (told by the test)
                 troubles.append(error)
 
@@ -199,7 +199,7 @@ def test_it_is_asked_and_written_by_several_threads_at_once(path):
     assert len(kept(path)) == 50
 
 
-def test_a_week_has_room_whatever_the_size_of_a_picture():
+def test_the_interval_grows_with_the_size_of_a_snapshot():
     for size in (1, 700, 7_000, 70_000, 7_000_000):
         interval = interval_seconds(size)
         assert interval >= INTERVAL_SECONDS_MIN
@@ -208,10 +208,10 @@ def test_a_week_has_room_whatever_the_size_of_a_picture():
 
 
 def test_a_file_that_was_removed_is_begun_again(path):
-    with opened(path) as pictures:
-        pictures.add(1.0, b"old")
+    with opened(path) as snapshots:
+        snapshots.add(1.0, b"old")
         path.unlink()
-        pictures.add(2.0, b"new")
-        assert (pictures.first(), pictures.find(1e9)) == (2.0, Snapshot(2.0, b"new"))
-    with opened(path) as pictures:
-        assert pictures.first() == 2.0
+        snapshots.add(2.0, b"new")
+        assert (snapshots.first(), snapshots.find(1e9)) == (2.0, Snapshot(2.0, b"new"))
+    with opened(path) as snapshots:
+        assert snapshots.first() == 2.0
