@@ -11,11 +11,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from random import Random
 
 import msgspec
-import msgspec.structs
 from msgspec.structs import replace
 
 from vacnet.config.layers import build_target, layer_at
-from vacnet.config.model import Model, Problem, Proof, Target
+from vacnet.config.model import FileProblem, Model, Proof, Target
 from vacnet.config.options import SECTIONS, SITE_CHECKS, field_of
 from vacnet.config.reader import Reader, unknown_name
 from vacnet.config.sections import GIB
@@ -158,10 +157,10 @@ class Workload(msgspec.Struct):
     def try_work(self, factory: str, now: float) -> Verdict:  # noqa: ARG002 (all factories are alike)
         """Return what a machine does that asks its queue for work now."""
         payload = self.payload
-        fate, life = self.rng.random(), self.rng.uniform(0.5, 1.5)
-        if fate < payload.error_part:
+        chance, life = self.rng.random(), self.rng.uniform(0.5, 1.5)
+        if chance < payload.error_part:
             return Verdict(payload.error_code, proves=False, lives_on_seconds=0.0)
-        is_odd = fate - payload.error_part < (1.0 - payload.error_part) * payload.odd_300_part
+        is_odd = chance - payload.error_part < (1.0 - payload.error_part) * payload.odd_300_part
         if is_odd or not self._take_job(now):
             beats = self.target.proof is Proof.HEARTBEAT  # heartbeats are written even without work
             return self._verdict(EMPTY, payload.empty_seconds, PROOF_SECONDS if beats else None)
@@ -205,12 +204,12 @@ HOURS_MAX = 14 * 24.0
 FACTORIES_MAX = 2000
 DELAY_SECONDS_MAX = 10.0
 _AMOUNT, _PART, _LIFE = number(0, 1e9), number(0, 1), number(1, 366 * DAY_SECONDS)
-UNSAID: Mapping[str, object] = {
+PLACEHOLDERS: Mapping[str, object] = {
     "machine_model": Model.PROCESS,
     "root_image": "/simulated",
     "user_data": "/simulated",
 }
-"""Options that real targets require and scenarios leave out."""
+"""Values for options that real targets require and scenarios leave out."""
 
 
 def _pairs(value: object) -> tuple[tuple[float, float], ...]:
@@ -279,7 +278,7 @@ class Reading(msgspec.Struct, frozen=True):
     """The result of reading a scenario: a site, or problems."""
 
     site: Site | None
-    problems: tuple[Problem, ...]
+    problems: tuple[FileProblem, ...]
 
 
 def read_site(files: Sequence[SourceFile]) -> Reading:
@@ -297,8 +296,8 @@ def read_site(files: Sequence[SourceFile]) -> Reading:
         network=NetworkConditions(**reader.section(("network",), NETWORK)),  # type: ignore[arg-type] # checked
         seconds=HOUR_SECONDS * float(str(top.get("hours", 6))),
     )
-    _check_whole(reader, site)
-    problems = tuple(dict.fromkeys(reader.problems))  # a table is looked at more than once
+    _check_site(reader, site)
+    problems = tuple(dict.fromkeys(reader.problems))  # a table is read more than once
     return Reading(None if problems else site, problems)
 
 
@@ -312,7 +311,8 @@ def _hosts(reader: Reader) -> Iterator[Hosts]:
         fields = {field_of(key): value for key, value in values.items()}
         written = reader.table(("factories",))[name]
         if isinstance(written, dict) and "processors" not in written:
-            reader.add_problem(path, "the number of processors is missing; add, for example, processors = 16")
+            text, remedy = "the number of processors is missing", "add, for example, processors = 16"
+            reader.add_problem(path, "scenario.no-processors", text, remedy)
         yield Hosts(**{"name": name, "processors": 1, **fields})  # type: ignore[arg-type] # each was checked
 
 
@@ -323,12 +323,10 @@ def _targets(reader: Reader) -> Iterator[Target]:
         layer = layer_at(reader.places, f"targets.{name}", values)
         place = reader.place(("targets", name))
         target, broken = build_target(
-            name, {**UNSAID, **layer.values}, layer.places, place, may_run_processes=True
+            name, {**PLACEHOLDERS, **layer.values}, layer.places, place, may_run_processes=True
         )
         if len(reader.problems) == before:  # do not also report what follows from a bad value
-            reader.problems += [
-                msgspec.structs.replace(rule.problem, key=f"targets.{rule.problem.key}") for rule in broken
-            ]
+            reader.problems += [replace(rule.problem, key=f"targets.{rule.problem.key}") for rule in broken]
         yield target
 
 
@@ -343,20 +341,18 @@ def _payloads(reader: Reader) -> Iterator[tuple[str, Payload]]:
         yield name, Payload(**values)  # type: ignore[arg-type] # each was converted by its check
 
 
-def _check_whole(reader: Reader, site: Site) -> None:
+def _check_site(reader: Reader, site: Site) -> None:
     if reader.merged.table.get("factories", {}) == {}:
-        reader.add_problem(
-            ("factories",), "no factories are defined; add [factories.NAME] with count and processors"
-        )
+        text, remedy = "no factories are defined", "add [factories.NAME] with count and processors"
+        reader.add_problem(("factories",), "scenario.no-factories", text, remedy)
     if reader.merged.table.get("targets", {}) == {}:
-        reader.add_problem(("targets",), "no targets are defined; add [targets.NAME] with a target_share")
+        text, remedy = "no targets are defined", "add [targets.NAME] with a target_share"
+        reader.add_problem(("targets",), "scenario.no-targets", text, remedy)
     elif not reader.problems and not any(target.target_share for target in site.targets):
-        reader.add_problem(("targets",), "no target has a target_share above 0; raise at least one share")
+        text, remedy = "no target has a target_share above 0", "raise at least one share"
+        reader.add_problem(("targets",), "scenario.no-shares", text, remedy)
     if site.factories > FACTORIES_MAX:
-        reader.add_problem(
-            ("factories",),
-            (
-                f"the scenario has {site.factories} factories, but a simulation can have at most "
-                f"{FACTORIES_MAX}; lower `count`"
-            ),
+        text = (
+            f"the scenario has {site.factories} factories, but a simulation can have at most {FACTORIES_MAX}"
         )
+        reader.add_problem(("factories",), "scenario.too-large", text, "lower `count`")

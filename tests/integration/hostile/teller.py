@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 
+from tests.unit.gossip.net import publish
 from tools.bench import gossip_trace
 from vacnet.agent.events import Event
 from vacnet.gossip.rows import TargetRow, initial_window
@@ -36,7 +37,7 @@ class Teller(gossip_trace.TracingAgent):
         self._tell_at = now + EVERY_SECONDS
         self._count += 1
         row = TargetRow(target=TARGET, window=initial_window(0.0), gone=True, noworks=self._count)
-        self.gossip.set_target_row(row, now, urgent=True)
+        publish(self.gossip, row, now, urgent=True)
         self._write("sent", self.settings.factory, self.gossip.table.me.version)
 
 

@@ -5,15 +5,18 @@ import json
 import sys
 import time
 import tomllib
+from collections import Counter
 
 import msgspec
 import pytest
 
+from tests import wording
 from tests.unit.cli.canned import answering, answers
 from tests.unit.console import scenes
 from tests.unit.console.test_console_why import IDLE
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.simulate import SimulationProgress, live_scenario
+from vacnet.cli.simulate import LIVE_SPACE, SimulationProgress, live_scenario
+from vacnet.console.simulate import LEGEND
 from vacnet.factory.api.types import WhyState
 from vacnet.quantities import duration
 
@@ -53,8 +56,7 @@ def test_a_table_a_chart_and_what_the_figures_mean(vacnet, scenario):
         ["two", "25.0%"],
     ]
     assert any("\u2588" in line for line in lines)
-    assert "started" in done.stdout
-    assert "useless: machines that found no work" in done.stdout
+    assert LEGEND[-1] in done.stdout
 
 
 def test_in_ascii_the_chart_is_drawn_too(vacnet, scenario):
@@ -100,27 +102,29 @@ def test_what_was_got_before_the_changes_stands_beside_what_is_got_with_them(vac
     assert "asked  before    got" in shown
 
 
-@pytest.mark.parametrize(
-    ("words", "code", "told"),
-    [
-        ((), 2, "use either a scenario or --from-live"),
-        (("SITE", "--from-live"), 2, "use either a scenario or --from-live"),
-        (("SITE.missing",), 66, "site.toml.missing: no such file"),
-        (("share",), 66, "vacnet has no such scenario; did you mean shares?"),
-        (("SITE", "--set", "hours"), 2, "--set 'hours': expected KEY=VALUE, such as"),
-        (("SITE", "--set", "a b=3"), 2, "--set 'a b=3': expected KEY=VALUE, such as"),
-        (("SITE", "--set", "targets.one.target_share=lots"), 78, '"lots" is not a number from 0'),
-        (("SITE", "--set", "targets.tow.target_share=1 1"), 78, "--set:1: "),
-        (("SITE", "--add-factories", "-1"), 2, "--add-factories -1 is not between 0 and"),
-        (("SITE", "--add-factories", "99999999"), 2, "a simulation can have at most 2000 factories"),
-        (("SITE", "--rule", "vac2"), 2, "See `vacnet simulate --help`"),
-    ],
-)
-def test_what_is_wrong_is_told_in_one_line(vacnet, scenario, words, code, told):
+MISTAKES = {
+    "nothing": ((), 2, "--from-live"),
+    "both": (("SITE", "--from-live"), 2, "--from-live"),
+    "no-file": (("SITE.missing",), 66, "site.toml.missing"),
+    "misspelt": (("share",), 66, "shares"),
+    "no-value": (("SITE", "--set", "hours"), 2, "--set 'hours'"),
+    "bad-key": (("SITE", "--set", "a b=3"), 2, "--set 'a b=3'"),
+    "bad-value": (("SITE", "--set", "targets.one.target_share=lots"), 78, '"lots"'),
+    "no-toml": (("SITE", "--set", "targets.tow.target_share=1 1"), 78, "--set:1: "),
+    "negative": (("SITE", "--add-factories", "-1"), 2, "--add-factories -1"),
+    "too-many": (("SITE", "--add-factories", "99999999"), 2, "2000"),
+    "rule": (("SITE", "--rule", "vac2"), 2, "`vacnet simulate --help`"),
+}
+
+
+@pytest.mark.parametrize(("words", "code", "named"), MISTAKES.values(), ids=MISTAKES)
+def test_a_mistake_is_reported_in_one_line(vacnet, scenario, words, code, named):
     done = vacnet("simulate", *(word.replace("SITE", str(scenario)) for word in words))
     assert (done.returncode, done.stdout) == (code, "")
     assert len(done.stderr.splitlines()) == 1
-    assert told in done.stderr
+    assert named in done.stderr
+    if code == 2 and "--rule" not in words:  # other messages are recorded where they are made
+        wording.check(done.stderr)
 
 
 def test_each_mistake_of_a_scenario_has_its_line(vacnet, tmp_path):
@@ -128,10 +132,9 @@ def test_each_mistake_of_a_scenario_has_its_line(vacnet, tmp_path):
     bad.write_text(SCENARIO.replace("count = 2", "count = -2").replace("300", "0"))
     done = vacnet("simulate", bad)
     assert (done.returncode, done.stdout) == (78, "")
-    assert [line.split(" is not ")[0] for line in done.stderr.splitlines()] == [
-        f"vacnet: {bad}:4: factories.node.count: -2",
-        f"vacnet: {bad}:13: payloads.one.work_seconds: 0",
-    ]
+    count, work = done.stderr.splitlines()
+    assert count.startswith(f"vacnet: {bad}:4: factories.node.count: -2 ")
+    assert work.startswith(f"vacnet: {bad}:13: payloads.one.work_seconds: 0 ")
 
 
 def live_answers(space):
@@ -151,12 +154,12 @@ def test_the_live_space_is_what_the_factory_says_and_the_rest_is_told_as_assumed
     assert (done.returncode, done.stderr) == (0, "")
     result = json.loads(done.stdout)
     live = [factory for factory in space.factories if factory.state == "live"]
-    assert result["scenario"] == "the live space"
+    assert result["scenario"] == LIVE_SPACE
     assert (result["factories"], result["processors"]) == (len(live), sum(f.processors_total for f in live))
     assert {target["name"] for target in result["targets"]} == {target.name for target in space.targets}
     for target in space.targets:
         assert any(text.startswith(f"{target.name}: ") for text in result["assumed"])
-    assert "assumed: no factory runs out of memory, disk space or GPUs" in shown.stdout
+    assert result["assumed"][0] in shown.stdout
 
 
 def test_what_the_settings_of_the_host_say_is_not_guessed(short_path, tmp_path):
@@ -183,15 +186,17 @@ def test_what_the_settings_of_the_host_say_is_not_guessed(short_path, tmp_path):
     said = {"min_processors": 2, "max_processors": 2, "proof": "job_started"}
     assert scenario["targets"][name] == {**options, **said}
     assert {kind["processors_per_superslot"] for kind in scenario["factories"].values()} == {4}
-    guessed = [text.partition(":")[0] for text in assumed if "this host's settings" in text]
-    assert guessed == others
+    notes = Counter(text.partition(":")[0] for text in assumed)  # one on the payload, one on guessed options
+    assert [notes[target] for target in (name, *others)] == [1, *[2] * len(others)]
+    wording.check(assumed)
 
 
 def test_a_live_space_without_targets_is_said_to_have_none(vacnet, short_path):
     space = msgspec.structs.replace(scenes.SPACES["healthy"], targets=())
     with answering(short_path / "control.sock", live_answers(space)) as socket:
         done = vacnet("simulate", "--from-live", socket=socket)
-    assert (done.returncode, "has no targets" in done.stderr) == (1, True)
+    assert done.returncode == 1
+    wording.check(done.stderr)
 
 
 def test_without_a_factory_the_live_space_cannot_be_had(vacnet):

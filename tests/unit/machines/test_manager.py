@@ -16,7 +16,7 @@ from vacnet.config.model import Model, Target
 from vacnet.machines import directory, reconcile
 from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.lifecycle import GRACE_SECONDS
-from vacnet.machines.machine import AVOIDED_SECONDS, REMOVED
+from vacnet.machines.machine import AVOIDED_SECONDS, NOT_CREATED, REMOVED
 from vacnet.machines.rows import ended_machine_state
 from vacnet.machines.worker import DEADLINE_REASON
 from vacnet.outcomes import Blame, Kind, Message
@@ -300,7 +300,8 @@ async def test_a_machine_without_its_heartbeat_file_is_ended_after_fizzle_second
         await _let_it_be_looked_at_for(harness, manager, 70.0)
         ended = await harness.ended()
     assert (ended.outcome.kind, ended.outcome.blame) == (Kind.ERROR, Blame.FACTORY)
-    assert str(ended.outcome.message) == "700 heartbeat file not created"
+    assert ended.outcome.message == Message(700, NOT_CREATED)
+    wording.check(ended.outcome.message)
 
 
 async def test_a_suspended_host_ends_no_machine_for_its_heartbeat(harness):

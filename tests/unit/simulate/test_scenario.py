@@ -1,9 +1,10 @@
-"""A scenario that is wrong: each mistake is told once, with file, line, value and what was expected."""
+"""A scenario that is wrong: each mistake is reported once, with file, line, value and what was expected."""
 
 from __future__ import annotations
 
 import pytest
 
+from tests import wording
 from vacnet.config.model import Proof
 from vacnet.config.toml import SourceFile
 from vacnet.simulate.scenario import Payload, read_site
@@ -45,56 +46,59 @@ def test_a_scenario_says_factories_targets_payloads_and_network():
     assert (site.network.loss, site.network.delay_seconds) == (0.05, (0.01, 0.2))
 
 
-@pytest.mark.parametrize(
-    ("was", "becomes", "line", "words"),
-    [
-        ("count = 3", "count = 0", 4, "factories.node.count: 0 is not a whole number from 1 to 2000"),
-        ("count = 3", "cuont = 3", 4, "factories.node.cuont: unknown key in [factories.node]; did you mean"),
-        ("processors = 8", "", 3, "factories.node: the number of processors is missing; add"),
-        ("target_share = 2", 'target_share = "2"', 9, 'targets.one.target_share: "2" must not have quotes'),
-        ("target_share = 2", "target_share = 0", 8, "targets: no target has a target_share above 0"),
-        (
-            "min_processors = 4",
-            "min_processors = 4\nmax_processors = 2",
-            11,
-            "targets.one.max_processors: max_processors (2) is less than min_processors",
-        ),
-        ("[[0.5, 1]]", "[[1, 0.5]]", 15, "[[1, 0.5]] is not a list of periods [from, to] in hours"),
-        ("[[0, 20], [1, 5]]", "[20]", 16, "[20] is not a list of [hour, jobs]"),
-        ("[[1.5, 4], [1, 3]]", "3", 18, "target_shares.one: 3 is not a list of [hour, target_share] pairs"),
-        (
-            "one = [[1.5",
-            "on = [[1.5",
-            18,
-            "target_shares.on: unknown key in [target_shares]; did you mean `one`",
-        ),
-        ("[payloads.one]", "[payloads.on]", 14, "payloads.on: unknown target; did you mean `one`?"),
-        ("loss = 0.05", "loss = 5", 20, "network.loss: 5 is not a number from 0 to 0.9"),
-        ("[0.01, 0.2]", "[0.2, 0.01]", 21, "is not a [min, max] pair in seconds"),
-        ("hours = 2", "hours = ", 2, "is not valid TOML"),
-        (
-            "[factories.node]",
-            "[factories]\nnode = 3\n[factories.other]",
-            4,
-            "this key belongs in [factories.NAME]",
-        ),
-        ("[network]", "[netwrok]", 19, "netwrok: unknown section or key; did you mean `network`?"),
-    ],
-)
-def test_a_mistake_is_told_with_its_place_and_what_was_expected(was, becomes, line, words):
+def problem_after(was, becomes):
     reading = read_site([SourceFile("bad.toml", GOOD.replace(was, becomes).encode())])
     assert reading.site is None
     (problem,) = reading.problems
-    assert str(problem).startswith(f"bad.toml:{line}: ")
-    assert words in str(problem)
+    return problem
+
+
+@pytest.mark.parametrize(
+    ("was", "becomes", "line", "key", "code"),
+    [
+        ("count = 3", "count = 0", 4, "factories.node.count", "value.invalid"),
+        ("count = 3", "cuont = 3", 4, "factories.node.cuont", "key.unknown"),
+        ("target_share = 2", 'target_share = "2"', 9, "targets.one.target_share", "value.has_quotes"),
+        ("proof =", "max_processors = 2\nproof =", 11, "targets.one.max_processors", "target.max_below_min"),
+        ("one = [[1.5", "on = [[1.5", 18, "target_shares.on", "key.unknown"),
+        ("[payloads.one]", "[payloads.on]", 14, "payloads.on", "key.unknown"),
+        ("loss = 0.05", "loss = 5", 20, "network.loss", "value.invalid"),
+        ("hours = 2", "hours = ", 2, "", "toml.syntax"),
+        ("[factories.node]", "[factories]\nnode = 3\n[factories.b]", 4, "factories.node", "key.misplaced"),
+        ("[network]", "[netwrok]", 19, "netwrok", "key.unknown"),
+    ],
+)
+def test_a_mistake_is_reported_as_in_settings(was, becomes, line, key, code):
+    problem = problem_after(was, becomes)
+    assert (str(problem.place), problem.key, problem.code) == (f"bad.toml:{line}", key, code)
+
+
+@pytest.mark.parametrize(("was", "becomes"), [("[payloads.one]", "[payloads.on]"), ("one = [[", "on = [[")])
+def test_a_misspelt_target_gets_a_suggestion(was, becomes):
+    assert "`one`" in str(problem_after(was, becomes))
+
+
+def test_mistakes_that_only_scenarios_can_have():
+    problems = [
+        problem_after("processors = 8", ""),
+        problem_after("[targets.one]", "[factories.b]\ncount = 2000\nprocessors = 1\n[targets.one]"),
+        problem_after("target_share = 2", "target_share = 0"),
+        problem_after("[[0.5, 1]]", "[[1, 0.5]]"),
+        problem_after("[[0, 20], [1, 5]]", "[20]"),
+        problem_after("[[1.5, 4], [1, 3]]", "3"),
+        problem_after("[0.01, 0.2]", "[0.2, 0.01]"),
+    ]
+    assert [problem.place.line for problem in problems] == [3, 3, 8, 15, 16, 18, 21]
+    wording.check(problems)
 
 
 def test_nothing_at_all_lacks_factories_and_targets():
     reading = read_site([SourceFile("empty.toml", b"")])
     assert [problem.key for problem in reading.problems] == ["factories", "targets"]
+    wording.check(reading.problems)
 
 
 def test_a_change_on_top_is_told_by_its_own_name():
     files = [SourceFile("good.toml", GOOD.encode()), SourceFile("--set", b"targets.one.target_share = -1\n")]
     (problem,) = read_site(files).problems
-    assert str(problem).startswith("--set:1: targets.one.target_share: -1 is not a number from 0")
+    assert (str(problem.place), problem.key) == ("--set:1", "targets.one.target_share")
