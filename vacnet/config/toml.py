@@ -177,6 +177,11 @@ _NUMBER_OR_DATE = re.compile(r"(?!\d+(?:\.\d+){3})[+-]?[\d.][\d.eE_+-]*|\d+[-:/]
 class TooDeepError(ValueError):
     """The text is valid TOML, but nested too deeply."""
 
+    def __init__(self, line: int) -> None:
+        """`line` is where the limit is exceeded."""
+        super().__init__()
+        self.line = line
+
 
 def _explain(reason: str) -> Problem:
     """Explain a message of the parser."""
@@ -201,10 +206,11 @@ def _syntax_problem(name: str, text: str, error: Exception) -> FileProblem:
         if in_conf_d:
             remedy += f", and move what you need from {folder} to {shlex.quote(directory)}"
         return FileProblem("toml.vac_file", "this is a Vac configuration file", remedy, place=Place(name))
-    reason, line = _position(error, text)
     if isinstance(error, RecursionError | TooDeepError):
+        line = error.line if isinstance(error, TooDeepError) else 0
         limit = f"keys and values can be nested at most {DEPTH_MAX} levels deep"
         return FileProblem("toml.too_deep", limit, "use fewer levels", place=Place(name, line))
+    reason, line = _position(error, text)
     problem = _common_mistake(reason, text, line) or _explain(reason)
     return FileProblem.at(Place(name, line), "", problem.about("this is not valid TOML"))
 
@@ -398,7 +404,7 @@ class _Scanner:
     def limit(self, depth: int) -> None:
         """Raise `TooDeepError` if this depth is not allowed."""
         if depth > DEPTH_MAX:
-            raise TooDeepError(f"too deep (at line {self.line()}, column 1)")
+            raise TooDeepError(self.line())
 
     def line(self) -> int:
         """Return the current line number. Each call only counts the lines since the last one."""
