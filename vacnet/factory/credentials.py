@@ -13,8 +13,8 @@ from vacnet.factory.targets import TargetCatalog
 from vacnet.fetch.credentials import CredentialSource, CredentialStatus
 from vacnet.problems import Problem
 
-LOOK_SECONDS = 5.0
-NOT_YET = CredentialStatus(
+CHECK_SECONDS = 5.0
+UNCHECKED = CredentialStatus(
     error=Problem("credentials.unchecked", "this target's credentials have not been checked yet")
 )
 
@@ -31,48 +31,47 @@ class CredentialWatch:
         self._host = host
         self._warnings = warnings
         self._found: dict[str, CredentialStatus] = {}
-        self._looking: set[str] = set()
+        self._checking: set[str] = set()
 
     async def run(self) -> None:
         """Check all targets, for ever. A command that hangs delays only the targets that use it."""
-        async with asyncio.TaskGroup() as looks:
+        async with asyncio.TaskGroup() as checks:
             while True:
                 for target in self.note_targets():
-                    if target.name not in self._looking:
-                        self._looking.add(target.name)
-                        looks.create_task(self._look(target))
-                await tick(LOOK_SECONDS)
+                    if target.name not in self._checking:
+                        self._checking.add(target.name)
+                        checks.create_task(self._check(target))
+                await tick(CHECK_SECONDS)
 
     def note_targets(self) -> list[Target]:
         """Return the targets that need credentials. New ones start no machines until they are checked."""
-        needy = [target for target in self._targets.all() if target.needs_credentials]
-        self._found = {target.name: self._found.get(target.name, NOT_YET) for target in needy}
-        self._tell()
-        return needy
+        targets = [target for target in self._targets.all() if target.needs_credentials]
+        self._found = {target.name: self._found.get(target.name, UNCHECKED) for target in targets}
+        self._report()
+        return targets
 
-    async def _look(self, target: Target) -> None:
-        """Check the credentials of one target."""
+    async def _check(self, target: Target) -> None:
         try:
             found = await self._source.check(target)
         finally:
-            self._looking.discard(target.name)
+            self._checking.discard(target.name)
         if target.name in self._found:
             self._found[target.name] = found
-            self._tell()
+            self._report()
 
-    def _tell(self) -> None:
-        self._host.set_credentials({name: str(finding.error or "") for name, finding in self._found.items()})
-        self._warnings.replace("credentials", _lines(self._found))
+    def _report(self) -> None:
+        self._host.set_credentials({name: status.error for name, status in self._found.items()})
+        self._warnings.replace("credentials", _problems(self._found))
 
 
-def _lines(found: Mapping[str, CredentialStatus]) -> Iterator[Problem]:
-    """Yield a line for each problem, not for each target, because the targets of a pipe often share one."""
-    names = defaultdict[CredentialStatus, list[str]](list)
+def _problems(found: Mapping[str, CredentialStatus]) -> Iterator[Problem]:
+    """Yield each problem once, not once per target, because the targets of a pipe often share one."""
+    targets = defaultdict[CredentialStatus, list[str]](list)
     for name in sorted(found):
-        if found[name] is not NOT_YET:
-            names[found[name]].append(name)
-    for finding, those in names.items():
-        if finding.error:
-            yield finding.error.about(f"nothing starts here for {', '.join(those)}")
-        elif finding.warning:
-            yield finding.warning.about(", ".join(those))
+        if found[name] is not UNCHECKED:
+            targets[found[name]].append(name)
+    for status, names in targets.items():
+        if status.error:
+            yield status.error.about(f"nothing starts here for {', '.join(names)}")
+        elif status.warning:
+            yield status.warning.about(", ".join(names))

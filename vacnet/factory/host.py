@@ -112,7 +112,7 @@ class HostMonitor:
         """Set the CernVM-FS repositories that were checked, each with its problem."""
         self._update(repositories=_as_text(found))
 
-    def set_credentials(self, found: Mapping[str, Problem | str | None]) -> None:
+    def set_credentials(self, found: Mapping[str, Problem | None]) -> None:
         """Set the targets that need credentials, each with why they are missing."""
         self._update(credentials=_as_text(found))
 
@@ -182,7 +182,7 @@ class HostMonitor:
             self._report(facts)
 
 
-def _as_text(found: Mapping[str, Problem | str | None]) -> Mapping[str, str]:
+def _as_text(found: Mapping[str, Problem | None]) -> Mapping[str, str]:
     return MappingProxyType({name: str(problem or "") for name, problem in found.items()})
 
 

@@ -307,6 +307,3 @@ class Warnings:
     def current(self) -> tuple[Problem, ...]:
         """Return all warnings: those of topics, oldest topic first, then the temporary ones."""
         return (*chain.from_iterable(self._topics.values()), *self.temporary())
-
-    def of(self, topic: str) -> tuple[str, ...]:
-        return tuple(map(str, self.about(topic)))

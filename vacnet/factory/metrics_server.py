@@ -18,7 +18,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
-from vacnet.config.text import OFF, explain_resolver_error, format_address, parse_address
+from vacnet.config.text import OFF, format_address, parse_address, resolver_problem
 from vacnet.factory.connections import Bounds, ConnectionLimit
 from vacnet.factory.logs import log_failure
 from vacnet.factory.metrics import ROWS, Scrape
@@ -93,9 +93,7 @@ class MetricsServer:
             where = format_address(*address)
             # asyncio's own message would repeat the address.
             why = (
-                explain_resolver_error(error)
-                if isinstance(error, gaierror)
-                else os.strerror(error.errno or 0)
+                str(resolver_problem(error)) if isinstance(error, gaierror) else os.strerror(error.errno or 0)
             )
             raise MetricsError(
                 "metrics.cannot-listen",

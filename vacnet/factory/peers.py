@@ -21,12 +21,13 @@ import psutil
 
 from vacnet.agent.events import PeersChanged
 from vacnet.config.peers_file import Peer
-from vacnet.config.text import explain_resolver_error, format_address, is_loopback, parse_address
+from vacnet.config.text import format_address, is_loopback, parse_address, resolver_problem
 from vacnet.factory.api.types import KeyState, PeerState
 from vacnet.factory.host import boot_seconds
 from vacnet.gossip.messages import Address
 from vacnet.gossip.security import KeyRing
 from vacnet.gossip.table import Member, Table
+from vacnet.problems import Problem
 from vacnet.view.types import FactoryState
 
 OWN_ADDRESSES_SECONDS = 60.0
@@ -41,14 +42,13 @@ ADDRESSES_MAX = 4
 UNKNOWN = "unknown"
 CONFLICT = "conflict"
 """Flag of a factory that has the same name as another running factory."""
-NEVER_HEARD = "never heard from; run `vacnet peers check`"
+NEVER_HEARD = Problem("peer.never-heard", "never heard from", "run `vacnet peers check`")
 
 
 class OwnAddresses:
     """The addresses of this host, with the ports that the factory listens on."""
 
     def __init__(self, bound: Sequence[Address]) -> None:
-        """Take the ports from the `bound` addresses."""
         self._ports = {port for _, port in bound}
         self._hosts: frozenset[str] = frozenset()
         self._until = 0.0
@@ -57,8 +57,10 @@ class OwnAddresses:
         """Return all addresses of this host, each with each port."""
         if boot_seconds() >= self._until:
             families = (socket.AF_INET, socket.AF_INET6)
-            cards = psutil.net_if_addrs().values()
-            self._hosts = frozenset(one.address for card in cards for one in card if one.family in families)
+            interfaces = psutil.net_if_addrs().values()
+            self._hosts = frozenset(
+                one.address for interface in interfaces for one in interface if one.family in families
+            )
             self._until = boot_seconds() + OWN_ADDRESSES_SECONDS
         return frozenset((host, port) for host in self._hosts for port in self._ports)
 
@@ -69,11 +71,11 @@ Lookup = Callable[[str, int], list[Address]]
 
 
 class Resolved(msgspec.Struct, frozen=True):
-    """A peer, its addresses, and why its last lookup failed, or an empty string."""
+    """A peer, its addresses, and why its last lookup failed."""
 
     peer: Peer
     addresses: tuple[Address, ...]
-    trouble: str = ""
+    problem: Problem | None = None
 
 
 def look_up(host: str, port: int) -> list[Address]:
@@ -102,15 +104,15 @@ class Resolver:
         self._own_address = ""
         self._lookup = lookup
         self._peers: tuple[Peer, ...] = ()
-        self._good: dict[Peer, tuple[Address, ...]] = {}
-        self._trouble: dict[Peer, str] = {}
-        self._asked: set[Peer] = set()
-        self._last: PeersChanged | None = None
+        self._addresses: dict[Peer, tuple[Address, ...]] = {}
+        self._problems: dict[Peer, Problem | None] = {}
+        self._pending: set[Peer] = set()
+        self._reported: PeersChanged | None = None
 
     def use(self, peers: Iterable[Peer]) -> None:
         """Replace the list of peers. Must be called in the loop."""
         self._peers = tuple(dict.fromkeys(peers))
-        self._good = {peer: self._good.get(peer) or _literal(peer) for peer in self._peers}
+        self._addresses = {peer: self._addresses.get(peer) or _literal(peer) for peer in self._peers}
         self._report()
         self.refresh()
 
@@ -128,55 +130,54 @@ class Resolver:
     def refresh(self) -> None:
         """Look up all names that are not being looked up already."""
         peers = (*self._peers, *((self._own,) if self._own else ()))
-        names = [peer for peer in dict.fromkeys(peers) if not _literal(peer) and peer not in self._asked]
-        self._asked.update(names)
+        names = [peer for peer in dict.fromkeys(peers) if not _literal(peer) and peer not in self._pending]
+        self._pending.update(names)
         waiting: queue.SimpleQueue[Peer] = queue.SimpleQueue()
         for peer in names:
             waiting.put(peer)
         loop = asyncio.get_running_loop()
         started = [self._start_thread(waiting, loop) for _ in names[:THREADS_MAX]]
         if not any(started):
-            self._asked.difference_update(names)
+            self._pending.difference_update(names)
 
     def _start_thread(self, waiting: queue.SimpleQueue[Peer], loop: asyncio.AbstractEventLoop) -> bool:
         """Start a thread that resolves names; return False if the host cannot start another thread."""
         with suppress(RuntimeError):
             # A daemon thread, so that a hanging resolver does not delay the factory's exit.
-            threading.Thread(target=self._work, args=(waiting, loop), name="resolve", daemon=True).start()
+            threading.Thread(target=self._resolve, args=(waiting, loop), name="resolve", daemon=True).start()
             return True
         return False
 
     async def run(self) -> None:
-        """Look all names up again every minute."""
         while True:
             await asyncio.sleep(REFRESH_SECONDS)
             self.refresh()
 
     def addresses(self) -> tuple[Address, ...]:
         """Return every known address of the configured peers, in the order of their list."""
-        return tuple(dict.fromkeys(address for peer in self._peers for address in self._good[peer]))
+        return tuple(dict.fromkeys(address for peer in self._peers for address in self._addresses[peer]))
 
     def peers(self) -> tuple[Resolved, ...]:
         """Return all configured peers with their addresses and the errors of their lookups."""
-        return tuple(Resolved(p, self._good[p], self._trouble.get(p, "")) for p in self._peers)
+        return tuple(Resolved(p, self._addresses[p], self._problems.get(p)) for p in self._peers)
 
-    def _work(self, waiting: queue.SimpleQueue[Peer], loop: asyncio.AbstractEventLoop) -> None:
+    def _resolve(self, waiting: queue.SimpleQueue[Peer], loop: asyncio.AbstractEventLoop) -> None:
         with suppress(queue.Empty, RuntimeError):  # the loop may have ended meanwhile
             while True:
                 peer = waiting.get_nowait()
                 found: tuple[Address, ...] = ()
-                trouble = ""
+                problem = None
                 try:
                     found = tuple(self._lookup(peer.host, peer.port)[:ADDRESSES_MAX])
                 except (OSError, UnicodeError) as error:
-                    trouble = explain_resolver_error(error)
-                loop.call_soon_threadsafe(self._take, peer, found, trouble)
+                    problem = resolver_problem(error)
+                loop.call_soon_threadsafe(self._store, peer, found, problem)
 
-    def _take(self, peer: Peer, found: tuple[Address, ...], trouble: str) -> None:
-        self._asked.discard(peer)
-        if peer in self._good:  # otherwise it was removed from the list meanwhile
-            self._trouble[peer] = trouble
-            self._good[peer] = found or self._good[peer]
+    def _store(self, peer: Peer, found: tuple[Address, ...], problem: Problem | None) -> None:
+        self._pending.discard(peer)
+        if peer in self._addresses:  # otherwise it was removed from the list meanwhile
+            self._problems[peer] = problem
+            self._addresses[peer] = found or self._addresses[peer]
             self._report()
         own = next((format_address(*one) for one in found if not is_loopback(one[0])), "")
         if peer == self._own and own not in ("", self._own_address):
@@ -184,9 +185,9 @@ class Resolver:
             self._moved()
 
     def _report(self) -> None:
-        now = PeersChanged(self.addresses(), sum(not known for known in self._good.values()))
-        if now != self._last:
-            self._last = now
+        now = PeersChanged(self.addresses(), sum(not known for known in self._addresses.values()))
+        if now != self._reported:
+            self._reported = now
             self._changed(now)
 
 
@@ -241,7 +242,7 @@ def pair(
 
 def unheard(
     known: Sequence[KnownPeer],
-    notes: Mapping[Address, str] = MappingProxyType({}),
+    notes: Mapping[Address, Problem] = MappingProxyType({}),
     conflicts: Collection[Address] = (),
 ) -> tuple[FactoryState, ...]:
     """Return the configured peers that were never heard from, as rows for the table of factories.
@@ -251,22 +252,22 @@ def unheard(
         notes: by address, why no factory is heard there.
         conflicts: the addresses of factories that have the same name as another one.
     """
-    return tuple(
-        FactoryState(
-            name=peer.resolved.peer.name_as_written,
-            state=UNKNOWN,
-            address=format_address(*peer.resolved.addresses[0]) if peer.resolved.addresses else "",
-            flags=(CONFLICT,) if any(address in conflicts for address in peer.resolved.addresses) else (),
-            note=_why_unheard(peer.resolved, notes),
-        )
-        for peer in known
-        if peer.factory is None
+    return tuple(_unheard_state(peer.resolved, notes, conflicts) for peer in known if peer.factory is None)
+
+
+def _unheard_state(
+    resolved: Resolved, notes: Mapping[Address, Problem], conflicts: Collection[Address]
+) -> FactoryState:
+    addresses = resolved.addresses
+    why = resolved.problem or next((notes[one] for one in addresses if one in notes), NEVER_HEARD)
+    return FactoryState(
+        name=resolved.peer.name_as_written,
+        state=UNKNOWN,
+        address=format_address(*addresses[0]) if addresses else "",
+        flags=(CONFLICT,) if any(address in conflicts for address in addresses) else (),
+        note=str(why),
+        detail=NEVER_HEARD.remedy if why is NEVER_HEARD else "",
     )
-
-
-def _why_unheard(resolved: Resolved, notes: Mapping[Address, str]) -> str:
-    found = (notes[address] for address in resolved.addresses if address in notes)
-    return resolved.trouble or next(found, NEVER_HEARD)
 
 
 def key_states(ring: KeyRing, table: Table, now: float) -> tuple[KeyState, ...]:
@@ -287,20 +288,21 @@ def peer_states(
     known: Sequence[KnownPeer],
     factories: Sequence[FactoryState],
     members: Mapping[str, Member],
-    notes: Mapping[Address, str] = MappingProxyType({}),
+    notes: Mapping[Address, Problem] = MappingProxyType({}),
     conflicts: Collection[Address] = (),
 ) -> tuple[PeerState, ...]:
     """Return the configured peers, then all other known factories; see `unheard` for the arguments."""
     listed = {peer.factory.name for peer in known if peer.factory}
     configured = []
     for peer in known:
+        factory = peer.factory or _unheard_state(peer.resolved, notes, conflicts)
         name = peer.resolved.peer.name_as_written
-        if peer.factory:
-            configured.append(_peer_state(peer.factory, name, members, configured=True))
-        else:
-            configured.append(_peer_state(unheard([peer], notes, conflicts)[0], name, {}, configured=True))
-    met = (factory for factory in factories if not factory.itself and factory.name not in listed)
-    return (*configured, *(_peer_state(factory, factory.name, members, configured=False) for factory in met))
+        configured.append(_peer_state(factory, name, members if peer.factory else {}, configured=True))
+    discovered = (factory for factory in factories if not factory.itself and factory.name not in listed)
+    return (
+        *configured,
+        *(_peer_state(factory, factory.name, members, configured=False) for factory in discovered),
+    )
 
 
 def _peer_state(
@@ -316,6 +318,7 @@ def _peer_state(
         state=factory.state,
         heard_seconds=factory.heard_seconds,
         note=factory.note,
+        detail=factory.detail,
         flags=tuple(flag for flag in factory.flags if flag == CONFLICT),
         factory="" if factory.state == UNKNOWN else factory.name,
         version=factory.version,

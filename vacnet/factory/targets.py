@@ -6,21 +6,23 @@ whole, and the last good settings stay in force.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice
-from types import MappingProxyType
 
-from vacnet.config.model import Model, Problem, Settings, Target
+from msgspec.structs import replace
+
+from vacnet.config.model import FileProblem, Model, Settings, Target
 from vacnet.config.pipe import ParsedPipe
 from vacnet.factory.api.types import Flaw
-from vacnet.factory.logs import Warnings
+from vacnet.factory.logs import Warnings, flatten
 from vacnet.fetch.pipes import PipePoller
 from vacnet.gossip.constants import TARGETS_MAX
+from vacnet.problems import Problem
 
 REFUSED_MAX = 64
 """How many refused targets are listed. A hostile pipe may have 200, but the first few are enough."""
 
-Readings = Mapping[str, ParsedPipe]
+Pipes = Mapping[str, ParsedPipe]
 """The parsed content of each pipe, by its name."""
 
 
@@ -28,11 +30,10 @@ class TargetCatalog:
     """The targets that a factory offers, and warnings about those that it cannot offer."""
 
     def __init__(self, settings: Callable[[], Settings], pipes: PipePoller, warnings: Warnings) -> None:
-        """Take the site's own targets from `settings` and the others from `pipes`."""
         self._settings = settings
         self._pipes = pipes
         self._warnings = warnings
-        self.bad_settings: tuple[Problem, ...] = ()
+        self.bad_settings: tuple[FileProblem, ...] = ()
         """Errors in the settings files, if the settings in force are an older copy."""
 
     def all(self) -> tuple[Target, ...]:
@@ -61,116 +62,114 @@ class TargetCatalog:
 
     def bad_pipes(self) -> tuple[Flaw, ...]:
         """Return the pipes that cannot be read at present."""
-        return tuple(Flaw(name=name, words=str(problem)) for name, problem in self._pipes.problems.items())
+        return tuple(_flaw(name, problem) for name, problem in self._pipes.problems.items())
 
-    def why_missing(self, name: str) -> str:
-        """Return why there is no target with this name, and what to do."""
-        bad_pipes = {prefix: str(problem) for prefix, problem in self._pipes.problems.items()}
-        return not_offered(name, self.refused(), self._warnings.of("settings"), bad_pipes)
+    def why_missing(self, name: str) -> Problem:
+        return why_missing(name, self.refused(), self.bad_settings, self._pipes.problems)
 
     def warn_of_pipes(self) -> None:
         """Warn of pipes that cannot be read, and of bad entries in the other pipes."""
-        readings = self._pipes.pipes.values()
-        left_out = (str(problem) for reading in readings for problem in reading.quarantined)
+        left_out = (problem for pipe in self._pipes.pipes.values() for problem in pipe.quarantined)
         self._warnings.replace("pipes", (*self._pipes.problems.values(), *left_out))
 
     def warn_of_targets(self) -> None:
-        """Warn of problems with pipes, and of too many targets."""
         self.warn_of_pipes()
         self._warnings.replace("targets", too_many(self._settings(), self._pipes.pipes))
 
 
-def all_targets(settings: Settings, readings: Readings) -> tuple[Target, ...]:
+def all_targets(settings: Settings, pipes: Pipes) -> tuple[Target, ...]:
     """Return the site's own targets, then those of its pipes, up to the limit of the gossip protocol."""
-    return _defined(settings, readings)[:TARGETS_MAX]
+    return _defined(settings, pipes)[:TARGETS_MAX]
 
 
-def too_many(settings: Settings, readings: Readings) -> tuple[str, ...]:
+def too_many(settings: Settings, pipes: Pipes) -> tuple[Problem, ...]:
     """Return a warning if there are more targets than a factory can offer."""
-    targets = _defined(settings, readings)
+    targets = _defined(settings, pipes)
     if len(targets) <= TARGETS_MAX:
         return ()
-    words = f"{len(targets)} targets are defined, but a factory can offer only {TARGETS_MAX}"
-    return (
-        f"{words}; {targets[TARGETS_MAX].name} and all targets after it are ignored until you remove some",
-    )
+    text = f"{len(targets)} targets are defined, but a factory can offer only {TARGETS_MAX}"
+    remedy = f"{targets[TARGETS_MAX].name} and all targets after it are ignored until you remove some"
+    return (Problem("targets.too-many", text, remedy),)
 
 
-def _defined(settings: Settings, readings: Readings) -> tuple[Target, ...]:
+def _defined(settings: Settings, pipes: Pipes) -> tuple[Target, ...]:
     """Return all targets. If two have the same name, the first one counts."""
     targets: dict[str, Target] = {}
-    for target in chain(settings.targets, *(reading.targets for reading in readings.values())):
+    for target in chain(settings.targets, *(pipe.targets for pipe in pipes.values())):
         targets.setdefault(target.name, target)
     return tuple(targets.values())
 
 
 def flawed_targets(
-    readings: Readings, problems: Iterable[Problem], offered: Collection[str]
+    pipes: Pipes, problems: Iterable[FileProblem], offered: Collection[str]
 ) -> tuple[Flaw, ...]:
     """Return the errors in targets that are offered nevertheless; see `refused_targets` for the arguments."""
     in_settings = (
-        Flaw(name=name, words=str(problem))
+        _flaw(name, problem)
         for problem in problems
         if problem.key.startswith("targets.") and (name := problem.key.split(".")[1]) in offered
     )
-    return tuple(islice(chain(in_settings, _flawed_in_pipes(readings)), REFUSED_MAX))
+    return tuple(islice(chain(in_settings, _flawed_in_pipes(pipes)), REFUSED_MAX))
 
 
-def _flawed_in_pipes(readings: Readings) -> Iterator[Flaw]:
-    for reading in readings.values():
-        offered = {target.name for target in reading.targets}
-        for problem in reading.quarantined:
+def _flawed_in_pipes(pipes: Pipes) -> Iterator[Flaw]:
+    for pipe in pipes.values():
+        offered = {target.name for target in pipe.targets}
+        for problem in pipe.quarantined:
             name = problem.key.partition(".")[0]
             if name in offered:
-                yield Flaw(name=name, words=str(problem))
+                yield _flaw(name, problem)
 
 
 def refused_targets(
-    readings: Readings, problems: Iterable[Problem], offered: Iterable[str]
+    pipes: Pipes, problems: Iterable[FileProblem], offered: Iterable[str]
 ) -> tuple[Flaw, ...]:
     """Return the targets that are defined but not offered, sorted by name.
 
     Args:
-        readings: the parsed pipes.
+        pipes: the parsed pipes.
         problems: errors in the settings, if they were refused.
         offered: names of the targets that are offered.
     """
-    wrong: dict[str, list[Problem]] = {}
-    for reading in readings.values():
-        for name in reading.left_out:
-            wrong[name] = [problem for problem in reading.quarantined if _is_about(problem.key, name)]
+    wrong: dict[str, list[FileProblem]] = {}
+    for pipe in pipes.values():
+        for name in pipe.left_out:
+            wrong[name] = [problem for problem in pipe.quarantined if _is_about(problem.key, name)]
     in_settings = [problem for problem in problems if problem.key.startswith("targets.")]
     for name in {problem.key.split(".")[1] for problem in in_settings}:
         wrong[name] = [problem for problem in in_settings if _is_about(problem.key, f"targets.{name}")]
     names = sorted(wrong.keys() - set(offered))[:REFUSED_MAX]
-    return tuple(Flaw(name=name, words=_first_of(wrong[name])) for name in names)
+    return tuple(_flaw(name, *wrong[name]) for name in names)
 
 
 def _is_about(key: str, name: str) -> bool:
     return key == name or key.startswith(f"{name}.")
 
 
-def _first_of(problems: Iterable[Problem]) -> str:
-    """Return the first problem, which should be fixed first, and the number of the others."""
-    first, *others = map(str, problems)
-    return f"{first} (and {len(others)} more)" if others else first
+def _flaw(name: str, first: Problem, *others: Problem) -> Flaw:
+    """Describe the first problem, which should be fixed first, and count the others."""
+    problem = flatten(first)
+    if others:
+        more = f" (and {len(others)} more)"
+        if problem.remedy:
+            problem = replace(problem, remedy=problem.remedy + more)
+        else:
+            problem = replace(problem, text=problem.text + more)
+    return Flaw(name=name, words=str(problem), problem=problem)
 
 
-def not_offered(
-    name: str,
-    refused: Iterable[Flaw],
-    bad_settings: Iterable[str],
-    bad_pipes: Mapping[str, str] = MappingProxyType({}),
-) -> str:
-    """Return why there is no target with this name, and what to do.
-
-    `bad_pipes` maps the prefix of a pipe's targets to why the pipe cannot be read.
-    """
-    words = next((target.words for target in refused if target.name == name), "")
-    if words:
-        return f"this factory does not offer the target {name!r}: {words}"
-    nothing = f"this factory has no target {name!r}"
-    if bad := next(iter(bad_settings), ""):
-        return f"{nothing}; new targets are ignored until the errors in the settings are corrected: {bad}"
-    pipe = next((words for prefix, words in bad_pipes.items() if f"{name}-".startswith(f"{prefix}-")), "")
-    return f"{nothing}; {pipe}" if pipe else f"{nothing}; `vacnet targets` lists all targets"
+def why_missing(
+    name: str, refused: Iterable[Flaw], bad_settings: Sequence[Problem], bad_pipes: Mapping[str, Problem]
+) -> Problem:
+    """Return why there is no target with this name. `bad_pipes` are by the prefix of their targets."""
+    if problem := next((flaw.problem for flaw in refused if flaw.name == name), None):
+        refusal = problem.about(f"this factory does not offer the target {name!r}")
+        return replace(refusal, code="target.refused")
+    text = f"this factory has no target {name!r}"
+    if bad_settings:
+        remedy = f"new targets are ignored until the errors in the settings are corrected: {bad_settings[0]}"
+        return Problem("target.bad-settings", text, remedy)
+    for prefix, problem in bad_pipes.items():
+        if f"{name}-".startswith(f"{prefix}-"):
+            return Problem("target.bad-pipe", text, str(problem))
+    return Problem("target.unknown", text, "`vacnet targets` lists all targets")

@@ -159,7 +159,7 @@ PARTITIONED = space(
             state="unknown",
             heard_seconds=None,
             address="192.0.2.14:5995",
-            note=NEVER_HEARD,
+            note=str(NEVER_HEARD),
         ),
     )
 )

@@ -7,11 +7,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests import wording
+from tests.unit.console.builders import make_factory
 from vacnet.agent.events import PeersChanged
 from vacnet.config.peers_file import Peer, read_peers
+from vacnet.config.text import resolver_problem
 from vacnet.config.toml import SourceFile
-from vacnet.factory.peers import Resolved, Resolver, pair, peer_states, unheard
-from vacnet.view.types import FactoryState
+from vacnet.factory.peers import NEVER_HEARD, Resolved, Resolver, pair, peer_states, unheard
+from vacnet.problems import Problem
 
 LITERAL = Peer("10.0.0.5", "10.0.0.5", 8885)
 NAMED = Peer("far.example", "far.example", 7)
@@ -56,30 +59,37 @@ async def test_a_failure_keeps_the_last_good_address(names, until):
     await until(lambda: bool(resolver.addresses()))
     names.answer = OSError("name service away")
     resolver.refresh()
-    await until(lambda: bool(resolver.peers()[0].trouble))
+    await until(lambda: bool(resolver.peers()[0].problem))
     assert resolver.addresses() == (("192.0.2.1", 7),)
 
 
 @pytest.mark.parametrize(
-    ("answer", "words"),
-    [
-        (socket.gaierror(socket.EAI_NONAME, "Name or service not known"), "not in DNS"),
-        (socket.gaierror(socket.EAI_AGAIN, "Temporary failure"), "this host's DNS server is not answering"),
-        (socket.gaierror(socket.EAI_FAIL, "Non-recoverable failure"), "DNS server returned an error"),
-        (socket.gaierror(socket.EAI_NODATA, "No address"), "has no address"),
-        (socket.gaierror(socket.EAI_ADDRFAMILY, "No address of that family"), "has no address"),
-        (OSError(24, "Too many open files"), "cannot be resolved (Too many open files)"),
-        (OSError("name service away"), "cannot be resolved (name service away)"),
-        (UnicodeError("label too long"), "not a valid host name"),
-    ],
+    "error", [socket.gaierror(socket.EAI_NONAME, "Name or service not known"), UnicodeError("label too long")]
 )
-async def test_why_a_name_has_no_address_is_told_in_words_and_no_number(names, until, answer, words):
-    names.answer = answer
+async def test_why_a_name_has_no_address_is_kept(names, until, error):
+    names.answer = error
     resolver = Resolver(lambda _addresses: None, names)
     resolver.use([NAMED])
-    await until(lambda: bool(resolver.peers()[0].trouble))
-    assert words in resolver.peers()[0].trouble
-    assert "rrno" not in resolver.peers()[0].trouble
+    await until(lambda: resolver.peers()[0].problem)
+    assert resolver.peers()[0].problem == resolver_problem(error)
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        socket.gaierror(socket.EAI_NONAME, "Name or service not known"),
+        socket.gaierror(socket.EAI_AGAIN, "Temporary failure"),
+        socket.gaierror(socket.EAI_FAIL, "Non-recoverable failure"),
+        socket.gaierror(socket.EAI_NODATA, "No address"),
+        socket.gaierror(socket.EAI_ADDRFAMILY, "No address of that family"),
+        OSError(24, "Too many open files"),
+        OSError("name service away"),
+        UnicodeError("label too long"),
+    ],
+)
+def test_why_a_name_has_no_address_is_explained_without_an_error_number(error):
+    assert "rrno" not in str(resolver_problem(error))
+    wording.check(resolver_problem(error))
 
 
 async def test_a_name_that_hangs_is_asked_for_once_and_delays_nothing(names, until):
@@ -136,30 +146,11 @@ def _no_room(_thread):
 
 
 def _view(name, address, *, itself=False):
-    return FactoryState(
-        name=name,
-        itself=itself,
-        state="live",
-        heard_seconds=1.0,
-        address=address,
-        flags=(),
-        processors_total=4,
-        processors_free=2,
-        machines_running=1,
-        machines_starting=0,
-        load=0.5,
-        memory_free_bytes=1,
-        disk_free_bytes=1,
-        deadline_seconds=None,
-        version="0",
-        settings_differ=False,
-        note="",
-        rule_version=1,
-    )
+    return make_factory(name, address=address, itself=itself)
 
 
-def _peer(name, *addresses, trouble=""):
-    return Resolved(Peer(name, name, 1), addresses, trouble)
+def _peer(name, *addresses, problem=None):
+    return Resolved(Peer(name, name, 1), addresses, problem)
 
 
 ME = _view("me.example", "", itself=True)
@@ -200,14 +191,13 @@ def test_a_factory_is_no_peer_of_itself(written):
     assert pair([_peer("me.example")], [ME], ()) == ()
 
 
-@pytest.mark.parametrize(
-    ("trouble", "note"), [("", "never heard"), ("name service away", "name service away")]
-)
-def test_a_peer_never_heard_is_shown_with_why(trouble, note):
-    known = pair([_peer("far", ("2001:db8::1", 1), trouble=trouble)], [ME], ())
+@pytest.mark.parametrize("problem", [None, Problem("dns.away", "name service away")])
+def test_a_peer_never_heard_is_shown_with_why(problem):
+    known = pair([_peer("far", ("2001:db8::1", 1), problem=problem)], [ME], ())
     shown = unheard(known)[0]
     assert (shown.name, shown.state, shown.address) == ("far", "unknown", "[2001:db8::1]:1")
-    assert note in shown.note
+    assert shown.note == str(problem or NEVER_HEARD)
+    wording.check(shown.note)
     assert peer_states(known, [ME], {})[0].note == shown.note
 
 

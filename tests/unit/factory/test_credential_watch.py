@@ -1,14 +1,17 @@
-"""Targets whose credentials are lacking are told with the reason, and none waits for another's command."""
+"""Missing credentials are reported with the reason, and no target waits for the command of another."""
 
 import asyncio
 from types import SimpleNamespace
 
+from tests import wording
 from vacnet.config.model import Target
 from vacnet.factory import credentials
-from vacnet.factory.credentials import NOT_YET, CredentialWatch
+from vacnet.factory.credentials import UNCHECKED, CredentialWatch
 from vacnet.factory.logs import Warnings
 from vacnet.fetch.credentials import CredentialStatus
 from vacnet.problems import Problem
+
+EXPIRED = Problem("token.expired", "EXPIRED", "RENEW")
 
 
 class Source:
@@ -23,43 +26,35 @@ class Source:
         return self.found[target.name]
 
 
-async def test_each_is_told_as_soon_as_it_is_known(monkeypatch, until):
-    monkeypatch.setattr(credentials, "LOOK_SECONDS", 0.01)
+async def test_each_is_reported_as_soon_as_it_is_known(monkeypatch, until):
+    monkeypatch.setattr(credentials, "CHECK_SECONDS", 0.01)
     targets = [Target(name=name, token_file="/t") for name in ("a", "b", "c", "slow")]  # noqa: S106 (a path)
     catalog = SimpleNamespace(all=lambda: [*targets, Target(name="free")])
-    told, warnings = {}, Warnings(lambda _event: None)
-    host = SimpleNamespace(set_credentials=lambda found: (told.clear(), told.update(found)))
-    expired = CredentialStatus(error=Problem("token.expired", "expired", "renew it"))
-    source = Source(
-        a=expired, b=expired, c=CredentialStatus(warning=Problem("file.unreadable", "the last token is used"))
-    )
+    reported, warnings = {}, Warnings(lambda _event: None)
+    host = SimpleNamespace(set_credentials=lambda found: (reported.clear(), reported.update(found)))
+    expired = CredentialStatus(error=EXPIRED)
+    source = Source(a=expired, b=expired, c=CredentialStatus(warning=Problem("token.old", "OLD")))
     watch = CredentialWatch(catalog, source, host, warnings)
     watch.note_targets()
-    assert told == dict.fromkeys(("a", "b", "c", "slow"), str(NOT_YET.error))
+    assert reported == dict.fromkeys(("a", "b", "c", "slow"), UNCHECKED.error)
     running = asyncio.create_task(watch.run())
-    await until(
-        lambda: (
-            told == {"a": str(expired.error), "b": str(expired.error), "c": "", "slow": str(NOT_YET.error)}
-        )
-    )
-    assert list(warnings.of("credentials")) == [
-        "nothing starts here for a, b: expired; renew it",
-        "c: the last token is used",
-    ]
+    await until(lambda: reported == {"a": EXPIRED, "b": EXPIRED, "c": None, "slow": UNCHECKED.error})
+    assert [problem.code for problem in warnings.about("credentials")] == ["token.expired", "token.old"]
+    wording.check(warnings.about("credentials"))
     running.cancel()
     await asyncio.wait([running])
 
 
-async def test_one_that_hangs_holds_up_no_later_look_at_others(monkeypatch, until):
-    monkeypatch.setattr(credentials, "LOOK_SECONDS", 0.01)
+async def test_one_that_hangs_holds_up_no_later_check_of_others(monkeypatch, until):
+    monkeypatch.setattr(credentials, "CHECK_SECONDS", 0.01)
     catalog = SimpleNamespace(all=lambda: [Target(name=name, token_file="/t") for name in ("a", "slow")])  # noqa: S106
-    told = {}
-    host = SimpleNamespace(set_credentials=told.update)
+    reported = {}
+    host = SimpleNamespace(set_credentials=reported.update)
     source = Source(a=CredentialStatus())
     watch = CredentialWatch(catalog, source, host, Warnings(lambda _event: None))
     running = asyncio.create_task(watch.run())
-    await until(lambda: told == {"a": "", "slow": str(NOT_YET.error)})
-    source.found["a"] = CredentialStatus(error=Problem("token.expired", "expired", "renew it"))
-    await until(lambda: told["a"] == "expired; renew it")
+    await until(lambda: reported == {"a": None, "slow": UNCHECKED.error})
+    source.found["a"] = CredentialStatus(error=EXPIRED)
+    await until(lambda: reported["a"] == EXPIRED)
     running.cancel()
     await asyncio.wait([running])

@@ -153,7 +153,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     async def space(self) -> SpaceState:
         now, settings, gossip = boot_seconds(), self.settings(), self.agent.gossip
         view = view_of(self.agent, now)
-        notes = {at: str(why) for at, why in why_unheard(gossip, now, brief=True).items()}
+        notes = why_unheard(gossip, now, brief=True)
         unheard = factory_peers.unheard(
             self._peers(view.factories), notes, name_conflict_addresses(gossip, now)
         )
@@ -200,7 +200,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     async def peers(self) -> Peers:
         now, gossip = boot_seconds(), self.agent.gossip
         factories = view_of(self.agent, now).factories
-        notes = {at: str(why) for at, why in why_unheard(gossip, now).items()}
+        notes = why_unheard(gossip, now)
         peers = factory_peers.peer_states(
             self._peers(factories),
             factories,
@@ -302,7 +302,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     async def why(self, target: str) -> WhyState:
         why = why_of(self.agent, target, boot_seconds())
         if why is None:
-            raise RefusedError(HTTPStatus.NOT_FOUND, "target.unknown", self.targets.why_missing(target))
+            raise RefusedError(HTTPStatus.NOT_FOUND, self.targets.why_missing(target))
         flaws = tuple(flaw.words for flaw in self.targets.flawed() if flaw.name == target)
         return WhyState(factory=self.settings().factory.name, time=time.time(), why=why, flaws=flaws)
 
