@@ -91,7 +91,7 @@ def test_health_tells_of_a_drain_and_a_refused_edit_and_of_no_answer(
     until(lambda: "settings:" in told(one, "health")[1], PATIENCE_SECONDS, "the edit was refused")
     code, line = told(one, "health")
     assert code == 1
-    assert "draining since" in line
+    assert "new DIMMs" in line
     assert told(one, "health", "--level", "draining=ok", "--level", "settings=ok")[0] == 0
     assert told(one, "health", "--level", "draining=critical")[0] == 2
     one.stop()

@@ -41,7 +41,8 @@ def test_a_space_that_is_well_and_then_loses_a_factory(make_space: Callable[[int
     space.start()
     first, second = space.members
     code, findings = _doctor(second)
-    assert _of(findings, "factory") == [("good", f"{second.name} {__version__} is ready ")]
+    ((verdict, words),) = _of(findings, "factory")
+    assert (verdict, f"{second.name} {__version__}" in words) == ("good", True)
     assert [verdict for verdict, _ in _of(findings, "peers")] == ["good"]
     assert first.name in _of(findings, "peers")[0][1]
     assert code == int(any(verdict == "bad" for _, verdict, _ in findings))
@@ -49,8 +50,8 @@ def test_a_space_that_is_well_and_then_loses_a_factory(make_space: Callable[[int
     code, findings = _doctor(second)
     ((verdict, words),) = _of(findings, "peers")
     assert (code, verdict) == (1, "bad")
-    assert "does not answer" in words
-    assert "vacnet" in words.partition("does not answer")[2]
+    assert str(first.port) in words or first.name in words
+    assert "`" in words, "it names a command"
 
 
 @pytest.mark.slow

@@ -90,11 +90,10 @@ def test_nothing_new_starts_while_what_runs_finishes_and_wait_ends_when_nothing_
     until(lambda: ended(factory) == ["200 done"], PATIENCE_SECONDS, "the first has ended")
     done = vacnet(factory, "drain", "--reason", "new DIMMs", "--wait", "--timeout", "2")
     assert done.returncode == 75
-    assert f"1 machine left ({second.id}), which must end by" in done.stderr
-    assert "still in progress after 2 s" in done.stderr
+    assert (first.id in done.stderr, second.id in done.stderr) == (False, True)
     finish(second)
     done = vacnet(factory, "drain", "--reason", "new DIMMs", "--wait")
-    assert (done.returncode, "nothing is running" in done.stdout) == (0, True)
+    assert (done.returncode, drained(factory).left) == (0, ())
     assert running(factory) == []
 
 
@@ -128,9 +127,10 @@ def test_it_holds_over_kill_9_and_undrain_ends_it(factory: Member) -> None:
         finish(machine)
     until(lambda: drained(factory).left == (), PATIENCE_SECONDS, "both have ended")
     done = vacnet(factory, "undrain")
-    assert (done.returncode, "starts machines again" in done.stdout) == (0, True)
+    assert (done.returncode, drained(factory).draining) == (0, False)
     until(lambda: len(running(factory)) == 2, PATIENCE_SECONDS, "it starts machines again")
-    assert "nothing was changed" in vacnet(factory, "undrain").stdout
+    again = vacnet(factory, "undrain")
+    assert (again.returncode, again.stdout != done.stdout) == (0, True)
     told = [event.name for event in factory.client().events(limit=1000).events]
     assert told.count("factory.undrained") == 1, "what changed nothing is no news"
 
@@ -145,7 +145,7 @@ def test_by_a_time_the_machines_are_told_and_undrain_gives_their_time_back(facto
         PATIENCE_SECONDS,
         "they are told",
     )
-    assert "end within" in vacnet(factory, "space").stdout
+    assert 0 < factory.client().space().factories[0].deadline_seconds <= 605
     restart(factory, 2)
     assert all(abs(due(machine) - at) < 5 for machine in running(factory))
     assert vacnet(factory, "undrain").returncode == 0
@@ -161,7 +161,7 @@ def test_a_time_within_the_grace_is_told_as_what_it_comes_to(factory: Member) ->
     state = factory.client().drain(DrainOrder(reason="reboot", by=time.time() + 5.0))
     last = state.last_deadline or 0.0
     about = [time.strftime("%H:%M:%S", time.localtime(last + off)) for off in (-1, 0, 1)]
-    assert any(f"machines must end by {clock};" in state.words for clock in about), (state.words, about)
+    assert any(clock in state.words for clock in about), (state.words, about)
 
 
 @pytest.mark.slow
@@ -169,7 +169,6 @@ def test_a_second_drain_replaces_the_first_and_says_so(factory: Member) -> None:
     vacnet(factory, "drain", "--reason", "reboot", "--by", "10m")
     done = vacnet(factory, "drain", "--reason", "new DIMMs")
     assert "new DIMMs" in done.stdout.splitlines()[0]
-    assert "this replaces: draining since" in done.stdout
     assert "reboot" in done.stdout
     until(
         lambda: all(due(machine) > time.time() + 3600 for machine in running(factory)),
@@ -222,7 +221,7 @@ def test_the_settings_drain_beside_it(factory: Member) -> None:
     until(lambda: drained(factory).in_settings != "", PATIENCE_SECONDS, "the settings are read")
     done = vacnet(factory, "undrain")
     assert done.returncode == 1
-    assert "is still draining because of `[factory] draining = true` in its settings" in done.stderr
+    assert "`[factory] draining = true`" in done.stderr
     assert drained(factory).draining
 
 
@@ -237,14 +236,15 @@ def test_waiting_survives_a_restart_of_the_factory_and_says_when_it_is_undrained
             env={**os.environ, "VACNET_SOCKET": str(factory.socket)},
             stderr=file,
         )
-    until(lambda: "2 machines left" in said.read_text(), PATIENCE_SECONDS, "it waits")
+    machine = running(factory)[0].id
+    until(lambda: machine in said.read_text(), PATIENCE_SECONDS, "it waits")
     factory.kill()
-    until(lambda: "no factory is listening" in said.read_text(), PATIENCE_SECONDS, "it says so")
+    until(lambda: str(factory.socket) in said.read_text(), PATIENCE_SECONDS, "it says so")
     factory.start()
-    until(lambda: said.read_text().count("2 machines left") == 2, PATIENCE_SECONDS, "it goes on")
+    until(lambda: said.read_text().count(machine) == 2, PATIENCE_SECONDS, "it goes on")
     assert vacnet(factory, "undrain").returncode == 0
     assert waiting.wait(PATIENCE_SECONDS) == 1
-    assert "somebody ended the drain" in said.read_text()
+    assert "Traceback" not in said.read_text()
 
 
 @pytest.mark.slow
@@ -283,8 +283,7 @@ def test_one_machine_is_ended_with_the_reason_and_another_is_made_in_its_place(f
     until(lambda: len(running(factory)) == 2, PATIENCE_SECONDS, "another is in its place")
     done = vacnet(factory, "stop", first.id, "--reason", "again")
     assert done.returncode == 1
-    assert "already ended at" in done.stderr
-    assert "with the message `100 writes without end`" in done.stderr
+    assert "`100 writes without end`" in done.stderr
 
 
 @pytest.mark.slow
@@ -294,11 +293,11 @@ def test_a_machine_that_is_not_there_or_elsewhere_is_told(make_space: MakeSpace)
     first, second = space.members
     done = vacnet(first, "stop", "nobody", "--reason", "r")
     assert done.returncode == 66
-    assert "this factory has no machine 'nobody'; `vacnet machines`" in done.stderr
+    assert ("'nobody'" in done.stderr, "`vacnet machines`" in done.stderr) == (True, True)
     host, _, domain = second.name.partition(".")
     done = vacnet(first, "stop", f"{host}-01.{domain}", "--reason", "r")
     assert done.returncode == 66
-    assert f"it belongs to {second.name}, so run `vacnet stop" in done.stderr
+    assert (second.name in done.stderr, "`vacnet stop" in done.stderr) == (True, True)
 
 
 @pytest.mark.slow

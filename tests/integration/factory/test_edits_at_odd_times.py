@@ -49,7 +49,7 @@ def test_a_file_that_a_full_disk_emptied_takes_no_target_away_also_after_a_resta
 
 
 def _is_told_of_empty_file(factory: Member) -> bool:
-    return any("this file is empty" in condition.words for condition in factory.client().health().conditions)
+    return any(one.problem.code == "file.empty" for one in factory.client().health().conditions)
 
 
 def _targets(factory: Member) -> dict[str, str]:
@@ -69,7 +69,7 @@ def test_an_edit_that_waits_for_a_restart_is_told_and_is_no_trouble(make_space: 
     client = factory.client()
 
     def told() -> bool:
-        return any("the change to [metrics] listen takes effect" in line for line in client.space().warnings)
+        return any("[metrics] listen" in line for line in client.space().warnings)
 
     until(told, PATIENCE_SECONDS, "it is shown")
     names = {event.name: event.warning for event in client.events(limit=1000).events}
@@ -91,7 +91,8 @@ def test_a_target_whose_definition_is_refused_is_told_wherever_it_is_looked_for(
     (refused,) = client.space().refused
     assert (refused.name, "odd.toml:2" in refused.words) == ("odd", True)
     assert refused.words in client.space().warnings
-    with pytest.raises(ClientError, match=r"does not offer the target .*odd\.toml:2"):
+    with pytest.raises(ClientError, match=r"odd\.toml:2") as caught:
         client.why("odd")
+    assert caught.value.problem.code == "target.refused"
     (factory.config / "conf.d" / "odd.toml").unlink()
     until(lambda: not client.space().refused, PATIENCE_SECONDS, "the edit is taken back")

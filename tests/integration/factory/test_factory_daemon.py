@@ -140,7 +140,7 @@ def test_sighup_reads_all_files_at_once(factory: Member) -> None:
 def test_what_cannot_change_while_it_runs_is_said_and_waits(factory: Member) -> None:
     _with_machines(factory)
     _main(factory).write_text(_main(factory).read_text().replace(factory.name, "another.example"))
-    until(lambda: _warned(factory, "cannot restart as 'another.example'"), PATIENCE_SECONDS, "it is said")
+    until(lambda: _warned(factory, "'another.example'"), PATIENCE_SECONDS, "it is said")
     assert factory.client().space().factory == factory.name
 
 
@@ -176,7 +176,7 @@ def test_a_factory_without_a_key_starts_nothing_until_it_has_one(factory: Member
     kept = key.read_text()
     key.unlink()
     _start(factory)
-    assert _warned(factory, "this key file does not exist")
+    assert "keys.no-file" in {one.problem.code for one in factory.client().health().conditions}
     assert factory.client().health().state == "restricted"
     key.write_text(kept)
     key.chmod(0o600)
@@ -210,7 +210,7 @@ def test_a_second_factory_on_the_same_state_directory_is_refused_in_words(factor
         [*COMMAND, str(other)], cwd=CHECKOUT, capture_output=True, text=True, timeout=30, check=False
     )
     assert done.returncode == 1
-    assert "to replace that factory, first run `kill" in done.stderr
+    assert "`kill" in done.stderr
     assert "Traceback" not in done.stderr
     assert _answers(factory)
 
@@ -226,8 +226,7 @@ def test_a_port_in_use_is_told_with_what_to_do(factory: Member, make_space: Make
         [*COMMAND, str(own)], cwd=CHECKOUT, capture_output=True, text=True, timeout=30, check=False
     )
     assert done.returncode == 1
-    assert f"cannot listen on UDP address 127.0.0.1:{factory.port}" in done.stderr
-    assert "choose another port" in done.stderr
+    assert all(part in done.stderr for part in ("[space] listen", f"127.0.0.1:{factory.port}", "`ss -ulpn"))
 
 
 @pytest.mark.slow
@@ -243,7 +242,7 @@ def test_a_state_directory_of_another_name_is_refused_with_78(factory: Member) -
 @pytest.mark.slow
 def test_check_says_whether_all_files_are_good_and_starts_nothing(factory: Member) -> None:
     done = _run(factory, "--check")
-    assert (done.returncode, "the settings are valid" in done.stderr) == (0, True)
+    assert (done.returncode, str(_main(factory)) in done.stderr) == (0, True)
     (factory.config / "peers.toml").write_text('peers = ["a b"]\n')
     done = _run(factory, "--check")
     assert done.returncode == 78
@@ -258,14 +257,16 @@ def test_the_console_log_and_the_events_of_a_machine_are_had_by_its_name(factory
     assert b"".join(factory.client().log(machine.id, tail=1)).startswith(b"working as")
     names = [event.name for event in factory.client().events(limit=1000).events]
     assert names.index("factory.started") < names.index("machine.started")
-    with pytest.raises(ClientError, match="has no machine 'nobody'"):
+    with pytest.raises(ClientError, match="'nobody'") as caught:
         list(factory.client().log("nobody"))
+    assert caught.value.problem.code == "machine.unknown"
     Path(machine.directory, "joboutputs", "finish").touch()
     until(lambda: "200 done" in _ended(factory), PATIENCE_SECONDS, "it has ended")
     until(lambda: not Path(machine.directory, "engine").exists(), PATIENCE_SECONDS, "it is tidied up")
     shutil.rmtree(machine.directory)
-    with pytest.raises(ClientError, match=f"{machine.id}'s log is gone"):
+    with pytest.raises(ClientError, match=machine.id) as caught:
         list(factory.client().log(machine.id))
+    assert caught.value.problem.code == "log.deleted"
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import sys
 import time
 from collections.abc import Callable
@@ -11,6 +12,7 @@ import pytest
 
 from tools.space.space import Member, Space, until
 from vacnet.config.key_file import format_key
+from vacnet.config.text import resolver_problem
 from vacnet.factory.api.client import ClientError
 
 MakeSpace = Callable[[int], Space]
@@ -178,7 +180,8 @@ def test_the_space_forms_again_with_names_in_one_file_that_cannot_be_resolved_an
         member.start((sys.executable, "-c", _WITHOUT_NAMES, "run", "--config"))
     space.wait_whole()
     assert all(_live(member) == 3 for member in space.members)
-    assert any("this host's DNS server" in peer.note for peer in space.member(1).client().peers().peers)
+    why = str(resolver_problem(socket.gaierror(socket.EAI_AGAIN, "")))
+    assert why in [peer.note for peer in space.member(1).client().peers().peers]
 
 
 _WITHOUT_NAMES = """

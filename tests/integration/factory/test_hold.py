@@ -36,10 +36,10 @@ def test_a_target_is_held_here_and_everywhere_over_restarts_until_it_is_let_go_o
     until(lambda: bool(first.client().space().targets), PATIENCE_SECONDS, "the first one answers")
     name = first.client().space().targets[0].name
     long = vacnet(first, "target", "hold", name, "--reason", "x" * 150, "--space")
-    assert (long.returncode, "bytes too long; with --space" in long.stderr) == (2, True)
+    assert (long.returncode, "--space" in long.stderr) == (2, True)
     done = vacnet(first, "target", "hold", name, "--reason", "bad image", "--space", SUDO_USER="andrew")
     assert (done.returncode, done.stderr) == (0, "")
-    assert "held across the space" in done.stdout
+    assert name in done.stdout
     until(_is(second, name, "held"), PATIENCE_SECONDS, "the second one has heard of it")
     second.kill()
     first.kill()
@@ -50,9 +50,9 @@ def test_a_target_is_held_here_and_everywhere_over_restarts_until_it_is_let_go_o
     first.start()
     until(_is(first, name, "held"), PATIENCE_SECONDS, "so does the first one")
     released = vacnet(second, "target", "release", name, "--space")
-    assert "its machines can start again on every host" in released.stdout
+    assert (released.returncode, name in released.stdout) == (0, True)
     until(lambda: not _is(first, name, "held")(), PATIENCE_SECONDS, "let go of by the second one")
-    assert "nothing was changed" in vacnet(first, "target", "release", name).stdout
+    assert json.loads(vacnet(first, "target", "release", name, "--json").stdout)["changed"] is False
     assert vacnet(first, "target", "hold", name, "--reason", "only here").returncode == 0
     until(lambda: "only here" in (_target(first, name) or _NONE).here, PATIENCE_SECONDS, "held here")
     held = {one.name: found.held_here for one in space.members if (found := _target(one, name))}

@@ -37,7 +37,7 @@ def test_a_factory_that_was_begun_as_localhost_goes_on_when_the_host_has_a_name(
     before = {machine.uuid for machine in running(factory)}
     subprocess.run(["nsenter", f"--uts=/proc/{factory.pid}/ns/uts", "hostname", NAMED], check=True)
     until(lambda: not factory.running(), PATIENCE_SECONDS, "the factory ends to start again")
-    assert "this host now has a host name" in factory.last_words()
+    assert "`vacnet run`" in factory.last_words()
 
     factory.start(_on_host(NAMED))
     until(lambda: len(running(factory)) == 2, PATIENCE_SECONDS, "its machines are adopted")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import secrets
 import socket
 from collections.abc import Callable, Iterator
@@ -15,6 +14,7 @@ import pytest
 from tests.integration.factory.test_looking import vacnet
 from tools.space.space import Member, Space, until
 from vacnet.config.key_file import format_key
+from vacnet.factory.api.client import ClientError
 
 MakeSpace = Callable[[int], Space]
 Answer = dict[str, object]
@@ -69,9 +69,9 @@ def test_each_that_does_not_answer_is_told_apart(make_space: MakeSpace) -> None:
         code, peers = _check(second)
     assert code == 1
     assert peers[f"127.0.0.1:{first.port}"]["answers"]
-    assert "nothing is listening on this port" in str(peers[closed]["words"])
+    assert peers[closed]["problem"]["code"] == "peer.not-listening"
     assert (peers[deaf]["mute"], peers[closed]["mute"]) == (True, False)
-    assert re.search("not in DNS|this host's DNS server", str(peers[nowhere]["words"]))
+    assert peers[nowhere]["problem"]["code"].startswith("dns.")
 
 
 @pytest.mark.slow
@@ -84,12 +84,12 @@ def test_a_peers_file_that_cannot_be_read_is_marked_above_the_list_until_it_is_m
     good = file.read_text()
 
     def warned() -> bool:
-        return any("is not valid TOML" in line for line in member.client().peers().warnings)
+        return any(f"{file}:1" in line for line in member.client().peers().warnings)
 
     file.write_text("peers [\n")
     until(warned, 30.0, "it is told")
     told = " ".join(vacnet("peers", "list", "--socket", member.socket).stdout.split())
-    assert f"! {file}:1: this is not valid TOML" in told
+    assert f"! {file}:1: " in told
     file.write_text(good)
     until(lambda: not warned(), 30.0, "it is told no more")
 
@@ -107,15 +107,13 @@ def test_one_with_another_key_is_told_as_such_once_it_has_been_heard(
     _wait_for_warning(second)
     code, peers = _check(second)
     assert code == 1
-    assert "a key that this factory does not have" in str(peers[f"127.0.0.1:{first.port}"]["words"])
+    assert peers[f"127.0.0.1:{first.port}"]["problem"]["code"] == "peer.refused"
 
 
 def _wait_for_warning(member: Member) -> None:
-    from vacnet.factory.api.client import ClientError
-
     def warned() -> bool:
         try:
-            return any("are refused" in line for line in member.client().peers().warnings)
+            return bool(member.client().peers().refused)
         except ClientError:
             return False
 

@@ -84,6 +84,10 @@ def _here(member: Member, name: str) -> str:
     return next((target.here for target in space.targets if target.name == name), "") if space else ""
 
 
+def _codes(member: Member) -> set[str]:
+    return {one.problem.code for one in member.client().health().conditions}
+
+
 def _replaced(member: Member, name: str) -> None:
     """End a machine of a target and wait for the next."""
     before = _machines(member)[name]
@@ -106,7 +110,8 @@ def test_only_targets_that_need_it_are_out_and_they_come_back(
     assert "busy" in repository.unmount(), "an automounter could unmount it"
 
     repository.server.send_signal(SIGSTOP)
-    until(lambda: f"{NAME} has not responded" in _here(member, "needy"), NOTICED_SECONDS, "it is noticed")
+    until(lambda: "cvmfs.hung" in _codes(member), NOTICED_SECONDS, "it is noticed")
+    assert NAME in _here(member, "needy")
     for command in (("why", "needy"), ("health",), ("events",), ("targets",)):
         assert NAME in vacnet(member, *command).stdout
     needy = _machines(member)["needy"]
@@ -118,9 +123,9 @@ def test_only_targets_that_need_it_are_out_and_they_come_back(
     until(lambda: len(_machines(member)["needy"]) == 2, PATIENCE_SECONDS, "it is back by itself")
 
     repository.kill()
-    until(lambda: "process died" in _here(member, "needy"), NOTICED_SECONDS, "it is noticed")
+    until(lambda: "cvmfs.process-died" in _codes(member), NOTICED_SECONDS, "it is noticed")
     assert len(_machines(member)["needy"]) == 2
     repository.unmount("-l")
     repository.mount()
-    until(lambda: "process died" not in _here(member, "needy"), PATIENCE_SECONDS, "it is back")
+    until(lambda: "cvmfs.process-died" not in _codes(member), PATIENCE_SECONDS, "it is back")
     _replaced(member, "needy")

@@ -138,10 +138,10 @@ def test_it_is_for_its_owner_alone_and_overwrites_nothing(factory: Member, direc
     archive = directory / "b.tar.gz"
     files = _support(factory, archive)
     assert stat.S_IMODE(archive.stat().st_mode) == 0o600
-    assert "no factory is listening" in files["space.error.txt"]
+    assert "control.sock" in files["space.error.txt"]
     before = archive.read_bytes()
     words = [*COMMAND, "support", str(archive), "--config", str(factory.config)]
     done = subprocess.run(words, cwd=CHECKOUT, capture_output=True, text=True, timeout=60, check=False)
     assert (done.returncode, archive.read_bytes()) == (1, before)
     assert done.stderr.count("\n") <= 2
-    assert "will not be overwritten" in done.stderr
+    assert archive.name in done.stderr

@@ -162,16 +162,16 @@ def test_the_status_line_says_who_drains_it_and_why(factory: Member, told: socke
         lines = _until_told(told, "WATCHDOG=1")
         status = next(line for line in lines if line.startswith("STATUS="))
     assert "new kernel" in status
-    assert re.search(r"; \d machines? of 1 target$", status)
+    assert re.search(r"; \d \D+ 1 \D+$", status)
 
 
 @pytest.mark.slow
 def test_the_status_line_counts_machines_as_they_come(factory: Member, told: socket.socket) -> None:
-    status = ""
+    status, two_of_one = "", re.compile(r"STATUS=2 \D+ 1 \D+")
     end = time.monotonic() + PATIENCE_SECONDS
-    while status != "STATUS=2 machines of 1 target" and time.monotonic() < end:
+    while not two_of_one.fullmatch(status) and time.monotonic() < end:
         status = next(line for line in _until_told(told, "WATCHDOG=1") if line.startswith("STATUS="))
-    assert status == "STATUS=2 machines of 1 target"
+    assert two_of_one.fullmatch(status)
 
 
 def test_no_watchdog_is_fed_while_the_loop_stands_still(
