@@ -62,12 +62,12 @@ def run(words: Sequence[str]) -> int:
 
 def _report(error: Exception, words: Sequence[str]) -> int:
     """Print what went wrong and return the exit code. A bug in vacnet is raised again."""
+    failure = _as_command_error(error)
     if words and words[0] == MONITORING_COMMAND:
         from vacnet.cli.health import report_unknown  # late: only this command needs it
 
-        code = report_unknown(error, words)
+        code = report_unknown(error, failure.problem if failure else None, words)
     else:
-        failure = _as_command_error(error)
         if failure is None:
             raise error
         print(f"vacnet: {failure}", file=sys.stderr)
@@ -82,11 +82,6 @@ def _report(error: Exception, words: Sequence[str]) -> int:
 def _discard_stdout() -> None:
     """Point stdout at /dev/null, so that the interpreter's last flush does not fail again."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-
-
-def explain_failure(error: BaseException) -> tuple[str, int] | None:
-    failure = _as_command_error(error)
-    return (str(failure), failure.exit_code) if failure else None
 
 
 def _as_command_error(error: BaseException) -> CommandError | None:
@@ -111,7 +106,7 @@ def _as_command_error(error: BaseException) -> CommandError | None:
 
 
 def _explain_os_error(error: OSError) -> Problem:
-    from vacnet.cli.files import no_such_file, or_sudo  # late: only failures need them
+    from vacnet.cli.files import missing_file, or_sudo  # late: only failures need them
     from vacnet.problems import Problem
 
     name = str(error.filename or error)
@@ -119,7 +114,7 @@ def _explain_os_error(error: OSError) -> Problem:
         case PermissionError():
             return Problem("file.no-permission", f"{name}: {error.strerror}", or_sudo("choose another path"))
         case FileNotFoundError():
-            return Problem("file.missing", no_such_file(name))
+            return missing_file(name)
         case NotADirectoryError():
             file = next((one for one in (Path(name), *Path(name).parents) if one.is_file()), name)
             return Problem("file.not-a-directory", f"{file} is a file, not a directory")

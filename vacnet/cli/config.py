@@ -11,12 +11,13 @@ import msgspec
 from cyclopts import Parameter
 
 from vacnet.cli import files
-from vacnet.cli.app import DEFAULT_OUTPUT, CommandError, Exit, FactoryOptions, OutputOptions, group
+from vacnet.cli.app import DEFAULT_OUTPUT, FactoryOptions, OutputOptions, group
+from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import PEERS_NAME, LoadedConfig, load_config
 from vacnet.cli.key import new_key_line
 from vacnet.cli.output import Waiting, client_for, print_json, print_message, print_view
 from vacnet.config.key_file import read_keys
-from vacnet.config.model import Place, Problem
+from vacnet.config.model import FileProblem, Place, Settings
 from vacnet.config.patterns import SPACE_NAME
 from vacnet.config.reader import show_value
 from vacnet.config.settings import read_settings
@@ -33,8 +34,17 @@ from vacnet.config.toml import SourceFile
 from vacnet.config.values import RefusedError
 from vacnet.console import model
 from vacnet.console.model import Column, Table, Tone, View, cell
+from vacnet.exits import Exit
 from vacnet.factory.api.client import ClientError
-from vacnet.factory.settings import CONFIG_DIRECTORY, MAIN_FILE, Options, find, host_of
+from vacnet.factory.settings import (
+    CONFIG_DIRECTORY,
+    MAIN_FILE,
+    Options,
+    find,
+    host_defaults,
+    nearest_existing,
+    needs_restart,
+)
 from vacnet.quantities import plural
 
 
@@ -57,7 +67,7 @@ class SettingsImported(msgspec.Struct, frozen=True, kw_only=True):
     """The files that were written."""
     sources: tuple[str, ...]
     """Vac's files that were read, in order of precedence, lowest first."""
-    problems: tuple[Problem, ...]
+    problems: tuple[FileProblem, ...]
     """What was left out, with its place in Vac's files, then what is wrong in the files that were written."""
 
 
@@ -66,8 +76,8 @@ class SettingsChecked(msgspec.Struct, frozen=True, kw_only=True):
 
     schema: int = 1
     good: bool
-    """Whether a factory would accept them."""
-    problems: tuple[Problem, ...]
+    """Whether a factory would accept the settings."""
+    problems: tuple[FileProblem, ...]
     """Problems in the files, then what this host lacks."""
     restart: tuple[str, ...] = ()
     """Edited settings that take effect only when the factory is restarted."""
@@ -95,7 +105,7 @@ DIRECTORIES = ("conf.d", "files")
 @app.command
 def init(
     *,
-    config: Path = Path("/etc/vacnet"),
+    config: Path = CONFIG_DIRECTORY,
     key: Path | None = None,
     space: str = "",
     as_json: Annotated[bool, Parameter(name="--json")] = False,
@@ -133,26 +143,27 @@ def _write_files(directory: Path, key: Path | None, space: str) -> dict[str, str
     """Check everything, then write the files that are missing; return `wrote` or `kept` for each name."""
     if space and (directory / MAIN_FILE).exists():
         raise CommandError(
-            f"{directory / MAIN_FILE} already exists, so --space cannot set the space's name; edit "
-            "`name` under [space] in that file, or leave out --space"
+            "init.space-not-set",
+            f"{directory / MAIN_FILE} already exists, so --space cannot set the space's name",
+            "edit `name` under [space] in that file, or leave out --space",
         )
     try:
         name = str(SPACE_NAME(space)) if space else _domain()
     except RefusedError as error:
-        words = f"--space {show_value(space)} is not {SPACE_NAME.expected}; choose another name"
-        raise CommandError(words, Exit.WRONG_USE) from error
+        text = f"--space {show_value(space)} is not {SPACE_NAME.expected}"
+        raise UsageError("init.bad-space", text, "choose another name") from error
     key_text = (
         _given_key(key, directory / KEY_NAME) if key else f"# made by vacnet config init\n{new_key_line()}\n"
     )
-    host = host_of(find(Options(config=directory / MAIN_FILE)))
+    host = host_defaults(find(Options(config=directory / MAIN_FILE)))
     settings_text = example_settings(host, name)
-    nearest = next(path for path in (directory, *directory.parents) if path.exists())
-    if not os.access(nearest, os.W_OK):
-        words = (
-            f"you do not have permission to write to {nearest}; "
-            f"{files.or_sudo('choose another directory with --config DIRECTORY')}"
+    if not os.access(nearest := nearest_existing(directory), os.W_OK):
+        raise CommandError(
+            "file.no-permission",
+            f"you do not have permission to write to {nearest}",
+            files.or_sudo("choose another directory with --config DIRECTORY"),
+            exit_code=Exit.NO_PERMISSION,
         )
-        raise CommandError(words, Exit.NO_PERMISSION)
     texts = {MAIN_FILE: settings_text, PEERS_NAME: example_peers(), KEY_NAME: key_text}
     done = {}
     for file, text in texts.items():
@@ -178,19 +189,20 @@ def _domain() -> str:
     return node.partition(".")[2] or node
 
 
-def _given_key(given: Path, kept: Path) -> str:
+def _given_key(given: Path, existing: Path) -> str:
     """Return the text of the key file `given`.
 
-    Raise CommandError if it has errors, or if `kept` already exists with different keys: it would stay.
+    Raise CommandError if it has errors, or if the file `existing` has different keys, because it would stay.
     """
     data = files.read_key_file(given)
     keys, problems = read_keys(SourceFile(str(given), data))
     if problems:
-        raise CommandError(str(problems[0]), Exit.BAD_SETTINGS)
-    if kept.exists() and read_keys(SourceFile(str(kept), kept.read_bytes()))[0] != keys:
+        raise CommandError(problems[0], exit_code=Exit.BAD_SETTINGS)
+    if existing.exists() and read_keys(SourceFile(str(existing), existing.read_bytes()))[0] != keys:
         raise CommandError(
-            f"{kept} already exists with different keys; to use those in {given} instead, move {kept} "
-            "aside first"
+            "init.other-keys",
+            f"{existing} already exists with different keys",
+            f"to use those in {given} instead, move {existing} aside first",
         )
     return decode_text(data)
 
@@ -199,7 +211,7 @@ UNIT = "vacnet.service"
 UNIT_DIRECTORIES = ("/etc/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
 
 
-def _make_unit() -> str:
+def _unit_commands() -> str:
     """Return the commands that install the systemd unit, as a package does; empty if it is installed."""
     if any(Path(directory, UNIT).exists() for directory in UNIT_DIRECTORIES):
         return ""
@@ -210,12 +222,16 @@ def _make_unit() -> str:
     )
 
 
+def _config_flag(directory: Path) -> str:
+    return "" if directory == CONFIG_DIRECTORY else f" --config {files.shell_path(directory)}"
+
+
 def _next_steps(directory: Path, *, joins: bool) -> str:
     """Return the commands to run next on this host and, for a new space, on all other hosts."""
     is_default = directory == CONFIG_DIRECTORY
     place = files.shell_path(directory)
-    flag = "" if is_default else f" --config {place}"
-    start = f"{_make_unit()}systemctl enable --now vacnet" if is_default else f"vacnet run{flag}"
+    flag = _config_flag(directory)
+    start = f"{_unit_commands()}systemctl enable --now vacnet" if is_default else f"vacnet run{flag}"
     in_terminal = "     # or in a terminal: vacnet run" if is_default else ""
     add_peer = f"\n  vacnet peers add HOST{flag}     # HOST: any host already in the space" if joins else ""
     here = f"""\
@@ -264,33 +280,36 @@ def import_vac(
 
     given = paths or (Path("/etc/vac.conf"),)
     sources = tuple(SourceFile(str(path), path.read_bytes()) for path in _vac_files(given))
-    made = convert(sources, os.uname().nodename)
+    converted = convert(sources, os.uname().nodename)
     main = to.absolute() / MAIN_FILE
     written: tuple[str, ...] = ()
-    wrong: tuple[Problem, ...] = ()
-    if not made.is_empty:
-        texts = {main: made.settings, main.with_name(PEERS_NAME): made.peers}
+    errors: tuple[FileProblem, ...] = ()
+    if not converted.is_empty:
+        texts = {main: converted.settings, main.with_name(PEERS_NAME): converted.peers}
         # A file that other users cannot read may contain a password.
-        are_open = all(Path(source.name).stat().st_mode & 0o004 for source in sources)
-        mode = files.MODE_READABLE if are_open else files.MODE_SECRET
+        world_readable = all(Path(source.name).stat().st_mode & 0o004 for source in sources)
+        mode = files.MODE_READABLE if world_readable else files.MODE_SECRET
         written = _write_imported(
             {path: text for path, text in texts.items() if text}, force=force, mode=mode
         )
         _make_directories(main.parent)
-        host = host_of(find(Options(config=main)))
-        wrong = read_settings([SourceFile(str(main), made.settings.encode())], host).problems
-    problems = (*made.problems, *wrong)
+        host = host_defaults(find(Options(config=main)))
+        errors = read_settings([SourceFile(str(main), converted.settings.encode())], host).problems
+    problems = (*converted.problems, *errors)
     to_correct = sum(problem.fatal for problem in problems)
     if as_json:
         read = tuple(file.name for file in sources)
-        good = bool(written) and not wrong
+        good = bool(written) and not errors
         print_json(SettingsImported(good=good, files=written, sources=read, problems=problems))
     else:
         for problem in problems:
             print_message(str(problem) if problem.fatal else f"note: {problem}")
     if not written:
-        words = f"nothing in {' or '.join(map(str, given))} could be imported; no files were written"
-        raise CommandError(words, Exit.BAD_SETTINGS if to_correct else Exit.NO_INPUT)
+        raise CommandError(
+            "import.nothing",
+            f"nothing in {' or '.join(map(str, given))} could be imported; no files were written",
+            exit_code=Exit.BAD_SETTINGS if to_correct else Exit.NO_INPUT,
+        )
     if not as_json:
         print("".join(f"wrote {path}\n" for path in written) + _after_import(main, to_correct))
     return Exit.BAD_SETTINGS if to_correct else Exit.OK
@@ -298,8 +317,8 @@ def import_vac(
 
 def _vac_files(given: tuple[Path, ...]) -> Iterator[Path]:
     """Yield the files in the order in which Vac reads them: first those in directories, sorted by name."""
-    beside = (path.with_suffix(".d") for path in given if path.suffix == ".conf")
-    directories = dict.fromkeys(path for path in (*given, *beside) if path.is_dir())
+    siblings = (path.with_suffix(".d") for path in given if path.suffix == ".conf")
+    directories = dict.fromkeys(path for path in (*given, *siblings) if path.is_dir())
     for directory in directories:
         yield from sorted(directory.glob("*.conf"))
     # Either the file or its directory may be missing, as in Vac; it is an error only if both are.
@@ -310,18 +329,17 @@ def _write_imported(texts: Mapping[Path, str], *, force: bool, mode: int) -> tup
     """Write all files, and return their names. Without `force`, write none if one of them exists."""
     existing = [str(path) for path in texts if path.exists()]
     if existing and not force:
-        words = (
-            f"{' and '.join(existing)} already exist{'s' if len(existing) == 1 else ''}; use --force to "
-            "overwrite existing files, or --to DIRECTORY to write elsewhere"
+        raise CommandError(
+            "import.exists",
+            f"{' and '.join(existing)} already exist{'s' if len(existing) == 1 else ''}",
+            "use --force to overwrite existing files, or --to DIRECTORY to write elsewhere",
         )
-        raise CommandError(words)
     for path, text in texts.items():
-        _put(path, text, mode)
+        _overwrite(path, text, mode)
     return tuple(map(str, texts))
 
 
-def _put(path: Path, text: str, mode: int) -> None:
-    """Write a file, and replace it if it exists."""
+def _overwrite(path: Path, text: str, mode: int) -> None:
     files.edit(path, lambda _old: text, str, mode)
 
 
@@ -332,10 +350,9 @@ def _after_import(main: Path, to_correct: int) -> str:
     key = directory / KEY_NAME
     make_key = f"vacnet key new {files.shell_path(key)}"
     new_key = f"\n  {make_key}     # first host only; all others get a copy of this file"
-    flag = "" if directory == CONFIG_DIRECTORY else f" --config {files.shell_path(directory)}"
     return f"""
 Next, on this host:{edit}{"" if key.exists() else new_key}
-  vacnet config check{flag}
+  vacnet config check{_config_flag(directory)}
 """
 
 
@@ -353,32 +370,26 @@ def check(*, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT
         config: Directory with vacnet.toml and conf.d/, or one file; default: /etc/vacnet.
         options: How to print.
     """
-    from vacnet.cli.checks.settings import missing_on_host  # late: it imports the drivers
+    from vacnet.cli.settings_checks import host_problems  # late: it imports the drivers
 
     loaded = load_config(config)
     with Waiting("checking this host"):
         waiting = tuple(_waiting_for_restart(loaded, config))
-        at_start = files.start_problems(loaded)
-        refused = {problem.key for problem in at_start if problem.fatal}
-        problems = (
-            *loaded.problems,
-            *at_start,
-            *(edit for edit in waiting if edit.key not in refused),
-            *(missing_on_host(loaded.draft) if loaded.draft else ()),
-        )
+        on_host = host_problems(loaded)
+    refused = {problem.key for problem in on_host if problem.fatal}
+    problems = (*loaded.problems, *(edit for edit in waiting if edit.key not in refused), *on_host)
     good = not any(problem.fatal for problem in problems)
     if options.json:
         print_json(SettingsChecked(good=good, problems=problems, restart=tuple(edit.key for edit in waiting)))
-        return Exit.OK if good else Exit.BAD_SETTINGS
-    for problem in problems:
-        print_message(str(problem) if problem.fatal else f"warning: {problem}")
-    if not good:
-        return Exit.BAD_SETTINGS
-    print(_summary(loaded, len(problems)))
-    return Exit.OK
+    else:
+        for problem in problems:
+            print_message(str(problem) if problem.fatal else f"warning: {problem}")
+        if good and loaded.settings:
+            print(_summary(loaded, loaded.settings, len(problems)))
+    return Exit.OK if good else Exit.BAD_SETTINGS
 
 
-def _waiting_for_restart(loaded: LoadedConfig, config: Path | None) -> Iterator[Problem]:
+def _waiting_for_restart(loaded: LoadedConfig, config: Path | None) -> Iterator[FileProblem]:
     """Yield edits that the running factory, if there is one, will apply only when it is restarted."""
     if loaded.settings is None:
         return
@@ -392,15 +403,10 @@ def _waiting_for_restart(loaded: LoadedConfig, config: Path | None) -> Iterator[
     for key, value in running.items():
         if edited.get(key, value) != value:
             place = loaded.settings.places.get(key) or Place(loaded.files[0])
-            words = "the change takes effect when the factory is restarted (machines keep running)"
-            yield Problem(place, key, words, fatal=False)
+            yield FileProblem.at(place, key, needs_restart("the change"), fatal=False)
 
 
-def _summary(loaded: LoadedConfig, warnings: int) -> str:
-    """Return a summary of valid settings."""
-    settings = loaded.settings
-    if settings is None:
-        return ""
+def _summary(loaded: LoadedConfig, settings: Settings, warnings: int) -> str:
     counted = (
         plural(settings.factory.processors, "processor"),
         plural(len(settings.targets), "target"),
@@ -408,10 +414,10 @@ def _summary(loaded: LoadedConfig, warnings: int) -> str:
         plural(len(loaded.keys), "key"),
         plural(len(loaded.peers), "peer"),
     )
-    but = f" ({plural(warnings, 'warning')})" if warnings else ""
+    note = f" ({plural(warnings, 'warning')})" if warnings else ""
     idle = "\nno targets are defined yet; add a [targets.NAME] or [pipes.PREFIX] section"
     return (
-        f"good{but}: factory {settings.factory.name} in space {settings.space.name}, {', '.join(counted)}\n"
+        f"good{note}: factory {settings.factory.name} in space {settings.space.name}, {', '.join(counted)}\n"
         f"files read: {', '.join(loaded.files)}{'' if settings.targets or settings.pipes else idle}"
     )
 
@@ -432,7 +438,11 @@ def show(*, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT)
     for problem in loaded.problems:
         print_message(str(problem))
     if loaded.settings is None:
-        raise CommandError("the settings cannot be used, so there is nothing to show", Exit.BAD_SETTINGS)
+        raise CommandError(
+            "settings.unusable",
+            "the settings cannot be used, so there is nothing to show",
+            exit_code=Exit.BAD_SETTINGS,
+        )
     rows = effective(loaded.settings, loaded.settings.targets)
     if options.json:
         print_json(SettingsShown(values=rows))

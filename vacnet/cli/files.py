@@ -12,7 +12,7 @@ import fcntl
 import os
 import shlex
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from difflib import get_close_matches
 from pathlib import Path
@@ -20,23 +20,26 @@ from pathlib import Path
 import msgspec
 
 import vacnet
-from vacnet.cli.app import CommandError, Exit, list_names, suggest
+from vacnet.cli.errors import CommandError, list_names, suggest
 from vacnet.config.key_file import Key, read_keys
-from vacnet.config.model import Place, Problem, Settings
+from vacnet.config.model import FileProblem, Settings
 from vacnet.config.peers_file import Peer, read_peers
 from vacnet.config.settings import read_settings
 from vacnet.config.text import decode_text
 from vacnet.config.toml import SourceFile
+from vacnet.exits import Exit
 from vacnet.factory.settings import (
     CONFIG_DIRECTORY,
     Options,
     Places,
     empty_files,
     find,
-    host_of,
-    no_key_file,
+    host_defaults,
+    load_keys,
+    load_peers,
     read_files,
 )
+from vacnet.problems import Problem
 
 PEERS_NAME = "peers.toml"
 SOCKET_NAME = "control.sock"
@@ -50,29 +53,29 @@ class LoadedConfig(msgspec.Struct, frozen=True, kw_only=True):
     places: Places
     files: tuple[str, ...]
     settings: Settings | None
-    """None: a factory would refuse them."""
+    """None if a factory would refuse the settings."""
     draft: Settings | None = None
     """The settings as far as they could be read."""
     keys: tuple[Key, ...] = ()
     peers: tuple[Peer, ...] = ()
-    problems: tuple[Problem, ...] = ()
+    problems: tuple[FileProblem, ...] = ()
 
 
 def load_config(config: Path | None) -> LoadedConfig:
     """Read the settings at a path (None: /etc/vacnet) with the key and peers files that they name."""
     places = find(Options(config=config or CONFIG_DIRECTORY))
     files, missing = read_files(places.settings_files())
-    reading = read_settings(files, host_of(places))
+    reading = read_settings(files, host_defaults(places))
     settings, draft = (None, None) if missing else (reading.settings, reading.settings or reading.draft)
     problems = missing or (*reading.problems, *empty_files(files))
     keys: tuple[Key, ...] = ()
     peers: tuple[Peer, ...] = ()
     if draft is not None:
-        wrong = set() if settings else {problem.key for problem in problems}
+        invalid = set() if settings else {problem.key for problem in problems}
         # A file is read only if the setting that names it is valid.
-        keys, key_problems = _read_keys(draft) if "space.key_file" not in wrong else ((), ())
-        peers, peer_problems = _read_peers(draft) if "space.peers_file" not in wrong else ((), ())
-        problems = (*problems, *key_problems, *peer_problems)
+        keys, key_problems = load_keys(draft) if "space.key_file" not in invalid else ((), ())
+        peers, peer_problems = load_peers(draft) if "space.peers_file" not in invalid else ((), ())
+        problems = (*problems, *key_problems, *map(_soften, peer_problems))
     return LoadedConfig(
         places=places,
         files=tuple(file.name for file in files),
@@ -84,43 +87,32 @@ def load_config(config: Path | None) -> LoadedConfig:
     )
 
 
-def _read_keys(settings: Settings) -> tuple[tuple[Key, ...], tuple[Problem, ...]]:
-    path = Path(settings.space.key_file)
-    files, problems = read_files((path,), no_key_file(path))
-    return read_keys(files[0]) if files else ((), problems)
+def _soften(problem: FileProblem) -> FileProblem:
+    """Make it a warning that the peers file is missing, or that only the factory may read it."""
+    is_warning = problem.code in {"peers.no-file", "file.no-permission"}
+    return msgspec.structs.replace(problem, fatal=False) if is_warning else problem
 
 
-def _read_peers(settings: Settings) -> tuple[tuple[Peer, ...], tuple[Problem, ...]]:
-    path = Path(settings.space.peers_file)
-    try:
-        return read_peers_file(path)
-    except PermissionError:
-        words = "you do not have permission to read this file, so it was not checked; use sudo"
-        return (), (Problem(Place(str(path)), "", words, fatal=False),)
-
-
-def read_peers_file(path: Path) -> tuple[tuple[Peer, ...], tuple[Problem, ...]]:
+def read_peers_file(path: Path) -> tuple[tuple[Peer, ...], tuple[FileProblem, ...]]:
     """Return the peers in a file, and the problems in it; none if the file does not exist."""
     return read_peers(SourceFile(str(path), path.read_bytes())) if path.exists() else ((), ())
 
 
-def start_problems(loaded: LoadedConfig) -> tuple[Problem, ...]:
-    """Return what on this host would prevent a factory with these settings from starting."""
-    from vacnet.factory import daemon  # late: it opens sockets and the record
-
-    return tuple(daemon.startup_obstacles(loaded.settings)) if loaded.settings else ()
-
-
 def default_settings(places: Places) -> Settings | None:
     """Return the settings of a factory whose files are empty."""
-    return read_settings([SourceFile("built-in", b"")], host_of(places)).draft
+    return read_settings([SourceFile("built-in", b"")], host_defaults(places)).draft
+
+
+def join_problems(problems: Sequence[FileProblem]) -> Problem:
+    """Put several problems on one line, with the code of the first."""
+    return Problem(problems[0].code, "; ".join(map(str, problems)))
 
 
 def _existing_config(config: Path | None) -> LoadedConfig:
     """Read the settings, or raise CommandError if there are none."""
     loaded = load_config(config)
     if not loaded.files:
-        raise CommandError("; ".join(map(str, loaded.problems)), Exit.NO_INPUT)
+        raise CommandError(join_problems(loaded.problems), exit_code=Exit.NO_INPUT)
     return loaded
 
 
@@ -138,10 +130,11 @@ def key_file(config: Path | None) -> Path:
     loaded = _existing_config(config)
     if loaded.settings is None:
         raise CommandError(
-            f"the settings at {loaded.places.config} have errors, so the location of the key file is "
-            f"unknown; run `vacnet config check --config {shell_path(loaded.places.config)}`, or name "
-            "the key file with --file",
-            Exit.BAD_SETTINGS,
+            "keys.location-unknown",
+            f"the settings at {loaded.places.config} have errors, so the location of the key file is unknown",
+            f"run `vacnet config check --config {shell_path(loaded.places.config)}`, or name the key file "
+            "with --file",
+            exit_code=Exit.BAD_SETTINGS,
         )
     return Path(loaded.settings.space.key_file)
 
@@ -169,14 +162,15 @@ def read_key_file(path: Path, remedy: str = NO_KEY_HINT) -> bytes:
     try:
         return path.read_bytes()
     except FileNotFoundError as error:
-        raise CommandError(no_such_file(str(path), remedy), Exit.NO_INPUT) from error
+        raise CommandError(missing_file(str(path), remedy), exit_code=Exit.NO_INPUT) from error
 
 
 def read_named_keys(path: Path) -> tuple[Key, ...]:
     """Return the keys in a file that the user named; raise CommandError if there are none."""
     keys, problems = read_keys(SourceFile(str(path), read_key_file(path, COPY_KEY_HINT)), for_factory=False)
     if not keys:
-        raise CommandError("; ".join(map(str, problems)) or f"{path} contains no key", Exit.BAD_SETTINGS)
+        problem = join_problems(problems) if problems else Problem("keys.empty", f"{path} contains no key")
+        raise CommandError(problem, exit_code=Exit.BAD_SETTINGS)
     return keys
 
 
@@ -190,27 +184,28 @@ def or_sudo(remedy: str) -> str:
     return f"use sudo, or {remedy}" if os.geteuid() else remedy
 
 
-def no_such_file(name: str, remedy: str = "") -> str:
-    """Return the message for a missing file.
+def missing_file(name: str, remedy: str = "") -> Problem:
+    """Explain that a file is missing.
 
     It suggests a file with a similar name, otherwise the remedy, otherwise other files in the directory.
     """
     path = Path(name)
     if path.is_symlink():  # to a missing file, or to itself
-        return f"{name} is a broken symbolic link to {path.readlink()}; fix the link"
+        text = f"{name} is a broken symbolic link to {path.readlink()}"
+        return Problem("file.broken-link", text, "fix the link")
     if not path.parent.exists():
-        return f"{name}: {path.parent} does not exist; check the path"
+        return Problem("file.no-directory", f"{name}: {path.parent} does not exist", "check the path")
     try:
         names = sorted(entry.name for entry in path.parent.iterdir())
     except OSError:
         names = []
     stems = {Path(each).stem: each for each in names}  # a common suffix would make all names similar
     if near := get_close_matches(path.stem, stems, n=1):
-        return f"{name}: no such file; did you mean {path.parent / stems[near[0]]}?"
+        remedy = f"did you mean {path.parent / stems[near[0]]}?"
     if remedy:
-        return f"{name}: no such file; {remedy}"
+        return Problem("file.missing", f"{name}: no such file", remedy)
     others = list_names([each for each in names if path.suffix and each.endswith(path.suffix)])
-    return f"{name}: no such file in {path.parent.resolve()}{'; ' if others else ''}{others}"
+    return Problem("file.missing", f"{name}: no such file in {path.parent.resolve()}", others)
 
 
 # --- new and changed files --------------------------------------------------------------------------
@@ -226,11 +221,11 @@ ATTEMPTS = 10
 def write_new(path: Path, text: str, mode: int = MODE_READABLE) -> None:
     """Write a new file, and create its directory; raise FileExistsError if the file exists."""
     _make_directory(path.parent)
-    with _temporary(path, text) as (made, descriptor):
+    with _temporary(path, text) as (temporary, descriptor):
         os.fchmod(descriptor, mode)
         if path.is_dir():
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), str(path))
-        os.link(made, path)
+        os.link(temporary, path)
 
 
 def edit(
@@ -263,7 +258,11 @@ def edit(
                 return False
             if _replace(real, new, before, mode):
                 return True
-    raise CommandError(f"{path} could not be edited, because another program kept changing it; try again")
+    raise CommandError(
+        "file.keeps-changing",
+        f"{path} could not be edited, because another program kept changing it",
+        "try again",
+    )
 
 
 def _make_directory(path: Path) -> None:
@@ -301,13 +300,13 @@ def _stat(path: Path) -> os.stat_result | None:
 
 def _replace(path: Path, text: str, before: os.stat_result | None, mode: int) -> bool:
     """Replace a file, and return True; if it has changed since `before`, leave it and return False."""
-    with _temporary(path, text) as (made, descriptor):
+    with _temporary(path, text) as (temporary, descriptor):
         os.fchmod(descriptor, before.st_mode & 0o7777 if before else mode)
         if before and os.geteuid() == 0:
             os.fchown(descriptor, before.st_uid, before.st_gid)
         if _version(_stat(path)) != _version(before):
             return False
-        made.replace(path)
+        temporary.replace(path)
         return True
 
 
@@ -323,18 +322,18 @@ def _temporary(path: Path, text: str) -> Iterator[tuple[Path, int]]:
     except OSError as error:
         error.filename = str(path)  # the user does not know the temporary name
         raise
-    made = Path(name)
+    temporary = Path(name)
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(text.encode(errors=KEEP_BYTES))
             file.flush()
             os.fsync(descriptor)
-            yield made, descriptor
+            yield temporary, descriptor
     finally:
-        made.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
 
 
-# --- files that come with vacnet: in `conf/` of a checkout, in the package where it is installed ---------
+# --- files that come with vacnet: in `conf/` of a checkout, or inside the installed package -------------
 
 _PACKAGE = Path(vacnet.__file__).parent
 FOLDER = (_PACKAGE if (_PACKAGE / "conf").is_dir() else _PACKAGE.parent) / "conf"
@@ -387,17 +386,16 @@ def _find(name: str, known: list[str]) -> str:
     found = [each for each in known if name == Path(each).name]
     if name in known or len(found) == 1:
         return name if name in known else found[0]
-    inside = [each for each in known if each.startswith(f"{name.rstrip('/')}/")]
-    if inside:
-        words = (
-            f"{name} is a directory; name one of its files, such as {inside[0]} (`vacnet files` lists them)"
-        )
-        raise CommandError(words, Exit.NO_INPUT)
-    hint = suggest(name, [Path(each).name for each in known]) or "run `vacnet files` for a list"
-    words = f"no file named {name!r} comes with vacnet; {hint}"
-    if found:
-        words = f"several files are named {name!r}; choose one of {', '.join(found)}"
-    raise CommandError(words, Exit.NO_INPUT)
+    if inside := [each for each in known if each.startswith(f"{name.rstrip('/')}/")]:
+        remedy = f"name one of its files, such as {inside[0]} (`vacnet files` lists them)"
+        problem = Problem("bundled.directory", f"{name} is a directory", remedy)
+    elif found:
+        remedy = f"choose one of {', '.join(found)}"
+        problem = Problem("bundled.ambiguous", f"several files are named {name!r}", remedy)
+    else:
+        remedy = suggest(name, [Path(each).name for each in known]) or "run `vacnet files` for a list"
+        problem = Problem("bundled.unknown", f"no file named {name!r} comes with vacnet", remedy)
+    raise CommandError(problem, exit_code=Exit.NO_INPUT)
 
 
 def _write(name: str, directory: Path) -> str:
@@ -416,6 +414,6 @@ def read_scenario_file(scenario: Path) -> SourceFile:
     path = bundled if bundled.is_file() and not scenario.exists() else scenario
     if path.name == str(path) and not path.suffix and not os.path.lexists(path):
         known = sorted(each.stem for each in bundled.parent.glob("*.toml"))
-        words = f"{scenario}: no such file, and vacnet has no such scenario"
-        raise CommandError(f"{words}; {suggest(str(scenario), known)}", Exit.NO_INPUT)
+        text = f"{scenario}: no such file, and vacnet has no such scenario"
+        raise CommandError("scenario.unknown", text, suggest(str(scenario), known), exit_code=Exit.NO_INPUT)
     return SourceFile(str(scenario), path.read_bytes())

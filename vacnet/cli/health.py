@@ -9,32 +9,43 @@ is wrong.
 
 from __future__ import annotations
 
-import errno
-import os
-import socket
 import stat
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
+from msgspec.structs import replace
 
 from vacnet import __version__
-from vacnet.cli import files
-from vacnet.cli.app import LOCAL, CommandError, Exit, FactoryOptions, RemoteOptions
+from vacnet.cli.app import LOCAL, FactoryOptions, RemoteOptions
+from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import LoadedConfig, default_settings, load_config
 from vacnet.cli.output import Waiting, client_for, print_json, print_table
-from vacnet.config.model import Settings
-from vacnet.config.text import parse_address
+from vacnet.config.model import FileProblem, Settings
 from vacnet.console import health as console_health
-from vacnet.console.health import DoctorFinding, Status, Thresholds, unanswered
+from vacnet.console.health import (
+    Assessment,
+    Diagnosis,
+    Finding,
+    Status,
+    Thresholds,
+    good,
+    unanswered,
+    warning,
+)
+from vacnet.exits import Exit
 from vacnet.factory.api.client import ClientError
 from vacnet.gossip.security import key_id
+from vacnet.problems import Problem
 from vacnet.quantities import plural
+
+if TYPE_CHECKING:
+    from vacnet.console.peers import CheckedPeer
 
 
 class HealthFinding(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,8 +54,11 @@ class HealthFinding(msgspec.Struct, frozen=True, kw_only=True):
     status: str
     """`OK`, `WARNING`, `CRITICAL` or `UNKNOWN`."""
     name: str
-    """A condition, `silent`, `dropped` or `disk-free`; empty: the factory did not answer."""
+    """A condition, `silent`, `dropped` or `disk-free`; empty if the factory did not answer."""
     words: str
+    """What is wrong, and what to do."""
+    code: str = ""
+    """What is wrong, for programs, such as `peers.silent`."""
 
 
 class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -52,16 +66,12 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
 
     schema: int = 1
     status: str
-    """The worst found."""
+    """The worst status of all findings."""
     findings: tuple[HealthFinding, ...]
     """The worst first."""
     summary: str
     performance: str
     """As printed after the `|`."""
-
-
-class _OptionError(Exception):
-    """An option of `vacnet health` has an invalid value; the text says what was expected."""
 
 
 def health(
@@ -95,94 +105,78 @@ def health(
             disk_free=_limits("--disk-free", disk_free, below=True),
             severities=_severities(level),
         )
-        verdict = console_health.judge(client_for(options, timeout).health(), thresholds)
-    except _OptionError as error:
-        verdict = unanswered(Status.UNKNOWN, f"{error}; see `vacnet health --help`")
+        result = console_health.judge(client_for(options, timeout).health(), thresholds)
     except ClientError as error:
         is_dead = error.exit_code in {Exit.NO_DAEMON, Exit.TOO_SLOW}
-        verdict = unanswered(Status.CRITICAL if is_dead else Status.UNKNOWN, error.words)
-    _print(verdict, as_json=options.json, in_ascii=options.ascii)
-    return verdict.status.value
+        result = unanswered(Status.CRITICAL if is_dead else Status.UNKNOWN, error.problem)
+    _print(result, as_json=options.json, in_ascii=options.ascii)
+    return result.status.value
 
 
-def report_unknown(error: Exception, typed: Sequence[str]) -> int:
+def report_unknown(error: Exception, problem: Problem | None, arguments: Sequence[str]) -> int:
     """Print why `vacnet health` failed, and return its exit code.
 
-    Args:
-        error: What went wrong; for a bug in vacnet, the traceback is also printed on stderr.
-        typed: The command line.
+    `problem` explains the error. Without one the error is a bug, and its traceback is printed on stderr.
     """
-    from vacnet.cli import explain_failure  # late: that module imports this one
-
-    explained = explain_failure(error)
-    if explained is None:
+    if problem is None:
         traceback.print_exception(error)
-    words = explained[0] if explained else f"internal error in `vacnet health`; please report it: {error!r}"
-    _print(unanswered(Status.UNKNOWN, words), as_json="--json" in typed, in_ascii="--ascii" in typed)
+        problem = Problem("health.bug", "internal error in `vacnet health`", f"please report it: {error!r}")
+    _print(
+        unanswered(Status.UNKNOWN, problem), as_json="--json" in arguments, in_ascii="--ascii" in arguments
+    )
     return Status.UNKNOWN.value
 
 
-def _print(verdict: console_health.Verdict, *, as_json: bool, in_ascii: bool) -> None:
+def _print(result: Assessment, *, as_json: bool, in_ascii: bool) -> None:
     if not as_json:
-        print(console_health.line(verdict, "ascii" if in_ascii else sys.stdout.encoding or "ascii"))
+        print(console_health.line(result, "ascii" if in_ascii else sys.stdout.encoding or "ascii"))
         return
-    findings = (
-        HealthFinding(status=one.status.name, name=one.name, words=one.words) for one in verdict.findings
+    findings = tuple(
+        HealthFinding(status=one.status.name, name=one.name, words=str(one.problem), code=one.problem.code)
+        for one in result.findings
     )
     print_json(
         HealthReport(
-            status=verdict.status.name,
-            findings=tuple(findings),
-            summary=verdict.summary,
-            performance=verdict.performance,
+            status=result.status.name,
+            findings=findings,
+            summary=result.summary,
+            performance=result.performance,
         )
     )
+
+
+_SEE_HELP = "see `vacnet health --help`"
 
 
 def _limits(option: str, text: str, *, below: bool = False) -> console_health.Limits:
     """Parse `WARNING,CRITICAL`, either of which may be empty."""
     parts = text.partition(",")[::2]
     if not all(part.isascii() and part.isdecimal() for part in parts if part):
-        raise _OptionError(
+        raise UsageError(
+            "health.bad-limits",
             f"{option} {text!r}: expected whole numbers WARNING,CRITICAL, such as `1,5`; either may be left "
-            "out, as in `1,` or `,5`"
+            "out, as in `1,` or `,5`",
+            _SEE_HELP,
         )
-    warning, critical = (float(part) if part else None for part in parts)
-    return console_health.Limits(warning, critical, below)
+    first, second = (float(part) if part else None for part in parts)
+    return console_health.Limits(first, second, below)
 
 
 def _severities(levels: tuple[str, ...]) -> Mapping[str, Status]:
-    chosen = console_health.severities()
-    for text in levels:
-        name, _, how = text.partition("=")
+    chosen = console_health.default_severities()
+    for option in levels:
+        name, _, level = option.partition("=")
         if name not in chosen:
-            raise _OptionError(
-                f"--level {text!r}: there is no condition {name!r}; the conditions are {', '.join(chosen)}"
-            )
-        if how not in {"ok", "warning", "critical"}:
-            raise _OptionError(f"--level {text!r}: expected {name}=ok, {name}=warning or {name}=critical")
-        chosen[name] = Status[how.upper()]
+            text = f"there is no condition {name!r}; the conditions are {', '.join(chosen)}"
+            raise UsageError("health.unknown-condition", f"--level {option!r}: {text}", _SEE_HELP)
+        if level not in {"ok", "warning", "critical"}:
+            text = f"expected {name}=ok, {name}=warning or {name}=critical"
+            raise UsageError("health.bad-level", f"--level {option!r}: {text}", _SEE_HELP)
+        chosen[name] = Status[level.upper()]
     return chosen
 
 
-# --- the doctor -------------------------------------------------------------------------------------
-
-Findings = Iterator[DoctorFinding]
-
-
-def good(about: str, words: str, remedy: str = "") -> DoctorFinding:
-    """Return a finding for something that is as it should be."""
-    return DoctorFinding(about=about, verdict="good", words=words, remedy=remedy)
-
-
-def warning(about: str, words: str, remedy: str = "") -> DoctorFinding:
-    """Return a finding for something that works, but not as well as it could."""
-    return DoctorFinding(about=about, verdict="warning", words=words, remedy=remedy)
-
-
-def bad(about: str, words: str, remedy: str = "") -> DoctorFinding:
-    """Return a finding for something that does not work."""
-    return DoctorFinding(about=about, verdict="bad", words=words, remedy=remedy)
+# --- vacnet doctor ----------------------------------------------------------------------------------
 
 
 def doctor(*, options: FactoryOptions = LOCAL) -> int:
@@ -198,171 +192,137 @@ def doctor(*, options: FactoryOptions = LOCAL) -> int:
         options: Whom to ask and how to print.
     """
     with Waiting("checking the settings") as wait:
-        found = diagnose(options, wait)
+        found = Diagnosis.from_findings(diagnose(options, wait))
     print_table(found, console_health.doctor_view, options)
     return Exit.FAILED if found.count("bad") else Exit.OK
 
 
 def diagnose(
-    options: FactoryOptions, wait: Callable[[str], None] = lambda _words: None
-) -> console_health.Diagnosis:
-    """Run all checks and return what they find; `wait` is called with the name of each step."""
-    return console_health.Diagnosis(findings=tuple(_findings(options, wait)))
-
-
-def _findings(options: FactoryOptions, wait: Callable[[str], None]) -> Findings:
-    from vacnet.cli.checks import host  # late: it imports the drivers
+    options: FactoryOptions, on_step: Callable[[str], None] = lambda _step: None
+) -> Iterator[Finding]:
+    """Run all checks and yield their findings; `on_step` is called with the name of each step."""
+    from vacnet.cli import host_checks, settings_checks  # late: they import the drivers
 
     loaded = load_config(options.config)
-    yield from check_settings(loaded)
-    yield from check_key(loaded)
+    yield from _check_settings(loaded, settings_checks.host_problems(loaded))
+    yield from _check_key(loaded)
     settings = loaded.draft or default_settings(loaded.places)
     if settings is None:
         return
-    wait("checking the host")
-    yield from host.check_host(host.Host(settings))
-    yield from host.check_processes(settings)
-    wait("asking the factory")
+    on_step("checking the host")
+    yield from host_checks.check_host(host_checks.InspectedHost(settings))
+    yield from host_checks.check_processes(settings)
+    on_step("asking the factory")
     yield from check_factory(settings, options)
     if loaded.settings is not None:
-        wait("asking the peers")
+        on_step("asking the peers")
         yield from check_known_peers(loaded, options)
 
 
-def check_settings(loaded: LoadedConfig) -> Findings:
-    """Yield what is wrong with the settings, and what they need but this host does not have."""
-    # `check_factory` reports ports that are in use.
-    obstacles = (problem for problem in files.start_problems(loaded) if problem.key != "space.listen")
-    from vacnet.cli.checks.settings import missing_on_host  # late: it imports the drivers
-
-    missing = missing_on_host(loaded.draft) if loaded.draft else ()
-    problems = (*loaded.problems, *obstacles, *missing)
+def _check_settings(loaded: LoadedConfig, on_host: Sequence[FileProblem]) -> Iterator[Finding]:
+    # Ports and the key file's mode have their own checks.
+    skipped = {"space.listen", "space.key_file"} if loaded.keys else {"space.listen"}
+    problems = (*loaded.problems, *(problem for problem in on_host if problem.key not in skipped))
     for problem in problems:
-        yield (bad if problem.fatal else warning)("settings", str(problem))
+        where = f"{problem.place}: {problem.key}" if problem.key else str(problem.place)
+        located = Problem(problem.code, problem.text, problem.remedy).about(where)
+        yield Finding(Status.CRITICAL if problem.fatal else Status.WARNING, "settings", located)
     if not problems:
-        yield good("settings", f"no problems in {', '.join(loaded.files)}")
+        yield good("settings.valid", f"no problems in {', '.join(loaded.files)}")
 
 
-def check_key(loaded: LoadedConfig) -> Findings:
+def _check_key(loaded: LoadedConfig) -> Iterator[Finding]:
     """Yield the ids of the keys, never the keys, and whether other users can read the file."""
+    from vacnet.factory.checks import check_secret  # late: it imports the daemon's sockets and record
+
     if not loaded.keys or loaded.settings is None:
         return
     path = Path(loaded.settings.space.key_file)
-    mode = stat.S_IMODE(path.stat().st_mode)
-    if mode & (stat.S_IRWXG | stat.S_IRWXO):
-        finding = bad if mode & stat.S_IROTH else warning
-        yield finding(
-            "key",
-            f"other users have access to {path} (mode {mode:04o})",
-            f"run `chmod 600 {files.shell_path(path)}`",
-        )
+    if problem := check_secret(path):
+        status = Status.CRITICAL if path.stat().st_mode & stat.S_IROTH else Status.WARNING
+        yield Finding(status, "key", problem.about(str(path)))
     ids = ", ".join(key_id(key.secret).hex() for key in loaded.keys)
-    yield good("key", f"{path} has {plural(len(loaded.keys), 'key')}: {ids}")
+    yield good("key.loaded", f"{path} has {plural(len(loaded.keys), 'key')}: {ids}")
 
 
-_ABOUT = {"silent": "peers", "dropped": "buffers", "disk-free": "disk"}
+_CHECK_NAMES = {"silent": "peers", "dropped": "buffers", "disk-free": "disk"}
 """Where the doctor lists a finding of `vacnet health`; all others are listed under `factory`."""
 
 
-def check_factory(settings: Settings, options: FactoryOptions) -> Findings:
+def check_factory(settings: Settings, options: FactoryOptions) -> Iterator[Finding]:
     """Yield the problems of this host's factory or, if it is not running, whether its ports are free."""
     client = client_for(options)
     try:
         health = client.health()
     except ClientError as error:
         is_usual = error.exit_code in (Exit.NO_DAEMON, Exit.NO_PERMISSION)
-        yield (warning if is_usual else bad)("factory", error.words)
+        yield Finding(Status.WARNING if is_usual else Status.CRITICAL, "factory", error.problem)
         if error.exit_code == Exit.NO_DAEMON:
-            yield from _ports(settings)
+            yield from check_ports(settings.space.listen)
         return
-    yield (bad if health.words else good)("factory", f"{health.factory} {health.version} is {health.state}")
+    state = Problem(f"factory.{health.state}", f"{health.factory} {health.version} is {health.state}")
+    yield Finding(Status.CRITICAL if health.words else Status.OK, "factory", state)
     findings = console_health.judge(health, Thresholds()).findings
-    for found in findings:
-        finding = {Status.OK: good, Status.CRITICAL: bad}.get(found.status, warning)
-        words, remedy = found.words, ""
-        if found.name == "dropped":  # its own remedy is to run `vacnet doctor`
-            words = words.partition("; ")[0]
+    for finding in findings:
+        problem = finding.problem
+        if finding.name == "dropped":  # its own remedy is to run `vacnet doctor`
             remedy = (
                 "if the other `buffers` line is a warning, fix that first; otherwise check this host's load"
             )
-        yield finding(_ABOUT.get(found.name, "factory"), words, remedy)
+            problem = replace(problem, remedy=remedy)
+        yield Finding(finding.status, _CHECK_NAMES.get(finding.name, "factory"), problem)
     if health.version != __version__:
-        words = f"the factory runs vacnet {health.version}, but this command is version {__version__}"
-        remedy = (
+        yield warning(
+            "factory.other-version",
+            f"the factory runs vacnet {health.version}, but this command is version {__version__}",
             "if vacnet was upgraded, restart the factory (machines keep running); otherwise use the `vacnet` "
-            "command that was installed with the factory"
+            "command that was installed with the factory",
         )
-        yield warning("factory", words, remedy)
-    known = tuple(found.words for found in findings)
-    for words in client.space().warnings:
-        if not words.startswith(known):
-            yield warning("factory", words)
+    shown = {str(finding.problem) for finding in findings}
+    yield from (warning("factory.warning", line, "") for line in client.space().warnings if line not in shown)
 
 
-_PORT_ERRORS = {
-    errno.EADDRINUSE: (
-        "this port is already in use",
-        (
-            "as root, find the program with `ss -ulpn 'sport = :{port}'` and stop it, or choose another port "
-            "with `listen` in [space]"
-        ),
-    ),
-    errno.EADDRNOTAVAIL: (
-        "this host does not have that address",
-        "set `listen` in [space] to an address listed by `ip address`",
-    ),
-    errno.EACCES: (
-        "you do not have permission to use this port",
-        "run `vacnet doctor` as root, or choose a port above 1023 with `listen` in [space]",
-    ),
-}
+def check_ports(addresses: Sequence[str]) -> Iterator[Finding]:
+    from vacnet.factory.checks import check_port  # late: it imports the daemon's sockets and record
 
-
-def _ports(settings: Settings) -> Findings:
-    for address in settings.space.listen:
-        host, port = parse_address(address) or ("", 0)
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        try:
-            with socket.socket(family, socket.SOCK_DGRAM) as probe:
-                if family == socket.AF_INET6:  # like a factory: another program may use the port for IPv4
-                    probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-                probe.bind((host, port))
-        except OSError as error:
-            unknown = os.strerror(error.errno or 0), "correct `listen` in [space]"
-            why, remedy = _PORT_ERRORS.get(error.errno or 0, unknown)
-            yield bad("sockets", f"{address} (UDP) cannot be used: {why}", remedy.format(port=port))
+    for address in addresses:
+        if problem := check_port(address):
+            yield Finding(Status.CRITICAL, "sockets", problem.about("[space] listen"))
         else:
-            yield good("sockets", f"{address} (UDP) is free")
+            yield good("sockets.free", f"{address} (UDP) is free")
 
 
-def check_known_peers(loaded: LoadedConfig, options: FactoryOptions) -> Findings:
+def check_known_peers(loaded: LoadedConfig, options: FactoryOptions) -> Iterator[Finding]:
     """Yield whether each peer in the peers file answers, as `vacnet peers check` does."""
     if not loaded.peers:
-        words = (
-            "the peers file lists no peers, so this factory can connect to others only if another host's "
-            "peers file lists this host"
-        )
         file = loaded.settings and loaded.settings.space.peers_file
         if all(problem.place.file != file for problem in loaded.problems):  # otherwise it may list some
-            yield good("peers", words)
+            yield good(
+                "peers.none",
+                "the peers file lists no peers, so this factory can connect to others only if another host's "
+                "peers file lists this host",
+            )
         return
-    from vacnet.cli.peers import NO_ANSWER, check_peers  # late: it needs the gossip protocol
+    from vacnet.cli.peers import check_peers  # late: it needs the gossip protocol
 
     try:
         checked = check_peers(RemoteOptions(), options)
     except CommandError as error:
-        yield bad("peers", error.words)
-        return
+        yield Finding(Status.CRITICAL, "peers", error.problem)
     except OSError as error:  # without permission to read the key, the other findings are still useful
         where = f"{error.filename}: " if error.filename else ""
         remedy = "run `vacnet doctor` with sudo" if isinstance(error, PermissionError) else ""
-        yield warning("peers", f"peers cannot be checked: {where}{error.strerror}", remedy)
-        return
-    for peer in checked.peers:
-        is_heard = peer.round_trip_seconds is not None
-        words = f"{peer.name} {f'answers as {peer.factory}' if is_heard else 'does not answer'}"
-        trouble, _, remedy = peer.words.removeprefix(NO_ANSWER).lstrip("; ").partition("; ")
-        if peer.words.startswith(NO_ANSWER) and not remedy:
-            remedy = "run `vacnet peers check` for likely causes"
-        finding = good if peer.answers and not peer.words else bad
-        yield finding("peers", f"{words}: {trouble}" if trouble else words, remedy)
+        yield warning("peers.not-checked", f"peers cannot be checked: {where}{error.strerror}", remedy)
+    else:
+        yield from map(_peer_finding, checked.peers)
+
+
+def _peer_finding(peer: CheckedPeer) -> Finding:
+    is_heard = peer.round_trip_seconds is not None
+    text = f"{peer.name} {f'answers as {peer.factory}' if is_heard else 'does not answer'}"
+    if peer.problem is None:
+        return good("peers.answers", text)
+    if peer.problem.code != "peer.no-answer":
+        return Finding(Status.CRITICAL, "peers", peer.problem.about(text))
+    remedy = peer.problem.remedy or "run `vacnet peers check` for likely causes"
+    return Finding(Status.CRITICAL, "peers", replace(peer.problem, text=text, remedy=remedy))

@@ -10,7 +10,6 @@ from __future__ import annotations
 import secrets
 import sys
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -18,17 +17,19 @@ import msgspec
 from cyclopts import Parameter
 
 from vacnet.cli import files
-from vacnet.cli.app import DEFAULT_OUTPUT, LOCAL, CommandError, Exit, FactoryOptions, OutputOptions, group
+from vacnet.cli.app import DEFAULT_OUTPUT, LOCAL, FactoryOptions, OutputOptions, group
+from vacnet.cli.errors import CommandError
 from vacnet.cli.output import ask_if_running, print_json, print_message, print_result, print_table
-from vacnet.config.key_file import FILE_BYTES_MAX, add_key, drop_key, format_key, read_keys, use_key
+from vacnet.config.key_file import FILE_BYTES_MAX, Key, add_key, drop_key, format_key, read_keys, use_key
+from vacnet.config.model import EditError, FileProblem
 from vacnet.config.toml import SourceFile
 from vacnet.console.peers import Listed, ListedKey, keys_view, may_lack
-from vacnet.factory.api.types import KeyState
+from vacnet.exits import Exit
 from vacnet.gossip.security import key_id
 
 
 class KeyMade(msgspec.Struct, frozen=True, kw_only=True):
-    """A fresh key."""
+    """A new key."""
 
     schema: int = 1
     role: str
@@ -57,64 +58,54 @@ MEMBER = "member"
 HEADER = "# This factory uses the first member key to send, and any of these keys to receive.\n"
 
 
-@dataclass(frozen=True, slots=True)
-class FileKey:
-    """A key in a key file."""
-
-    id: str
-    role: str
-    secret: bytes = field(repr=False)
+def _id(key: Key) -> str:
+    return key_id(key.secret).hex()
 
 
 class KeyFile(msgspec.Struct, frozen=True):
     """A key file and its contents."""
 
     path: Path
-    keys: tuple[FileKey, ...] = ()
-    problems: tuple[str, ...] = ()
+    keys: tuple[Key, ...] = ()
+    problems: tuple[FileProblem, ...] = ()
     """What is wrong with lines that are not valid keys."""
 
-    def find(self, beginning: str) -> FileKey:
-        """Return the key whose id has this beginning; raise CommandError unless there is exactly one."""
-        if not self.path.exists():
-            raise CommandError(files.no_such_file(str(self.path), files.NO_KEY_HINT), Exit.NO_INPUT)
-        found = [key for key in self.keys if beginning and key.id.startswith(beginning.lower())]
+    def find(self, prefix: str) -> Key:
+        """Return the key whose id has this prefix; raise CommandError unless there is exactly one."""
+        files.read_key_file(self.path)  # it must exist
+        found = [key for key in self.keys if prefix and _id(key).startswith(prefix.lower())]
         if len(found) != 1:
-            known = ", ".join(key.id for key in self.keys) or "none"
-            many = "more than one key" if found else "no key"
-            words = (
-                f"{self.path} has {many} whose id begins with {beginning!r}; the ids in this file: {known}"
+            count = "more than one key" if found else "no key"
+            raise CommandError(
+                "keys.ambiguous-id" if found else "keys.unknown-id",
+                f"{self.path} has {count} whose id begins with {prefix!r}",
+                f"the ids in this file: {', '.join(map(_id, self.keys)) or 'none'}",
+                exit_code=Exit.NO_INPUT,
             )
-            raise CommandError(words, Exit.NO_INPUT)
         return found[0]
 
     def members(self) -> list[str]:
         """Return the ids of the member keys; the factory sends with the first one."""
-        return [key.id for key in self.keys if key.role == MEMBER]
+        return [_id(key) for key in self.keys if key.role == MEMBER]
 
     def edit(self, change: Callable[[str], str]) -> bool:
         """Change the text of the file, and return whether it is different. Other users lose access to it."""
         try:
             changed = files.edit(self.path, change, lambda: HEADER, files.MODE_SECRET)
-        except ValueError as error:
-            raise CommandError(f"{self.path} was not changed: {error}") from error
+        except EditError as error:
+            raise CommandError(error.problem.about(f"{self.path} was not changed")) from error
         mode = self.path.stat().st_mode & 0o7777
         if mode & 0o007:
             self.path.chmod(mode & 0o770)
         return changed
 
 
-def read_key_ring(file: Path | None, config: Path | None) -> KeyFile:
+def _load(file: Path | None, config: Path | None) -> KeyFile:
     """Read a key file, by default the one that the settings name. If it does not exist, it has no keys."""
     path = file or files.key_file(config)
-    return KeyFile(path, *_parse(str(path), path.read_bytes())) if path.exists() else KeyFile(path)
-
-
-def _parse(name: str, data: bytes) -> tuple[tuple[FileKey, ...], tuple[str, ...]]:
-    """Return the keys, and what is wrong with lines that are not valid keys."""
-    keys, problems = read_keys(SourceFile(name, data), for_factory=False)
-    found = tuple(FileKey(key_id(key.secret).hex(), key.role, key.secret) for key in keys)
-    return found, tuple(map(str, problems))
+    if not path.exists():
+        return KeyFile(path)
+    return KeyFile(path, *read_keys(SourceFile(str(path), path.read_bytes()), for_factory=False))
 
 
 # --- commands ---------------------------------------------------------------------------------------
@@ -154,27 +145,33 @@ def new(
         print_result(KeyMade(role=role, file=None, line=line), line, OutputOptions(json=as_json))
         return
     if not file.parent.exists():
-        raise CommandError(f"{file}: {file.parent} does not exist; create it first", Exit.NO_INPUT)
+        raise CommandError(
+            "file.no-directory",
+            f"{file}: {file.parent} does not exist",
+            "create it first",
+            exit_code=Exit.NO_INPUT,
+        )
     try:
         files.write_new(file, f"# made by vacnet key new\n{line}\n", files.MODE_SECRET)
     except FileExistsError as error:
-        words = (
-            f"{file} already exists and will not be overwritten; choose another name, or add a new key to "
-            f"this file with `vacnet key new --role {role} | vacnet key add - --file "
-            f"{files.shell_path(file)}`"
-        )
-        raise CommandError(words) from error
+        raise CommandError(
+            "file.exists",
+            f"{file} already exists and will not be overwritten",
+            f"choose another name, or add a new key to this file with `vacnet key new --role {role} | vacnet "
+            f"key add - --file {files.shell_path(file)}`",
+        ) from error
     if as_json:
         print_json(KeyMade(role=role, file=str(file), line=None))
         return
     print(f"wrote a new {role} key to {file}, which only its owner can read")
-    _say_next(
-        "copy this file to every host in the space. If a host already has a key file, do not overwrite it: "
-        "copy the new file to another directory, and run `vacnet key add "
-        f"{files.shell_path(file.name)}` there"
+    where = (
+        "in the space. If a host already has a key file, do not overwrite it: copy the new file to another "
+        "directory"
         if role == MEMBER
-        else "copy this file to every host that observers will connect to, and run `vacnet key add "
-        f"{files.shell_path(file.name)}` there"
+        else "that observers will connect to"
+    )
+    _print_next(
+        f"copy this file to every host {where}, and run `vacnet key add {files.shell_path(file.name)}` there"
     )
 
 
@@ -193,26 +190,26 @@ def list_(*, file: Path | None = None, options: FactoryOptions = LOCAL) -> int:
     """
     if file is not None:
         files.read_key_file(file)  # a file that the user names must exist
-    ring = read_key_ring(file, options.config)
+    ring = _load(file, options.config)
     if ring.keys or options.json or not ring.problems:  # an empty table would tell the user to make a key
-        print_table(Listed(file=str(ring.path), keys=_with_use(ring, options)), keys_view, options)
-    for words in ring.problems:
-        print_message(f"vacnet: {words}")
+        print_table(Listed(file=str(ring.path), keys=_with_users(ring, options)), keys_view, options)
+    for problem in ring.problems:
+        print_message(f"vacnet: {problem}")
     return Exit.BAD_SETTINGS if ring.problems else Exit.OK
 
 
-def _with_use(ring: KeyFile, options: FactoryOptions) -> tuple[ListedKey, ...]:
+def _with_users(ring: KeyFile, options: FactoryOptions) -> tuple[ListedKey, ...]:
     """Return the keys and, if a factory is running, which other factories use each."""
     without = "cannot tell which factories use each key"
     loaded = ask_if_running(lambda client: client.peers().keys, options, without)
-    known: dict[str, KeyState] = {key.id: key for key in loaded or ()}
+    users = {key.id: key.peers for key in loaded or ()}
     return tuple(
         ListedKey(
-            id=key.id,
+            id=_id(key),
             role=key.role,
-            seals=[key.id] == ring.members()[:1],
-            peers=None if loaded is None else known[key.id].peers if key.id in known else (),
-            loaded=None if loaded is None else key.id in known,
+            seals=[_id(key)] == ring.members()[:1],
+            peers=None if loaded is None else users.get(_id(key), ()),
+            loaded=None if loaded is None else _id(key) in users,
         )
         for key in ring.keys
     )
@@ -245,7 +242,7 @@ def add(
     from_stdin = source == Path("-")
     data = sys.stdin.buffer.read(FILE_BYTES_MAX + 1) if from_stdin else files.read_key_file(source)
     keys = _keys_in("stdin" if from_stdin else str(source), data)
-    ring = read_key_ring(file, config)
+    ring = _load(file, config)
 
     def append(text: str) -> str:
         for key in keys:
@@ -253,26 +250,27 @@ def add(
         return text
 
     changed = ring.edit(append)
-    ids = ", ".join(key.id for key in keys)
+    ids = ", ".join(map(_id, keys))
     named = f"key{'s' if len(keys) > 1 else ''} {ids}"
-    words = f"added {named} to {ring.path}" if changed else f"{ring.path} already has {named}"
-    _report(ring, ids, words, options, changed=changed)
+    text = f"added {named} to {ring.path}" if changed else f"{ring.path} already has {named}"
+    print_result(KeysChanged(file=str(ring.path), key=ids, changed=changed), text, options)
     if changed and not options.json:
-        _say_next(_after_add(keys, ring))
+        _print_next(_after_add(keys, ring))
 
 
-def _keys_in(name: str, data: bytes) -> tuple[FileKey, ...]:
+def _keys_in(name: str, data: bytes) -> tuple[Key, ...]:
     """Return the keys in a file; raise CommandError if it has none, or lines that are not valid keys."""
-    keys, problems = _parse(name, data)
+    keys, problems = read_keys(SourceFile(name, data), for_factory=False)
     if problems:
-        raise CommandError("; ".join(problems), Exit.NO_INPUT)
+        raise CommandError(files.join_problems(problems), exit_code=Exit.NO_INPUT)
     if not keys:
-        raise CommandError(f"no key in {name}; expected one made by `vacnet key new`", Exit.NO_INPUT)
+        remedy = "expected one made by `vacnet key new`"
+        raise CommandError("keys.empty", f"no key in {name}", remedy, exit_code=Exit.NO_INPUT)
     return keys
 
 
-def _after_add(added: Sequence[FileKey], before: KeyFile) -> str:
-    new_members = [key.id for key in added if key.role == MEMBER and key.id not in before.members()]
+def _after_add(added: Sequence[Key], before: KeyFile) -> str:
+    new_members = [_id(key) for key in added if key.role == MEMBER and _id(key) not in before.members()]
     if not new_members:
         return "add the same key on every other host that observers will connect to"
     if not before.members():
@@ -295,22 +293,22 @@ def use(key: str, /, *, file: Path | None = None, options: FactoryOptions = LOCA
     Args:
         key: Id of the key, or its beginning, as `vacnet key list` shows it.
         file: Key file to change; default: the one in the settings.
-        options: Whom to ask who has it, and how to print.
+        options: Which factory to ask about the key, and how to print.
     """
-    ring = read_key_ring(file, options.config)
+    ring = _load(file, options.config)
     found = ring.find(key)
     changed = ring.edit(lambda text: use_key(text, found.secret))
-    words = f"{ring.path}: {'now' if changed else 'already'} sending with key {found.id}"
-    _report(ring, found.id, words, options, changed=changed)
+    text = f"{ring.path}: {'now' if changed else 'already'} sending with key {_id(found)}"
+    print_result(KeysChanged(file=str(ring.path), key=_id(found), changed=changed), text, options)
     if not changed:
         return
     without = "cannot tell whether the other factories have this key"
-    if warning := ask_if_running(lambda client: may_lack(found.id, client.peers()), options, without):
+    if warning := ask_if_running(lambda client: may_lack(_id(found), client.peers()), options, without):
         print_message(f"vacnet: {warning}")
-    old = [member for member in ring.members() if member != found.id]
+    old = [member for member in ring.members() if member != _id(found)]
     if old and not options.json:
-        _say_next(
-            f"run `vacnet key use {found.id}` on every other host; once all hosts use the new key, run "
+        _print_next(
+            f"run `vacnet key use {_id(found)}` on every other host; once all hosts use the new key, run "
             f"`vacnet key drop {old[0]}` on each"
         )
 
@@ -330,14 +328,15 @@ def drop(
         key: Id of the key, or its beginning, as `vacnet key list` shows it.
         force: Remove the key even if others still use it; this factory can then no longer hear them.
         file: Key file to change; default: the one in the settings.
-        options: Whom to ask who speaks under it, and how to print.
+        options: Which factory to ask about the key, and how to print.
     """
-    ring = read_key_ring(file, options.config)
+    ring = _load(file, options.config)
     found = ring.find(key)
-    if not force and ring.members() != [found.id]:  # for the only key, `drop_key` has its own error
-        _check_unused(next(one for one in _with_use(ring, options) if one.id == found.id))
+    if not force and ring.members() != [_id(found)]:  # for the only key, `drop_key` has its own error
+        _check_unused(next(one for one in _with_users(ring, options) if one.id == _id(found)))
     changed = ring.edit(lambda text: drop_key(text, found.secret))
-    _report(ring, found.id, f"key {found.id} was dropped from {ring.path}", options, changed=changed)
+    result = KeysChanged(file=str(ring.path), key=_id(found), changed=changed)
+    print_result(result, f"key {_id(found)} was dropped from {ring.path}", options)
 
 
 def _check_unused(key: ListedKey) -> None:
@@ -345,18 +344,12 @@ def _check_unused(key: ListedKey) -> None:
         return
     users = " and ".join(filter(None, (", ".join(key.peers or ()), "this factory" if key.seals else "")))
     raise CommandError(
-        f"key {key.id} was not dropped, because it is still in use by {users}. On each host that uses this "
-        "key, run `vacnet key use` with a different one; then wait a few seconds and try again. To drop the "
-        "key at once, use --force"
+        "keys.in-use",
+        f"key {key.id} was not dropped, because it is still in use by {users}",
+        "on each host that uses this key, run `vacnet key use` with a different one; then wait a few seconds "
+        "and try again. To drop the key at once, use --force",
     )
 
 
-def _report(
-    ring: KeyFile, ids: str, words: str, options: FactoryOptions | OutputOptions, *, changed: bool
-) -> None:
-    answer = KeysChanged(file=str(ring.path), key=ids, changed=changed)
-    print_result(answer, words, options)
-
-
-def _say_next(words: str) -> None:
-    print_message(f"next: {words}")
+def _print_next(step: str) -> None:
+    print_message(f"next: {step}")

@@ -232,8 +232,7 @@ SHORT_AT_SECONDS = (0.8, 1.2)
 TIMEOUT_SECONDS = 2.5
 """How long a check takes at most. It leaves more than a second for the answer to the last datagram."""
 
-NO_ANSWER = "no answer"
-SILENCE = Problem("peer.no-answer", NO_ANSWER)
+SILENCE = Problem("peer.no-answer", "no answer")
 SMALL_MTU = Problem(
     "peer.small-mtu",
     "the peer answers short datagrams but not 1,200-byte ones, because the path MTU is below 1,280 bytes, "

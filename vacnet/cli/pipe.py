@@ -133,7 +133,7 @@ def _fetch(pipe: str, settings: Settings) -> bytes:
     address = pipe
     if not pipe.lower().startswith(("http://", "https://")):
         if not Path(pipe).exists():
-            raise CommandError(files.no_such_file(pipe), exit_code=Exit.NO_INPUT)
+            raise CommandError(files.missing_file(pipe), exit_code=Exit.NO_INPUT)
         address = str(Path(pipe).resolve())
 
     async def get(cache: Path) -> bytes:

@@ -80,11 +80,6 @@ def load_key(path: Path, space: str) -> Key:
     return next((key for key in ring if key.role is Role.MEMBER), ring[0])
 
 
-def resolve(peer: str) -> tuple[tuple[Address, ...], str]:
-    addresses, problem = resolve_peer(peer)
-    return addresses, str(problem or "")
-
-
 def resolve_peer(peer: str) -> tuple[tuple[Address, ...], Problem | None]:
     """Return the addresses of a peer given as text; if there are none, also return why."""
     found = parse_address(peer)

@@ -33,6 +33,7 @@ from vacnet.config.model import Settings
 from vacnet.config.reader import HIDDEN, KEY_FORM, MERGED_TABLES, SECRET_FORMS
 from vacnet.config.show import effective
 from vacnet.config.text import decode_text
+from vacnet.console.health import Diagnosis
 from vacnet.factory.api.client import ClientError
 
 
@@ -71,8 +72,8 @@ def support(file: Path | None = None, /, *, options: FactoryOptions = LOCAL) -> 
             bodies[name] = _encode(redactor, content)
     _write_archive(path, bodies)
     unpack = f"tar xzf {shell_path(path)}"
-    words = f"wrote {path} with {', '.join(bodies)}\nReview it before sending; unpack with `{unpack}`"
-    print_result(ArchiveMade(file=str(path), members=tuple(bodies)), words, options)
+    text = f"wrote {path} with {', '.join(bodies)}\nReview it before sending; unpack with `{unpack}`"
+    print_result(ArchiveMade(file=str(path), members=tuple(bodies)), text, options)
 
 
 def _encode(redactor: Redactor, content: object) -> bytes:
@@ -96,7 +97,7 @@ def _write_archive(path: Path, bodies: Mapping[str, bytes]) -> None:
             archive.addfile(member, io.BytesIO(body))
 
 
-# --- what is in it ----------------------------------------------------------------------------------
+# --- contents ---------------------------------------------------------------------------------------
 
 EVENTS_MAX = 5000
 ENDED_MACHINES = 200
@@ -164,7 +165,7 @@ FILES: dict[str, Callable[[LoadedConfig, FactoryOptions], object]] = {
     "README.txt": lambda _loaded, _options: README,
     "versions.json": lambda _loaded, _options: _versions(),
     "settings.txt": lambda loaded, _options: _settings(loaded),
-    "doctor.json": lambda _loaded, options: diagnose(options),
+    "doctor.json": lambda _loaded, options: Diagnosis.from_findings(diagnose(options)),
     "space.json": lambda _loaded, options: client_for(options).space(),
     "machines.json": lambda _loaded, options: client_for(options).machines(ended=ENDED_MACHINES),
     "peers.json": lambda _loaded, options: client_for(options).peers(),
@@ -249,7 +250,7 @@ def site_secrets(settings: Settings, keys: Iterable[Key]) -> Iterator[str]:
         yield target.token_command.partition(" ")[2]
         yield _read(Path(target.token_file)) if target.token_file else ""
     if settings.docker.auth_file:
-        yield from _texts_in_json(_read(Path(settings.docker.auth_file)))
+        yield from _strings_in_json(_read(Path(settings.docker.auth_file)))
 
 
 def _user_data(settings: Settings) -> Iterator[tuple[object, object, Path]]:
@@ -266,7 +267,7 @@ def _user_data(settings: Settings) -> Iterator[tuple[object, object, Path]]:
         yield target.user_data_options, target.user_data_files, folder
 
 
-def _texts_in_json(text: str) -> Iterator[str]:
+def _strings_in_json(text: str) -> Iterator[str]:
     try:
         waiting: list[object] = [json.loads(text)]
     except ValueError:

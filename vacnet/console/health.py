@@ -20,6 +20,7 @@ from vacnet import quantities
 from vacnet.console import model
 from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.factory.api.types import Health, HealthNumbers
+from vacnet.problems import Problem
 
 # --- conditions and thresholds -----------------------------------------------------------------------------
 
@@ -33,60 +34,62 @@ class Status(enum.IntEnum):
     UNKNOWN = 3
 
 
-class Trouble(msgspec.Struct, frozen=True):
+class ConditionKind(msgspec.Struct, frozen=True):
     """A condition that a factory can report, and how bad it is by default; `--level` changes that."""
 
     status: Status
     meaning: str
 
 
-TROUBLES: Mapping[str, Trouble] = {
-    "restricted": Trouble(
+TROUBLES: Mapping[str, ConditionKind] = {
+    "restricted": ConditionKind(
         Status.CRITICAL, "the factory started with invalid settings or no key, so no machines will start"
     ),
-    "record": Trouble(
+    "record": ConditionKind(
         Status.CRITICAL, "the factory's record (`vacnet.db`) cannot be written, so no machines will start"
     ),
-    "conflict": Trouble(
+    "conflict": ConditionKind(
         Status.CRITICAL, "another running factory has the same name, so no machines will start"
     ),
-    "isolated": Trouble(Status.WARNING, "no contact with other factories; working alone"),
-    "draining": Trouble(
+    "isolated": ConditionKind(Status.WARNING, "no contact with other factories; working alone"),
+    "draining": ConditionKind(
         Status.WARNING, "the factory is draining because of `vacnet drain`, the settings or a downtime"
     ),
-    "deadline": Trouble(Status.WARNING, "`shutdown_time` has passed, so no machines will start"),
-    "settling": Trouble(
+    "deadline": ConditionKind(Status.WARNING, "`shutdown_time` has passed, so no machines will start"),
+    "settling": ConditionKind(
         Status.OK,
         (
             "the factory has just started or recovered from a stall; it is listening to other factories "
             "before starting machines"
         ),
     ),
-    "overload": Trouble(
+    "overload": ConditionKind(
         Status.WARNING, "the load per processor is above `overload_per_processor`, so no machines will start"
     ),
-    "memory": Trouble(Status.WARNING, "free memory is below `memory_free_min`, so no machines will start"),
-    "disk": Trouble(
+    "memory": ConditionKind(
+        Status.WARNING, "free memory is below `memory_free_min`, so no machines will start"
+    ),
+    "disk": ConditionKind(
         Status.WARNING,
         (
             "free disk space is below `disk_free_min`, or the disk is nearly out of inodes, so no "
             "machines will start"
         ),
     ),
-    "engine": Trouble(
+    "engine": ConditionKind(
         Status.WARNING, "an engine that targets need, such as Docker, is missing or not responding"
     ),
-    "black-hole": Trouble(
+    "black-hole": ConditionKind(
         Status.WARNING, "a target's machines fail or find no work on this host, but not on others"
     ),
-    "not-made": Trouble(
+    "not-made": ConditionKind(
         Status.WARNING,
         (
             "a target's machines cannot be created: something they need, such as an image, has been "
             "unavailable for over a minute"
         ),
     ),
-    "machines": Trouble(
+    "machines": ConditionKind(
         Status.WARNING,
         (
             "nothing gets done for a target: for six back-offs in a row its machines have failed, here and "
@@ -94,28 +97,28 @@ TROUBLES: Mapping[str, Trouble] = {
             "minutes after one finds work"
         ),
     ),
-    "idle": Trouble(
+    "idle": ConditionKind(
         Status.WARNING,
         (
             "nothing can start here: the machines of all targets are too large for this host, or the factory "
             "has been settling for ten minutes"
         ),
     ),
-    "stuck": Trouble(
+    "stuck": ConditionKind(
         Status.WARNING,
         (
             "a machine does not end although it was killed, has been starting for over an hour, or wrote its "
             "`shutdown_message` over an hour ago but still runs"
         ),
     ),
-    "faults": Trouble(
+    "faults": ConditionKind(
         Status.WARNING,
         "something that vacnet does regularly for its machines fails; ends 15 minutes after the last time",
     ),
-    "snapshots": Trouble(
+    "snapshots": ConditionKind(
         Status.WARNING, "the past is not kept, so the dashboard will not be able to go back to this time"
     ),
-    "crashes": Trouble(
+    "crashes": ConditionKind(
         Status.WARNING,
         (
             "this host has crashed or lost power at least three times, each within a day of the last; after "
@@ -124,46 +127,45 @@ TROUBLES: Mapping[str, Trouble] = {
             "row; ends after an hour. A restart of the factory ends both"
         ),
     ),
-    "wrong-key": Trouble(Status.WARNING, "some datagrams use unknown keys or come from another space"),
-    "namesakes": Trouble(Status.WARNING, "two other factories share a name"),
-    "settings": Trouble(
+    "wrong-key": ConditionKind(Status.WARNING, "some datagrams use unknown keys or come from another space"),
+    "namesakes": ConditionKind(Status.WARNING, "two other factories share a name"),
+    "settings": ConditionKind(
         Status.WARNING, "the edited settings were rejected; the last good settings are still in use"
     ),
-    "keys": Trouble(
+    "keys": ConditionKind(
         Status.WARNING, "the key file is invalid (the last good keys are still in use) or world-readable"
     ),
-    "peers": Trouble(Status.WARNING, "the peers file has an error or cannot be read"),
-    "pipes": Trouble(Status.WARNING, "a pipe is unavailable or has errors"),
-    "targets": Trouble(
+    "peers": ConditionKind(Status.WARNING, "the peers file has an error or cannot be read"),
+    "pipes": ConditionKind(Status.WARNING, "a pipe is unavailable or has errors"),
+    "targets": ConditionKind(
         Status.WARNING, "more targets are defined than a factory can handle; the rest are ignored"
     ),
-    "metrics": Trouble(Status.WARNING, "the metrics cannot be served"),
-    "cvmfs": Trouble(Status.WARNING, "targets need a CernVM-FS repository that is hung or unavailable"),
-    "accounting": Trouble(
+    "metrics": ConditionKind(Status.WARNING, "the metrics cannot be served"),
+    "cvmfs": ConditionKind(Status.WARNING, "targets need a CernVM-FS repository that is hung or unavailable"),
+    "accounting": ConditionKind(
         Status.WARNING, "accounting files lack a benchmark score, or cannot be written (they will be, later)"
     ),
-    "vacquery": Trouble(
+    "vacquery": ConditionKind(
         Status.WARNING, "queries from Vac 3 commands and monitoring tools cannot be answered"
     ),
-    "downtime": Trouble(
+    "downtime": ConditionKind(
         Status.WARNING,
         (
             "GOCDB gave no valid answer (any previous answer still applies), or a downtime was "
             "ignored because its dates are invalid"
         ),
     ),
-    "credentials": Trouble(
+    "credentials": ConditionKind(
         Status.WARNING,
         "a proxy or token cannot be obtained; without a valid one, machines that need it cannot start",
     ),
-    "override": Trouble(Status.OK, "settings in `override.toml` take precedence"),
+    "override": ConditionKind(Status.OK, "settings in `override.toml` take precedence"),
 }
 """All conditions by name, as in `docs/monitoring.md`. A condition that is not listed here is a warning."""
 
 
-def severities() -> dict[str, Status]:
-    """Return how bad each condition is by default."""
-    return {name: trouble.status for name, trouble in TROUBLES.items()}
+def default_severities() -> dict[str, Status]:
+    return {name: kind.status for name, kind in TROUBLES.items()}
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -198,18 +200,19 @@ class Thresholds(msgspec.Struct, frozen=True, kw_only=True):
     """For the number of datagrams that were dropped in the last hour."""
     disk_free: Limits = Limits(10, 5, below=True)
     """For the free space on the state directory's disk, in percent."""
-    severities: Mapping[str, Status] = msgspec.field(default_factory=severities)
+    severities: Mapping[str, Status] = msgspec.field(default_factory=default_severities)
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """One thing that is wrong."""
+    """A problem with its severity. With the status OK it is only a piece of information."""
 
     status: Status
     name: str
-    words: str
+    """A condition for `vacnet health`, or a check for `vacnet doctor`."""
+    problem: Problem
 
 
-class Verdict(msgspec.Struct, frozen=True, kw_only=True):
+class Assessment(msgspec.Struct, frozen=True, kw_only=True):
     """The result for a monitoring system."""
 
     status: Status
@@ -220,11 +223,11 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     performance: str = ""
 
 
-def judge(health: Health, thresholds: Thresholds) -> Verdict:
-    """Return the verdict for a factory that answered."""
+def judge(health: Health, thresholds: Thresholds) -> Assessment:
+    """Return the result for a factory that answered."""
     found = [*_conditions(health, thresholds), *_numbers(health.numbers, thresholds)]
     findings = tuple(sorted(found, key=lambda finding: -finding.status))
-    return Verdict(
+    return Assessment(
         status=findings[0].status if findings else Status.OK,
         findings=findings,
         summary=_summary(health),
@@ -232,17 +235,23 @@ def judge(health: Health, thresholds: Thresholds) -> Verdict:
     )
 
 
-def unanswered(status: Status, why: str) -> Verdict:
-    """Return the verdict for a factory that does not answer, or cannot be asked."""
-    return Verdict(status=status, findings=(Finding(status, "", why),))
+def unanswered(status: Status, problem: Problem) -> Assessment:
+    """Return the result for a factory that does not answer, or cannot be asked."""
+    return Assessment(status=status, findings=(Finding(status, "", problem),))
 
 
 def _conditions(health: Health, thresholds: Thresholds) -> Iterator[Finding]:
-    restricted = health.words.removesuffix(health.trouble).removesuffix("; ")
-    conditions = ((condition.name, condition.words) for condition in health.conditions)
-    for name, words in (("restricted", restricted), ("record", health.trouble), *conditions):
-        if words:
-            yield Finding(thresholds.severities.get(name, Status.WARNING), name, words)
+    # Older factories send no codes, and send their restrictions only joined with the record's trouble.
+    joined = [Problem("health.restricted", health.words)] if health.words != health.trouble else []
+    problems = [("restricted", problem) for problem in health.restrictions or joined]
+    if health.trouble:
+        problems.append(("record", Problem("health.record", health.trouble)))
+    problems += [
+        (one.name, one.problem or Problem(f"health.{one.name}", one.words)) for one in health.conditions
+    ]
+    for name, problem in problems:
+        if problem.text:
+            yield Finding(thresholds.severities.get(name, Status.WARNING), name, problem)
 
 
 def _numbers(numbers: HealthNumbers | None, thresholds: Thresholds) -> Iterator[Finding]:
@@ -258,27 +267,16 @@ def _numbers(numbers: HealthNumbers | None, thresholds: Thresholds) -> Iterator[
     lost = quantities.plural(numbers.dropped_last_hour, "gossip datagram")
     free, percent = quantities.size(numbers.disk_free_bytes), _free_percent(numbers)
     silent = len(numbers.peers_silent) + len(numbers.peers_unheard)
-    for finding in (
-        Finding(thresholds.silent.status(silent), "silent", f"{', '.join(peers)}; run `vacnet peers check`"),
-        Finding(
-            thresholds.dropped.status(numbers.dropped_last_hour),
-            "dropped",
-            (
-                f"the kernel dropped {lost} in the last hour (the lost data is resent); check this host's "
-                "load, and run `vacnet doctor`"
-            ),
-        ),
-        Finding(
-            thresholds.disk_free.status(percent),
-            "disk-free",
-            (
-                f"only {free} ({percent:.0f}%) is left on the state directory's disk; delete files outside "
-                "that directory, enlarge the disk, or stop a machine that fills it"
-            ),
-        ),
-    ):
-        if finding.status is not Status.OK:
-            yield finding
+    if status := thresholds.silent.status(silent):
+        yield Finding(status, "silent", Problem("peers.silent", ", ".join(peers), "run `vacnet peers check`"))
+    if status := thresholds.dropped.status(numbers.dropped_last_hour):
+        text = f"the kernel dropped {lost} in the last hour (the lost data is resent)"
+        remedy = "check this host's load, and run `vacnet doctor`"
+        yield Finding(status, "dropped", Problem("buffers.dropped", text, remedy))
+    if status := thresholds.disk_free.status(percent):
+        text = f"only {free} ({percent:.0f}%) is left on the state directory's disk"
+        remedy = "delete files outside that directory, enlarge the disk, or stop a machine that fills it"
+        yield Finding(status, "disk-free", Problem("disk.low", text, remedy))
 
 
 def _free_percent(numbers: HealthNumbers) -> float:
@@ -326,25 +324,22 @@ FINDING_BYTES_MAX = 240
 MORE = "`vacnet health --json` shows everything"
 
 
-def line(verdict: Verdict, encoding: str = "utf-8") -> str:
+def line(assessment: Assessment, encoding: str = "utf-8") -> str:
     """Return the line for the monitoring system; characters that the encoding lacks are escaped."""
-    words = _without_repeats(
-        finding.words if finding.name in finding.words else f"{finding.name}: {finding.words}"
-        for finding in verdict.findings
-    )
-    parts = [_plain(part, encoding) for part in (*words, verdict.summary) if part]
-    before = f"VACNET {verdict.status.name}: "
-    behind = f" | {verdict.performance}" if verdict.performance else ""
-    return before + _fit(parts, LINE_BYTES_MAX - len(before + behind), encoding) + behind
+    parts = [_plain(part, encoding) for part in (*_describe(assessment.findings), assessment.summary) if part]
+    prefix = f"VACNET {assessment.status.name}: "
+    suffix = f" | {assessment.performance}" if assessment.performance else ""
+    return prefix + _fit(parts, LINE_BYTES_MAX - len(prefix + suffix), encoding) + suffix
 
 
-def _without_repeats(findings: Iterable[str]) -> Iterator[str]:
-    """Yield findings without clauses that an earlier one already has: two may have the same remedy."""
-    seen: set[str] = set()
+def _describe(findings: Iterable[Finding]) -> Iterator[str]:
+    """Yield the text of each finding. Its name and its remedy are left out if they would be repetitions."""
+    shown = ""
     for finding in findings:
-        clauses = finding.split("; ")
-        yield "; ".join(clause for clause in clauses if clause not in seen)
-        seen.update(clauses)
+        problem = finding.problem
+        text = problem.text if problem.remedy in shown else str(problem)
+        shown += text
+        yield text if finding.name in text else f"{finding.name}: {text}"
 
 
 def _plain(text: str, encoding: str) -> str:
@@ -357,34 +352,56 @@ def _fit(parts: Sequence[str], room: int, encoding: str) -> str:
     whole = "; ".join(parts)
     if len(whole.encode(encoding)) <= room:
         return whole
-    words, each = "", max(FINDING_BYTES_MAX, (room - len(MORE)) // len(parts) - len("; "))
+    kept, each = "", max(FINDING_BYTES_MAX, (room - len(MORE)) // len(parts) - len("; "))
     for part in parts:
         data = part.encode(encoding)
         short = part if len(data) <= each else data[: each - 3].decode(encoding, "ignore") + "..."
-        longer = f"{words}{short}; "
+        longer = f"{kept}{short}; "
         if len(f"{longer}{MORE}".encode(encoding)) > room:
             break
-        words = longer
-    return words + MORE
+        kept = longer
+    return kept + MORE
 
 
 # --- `vacnet doctor` ---------------------------------------------------------------------------------------
 
 DoctorVerdict = Literal["good", "warning", "bad"]
+_VERDICTS: Mapping[Status, DoctorVerdict] = {
+    Status.OK: "good",
+    Status.WARNING: "warning",
+    Status.CRITICAL: "bad",
+}
+
+
+def good(code: str, text: str) -> Finding:
+    """Return a finding for something that is as it should be. The subject of `code` names the check."""
+    return Finding(Status.OK, code.partition(".")[0], Problem(code, text))
+
+
+def warning(code: str, text: str, remedy: str) -> Finding:
+    """Like `good`, for something that works, but not as well as it could."""
+    return Finding(Status.WARNING, code.partition(".")[0], Problem(code, text, remedy))
+
+
+def bad(code: str, text: str, remedy: str) -> Finding:
+    """Like `good`, for something that does not work."""
+    return Finding(Status.CRITICAL, code.partition(".")[0], Problem(code, text, remedy))
 
 
 class DoctorFinding(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one check."""
 
     about: str
-    """`settings`, `host`, `process`, `sockets`, `buffers`, `key`, `factory`, `peers`, `clock`, `disk`,
-    `cgroups`, `unit`, `cvmfs`: stable names."""
+    """The stable name of the check: `settings`, `key`, `host`, `clock`, `memory`, `disk`, `selinux`,
+    `cgroups`, `unit`, `buffers`, `neighbours`, `cvmfs`, `process`, `factory`, `sockets` or `peers`."""
     verdict: DoctorVerdict
     """`warning`: something works less well than it could; `bad`: something does not work."""
     words: str
     """What was found."""
     remedy: str = ""
-    """What to do; empty: nothing."""
+    """What to do; empty if there is nothing to do."""
+    code: str = ""
+    """What was found, for programs, such as `clock.unsynchronised`."""
 
 
 class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
@@ -393,8 +410,21 @@ class Diagnosis(msgspec.Struct, frozen=True, kw_only=True):
     schema: int = 1
     findings: tuple[DoctorFinding, ...]
 
+    @classmethod
+    def from_findings(cls, findings: Iterable[Finding]) -> Diagnosis:
+        rows = (
+            DoctorFinding(
+                about=one.name,
+                verdict=_VERDICTS[one.status],
+                words=one.problem.text,
+                remedy=one.problem.remedy,
+                code=one.problem.code,
+            )
+            for one in findings
+        )
+        return cls(findings=tuple(rows))
+
     def count(self, verdict: DoctorVerdict) -> int:
-        """Return how many findings have the given verdict."""
         return sum(finding.verdict == verdict for finding in self.findings)
 
 
@@ -404,7 +434,7 @@ DOCTOR_COLUMNS = (
     Column(key="words", title="found", drop=8, below=True, width=44),
     Column(key="remedy", title="", drop=9, below=True, width=44),
 )
-_SIGNS = {
+_GLYPHS = {
     "good": (model.LIVE, Tone.GOOD),
     "warning": (model.DRAINING, Tone.WARN),
     "bad": (model.ERROR, Tone.BAD),
@@ -422,11 +452,11 @@ def doctor_view(diagnosis: Diagnosis) -> View:
 
 
 def _doctor_row(finding: DoctorFinding) -> Row:
-    glyph, tone = _SIGNS[finding.verdict]
+    glyph, tone = _GLYPHS[finding.verdict]
     cells = {
         "about": cell(model.clean(finding.about), Tone.STRONG),
         "verdict": Cell((Span(glyph, tone), Span(f" {finding.verdict}"))),
         "words": cell(model.clean(finding.words)),
         "remedy": cell(model.clean(f"do: {finding.remedy}" if finding.remedy else "")),
     }
-    return Row(cells=cells, important=finding.verdict != "good")
+    return Row(cells=cells)

@@ -13,32 +13,33 @@ edits are noticed within two seconds.
 from __future__ import annotations
 
 import asyncio
-import errno
 import os
 import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from vacnet.config.model import Place, Problem, Settings
-from vacnet.factory import logs
+from vacnet.agent.events import KeysChanged
+from vacnet.config.model import FileProblem, Place, Settings
+from vacnet.config.peers_file import Peer
+from vacnet.factory import checks, logs
 from vacnet.factory import settings as files
-from vacnet.factory.api.server import SocketFileError, refuse_if_taken
+from vacnet.factory.api.server import SocketFileError
 from vacnet.factory.factory import Factory, OnStep
 from vacnet.factory.host import boot_id, boot_seconds, tick
 from vacnet.factory.settings import Options, Places
 from vacnet.factory.systemd import tell_reloading, tell_systemd
-from vacnet.factory.udp import Endpoint, ListenError
+from vacnet.factory.udp import ListenError
+from vacnet.problems import ProblemError
 from vacnet.record.disk_full import file_remedy
 from vacnet.record.rows import NameMismatchError, RecordError
-from vacnet.record.state import name_mismatch
-from vacnet.record.store import DATABASE, LOCK, Record, is_locked
+from vacnet.record.store import DATABASE, Record
 
 EXIT_OK = 0
 EXIT_CONFLICT = 1
@@ -48,19 +49,8 @@ EXIT_BAD_SETTINGS = 78
 a bug in vacnet. After bad settings systemd does not restart the factory, because somebody must edit them."""
 
 
-class HostNamedError(Exception):
+class HostNamedError(ProblemError):
     """The host had no name when the factory started, and has one now."""
-
-
-EXIT_CODES: tuple[tuple[type[Exception], int], ...] = (
-    (NameMismatchError, EXIT_BAD_SETTINGS),
-    (HostNamedError, EXIT_CONFLICT),
-    (SocketFileError, EXIT_CONFLICT),
-    (ListenError, EXIT_CONFLICT),
-    (RecordError, EXIT_CONFLICT),
-    (OSError, EXIT_CONFLICT),
-)
-"""The exit code for each expected error. The error's message says what is wrong and what to do."""
 
 
 class NoStartError(Exception):
@@ -80,7 +70,7 @@ def serve(options: Options) -> int:
 
 
 async def run_factory(options: Options, *, on_step: OnStep = lambda _step: None) -> int:
-    """Run a factory until it is told to stop, and return its exit code.
+    """Run a factory until it is stopped, and return its exit code.
 
     Args:
         options: where the factory's files are, and how it logs.
@@ -88,7 +78,7 @@ async def run_factory(options: Options, *, on_step: OnStep = lambda _step: None)
     """
     places = files.find(options)
     if options.check:
-        return check(places)
+        return _check_files(places)
     logs.set_up(options.log)
     try:
         async with AsyncExitStack() as stack:
@@ -100,9 +90,9 @@ async def run_factory(options: Options, *, on_step: OnStep = lambda _step: None)
             return EXIT_OK
     except NoStartError:
         return EXIT_BAD_SETTINGS
-    except tuple(error for error, _ in EXIT_CODES) as error:
+    except (HostNamedError, SocketFileError, ListenError, RecordError, OSError) as error:
         logs.print_stderr([_explain(error)])
-        return next(code for kind, code in EXIT_CODES if isinstance(error, kind))
+        return EXIT_BAD_SETTINGS if isinstance(error, NameMismatchError) else EXIT_CONFLICT
     except Exception as error:  # noqa: BLE001 (log any crash before the exit; machines keep running)
         logs.log_failure("factory.failed", error)
         return EXIT_FAULT
@@ -115,48 +105,32 @@ def _explain(error: Exception) -> str:
     return str(error)
 
 
-# --- checks without a start -----------------------------------------------------------------------------
-
-
-def check(places: Places) -> int:
+def _check_files(places: Places) -> int:
     """Check settings, keys and peers, print the result, and start nothing."""
     read = files.read(places)
-    lines = [str(problem) for problem in read.problems]
+    problems = read.problems
     if read.settings is not None:
-        lines += [*files.keys_of(read.settings)[1], *files.peers_of(read.settings)[1]]
-    logs.print_stderr(lines or [f"the settings are valid: {', '.join(file.name for file in read.files)}"])
-    return EXIT_BAD_SETTINGS if lines else EXIT_OK
+        problems += usable_keys(read.settings)[1] + usable_peers(read.settings)[1]
+    valid = f"the settings are valid: {', '.join(file.name for file in read.files)}"
+    logs.print_stderr(map(str, problems or [valid]))
+    return EXIT_BAD_SETTINGS if problems else EXIT_OK
 
 
-def startup_obstacles(settings: Settings) -> Iterator[Problem]:
-    """Yield the problems on this host that would prevent a factory from starting.
-
-    A `fatal` problem ends the factory with EXIT_BAD_SETTINGS. Nothing is created or changed here. If a
-    factory already runs in this state directory, the sockets in use are its own and are not reported.
-    """
-    state = Path(settings.state_directory)
-    runs = is_locked(state / LOCK)
-    if mismatch := name_mismatch(state / DATABASE, settings.factory.name):
-        yield _problem(settings, "factory.name", str(mismatch), fatal=True)
-    there = next(path for path in (state, *state.parents) if path.exists())
-    if not there.is_dir():
-        yield _problem(settings, "state_directory", f"{there} is not a directory; choose another path")
-    for address in settings.space.listen:
-        try:
-            Endpoint((address,), lambda _data, _address: None).close()
-        except ListenError as error:
-            in_use = isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EADDRINUSE
-            if not (runs and in_use):
-                yield _problem(settings, "space.listen", str(error).removeprefix("[space] listen: "))
-    if not runs:
-        try:
-            refuse_if_taken(Path(settings.control.socket))
-        except SocketFileError as error:
-            yield _problem(settings, "control.socket", str(error).removeprefix("[control] socket "))
+def usable_keys(settings: Settings) -> tuple[KeysChanged | None, tuple[FileProblem, ...]]:
+    """Return the keys of the key file, or None if the file is unusable, and its problems."""
+    keys, problems = files.load_keys(settings)
+    if any(problem.fatal for problem in problems):
+        return None, problems
+    path = settings.space.key_file
+    if exposed := checks.check_open_secret(Path(path)):
+        problems += (FileProblem.at(Place(path), "", exposed, fatal=False),)
+    return KeysChanged(tuple((key.role, key.secret) for key in keys)), problems
 
 
-def _problem(settings: Settings, key: str, words: str, *, fatal: bool = False) -> Problem:
-    return Problem(settings.places.get(key) or Place("built-in"), key, words, fatal)
+def usable_peers(settings: Settings) -> tuple[tuple[Peer, ...] | None, tuple[FileProblem, ...]]:
+    """Return the peers of the peers file, or None if the file is unusable, and its problems."""
+    peers, problems = files.load_peers(settings)
+    return None if any(problem.fatal for problem in problems) else peers, problems
 
 
 # --- edits of files -------------------------------------------------------------------------------------
@@ -200,8 +174,7 @@ class Reloader:
         """Call a reader when the files of its watch have changed."""
         self._readers = readers
 
-    def look(self) -> None:
-        """Reload the files that have changed."""
+    def read_changed(self) -> None:
         for watch, read in self._readers.items():
             if watch.edited():
                 read()
@@ -218,7 +191,7 @@ class Reloader:
         """Reload changed files every two seconds, for ever."""
         while True:
             await tick(POLL_SECONDS)
-            self.look()
+            self.read_changed()
 
 
 # --- start, run and end ---------------------------------------------------------------------------------
@@ -229,7 +202,7 @@ class Opened(msgspec.Struct, frozen=True):
 
     record: Record
     settings: Settings
-    problems: tuple[Problem, ...]
+    problems: tuple[FileProblem, ...]
     """What is wrong with the settings files, if `settings` are the last good copy."""
     watch: Watch
     """Watches the settings files. It is created before they are read, so that no edit is missed."""
@@ -241,21 +214,21 @@ async def _open(places: Places) -> Opened:
     if read.settings is not None:
         settings = read.settings
         record = await _open_record(Path(settings.state_directory), settings.factory.name)
-        kept = files.read_kept(await record.last_settings(), places)
-        if kept and (problems := files.refuse_emptied(read, kept).problems):
+        saved = files.parse_saved(await record.last_settings(), places)
+        if saved and (problems := files.refuse_emptied(read, saved).problems):
             logs.print_stderr(map(str, problems))
-            return Opened(record, kept, problems, watch)
+            return Opened(record, saved, problems, watch)
         record.keep_settings([(file.name, file.data) for file in read.files])
         return Opened(record, settings, (), watch)
     logs.print_stderr(map(str, read.problems))
     if not (places.state_directory / DATABASE).exists():
         raise NoStartError
     record = await _open_record(places.state_directory, "")
-    kept = files.read_kept(await record.last_settings(), places)
-    if kept is None:
+    saved = files.parse_saved(await record.last_settings(), places)
+    if saved is None:
         await record.close()
         raise NoStartError
-    return Opened(record, kept, read.problems, watch)
+    return Opened(record, saved, read.problems, watch)
 
 
 async def _open_record(state: Path, name: str) -> Record:
@@ -266,10 +239,10 @@ async def _open_record(state: Path, name: str) -> Record:
 
 async def _run(factory: Factory, places: Places, settings_watch: Watch) -> None:
     def read_keys() -> None:
-        factory.use_keys(*files.keys_of(factory.settings))
+        factory.use_keys(*usable_keys(factory.settings))
 
     def read_peers() -> None:
-        factory.use_peers(*files.peers_of(factory.settings))
+        factory.use_peers(*usable_peers(factory.settings))
 
     async def start() -> None:
         await factory.start()
@@ -290,19 +263,20 @@ async def _run(factory: Factory, places: Places, settings_watch: Watch) -> None:
     loop.add_signal_handler(signal.SIGTERM, stop.set)
     loop.add_signal_handler(signal.SIGINT, stop.set)
     loop.add_signal_handler(signal.SIGHUP, reloader.read_all)
-    if not await _unless(stop, start()):
+    if not await _run_until(stop, start()):
         return
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(work) for work in (*factory.tasks(), reloader.run())]
         named = group.create_task(_end_when_named(factory, stop))
-        await _unless(stop, factory.failed())
+        await _run_until(stop, factory.failed())
         tell_systemd(STOPPING=1)
         await factory.stop()
         await cancel_all((*tasks, named))
     if not named.cancelled():
         raise HostNamedError(
+            "host.named",
             "this host now has a host name, so the factory must restart under that name (systemd does "
-            "this within seconds; without systemd, run `vacnet run` again); machines keep running"
+            "this within seconds; without systemd, run `vacnet run` again); machines keep running",
         )
 
 
@@ -311,11 +285,11 @@ async def cancel_all(tasks: Iterable[asyncio.Task[None]]) -> None:
 
     One cancellation is not enough: it can be lost if it arrives together with the result that a task awaits.
     """
-    left = set(tasks)
-    while left:
-        for task in left:
+    pending = set(tasks)
+    while pending:
+        for task in pending:
             task.cancel()
-        _, left = await asyncio.wait(left, timeout=CANCEL_SECONDS)
+        _, pending = await asyncio.wait(pending, timeout=CANCEL_SECONDS)
 
 
 async def _end_when_named(factory: Factory, stop: asyncio.Event) -> None:
@@ -325,21 +299,21 @@ async def _end_when_named(factory: Factory, stop: asyncio.Event) -> None:
     """
     while True:
         await tick(POLL_SECONDS)
-        if files.has_got_name(factory.settings):
+        if files.host_was_named(factory.settings):
             stop.set()
             return
 
 
-async def _unless(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
+async def _run_until(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
     """Run `work`, but give up when `stop` is set; return whether the work was finished."""
-    doing, stopped = asyncio.create_task(work), asyncio.create_task(stop.wait())
+    working, stopped = asyncio.create_task(work), asyncio.create_task(stop.wait())
     try:
-        await asyncio.wait((doing, stopped), return_when=asyncio.FIRST_COMPLETED)
-        if doing.done():
-            doing.result()
+        await asyncio.wait((working, stopped), return_when=asyncio.FIRST_COMPLETED)
+        if working.done():
+            working.result()
             return True
         return False
     finally:  # also when this function is cancelled because a task of the factory has failed
-        for task in (doing, stopped):
+        for task in (working, stopped):
             task.cancel()
-        await asyncio.wait((doing, stopped))
+        await asyncio.wait((working, stopped))

@@ -109,7 +109,7 @@ class Factory:
         self.settings = settings
         self._record = record
         self._started_at = boot_seconds()
-        self._restrictions = {"keys": NO_KEY}  # until the key file is read
+        self._restrictions = {"keys": str(NO_KEY)}  # until the key file is read
         self._early_events: list[Event] | None = []
         """Events that wait for the agent to be created; then None."""
         self._event_counts: Counter[str] = Counter()
@@ -377,7 +377,7 @@ class Factory:
         if keys is not None:
             self._has_keys = True
             self._feed(keys)
-        self._restrictions["keys"] = "" if self._has_keys else NO_KEY
+        self._restrictions["keys"] = "" if self._has_keys else str(NO_KEY)
         self._apply_orders()
 
     def use_peers(self, peers: Iterable[Peer] | None, problems: Iterable[Problem | str]) -> None:

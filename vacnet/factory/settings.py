@@ -18,20 +18,19 @@ from __future__ import annotations
 import errno
 import os
 import re
-import stat
 import tomllib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from shlex import quote
-from typing import Literal, TypeVar
+from typing import Literal
 
 import msgspec
 
 from vacnet import __version__
-from vacnet.agent.events import AgentSettings, KeysChanged
-from vacnet.config.key_file import read_keys
-from vacnet.config.model import Place, Problem, Settings, Target
+from vacnet.agent.events import AgentSettings
+from vacnet.config.key_file import Key, read_keys
+from vacnet.config.model import FileProblem, Place, Settings, Target
 from vacnet.config.peers_file import Peer, read_peers
 from vacnet.config.settings import HostDefaults, ParsedSettings, read_settings
 from vacnet.config.show import bracketed, waiting_for_restart
@@ -39,23 +38,25 @@ from vacnet.config.text import decode_text, is_named
 from vacnet.config.toml import FILE_BYTES_MAX, SourceFile
 from vacnet.decide.placement import factory_resources
 from vacnet.fetch.files import NOT_REGULAR, open_regular
+from vacnet.problems import Problem
 
 CONFIG_DIRECTORY = Path("/etc/vacnet")
 MAIN_FILE = "vacnet.toml"
 MORE_FILES = "conf.d"
 OVERRIDE_FILE = "override.toml"
 
-NO_KEY = (
-    "this factory has no member key, so it cannot start new machines or reach other factories; `vacnet "
-    "config check` says what to do"
+NO_KEY = Problem(
+    "keys.none",
+    "this factory has no member key, so it cannot start new machines or reach other factories",
+    "`vacnet config check` says what to do",
 )
-NO_PEERS_FILE = (
-    "this peers file does not exist; create it with `vacnet peers add HOST`, or correct [space] peers_file"
+NO_SETTINGS = Problem(
+    "settings.missing",
+    "no settings were found",
+    "create them with `vacnet config init`, or use --config to say where they are",
 )
 
 _STATE_LINE = re.compile(r"""^[ \t]*state_directory[ \t]*=[ \t]*["']([^"'\n]+)["']""", re.MULTILINE)
-
-T = TypeVar("T")
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,16 +90,21 @@ def find(options: Options) -> Places:
         return Places(options.config, named.absolute(), named.absolute())
     state = os.environ.get("STATE_DIRECTORY", "").partition(":")[0]
     runtime = os.environ.get("RUNTIME_DIRECTORY", "").partition(":")[0]
-    usual = ("/var/lib/vacnet", "/run/vacnet") if os.geteuid() == 0 else _directories_of_user()
+    usual = ("/var/lib/vacnet", "/run/vacnet") if os.geteuid() == 0 else _user_directories()
     return Places(options.config, Path(state or usual[0]), Path(runtime or usual[1]))
 
 
-def overrides_in_force(settings: Settings) -> Iterator[str]:
-    """Yield a line if an override file is in force, with what will end it."""
+def nearest_existing(path: Path) -> Path:
+    """Return `path` if it exists, otherwise its closest ancestor that does."""
+    return next(each for each in (path, *path.parents) if each.exists())
+
+
+def overrides_in_force(settings: Settings) -> Iterator[Problem]:
+    """Yield a warning if an override file is in force, with what will end it."""
     for name in settings.sources if settings.override_active else ():
         if name.endswith(f"/{OVERRIDE_FILE}"):
             end = "the next reboot" if name.startswith("/run/vacnet/") else "you remove the file"
-            yield f"{name} is in force until {end}"
+            yield Problem("settings.override", f"{name} is in force until {end}")
 
 
 def _config_files(config: Path) -> tuple[Path, ...]:
@@ -111,7 +117,7 @@ def _state_in_settings(files: Sequence[Path]) -> Path | None:
     found = None
     for path in files:
         with suppress(OSError, ValueError):
-            value = _state_in(decode_text(_read_start(path)))
+            value = _state_in(decode_text(_read_limited(path)))
             found = Path(value) if isinstance(value, str) and value else found
     return found
 
@@ -125,17 +131,17 @@ def _state_in(text: str) -> object:
         return found and found[1]
 
 
-def _directories_of_user() -> tuple[str, str]:
+def _user_directories() -> tuple[str, str]:
     state = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local/state")
     runtime = os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{os.getuid()}"
     return f"{state}/vacnet", f"{runtime}/vacnet" if Path(runtime).is_dir() else f"{state}/vacnet"
 
 
-def host_of(places: Places) -> HostDefaults:
+def host_defaults(places: Places) -> HostDefaults:
     """Return the facts about this host on which defaults of the settings depend."""
     config = places.config if places.config.is_dir() else places.config.parent
     return HostDefaults(
-        node_name=_name_of_host(places.state_directory),
+        node_name=_host_name(places.state_directory),
         processors=len(os.sched_getaffinity(0)),
         state_directory=str(places.state_directory),
         runtime_directory=str(places.runtime_directory),
@@ -144,7 +150,7 @@ def host_of(places: Places) -> HostDefaults:
     )
 
 
-def _name_of_host(state_directory: Path) -> str:
+def _host_name(state_directory: Path) -> str:
     """Return the host's name, or the previous name of its factory while the host has none.
 
     A host that gets its name by DHCP has none after a boot until the network is up.
@@ -158,41 +164,28 @@ def _name_of_host(state_directory: Path) -> str:
     return kept_name(state_directory / DATABASE) or name
 
 
-def has_got_name(settings: Settings) -> bool:
+def host_was_named(settings: Settings) -> bool:
     """Return whether the factory was started without a host name, and the host has one now."""
     unnamed = "factory.name" not in settings.places and not is_named(settings.factory.name)
     return unnamed and is_named(os.uname().nodename)
 
 
-NO_SETTINGS = (
-    "no settings were found; create them with `vacnet config init`, or use --config to say where they are"
-)
-
-
-def no_key_file(path: Path) -> str:
-    """Return what to do about a key file that is missing."""
-    return (
-        "this key file does not exist; copy it from another host in the space (for the first host, "
-        f"create it with `vacnet key new {quote(str(path))}`), or correct [space] key_file"
-    )
-
-
 def read_files(
-    paths: Sequence[Path], missing: str = NO_SETTINGS
-) -> tuple[tuple[SourceFile, ...], tuple[Problem, ...]]:
+    paths: Sequence[Path], if_missing: Problem = NO_SETTINGS
+) -> tuple[tuple[SourceFile, ...], tuple[FileProblem, ...]]:
     """Return the files that can be read, and a problem for each that cannot."""
     files: list[SourceFile] = []
-    problems: list[Problem] = []
+    problems: list[FileProblem] = []
     for path in paths:
         try:
-            files.append(SourceFile(str(path), _read_start(path)))
+            files.append(SourceFile(str(path), _read_limited(path)))
         except OSError as error:
-            words = missing if isinstance(error, FileNotFoundError) else _why_not_read(error)
-            problems.append(Problem(Place(str(path)), "", words))
+            problem = if_missing if isinstance(error, FileNotFoundError) else _unreadable(error)
+            problems.append(FileProblem.at(Place(str(path)), "", problem))
     return tuple(files), tuple(problems)
 
 
-def _read_start(path: Path) -> bytes:
+def _read_limited(path: Path) -> bytes:
     """Return a file's content, cut off just above the size limit, so that a caller sees that it is too large.
 
     Only regular files are read, because a pipe could block the factory.
@@ -208,13 +201,14 @@ def _read_start(path: Path) -> bytes:
         return file.read(FILE_BYTES_MAX + 1)
 
 
-def _why_not_read(error: OSError) -> str:
-    remedy = "check its path and the disk it is on"
-    if error.strerror == NOT_REGULAR:
-        remedy = "replace it with a file, or remove it"
+def _unreadable(error: OSError) -> Problem:
+    text = f"this file cannot be read ({error.strerror})"
     if isinstance(error, PermissionError):
         remedy = "run vacnet as root, or make the file readable by the user that runs vacnet"
-    return f"this file cannot be read ({error.strerror}); {remedy}"
+        return Problem("file.no-permission", text, remedy)
+    if error.strerror == NOT_REGULAR:
+        return Problem("file.not-regular", text, "replace it with a file, or remove it")
+    return Problem("file.unreadable", text, "check its path and the disk it is on")
 
 
 # --- settings -------------------------------------------------------------------------------------------
@@ -224,37 +218,41 @@ class Read(msgspec.Struct, frozen=True):
     """The result of reading the settings files, and the files themselves. The record keeps good ones."""
 
     settings: Settings | None
-    problems: tuple[Problem, ...]
+    problems: tuple[FileProblem, ...]
     files: tuple[SourceFile, ...]
 
 
 def read(places: Places) -> Read:
     """Read all settings files. If there is any problem, `settings` is None."""
     files, unread = read_files(places.settings_files())
-    reading = read_settings(files, host_of(places)) if files else ParsedSettings(None, ())
+    reading = read_settings(files, host_defaults(places)) if files else ParsedSettings(None, ())
     problems = (*unread, *reading.problems)
     return Read(None if problems else reading.settings, problems, files)
 
 
-def empty_files(files: Sequence[SourceFile], *, fatal: bool = False) -> tuple[Problem, ...]:
+def empty_files(files: Sequence[SourceFile], *, fatal: bool = False) -> tuple[FileProblem, ...]:
     """Return a problem for each empty file. It is valid TOML, but also what a copy to a full disk leaves."""
-    words = (
-        "this file is empty, perhaps because a disk was full; restore it, or remove it if it is not needed"
+    problem = Problem(
+        "file.empty",
+        "this file is empty, perhaps because a disk was full",
+        "restore it, or remove it if it is not needed",
     )
-    return tuple(Problem(Place(file.name), "", words, fatal) for file in files if not file.data)
+    return tuple(
+        FileProblem.at(Place(file.name), "", problem, fatal=fatal) for file in files if not file.data
+    )
 
 
 def refuse_emptied(found: Read, before: Settings) -> Read:
     """Refuse what was read if a file that contributed to the settings `before` is now empty."""
-    had = {place.file for place in before.places.values()}
-    problems = empty_files([file for file in found.files if file.name in had], fatal=True)
+    used = {place.file for place in before.places.values()}
+    problems = empty_files([file for file in found.files if file.name in used], fatal=True)
     return Read(None, (*found.problems, *problems), found.files) if problems else found
 
 
-def read_kept(kept: Sequence[tuple[str, bytes]], places: Places) -> Settings | None:
-    """Return the settings from the files that the record kept, or None if they are no longer valid."""
-    files = [SourceFile(name, data) for name, data in kept]
-    return read_settings(files, host_of(places)).settings if files else None
+def parse_saved(saved: Sequence[tuple[str, bytes]], places: Places) -> Settings | None:
+    """Return the settings from the files saved in the record, or None if they are no longer valid."""
+    files = [SourceFile(name, data) for name, data in saved]
+    return read_settings(files, host_defaults(places)).settings if files else None
 
 
 def for_agent(
@@ -289,77 +287,63 @@ def for_agent(
     )
 
 
-def waits_for_restart(running: Settings, edited: Settings) -> tuple[str, ...]:
-    """Return a line for each change that takes effect only when the factory is restarted."""
+def waits_for_restart(running: Settings, edited: Settings) -> Iterator[Problem]:
+    """Yield a warning for each change that takes effect only when the factory is restarted."""
     state, name = running.state_directory, running.factory.name
-    special = {
-        "state_directory": (
-            "the change to state_directory takes effect when the factory is restarted; drain this host "
-            "first, because the new directory has no record of the running machines"
-        )
-    }
-    if state == edited.state_directory and is_named(name):
-        special["factory.name"] = (
-            f"the factory cannot restart as {edited.factory.name!r}, because {state} belongs to the "
-            f'factory {name!r}; to keep the old name, set name = "{name}" in [factory]; to use the new one, '
-            f"drain and stop the factory, then move {state} aside"
-        )
-    usual = "the change to {} takes effect when the factory is restarted (machines keep running)"
-    return tuple(
-        special.get(key, usual.format(bracketed(key))) for key in waiting_for_restart(running, edited)
+    for key in waiting_for_restart(running, edited):
+        if key == "state_directory":
+            yield Problem(
+                "restart.state-directory",
+                "the change to state_directory takes effect when the factory is restarted",
+                "drain this host first, because the new directory has no record of the running machines",
+            )
+        elif key == "factory.name" and state == edited.state_directory and is_named(name):
+            yield Problem(
+                "restart.other-name",
+                f"the factory cannot restart as {edited.factory.name!r}, because {state} belongs to the "
+                f"factory {name!r}",
+                f'to keep the old name, set name = "{name}" in [factory]; to use the new one, drain and stop '
+                f"the factory, then move {state} aside",
+            )
+        else:
+            yield needs_restart(f"the change to {bracketed(key)}")
+
+
+def needs_restart(change: str) -> Problem:
+    return Problem(
+        "restart.needed", f"{change} takes effect when the factory is restarted (machines keep running)"
     )
 
 
 # --- keys and peers -------------------------------------------------------------------------------------
 
 
-def keys_of(settings: Settings) -> tuple[KeysChanged | None, tuple[str, ...]]:
-    """Return the keys of the key file, or None if none can be used for sending, and what is wrong."""
-    path = Path(settings.space.key_file)
-    if not path.exists():
-        return None, (f"{path}: {no_key_file(path)}",)
-    keys, wrong = _read_list(path, read_keys)
-    if keys is None:
-        return None, wrong
-    if remedy := how_to_close(path):
-        wrong = (*wrong, f"{path}: every user on this host can read the key; run {remedy}")
-    return KeysChanged(tuple((key.role, key.secret) for key in keys)), wrong
+def load_keys(settings: Settings) -> tuple[tuple[Key, ...], tuple[FileProblem, ...]]:
+    """Return the valid keys of the key file, and its problems. After a fatal one, the file is unusable."""
+    path = settings.space.key_file
+    missing = Problem(
+        "keys.no-file",
+        "this key file does not exist",
+        "copy it from another host in the space (for the first host, create it with `vacnet key new "
+        f"{quote(path)}`), or correct [space] key_file",
+    )
+    files, problems = read_files([Path(path)], missing)
+    return read_keys(files[0]) if files else ((), problems)
 
 
-def peers_of(settings: Settings) -> tuple[tuple[Peer, ...] | None, tuple[str, ...]]:
-    """Return the peers of the peers file, or None if it cannot be read, and what is wrong.
+def load_peers(settings: Settings) -> tuple[tuple[Peer, ...], tuple[FileProblem, ...]]:
+    """Return the valid peers of the peers file, and its problems. After a fatal one, the file is unusable.
 
     A missing file means that there are no peers, because a space may have only one factory. It is an error
     only if the settings name the file.
     """
     path = Path(settings.space.peers_file)
-    if path.exists():
-        return _read_list(path, read_peers)
-    return (None, (f"{path}: {NO_PEERS_FILE}",)) if "space.peers_file" in settings.places else ((), ())
-
-
-def _read_list(
-    path: Path, parse: Callable[[SourceFile], tuple[tuple[T, ...], tuple[Problem, ...]]]
-) -> tuple[tuple[T, ...] | None, tuple[str, ...]]:
-    """Return the good entries of a file (None if all of it is unusable), and a line for each problem."""
-    files, problems = read_files([path])
-    if not files:
-        return None, tuple(map(str, problems))
-    entries, problems = parse(files[0])
-    usable = not any(problem.fatal for problem in problems)
-    return entries if usable else None, tuple(map(str, problems))
-
-
-def how_to_close(path: Path) -> str:
-    """Return the command that protects a secret file, or an empty string if not every user can read it."""
-    try:
-        real = path.resolve(strict=True)
-        status, file, me = real.stat(), quote(str(path)), os.geteuid()
-        passes = all(folder.stat().st_mode & stat.S_IXOTH for folder in real.parents)
-    except OSError:
-        return ""
-    if not (passes and status.st_mode & stat.S_IROTH):
-        return ""
-    if me not in {0, status.st_uid}:  # otherwise the factory itself could not read it
-        return f"`chown {me} {file} && chmod 600 {file}` as root"
-    return f"`chmod 600 {file}`"
+    if "space.peers_file" not in settings.places and not path.exists():
+        return (), ()
+    missing = Problem(
+        "peers.no-file",
+        "this peers file does not exist",
+        "create it with `vacnet peers add HOST`, or correct [space] peers_file",
+    )
+    files, problems = read_files([path], missing)
+    return read_peers(files[0]) if files else ((), problems)

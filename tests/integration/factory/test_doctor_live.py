@@ -21,18 +21,18 @@ Findings = list[tuple[str, str, str]]
 
 
 def _doctor(factory: Member) -> tuple[int, Findings]:
-    """Return the exit code, and of each finding what it is about, its verdict and its words."""
+    """Return the exit code, and of each finding its check, its verdict, and its code with its text."""
     done = subprocess.run(
         [*COMMAND, factory.config], cwd=CHECKOUT, capture_output=True, text=True, timeout=60, check=False
     )
     told = json.loads(done.stdout)["findings"]
     return done.returncode, [
-        (one["about"], one["verdict"], f"{one['words']} {one['remedy']}") for one in told
+        (one["about"], one["verdict"], f"{one['code']} {one['words']} {one['remedy']}") for one in told
     ]
 
 
 def _of(findings: Findings, about: str) -> list[tuple[str, str]]:
-    return [(verdict, words) for name, verdict, words in findings if name == about]
+    return [(verdict, text) for name, verdict, text in findings if name == about]
 
 
 @pytest.mark.slow
@@ -41,17 +41,17 @@ def test_a_space_that_is_well_and_then_loses_a_factory(make_space: Callable[[int
     space.start()
     first, second = space.members
     code, findings = _doctor(second)
-    ((verdict, words),) = _of(findings, "factory")
-    assert (verdict, f"{second.name} {__version__}" in words) == ("good", True)
+    ((verdict, text),) = _of(findings, "factory")
+    assert (verdict, text.split()[:3]) == ("good", ["factory.ready", second.name, __version__])
     assert [verdict for verdict, _ in _of(findings, "peers")] == ["good"]
     assert first.name in _of(findings, "peers")[0][1]
     assert code == int(any(verdict == "bad" for _, verdict, _ in findings))
     first.stop()
     code, findings = _doctor(second)
-    ((verdict, words),) = _of(findings, "peers")
+    ((verdict, text),) = _of(findings, "peers")
     assert (code, verdict) == (1, "bad")
-    assert str(first.port) in words or first.name in words
-    assert "`" in words, "it names a command"
+    assert text.startswith("peer.")
+    assert "vacnet" in text
 
 
 @pytest.mark.slow
@@ -71,7 +71,7 @@ def test_a_port_of_metrics_that_is_taken_stops_no_factory_and_is_told(
         until(answers, PATIENCE_SECONDS, "the factory is ready all the same")
     _, findings = _doctor(factory)
     assert any(
-        verdict == "warning" and "[metrics] listen" in words for verdict, words in _of(findings, "factory")
+        verdict == "warning" and "[metrics] listen" in text for verdict, text in _of(findings, "factory")
     )
 
 
@@ -81,6 +81,7 @@ def test_without_a_factory_its_port_is_tried(make_space: Callable[[int], Space])
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
         other.bind(("127.0.0.1", factory.port))
         code, findings = _doctor(factory)
-    ((verdict, words),) = _of(findings, "sockets")
+    ((verdict, text),) = _of(findings, "sockets")
     assert (code, verdict) == (1, "bad")
-    assert f"ss -ulpn 'sport = :{factory.port}'" in words
+    assert text.startswith("listen.in-use ")
+    assert f":{factory.port}" in text

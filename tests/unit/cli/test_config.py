@@ -9,19 +9,26 @@ import sys
 
 import pytest
 
+from tests import wording
 from tests.unit.cli.canned import answering
 from tests.unit.cli.conftest import PROGRAM
 from tests.unit.console import past
 from tools.space.space import free_ports
-from vacnet.cli.app import Exit
 from vacnet.config.key_file import read_keys
 from vacnet.config.toml import SourceFile
+from vacnet.exits import Exit
 from vacnet.factory.daemon import run_factory
 from vacnet.factory.host import boot_id, boot_seconds
 from vacnet.factory.settings import Options
 from vacnet.record.store import Record
 
 FILES = ("vacnet.toml", "peers.toml", "space.key")
+
+
+def problems_in(vacnet, config, **more):
+    """Return the key and the code of each problem that `config check` finds."""
+    answer = json.loads(vacnet("config", "check", "--config", config, "--json", **more).stdout)
+    return [(one["key"], one["code"]) for one in answer["problems"]]
 
 
 @pytest.fixture
@@ -40,7 +47,7 @@ def made(vacnet, tmp_path):
 def test_init_writes_settings_that_a_factory_takes(vacnet, made):
     done = vacnet("config", "check", "--config", made)
     assert (done.returncode, done.stderr) == (0, "")
-    assert "in space test.example" in done.stdout
+    assert "test.example" in done.stdout
 
 
 def test_the_key_can_be_read_by_its_owner_alone(made):
@@ -66,15 +73,15 @@ def test_a_name_for_settings_that_are_there_is_refused_before_anything_is_writte
     (made / "space.key").unlink()
     done = vacnet("config", "init", "--config", made, "--space", "other.example")
     assert done.returncode == Exit.FAILED
-    assert "[space]" in done.stderr
+    wording.check(done.stderr)
     assert not (made / "space.key").exists()
 
 
-def test_the_words_of_init_bring_up_a_second_host(vacnet, made, tmp_path):
+def test_the_commands_of_init_bring_up_a_second_host(vacnet, made, tmp_path):
     """The commands for a further host, run as printed; both hosts are directories here."""
-    told = vacnet("config", "init", "--config", made).stdout.partition("On every other host")[2]
+    output = vacnet("config", "init", "--config", made).stdout.strip().split("\n\n")[-1]
     second, bin_directory = tmp_path / "second", tmp_path / "bin"
-    here = told.replace(str(made), str(second)).replace(f"tar -c -C {second}", f"tar -c -C {made}")
+    here = output.replace(str(made), str(second)).replace(f"tar -c -C {second}", f"tar -c -C {made}")
     here = here.replace(f"peers add {os.uname().nodename}", "peers add vac01.example.org")
     *commands, last = [line.strip() for line in here.splitlines() if line.startswith("  ")]
     assert last == f"vacnet run --config {second}"
@@ -148,51 +155,63 @@ def test_settings_that_are_not_there_are_named(vacnet, tmp_path):
 
 def test_commands_to_copy_name_the_directory_as_every_shell_has_it(vacnet, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    told = vacnet("config", "init", "--config", "here").stdout
-    assert f"vacnet run --config {tmp_path}/here" in told
-    assert f"tar -c -C {tmp_path}/here space.key" in told
-    told = vacnet("config", "init", "--config", "my site").stdout
-    assert f"vacnet run --config '{tmp_path}/my site'" in told
+    output = vacnet("config", "init", "--config", "here").stdout
+    assert f"vacnet run --config {tmp_path}/here" in output
+    assert f"tar -c -C {tmp_path}/here space.key" in output
+    output = vacnet("config", "init", "--config", "my site").stdout
+    assert f"vacnet run --config '{tmp_path}/my site'" in output
 
 
-def test_a_directory_that_is_not_ours_is_told_with_the_option_that_names_another(
+def test_a_directory_that_is_not_ours_is_reported_with_the_option_that_names_another(
     vacnet, tmp_path, monkeypatch
 ):
     monkeypatch.setattr("os.access", lambda path, _mode: path != tmp_path)  # root may write everywhere
     done = vacnet("config", "init", "--config", tmp_path / "etc")
     assert done.returncode == Exit.NO_PERMISSION
-    assert f"you do not have permission to write to {tmp_path}" in done.stderr
+    assert str(tmp_path) in done.stderr
     assert "--config" in done.stderr
 
 
 def test_a_name_that_no_space_can_have_is_refused_before_anything_is_written(vacnet, tmp_path):
     done = vacnet("config", "init", "--config", tmp_path / "etc", "--space", "bad name!")
     assert done.returncode == Exit.WRONG_USE
-    assert '"bad name!" is not a valid space name' in done.stderr
+    assert '"bad name!"' in done.stderr
     assert not (tmp_path / "etc").exists()
 
 
-def test_a_space_that_is_named_after_the_host_is_told(vacnet, made, tmp_path):
-    assert "after this host" in vacnet("config", "init", "--config", tmp_path / "other").stdout
-    assert "after this host" not in vacnet("config", "init", "--config", made).stdout
+def test_a_space_that_is_named_after_the_host_is_reported(vacnet, made, tmp_path):
+    assert "--space" in vacnet("config", "init", "--config", tmp_path / "other").stdout.split("\n\n")[0]
+    assert "--space" not in vacnet("config", "init", "--config", made).stdout.split("\n\n")[0]
 
 
-def test_who_brings_a_key_is_told_to_add_a_peer_and_nothing_of_further_hosts(vacnet, made, tmp_path):
+def test_init_with_a_key_suggests_a_peer_and_no_further_hosts(vacnet, made, tmp_path):
     given = ("--config", tmp_path / "other", "--space", "test.example", "--key", made / "space.key")
-    told = vacnet("config", "init", *given).stdout
-    assert f"vacnet peers add HOST --config {tmp_path}/other" in told
-    assert "On every other host" not in told
+    output = vacnet("config", "init", *given).stdout
+    assert f"vacnet peers add HOST --config {tmp_path}/other" in output
+    assert "ssh " not in output
 
 
 def test_a_key_of_the_peers_file_that_nobody_knows_is_a_warning_as_to_a_factory(vacnet, made):
     (made / "peers.toml").write_text('foo = 1\npeers = ["vac02.example.org"]\n')
     done = vacnet("config", "check", "--config", made)
     assert (done.returncode, "1 peer" in done.stdout) == (0, True)
-    assert f"warning: {made}/peers.toml:1: foo: unknown key" in done.stderr
+    assert f"warning: {made}/peers.toml:1: foo: " in done.stderr
 
 
 def test_settings_without_a_target_say_that_nothing_is_made(vacnet, made):
-    assert "no targets are defined yet" in vacnet("config", "check", "--config", made).stdout
+    assert "[targets.NAME]" in vacnet("config", "check", "--config", made).stdout
+
+
+def test_a_peers_file_that_the_settings_name_must_exist(vacnet, made):
+    (made / "conf.d/a.toml").write_text(f'[space]\npeers_file = "{made}/none.toml"\n')
+    assert problems_in(vacnet, made) == [("", "peers.no-file")]
+    assert vacnet("config", "check", "--config", made).returncode == 0
+
+
+@pytest.mark.parametrize("command", ["check", "show"])
+def test_a_path_as_an_argument_points_to_the_option(vacnet, command):
+    done = vacnet("config", command, "/elsewhere")
+    assert (done.returncode, "--config" in done.stderr) == (Exit.WRONG_USE, True)
 
 
 def test_wrong_settings_do_not_hide_what_is_wrong_with_key_and_peers(vacnet, made):
@@ -200,13 +219,13 @@ def test_wrong_settings_do_not_hide_what_is_wrong_with_key_and_peers(vacnet, mad
     (made / "peers.toml").write_text("foo = 1\n")
     main = (made / "vacnet.toml").read_text()
     (made / "vacnet.toml").write_text(main.replace("processors =", "procesors ="))
-    told = vacnet("config", "check", "--config", made).stderr
-    for words in ("did you mean `processors`?", "space.key: the file has no member key", "peers.toml:1: foo"):
-        assert words in told
+    output = vacnet("config", "check", "--config", made).stderr
+    for part in ("`processors`", f"{made}/space.key: ", "peers.toml:1: foo"):
+        assert part in output
     (made / "vacnet.toml").write_text(main.replace("[factory]", 'key_file = "x"\n[factory]'))
-    told = vacnet("config", "check", "--config", made).stderr
-    assert "space.key_file" in told
-    assert "has no member key" not in told, "which file is meant is not known"
+    output = vacnet("config", "check", "--config", made).stderr
+    assert "space.key_file" in output
+    assert f"{made}/space.key: " not in output  # it is not known which file is meant
 
 
 TAKEN = "127.0.0.2"
@@ -234,27 +253,24 @@ async def _name(state, name):
 
 
 REFUSED = {
-    "a name to listen on": ("space", 'listen = "localhost:8885"', '"localhost:8885" is not'),
-    "nothing to listen on": ("space", "listen = []", ", or a list of 1 to 16"),
-    "an address of another host": (
-        "space",
-        'listen = "192.0.2.1:8885"',
-        "this host does not have that address",
+    "a name to listen on": ("space", 'listen = "localhost:8885"', "space.listen", "localhost:8885"),
+    "nothing to listen on": ("space", "listen = []", "space.listen", "[]"),
+    "an address of another host": ("space", 'listen = "192.0.2.1:8885"', "listen.no-address", "`ip address`"),
+    "a port in use": ("space", f'listen = "{TAKEN}:PORT"', "listen.in-use", "`ss -ulpn"),
+    "a socket with too long a path": ("control", f'socket = "/{"x" * 104}"', "control.socket", "103"),
+    "a socket that is a file": ("control", 'socket = "HOME/file"', "socket.other-file", "HOME/file"),
+    "the socket of another factory": ("control", 'socket = "HOME/busy"', "socket.in-use", "HOME/busy"),
+    "a state directory that is a file": (
+        "",
+        'state_directory = "HOME/file"',
+        "state.not-directory",
+        "HOME/file",
     ),
-    "a port in use": ("space", f'listen = "{TAKEN}:PORT"', "another program is using the port"),
-    "a socket with too long a path": ("control", f'socket = "/{"x" * 104}"', "at most 103 bytes"),
-    "a socket that is a file": ("control", 'socket = "HOME/file"', "this file exists but is not a socket"),
-    "the socket of another factory": (
-        "control",
-        'socket = "HOME/busy"',
-        "another factory is listening there",
-    ),
-    "a state directory that is a file": ("", 'state_directory = "HOME/file"', "HOME/file"),
-    "one too long for a socket": ("", f'state_directory = "HOME/{"x" * 90}"', "at most 103 bytes"),
-    "that of another factory": ("", 'state_directory = "HOME/old"', 'set name = "old.example"'),
-    "a name that no factory has": ("factory", 'name = "a b"', '"a b" is not a valid factory name'),
+    "one too long for a socket": ("", f'state_directory = "HOME/{"x" * 90}"', "control.socket", "103"),
+    "that of another factory": ("", 'state_directory = "HOME/old"', "record.name-mismatch", '"old.example"'),
+    "a name that no factory has": ("factory", 'name = "a b"', "factory.name", '"a b"'),
 }
-"""Section, line, and what is told of it."""
+"""Section, line, the code or key of the problem, and a value that a check and a start both print."""
 
 
 def _settings(home, section, line):
@@ -273,15 +289,16 @@ def _settings(home, section, line):
 
 @pytest.mark.parametrize("what", REFUSED)
 def test_what_a_start_refuses_is_found_by_a_check(vacnet, home, capfd, what):
-    section, line, words = REFUSED[what]
+    section, line, expected, value = REFUSED[what]
     (home / "vacnet.toml").write_text(_settings(home, section, line), encoding="utf-8")
     (home / "space.key").write_text(vacnet("key", "new").stdout, encoding="utf-8")
     check = vacnet("config", "check", "--config", home)
-    code, told = _start(home, capfd.readouterr)
+    code, output = _start(home, capfd.readouterr)
     assert code in {1, 78}
     assert (check.returncode == 78) == (code == 78)
-    for said in (check.stderr, told):
-        assert words.replace("HOME", str(home)) in said
+    for text in (check.stderr, output):
+        assert value.replace("HOME", str(home)) in text
+    assert any(expected in problem for problem in problems_in(vacnet, home))
 
 
 def test_a_new_name_that_a_restart_refuses_is_not_said_to_wait_for_one(vacnet, home, short_path):
@@ -290,26 +307,14 @@ def test_a_new_name_that_a_restart_refuses_is_not_said_to_wait_for_one(vacnet, h
     (home / "space.key").write_text(vacnet("key", "new").stdout, encoding="utf-8")
     running = {"state_directory": f'"{home}/old"', "factory.name": '"old.example"'}
     with answering(short_path / "socket", {"/v1/health": past.health(held=running)}) as socket:
-        told = vacnet("config", "check", "--config", home, socket=socket).stderr
-    assert 'set name = "old.example"' in told
-    assert "takes effect when the factory is restarted" not in told
+        found = problems_in(vacnet, home, socket=socket)
+    assert [code for key, code in found if key == "factory.name"] == ["record.name-mismatch"]
 
 
-def _start(home, told):
+def _start(home, output):
     """Return how a start ends that has to end by itself, and what it says."""
     code = asyncio.run(asyncio.wait_for(run_factory(Options(config=home)), 60))
-    return code, told()[1]
-
-
-def test_a_directory_that_machines_should_see_and_that_is_missing_is_a_warning(vacnet, home):
-    text = _settings(home, "space", 'name = "test.example"')
-    target = f'[targets.queue]\nmachine_model = "process"\nmounts = ["{home}", "{home}/queeu"]\n'
-    (home / "vacnet.toml").write_text(text + "\n" + target, encoding="utf-8")
-    (home / "space.key").write_text(vacnet("key", "new").stdout, encoding="utf-8")
-    check = vacnet("config", "check", "--config", home)
-    (told,) = (line for line in check.stderr.splitlines() if "queeu" in line)
-    assert told.startswith("warning: ")
-    assert f"targets.queue.mounts: {home}/queeu in this target's mounts is not a directory" in told
+    return code, output()[1]
 
 
 def test_where_nothing_is_in_the_way_nothing_is_said(vacnet, home):
@@ -320,7 +325,7 @@ def test_where_nothing_is_in_the_way_nothing_is_said(vacnet, home):
     assert (check.returncode, check.stderr) == (0, "")
 
 
-def test_a_broken_file_is_told_in_one_line_that_cannot_act_on_the_terminal(vacnet, tmp_path):
+def test_a_broken_file_is_reported_in_one_line_that_cannot_act_on_the_terminal(vacnet, tmp_path):
     assert vacnet("config", "init", "--config", tmp_path, "--space", "test.example").returncode == 0
     more = tmp_path / "conf.d" / "more.toml"
     for text in ("x = " + "[" * 100_000, '[targets."a\\u001b[31m\\u0007"]\n'):

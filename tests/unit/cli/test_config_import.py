@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from vacnet.cli.app import Exit
+from tests import wording
+from vacnet.exits import Exit
 
 MAIN = "[settings]\nvac_space = vac01.example.org\nfactories = . wn02.example.org\ndescription = ours\n"
 FRAGMENTS = {
@@ -25,14 +26,12 @@ def vac(tmp_path):
 
 
 @pytest.mark.parametrize("with_directory", [False, True])
-def test_what_is_written_is_good_and_what_is_lost_is_told(vacnet, vac, tmp_path, with_directory):
+def test_what_is_written_is_good_and_what_is_lost_is_reported(vacnet, vac, tmp_path, with_directory):
     etc = tmp_path / "etc"
     done = vacnet("config", "import", vac, *[vac.with_suffix(".d")] * with_directory, "--to", etc)
     assert done.returncode == 0
-    assert done.stderr == (
-        f"note: {vac}:4: [settings] description: vacnet does not use a description; "
-        "keep the text as a comment if you like\n"
-    )
+    (line,) = done.stderr.splitlines()
+    assert f"{vac}:4: [settings] description: " in line
     assert "target_share = 2" in (etc / "vacnet.toml").read_text()
     assert '"wn02.example.org",' in (etc / "peers.toml").read_text()
     commands = [line.partition("#")[0].split()[1:] for line in done.stdout.splitlines() if "  vacnet" in line]
@@ -43,17 +42,17 @@ def test_files_that_exist_are_replaced_only_by_force(vacnet, vac, tmp_path):
     (tmp_path / "peers.toml").write_text("peers = []")
     done = vacnet("config", "import", vac, "--to", tmp_path)
     assert done.returncode == Exit.FAILED
-    assert f"{tmp_path}/peers.toml already exists; use --force to overwrite existing files" in done.stderr
+    wording.check(done.stderr)
     assert not (tmp_path / "vacnet.toml").exists()
     assert vacnet("config", "import", vac, "--to", tmp_path, "--force").returncode == 0
     assert "wn02" in (tmp_path / "peers.toml").read_text()
 
 
-def test_a_host_that_has_a_key_is_told_to_make_none(vacnet, vac, tmp_path):
-    told = "vacnet key new"
-    assert told in vacnet("config", "import", vac, "--to", tmp_path).stdout
+def test_a_host_that_has_a_key_needs_no_new_one(vacnet, vac, tmp_path):
+    command = "vacnet key new"
+    assert command in vacnet("config", "import", vac, "--to", tmp_path).stdout
     (tmp_path / "space.key").touch()
-    assert told not in vacnet("config", "import", vac, "--to", tmp_path, "--force").stdout
+    assert command not in vacnet("config", "import", vac, "--to", tmp_path, "--force").stdout
 
 
 def test_as_json_it_tells_what_was_read_written_and_lost(vacnet, vac, tmp_path):
@@ -76,11 +75,8 @@ def test_what_has_to_be_corrected_by_hand_is_the_first_thing_to_do(vacnet, vac, 
     vac.write_text(MAIN + "total_processors = many\n")
     done = vacnet("config", "import", vac, "--to", tmp_path / "etc")
     assert done.returncode == Exit.BAD_SETTINGS
-    assert f'{vac}:5: [settings] total_processors: "many" is not a whole number' in done.stderr
-    assert (
-        f"on this host:\n  edit {tmp_path}/etc/vacnet.toml     # correct 1 problem listed above\n"
-        in done.stdout
-    )
+    assert f'{vac}:5: [settings] total_processors: "many"' in done.stderr
+    wording.check(done.stdout)
 
 
 def test_a_site_may_have_a_directory_alone_but_not_nothing(vacnet, vac, tmp_path):
@@ -88,7 +84,7 @@ def test_a_site_may_have_a_directory_alone_but_not_nothing(vacnet, vac, tmp_path
     assert vacnet("config", "import", vac, "--to", tmp_path / "etc").returncode == 0
     done = vacnet("config", "import", tmp_path / "none.conf", "--to", tmp_path / "other")
     assert done.returncode == Exit.NO_INPUT
-    assert "none.conf: no such file" in done.stderr
+    assert "none.conf" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -107,7 +103,7 @@ def test_files_without_anything_to_import_replace_nothing(vacnet, vac, tmp_path,
     (tmp_path / "empty.conf").write_text(text)
     done = vacnet("config", "import", tmp_path / "empty.conf", "--to", tmp_path / "etc", "--force")
     assert done.returncode == code
-    assert f"nothing in {tmp_path}/empty.conf could be imported; no files were written" in done.stderr
+    assert f"{tmp_path}/empty.conf" in done.stderr.splitlines()[-1]
     assert (tmp_path / "etc/vacnet.toml").read_text() == before
 
 

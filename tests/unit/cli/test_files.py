@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from vacnet.cli.app import CommandError, Exit
+from tests import wording
+from vacnet.cli.errors import CommandError
 from vacnet.cli.files import FOLDER, MODE_SECRET, PARTS, edit, or_sudo, write_new
+from vacnet.exits import Exit
 
 
 def never():
@@ -29,7 +31,7 @@ def test_a_file_that_is_there_is_not_overwritten_and_nothing_is_left_over(tmp_pa
     assert [path.name for path in tmp_path.iterdir()] == ["file"]
 
 
-def test_a_file_that_cannot_be_made_is_told_by_its_own_name():
+def test_a_file_that_cannot_be_made_is_reported_by_its_own_name():
     with pytest.raises(OSError, match=r"/proc/none\.toml"):  # where nobody makes files, not even root
         write_new(Path("/proc/none.toml"), "text\n")
 
@@ -71,7 +73,7 @@ def test_what_an_editor_saves_meanwhile_is_kept(tmp_path):
     assert path.read_text() == "a\nof an editor\nours\n"
 
 
-def test_a_file_that_never_stands_still_is_given_up_in_words(tmp_path):
+def test_an_edit_of_a_file_that_keeps_changing_is_given_up(tmp_path):
     path = tmp_path / "file"
     path.write_text("")
 
@@ -79,7 +81,7 @@ def test_a_file_that_never_stands_still_is_given_up_in_words(tmp_path):
         path.write_text(text + "x")
         return text + "ours"
 
-    with pytest.raises(CommandError, match="because another program kept changing it"):
+    with wording.raises(CommandError, "file.keeps-changing"):
         edit(path, change, never)
     assert "ours" not in path.read_text()
 
@@ -127,7 +129,7 @@ def test_what_needs_no_peers_file_is_shown_without_it(bound_program, site, comma
     (site / "peers.toml").chmod(0)
     done = bound_program(*command.split(), "--config", site)
     assert "space.name" in done.stdout or "CHECK" in done.stdout
-    assert "you do not have permission to read this file" in done.stdout + done.stderr
+    assert "peers.toml" in done.stdout + done.stderr
 
 
 @pytest.mark.turns
@@ -148,18 +150,11 @@ def test_a_file_that_comes_with_vacnet_is_printed_by_its_path_or_its_name(vacnet
     assert vacnet("files", "worker").stdout == vacnet("files", "examples/batch/worker").stdout != ""
 
 
-@pytest.mark.parametrize(
-    ("name", "hint"),
-    [
-        ("vacnet.servce", "did you mean vacnet.service?"),
-        ("x", "run `vacnet files` for a list"),
-        ("README.md", "several files are named 'README.md'; choose one of ansible/README.md, "),
-    ],
-)
-def test_a_name_that_is_not_that_of_one_file_is_told_with_what_may_be_meant(vacnet, name, hint):
+@pytest.mark.parametrize("name", ["vacnet.servce", "x", "README.md", "ansible"])
+def test_a_name_that_is_not_one_file_gets_a_hint(vacnet, name):
     done = vacnet("files", name)
     assert (done.returncode, done.stdout) == (Exit.NO_INPUT, "")
-    assert hint in done.stderr
+    wording.check(done.stderr)
 
 
 def test_files_are_written_with_their_modes_and_none_is_overwritten(vacnet, tmp_path):
@@ -178,9 +173,7 @@ def test_the_wheel_has_every_file_that_is_listed(vacnet):
     assert paths == {f"conf/{part}": f"vacnet/conf/{part}" for part in PARTS}
 
 
-@pytest.mark.parametrize(
-    ("user", "told"), [(0, "choose another path"), (900, "use sudo, or choose another path")]
-)
-def test_root_is_not_told_to_use_sudo(monkeypatch, user, told):
+@pytest.mark.parametrize("user", [0, 900])
+def test_sudo_is_not_suggested_to_root(monkeypatch, user):
     monkeypatch.setattr("os.geteuid", lambda: user)
-    assert or_sudo("choose another path") == told
+    assert ("sudo" in or_sudo("x")) == bool(user)

@@ -5,11 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from vacnet.cli.app import CommandError, Exit
-from vacnet.cli.key import _check_unused
+from tests import wording
+from vacnet.cli import key as commands
+from vacnet.cli.errors import CommandError
 from vacnet.config.key_file import read_keys
 from vacnet.config.toml import SourceFile
-from vacnet.console.peers import ListedKey
+from vacnet.exits import Exit
+from vacnet.factory.api.types import KeyState
 from vacnet.gossip.security import key_id
 
 
@@ -27,7 +29,7 @@ def test_a_key_file_is_for_its_owner_alone_and_its_secret_is_not_printed(vacnet,
     assert keys[0].secret.hex() not in done.stdout + done.stderr
 
 
-def test_a_key_file_that_is_there_stays_and_the_way_to_add_is_told(vacnet, tmp_path):
+def test_a_key_file_that_is_there_stays_and_the_way_to_add_is_shown(vacnet, tmp_path):
     (tmp_path / "space.key").write_text("member ...\n")
     done = vacnet("key", "new", tmp_path / "space.key")
     assert done.returncode == Exit.FAILED
@@ -41,12 +43,12 @@ def test_as_json_the_line_is_given_where_no_file_is(vacnet):
     assert answer["line"].startswith("member ")
 
 
-OLD, NEW, LOOK = (bytes([number]) + bytes(range(31)) for number in (1, 2, 3))
+OLD, NEW, OBSERVE = (bytes([number]) + bytes(range(31)) for number in (1, 2, 3))
 RING = f"""\
 # the key of our space
 
 member {OLD.hex()}   # since spring
-observe {LOOK.hex()}
+observe {OBSERVE.hex()}
 """
 
 
@@ -71,13 +73,13 @@ def _new(tmp_path, secret=NEW):
 def test_a_rotation_is_three_edits_that_leave_all_else_as_it_was(vacnet, ring, tmp_path):
     done = vacnet("key", "add", _new(tmp_path), "--file", ring)
     assert done.returncode == 0
-    assert f"when all hosts have the key, run `vacnet key use {_id(NEW)}` on each" in done.stderr
+    assert f"`vacnet key use {_id(NEW)}`" in done.stderr
     assert ring.read_text() == RING + f"member {NEW.hex()}\n"
     done = vacnet("key", "use", _id(NEW), "--file", ring)
-    assert f"run `vacnet key drop {_id(OLD)}` on each" in done.stderr
+    assert f"`vacnet key drop {_id(OLD)}`" in done.stderr
     assert ring.read_text() == RING.replace("member 01", f"member {NEW.hex()}\nmember 01")
     assert vacnet("key", "drop", _id(OLD), "--file", ring).returncode == 0
-    assert ring.read_text() == f"# the key of our space\n\nmember {NEW.hex()}\nobserve {LOOK.hex()}\n"
+    assert ring.read_text() == f"# the key of our space\n\nmember {NEW.hex()}\nobserve {OBSERVE.hex()}\n"
     assert ring.stat().st_mode & 0o777 == 0o600
 
 
@@ -86,40 +88,46 @@ def test_no_edit_prints_a_secret(vacnet, ring, tmp_path):
     for command in commands:
         done = vacnet("key", *command, "--file", ring)
         assert done.returncode == 0
-        assert not any(one.hex() in done.stdout + done.stderr for one in (OLD, NEW, LOOK))
+        assert not any(one.hex() in done.stdout + done.stderr for one in (OLD, NEW, OBSERVE))
 
 
 def test_edits_that_are_done_already_change_nothing(vacnet, ring, tmp_path):
     done = vacnet("key", "add", _new(tmp_path, OLD), "--file", ring)
-    assert ("already has key" in done.stdout, "next:" in done.stderr) == (True, False)
-    assert "already sending with key" in vacnet("key", "use", _id(OLD), "--file", ring).stdout
+    assert done.stderr == ""
+    wording.check([done.stdout, vacnet("key", "use", _id(OLD), "--file", ring).stdout])
     assert ring.read_text() == RING
 
 
 @pytest.mark.parametrize(
-    ("command", "words"),
+    ("command", "key", "options", "code"),
     [
-        (("use", key_id(LOOK).hex()), "choose a member key"),
-        (
-            ("use", "ffffffff"),
-            f"begins with 'ffffffff'; the ids in this file: {key_id(OLD).hex()}, {key_id(LOOK).hex()}",
-        ),
-        (("drop", key_id(OLD).hex()), "the only member key"),
-        (("drop", key_id(OLD).hex(), "--force"), "the only member key"),
-        (("drop", ""), "has no key whose id begins with ''"),
+        (commands.use, _id(OBSERVE), {}, "keys.observe_only"),
+        (commands.use, "ffffffff", {}, "keys.unknown-id"),
+        (commands.drop, _id(OLD), {}, "keys.last_member"),
+        (commands.drop, _id(OLD), {"force": True}, "keys.last_member"),
+        (commands.drop, "", {}, "keys.unknown-id"),
     ],
 )
-def test_what_would_silence_a_factory_is_refused(vacnet, ring, command, words):
-    done = vacnet("key", *command, "--file", ring)
-    assert done.returncode != 0
-    assert words in done.stderr
+def test_what_would_silence_a_factory_is_refused(ring, command, key, options, code):
+    with pytest.raises(CommandError) as caught:
+        command(key, file=ring, **options)
+    assert caught.value.problem.code == code
     assert ring.read_text() == RING
 
 
-def test_a_key_in_use_is_kept_and_everybody_who_uses_it_is_named():
-    used = ListedKey(id="3f00ab12", role="member", seals=True, peers=("vac02",), loaded=True)
-    with pytest.raises(CommandError, match="still in use by vac02 and this factory"):
-        _check_unused(used)
+def test_an_unknown_id_is_answered_with_the_known_ones(vacnet, ring):
+    done = vacnet("key", "use", "ffffffff", "--file", ring)
+    assert done.returncode == Exit.NO_INPUT
+    wording.check(done.stderr)
+
+
+def test_a_key_in_use_is_kept_and_everybody_who_uses_it_is_named(ring, monkeypatch):
+    ring.write_text(f"{RING}member {NEW.hex()}\n")
+    used = KeyState(id=_id(OLD), role="member", seals=True, peers=("vac02",))
+    monkeypatch.setattr(commands, "ask_if_running", lambda *_: (used,))
+    with wording.raises(CommandError, "keys.in-use"):
+        commands.drop(_id(OLD), file=ring)
+    assert OLD.hex() in ring.read_text()
 
 
 def test_an_observers_key_can_be_added_and_dropped(vacnet, ring, tmp_path):
@@ -141,7 +149,8 @@ def test_stdin_without_a_key_is_refused(vacnet, tmp_path, monkeypatch):
     with Path("/dev/null").open() as nothing:
         monkeypatch.setattr("sys.stdin", nothing)
         done = vacnet("key", "add", "-", "--file", tmp_path / "space.key")
-    assert (done.returncode, "no key in stdin" in done.stderr) == (Exit.NO_INPUT, True)
+    assert done.returncode == Exit.NO_INPUT
+    wording.check(done.stderr)
 
 
 def test_init_refuses_a_key_where_another_is_and_not_where_it_is_the_same(vacnet, tmp_path):
@@ -151,7 +160,8 @@ def test_init_refuses_a_key_where_another_is_and_not_where_it_is_the_same(vacnet
     assert vacnet("config", "init", "--config", site, "--key", given).returncode == 0
     given.write_text(f"member {OLD.hex()}\n")
     done = vacnet("config", "init", "--config", site, "--key", given)
-    assert (done.returncode, f"move {site / 'space.key'} aside first" in done.stderr) == (Exit.FAILED, True)
+    assert done.returncode == Exit.FAILED
+    wording.check(done.stderr)
 
 
 def test_a_ring_that_is_not_there_is_made_for_its_owner_alone(vacnet, tmp_path):
@@ -172,7 +182,7 @@ def test_the_keys_are_listed_with_their_part(vacnet, ring):
     answer = json.loads(vacnet("key", "list", "--file", ring, "--json").stdout)
     assert [(key["id"], key["role"], key["seals"], key["peers"]) for key in answer["keys"]] == [
         (_id(OLD), "member", True, None),
-        (_id(LOOK), "observe", False, None),
+        (_id(OBSERVE), "observe", False, None),
     ]
 
 
@@ -181,5 +191,5 @@ def test_a_source_that_holds_no_key_is_refused(vacnet, ring, tmp_path):
     bad.write_text("member abc\n")
     done = vacnet("key", "add", bad, "--file", ring)
     assert done.returncode == Exit.NO_INPUT
-    assert "member key" not in done.stderr, "the file is no factory's"
+    assert done.stderr.count(str(bad)) == 1  # only the line: unlike a factory's file, it needs no member key
     assert ring.read_text() == RING

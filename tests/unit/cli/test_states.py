@@ -86,7 +86,7 @@ def test_the_doctor_says_what_the_factory_suffers_from_in_every_state(short_path
     for state in states.STATES:
         with answering(short_path / "control.sock", states.answers(state)) as socket:
             found = tuple(health.check_factory(settings, FactoryOptions(socket=socket)))
-        told.append(f"== {state}\n{drawn(doctor_view(Diagnosis(findings=found)), 80)}")
+        told.append(f"== {state}\n{drawn(doctor_view(Diagnosis.from_findings(found)), 80)}")
     wording.check_named("states-doctor-factory", "\n".join(told))
 
 
@@ -95,8 +95,8 @@ def test_the_doctor_does_not_advise_to_run_the_doctor(short_path):
     given = {**states.answers("healthy"), "/v1/health": past.HEALTHS["in-need"]}
     with answering(short_path / "control.sock", given) as socket:
         found = health.check_factory(settings, FactoryOptions(socket=socket))
-        (dropped,) = (one for one in found if one.about == "buffers")
-    assert "vacnet doctor" not in repr(dropped)
+        (dropped,) = (one for one in found if one.name == "buffers")
+    assert "vacnet doctor" not in str(dropped.problem)
 
 
 def test_no_command_is_left_out():

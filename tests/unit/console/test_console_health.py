@@ -11,6 +11,7 @@ from tests import wording
 from tests.unit.console import past
 from vacnet.console.health import (
     LINE_BYTES_MAX,
+    MORE,
     TROUBLES,
     Limits,
     Status,
@@ -19,6 +20,8 @@ from vacnet.console.health import (
     line,
     unanswered,
 )
+from vacnet.factory.api.types import Condition
+from vacnet.problems import Problem
 
 PAGE = Path(__file__).parents[3] / "docs/monitoring.md"
 DATUM = re.compile(r"(\w+)=(\d+)(B|s|c|%)?(;[\d:]*){0,4}")
@@ -44,9 +47,9 @@ def test_a_state_has_its_status_and_its_line(scene):
 
 @pytest.mark.parametrize("scene", past.HEALTHS)
 def test_the_line_is_one_with_one_bar_and_performance_data_that_can_be_read(scene):
-    told = line(judge(past.HEALTHS[scene], PLAIN))
-    assert len(told.splitlines()) == 1
-    words, performance = told.split(" | ")
+    text = line(judge(past.HEALTHS[scene], PLAIN))
+    assert len(text.splitlines()) == 1
+    words, performance = text.split(" | ")
     assert words.startswith(f"VACNET {EXPECTED[scene].name}: ")
     assert all(DATUM.fullmatch(datum) for datum in performance.split(" "))
 
@@ -57,7 +60,7 @@ def test_the_worst_comes_first():
     assert len(set(found)) > 1
 
 
-def test_what_an_admin_thinks_well_is_told_and_wakes_nobody():
+def test_a_condition_set_to_ok_is_still_shown():
     verdict = judge(past.HEALTHS["draining"], Thresholds(severities={"draining": Status.OK}))
     assert verdict.status is Status.OK
     assert "new DIMMs" in line(verdict)
@@ -86,19 +89,20 @@ def test_a_threshold_and_its_range_say_the_same(limits, value, status, ranges):
 
 def test_of_many_silent_peers_a_few_are_named_and_all_are_counted():
     names = tuple(f"vac{n:02}.example.org" for n in range(20))
-    told = line(judge(past.health(counted=past.numbers(peers_silent=names)), PLAIN))
-    assert "20 peers silent (vac00.example.org, vac01.example.org, vac02.example.org and 17 more)" in told
+    text = line(judge(past.health(counted=past.numbers(peers_silent=names)), PLAIN))
+    wording.check(text)
 
 
-def test_a_remedy_of_two_findings_is_told_once():
-    told = line(judge(past.HEALTHS["partitioned"], PLAIN))
-    assert told.count("run `vacnet peers check`") == 1
-    assert "2 peers silent" in told
+def test_a_remedy_of_two_findings_is_shown_once():
+    problems = [Problem("a.b", text, "REMEDY") for text in ("FIRST", "SECOND")]
+    conditions = tuple(Condition(name="pipes", words=str(one), problem=one) for one in problems)
+    text = line(judge(past.health(conditions=conditions), PLAIN))
+    assert [text.count(part) for part in ("FIRST", "SECOND", "REMEDY")] == [1, 1, 1]
 
 
-def test_a_factory_of_an_older_version_is_still_told_to_answer():
-    told = line(judge(past.health(numbers=None), PLAIN))
-    assert told.startswith("VACNET OK: vac01.example.org answers | up=")
+def test_a_factory_of_an_older_version_sends_no_numbers():
+    text = line(judge(past.health(numbers=None), PLAIN))
+    wording.check(text)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "ascii", "latin-1"])
@@ -106,18 +110,18 @@ def test_a_factory_of_an_older_version_is_still_told_to_answer():
 def test_whatever_is_wrong_the_line_fits_and_has_its_performance_data(encoding, length):
     wrong = tuple((name, f"{name}: " + "é€" * length) for name in TROUBLES)
     verdict = judge(past.health(*wrong, counted=past.numbers(disk_total_bytes=1 << 60)), PLAIN)
-    told = line(verdict, encoding)
-    assert len(told.encode(encoding)) <= LINE_BYTES_MAX
-    assert told.endswith(f"; `vacnet health --json` shows everything | {verdict.performance}")
-    assert told.startswith(f"VACNET CRITICAL: {verdict.findings[0].name}: ")
-    assert verdict.findings[1].name in told
-    alone = line(unanswered(Status.UNKNOWN, "é€" * length), encoding)
+    text = line(verdict, encoding)
+    assert len(text.encode(encoding)) <= LINE_BYTES_MAX
+    assert text.endswith(f"; {MORE} | {verdict.performance}")
+    assert text.startswith(f"VACNET CRITICAL: {verdict.findings[0].name}: ")
+    assert verdict.findings[1].name in text
+    alone = line(unanswered(Status.UNKNOWN, Problem("a.b", "é€" * length)), encoding)
     assert len(alone.encode(encoding)) <= LINE_BYTES_MAX
 
 
 def test_words_from_outside_cannot_end_the_words_or_the_line():
-    told = line(unanswered(Status.CRITICAL, "a | b\nc \x1b[2J"))
-    assert told == r"VACNET CRITICAL: a / b\nc \x1b[2J"
+    text = line(unanswered(Status.CRITICAL, Problem("a.b", "a | b\nc \x1b[2J")))
+    assert text == r"VACNET CRITICAL: a / b\nc \x1b[2J"
 
 
 def test_the_page_has_every_condition_as_the_table_has_it():

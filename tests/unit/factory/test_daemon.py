@@ -8,12 +8,13 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
+from tests import wording
 from tests.unit.record.record_samples import Clocks, machine
 from tools.space.space import free_ports
 from vacnet.factory import daemon, factory
 from vacnet.factory.daemon import EXIT_CONFLICT, EXIT_FAULT, run_factory
 from vacnet.factory.host import HostMonitor
-from vacnet.factory.settings import Options, find
+from vacnet.factory.settings import NO_KEY, Options, find
 
 SETTINGS = """
 state_directory = "{home}/state"
@@ -58,7 +59,7 @@ async def test_an_edit_while_the_settings_are_read_at_a_start_is_noticed(tmp_pat
     assert opened.watch.edited()
 
 
-async def test_a_file_that_keeps_a_factory_from_running_is_told_with_what_to_do(
+async def test_a_file_that_keeps_a_factory_from_running_is_reported_with_what_to_do(
     tmp_path, monkeypatch, capsys
 ):
     def refuse(*_):
@@ -66,8 +67,7 @@ async def test_a_file_that_keeps_a_factory_from_running_is_told_with_what_to_do(
 
     monkeypatch.setattr(daemon, "Factory", refuse)
     assert await run_factory(_configure(tmp_path)) == EXIT_CONFLICT
-    told = "/closed/control.sock cannot be used (Permission denied); check the owner and mode of this path"
-    assert told in capsys.readouterr().err
+    wording.check(capsys.readouterr().err)
 
 
 async def test_without_a_key_not_even_one_machine_starts(tmp_path, monkeypatch, until):
@@ -75,7 +75,7 @@ async def test_without_a_key_not_even_one_machine_starts(tmp_path, monkeypatch, 
     monkeypatch.setattr(factory.EventLoop, "feed", lambda _loop, event: facts.append(event))
     running = asyncio.create_task(run_factory(_configure(tmp_path)))
     await until(lambda: facts)
-    assert "no member key" in facts[0].facts.settings_bad
+    assert facts[0].facts.settings_bad == str(NO_KEY)
     running.cancel()
     await asyncio.wait([running])
 

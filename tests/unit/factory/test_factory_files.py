@@ -4,25 +4,16 @@ import os
 import time
 from pathlib import Path
 
-import msgspec
 import pytest
 
-from vacnet.config.model import Place, Settings
-from vacnet.config.sections import (
-    ControlSettings,
-    FactorySettings,
-    FetchSettings,
-    ProcessSettings,
-    SpaceSettings,
-)
+from tests import wording
+from tests.builders import make_settings
 from vacnet.config.toml import FILE_BYTES_MAX
+from vacnet.factory.daemon import usable_keys, usable_peers
 from vacnet.factory.settings import (
     Options,
     find,
-    host_of,
-    keys_of,
-    no_key_file,
-    peers_of,
+    host_defaults,
     read,
     read_files,
     refuse_emptied,
@@ -108,10 +99,8 @@ def test_a_file_that_cannot_be_read_is_a_problem_with_its_name_and_what_to_do(tm
     (tmp_path / "a.toml").write_bytes(b"a = 1")
     files, problems = read_files([tmp_path / "a.toml", tmp_path / "none.toml", tmp_path])
     assert [file.data for file in files] == [b"a = 1"]
-    assert f"{tmp_path}/none.toml: no settings were found; create them with `vacnet config init`" in str(
-        problems[0]
-    )
-    assert "cannot be read (Is a directory); check its path" in str(problems[1])
+    assert [problem.code for problem in problems] == ["settings.missing", "file.unreadable"]
+    wording.check(problems)
 
 
 KEY = "member " + bytes(range(32)).hex()
@@ -124,10 +113,7 @@ def test_a_named_pipe_among_the_settings_is_a_problem_and_stops_nothing(tmp_path
     os.mkfifo(tmp_path / "conf.d/a.toml")
     found = read(find(Options(config=tmp_path)))
     (problem,) = found.problems
-    assert str(problem) == (
-        f"{tmp_path}/conf.d/a.toml: this file cannot be read (it is not a regular file); replace it with a "
-        "file, or remove it"
-    )
+    assert (problem.place.file, problem.code) == (f"{tmp_path}/conf.d/a.toml", "file.not-regular")
 
 
 def test_a_file_that_links_to_dev_null_is_an_empty_one(tmp_path):
@@ -143,21 +129,12 @@ def test_of_a_file_without_end_no_more_is_read_than_settings_may_have(tmp_path):
     with (tmp_path / "vacnet.toml").open("wb") as file:
         file.truncate(1 << 40)
     found = read(find(Options(config=tmp_path)))
-    assert "but the limit is 1048576" in str(found.problems[0])
+    assert str(FILE_BYTES_MAX) in str(found.problems[0])
     assert len(found.files[0].data) == FILE_BYTES_MAX + 1
 
 
-def _settings(directory, **places):
-    keys, peers = str(directory / "space.key"), str(directory / "peers.toml")
-    return Settings(
-        space=SpaceSettings(name="s", key_file=keys, peers_file=peers, listen=()),
-        factory=FactorySettings(name="f", processors=1),
-        process=ProcessSettings(),
-        fetch=FetchSettings(),
-        control=ControlSettings(socket="/run/s"),
-        state_directory=str(directory),
-        places={key.replace("__", "."): place for key, place in places.items()},
-    )
+def _settings(directory, space=""):
+    return make_settings(f'[space]\nname = "s"\n{space}', config_directory=str(directory))
 
 
 def _write_key(directory, text, mode=0o600):
@@ -185,71 +162,73 @@ def test_a_settings_file_that_was_emptied_is_a_mistake_and_one_that_was_always_e
 
 def test_the_keys_come_in_the_order_of_the_file(tmp_path):
     _write_key(tmp_path, f"{KEY}\nobserve {bytes(range(1, 33)).hex()}\n")
-    keys, wrong = keys_of(_settings(tmp_path))
+    keys, problems = usable_keys(_settings(tmp_path))
     assert keys is not None
     assert [role for role, _ in keys.keys] == ["member", "observe"]
-    assert wrong == ()
+    assert problems == ()
 
 
-def test_of_a_key_file_with_a_bad_line_the_good_ones_are_used_and_no_secret_is_told(tmp_path):
+def test_of_a_key_file_with_a_bad_line_the_good_ones_are_used_and_no_secret_is_reported(tmp_path):
     _write_key(tmp_path, f"{KEY}\nmember {'a1' * 31}\n")
-    keys, wrong = keys_of(_settings(tmp_path))
+    keys, problems = usable_keys(_settings(tmp_path))
     assert keys is not None
     assert len(keys.keys) == 1
-    assert "space.key:2" in wrong[0]
-    assert "a1a1" not in "".join(wrong)
+    assert "space.key:2" in str(problems[0])
+    assert "a1a1" not in "".join(map(str, problems))
 
 
 @pytest.mark.parametrize("text", ["", "member\n", "observe " + bytes(range(32)).hex()])
 def test_a_key_file_without_a_member_key_gives_none(tmp_path, text):
     _write_key(tmp_path, text)
-    keys, wrong = keys_of(_settings(tmp_path))
+    keys, problems = usable_keys(_settings(tmp_path))
     assert keys is None
-    assert "vacnet key new" in "".join(wrong)
+    assert "vacnet key new" in "".join(map(str, problems))
 
 
-def test_no_key_file_is_told_with_what_to_do(tmp_path):
-    keys, wrong = keys_of(_settings(tmp_path))
+def test_no_key_file_is_reported_with_what_to_do(tmp_path):
+    keys, problems = usable_keys(_settings(tmp_path))
     assert keys is None
-    assert wrong[0].startswith(f"{tmp_path}/space.key: this key file does not exist; copy it")
-    assert f"`vacnet key new {tmp_path}/space.key`" in wrong[0]
-    assert "`vacnet key new '/srv/my site/space.key'`" in no_key_file(Path("/srv/my site/space.key"))
+    assert [problem.code for problem in problems] == ["keys.no-file"]
+    wording.check(problems)
+    _, problems = usable_keys(_settings("/srv/my site"))
+    assert "`vacnet key new '/srv/my site/space.key'`" in str(problems[0])
 
 
-def test_a_key_that_every_user_may_read_is_used_and_told(open_path):
+def test_a_key_that_every_user_may_read_is_used_and_reported(open_path):
     _write_key(open_path, KEY, 0o644)
-    keys, wrong = keys_of(_settings(open_path))
+    keys, problems = usable_keys(_settings(open_path))
     assert keys is not None
-    assert f"`chmod 600 {open_path}/space.key`" in wrong[0]
+    assert f"`chmod 600 {open_path}/space.key`" in str(problems[0])
 
 
 def test_the_remedy_for_a_key_that_is_anothers_leaves_the_factory_able_to_read_it(open_path, monkeypatch):
     _write_key(open_path, KEY, 0o644)
     path, somebody = open_path / "space.key", os.geteuid() + 900
     monkeypatch.setattr(os, "geteuid", lambda: somebody)
-    _, wrong = keys_of(_settings(open_path))
-    assert f"`chown {somebody} {path} && chmod 600 {path}` as root" in wrong[0]
+    _, problems = usable_keys(_settings(open_path))
+    assert f"`chown {somebody} {path} && chmod 600 {path}`" in str(problems[0])
 
 
 def test_no_peers_file_means_no_peers_unless_somebody_named_it(tmp_path):
-    assert peers_of(_settings(tmp_path)) == ((), ())
-    peers, wrong = peers_of(_settings(tmp_path, space__peers_file=Place("vacnet.toml", 3)))
+    assert usable_peers(_settings(tmp_path)) == ((), ())
+    peers, problems = usable_peers(_settings(tmp_path, f'peers_file = "{tmp_path}/peers.toml"'))
     assert peers is None
-    assert "peers.toml: this peers file does not exist; create it with `vacnet peers add HOST`" in wrong[0]
+    assert [problem.code for problem in problems] == ["peers.no-file"]
+    wording.check(problems)
 
 
 def test_of_a_peers_file_with_a_bad_line_the_good_ones_are_used(tmp_path):
     (tmp_path / "peers.toml").write_text('peers = [\n"10.0.0.1",\n"a b",\n]\n')
-    peers, wrong = peers_of(_settings(tmp_path))
+    peers, problems = usable_peers(_settings(tmp_path))
     assert [peer.host for peer in peers or ()] == ["10.0.0.1"]
-    assert "peers.toml:3" in wrong[0]
+    assert "peers.toml:3" in str(problems[0])
 
 
 def test_a_peers_file_that_is_no_toml_gives_none(tmp_path):
     (tmp_path / "peers.toml").write_text("peers = [")
-    peers, wrong = peers_of(_settings(tmp_path))
+    peers, problems = usable_peers(_settings(tmp_path))
     assert peers is None
-    assert "is not valid TOML" in wrong[0]
+    assert [problem.code for problem in problems] == ["toml.unclosed_list"]
 
 
 @pytest.mark.parametrize(
@@ -264,34 +243,26 @@ async def test_a_host_that_has_no_name_yet_keeps_the_one_of_its_factory(tmp_path
     real = os.uname()
     monkeypatch.setattr(os, "uname", lambda: os.uname_result((real.sysname, host, *real[2:])))
     options = Options(config=tmp_path, state_directory=tmp_path)
-    assert host_of(find(options)).node_name == host
+    assert host_defaults(find(options)).node_name == host
     record = await Record.open(
         tmp_path / DATABASE, factory="vac01.example.org", wall=time.time, boottime=time.monotonic, boot_id=""
     )
     await record.close()
-    assert host_of(find(options)).node_name == factory
+    assert host_defaults(find(options)).node_name == factory
 
 
 @pytest.mark.parametrize(
-    ("name", "state", "words"),
+    ("name", "state", "codes"),
     [
-        (
-            "vac01",
-            "/srv/a",
-            ["cannot restart as 'new', because /srv/a belongs to the factory 'vac01'; to keep the old name"],
-        ),
-        ("localhost", "/srv/a", ["[factory] name takes effect when the factory is restarted (machines keep"]),
-        (
-            "vac01",
-            "/srv/b",
-            ["drain this host first", "[factory] name takes effect when the factory is restarted"],
-        ),
+        ("vac01", "/srv/a", ["restart.other-name"]),
+        ("localhost", "/srv/a", ["restart.needed"]),
+        ("vac01", "/srv/b", ["restart.state-directory", "restart.needed"]),
     ],
 )
-def test_a_factory_says_of_a_new_name_or_directory_what_a_restart_would_do(name, state, words):
+def test_what_a_restart_would_do_with_a_new_name_or_directory(name, state, codes):
     def settings(factory, state):
-        named = FactorySettings(name=factory, processors=1)
-        return msgspec.structs.replace(_settings(Path(state)), factory=named)
+        return make_settings(f'[factory]\nname = "{factory}"\n', state_directory=state)
 
-    told = waits_for_restart(settings(name, "/srv/a"), settings("new", state))
-    assert [part in line for part, line in zip(words, told, strict=True)] == [True] * len(words), told
+    problems = list(waits_for_restart(settings(name, "/srv/a"), settings("new", state)))
+    assert [problem.code for problem in problems] == codes
+    wording.check(problems)

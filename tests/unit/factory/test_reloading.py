@@ -55,13 +55,13 @@ def test_only_the_group_that_was_edited_is_read_and_all_of_them_at_sighup(tmp_pa
     (tmp_path / "peers").touch()
     keys, peers = Watch(lambda: [tmp_path / "keys"]), Watch(lambda: [tmp_path / "peers"])
     reloader = Reloader({keys: lambda: read.append("keys"), peers: lambda: read.append("peers")})
-    reloader.look()
+    reloader.read_changed()
     assert read == []
     (tmp_path / "peers").write_text("x")
-    reloader.look()
+    reloader.read_changed()
     assert read == ["peers"]
     reloader.read_all()
-    reloader.look()
+    reloader.read_changed()
     assert read == ["peers", "keys", "peers"]
 
 

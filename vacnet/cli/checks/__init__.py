@@ -1,1 +1,0 @@
-"""Checks of this host and its settings, for `vacnet doctor` and `vacnet config check`."""

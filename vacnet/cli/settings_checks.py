@@ -1,0 +1,372 @@
+"""Finds what the settings need but this host does not have, for `vacnet config check` and `vacnet doctor`.
+
+Nothing is changed, pulled or started. The checks use the same code as the start of a machine.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from vacnet.accounting.spool import check_benchmark
+from vacnet.agent.constraints import why_too_large
+from vacnet.cli.files import LoadedConfig
+from vacnet.cli.remote import resolve_peer
+from vacnet.config.model import FileProblem, Model, PipeSource, Place, Settings, Target
+from vacnet.config.pipe import ParsedPipe, read_pipe
+from vacnet.config.reader import HIDDEN, SECRET_FORMS
+from vacnet.config.show import SECRET_NAME, effective
+from vacnet.config.text import is_loopback, parse_address, parse_ip
+from vacnet.decide.placement import factory_resources
+from vacnet.drivers.apptainer.driver import find_program
+from vacnet.drivers.base import HangSafeReader
+from vacnet.drivers.docker import driver as docker_driver
+from vacnet.drivers.docker.pull import find_missing_images
+from vacnet.drivers.host import check_directories, host_directories
+from vacnet.drivers.libvirt import disks
+from vacnet.drivers.libvirt import driver as libvirt_driver
+from vacnet.drivers.libvirt.driver import LibvirtDriver
+from vacnet.drivers.process import prepare
+from vacnet.drivers.process.sandbox import check_mounts
+from vacnet.factory.checks import at_setting, check_open_secret, startup_obstacles
+from vacnet.fetch import http, image_checks, x509_proxy
+from vacnet.fetch.credentials import CredentialSource
+from vacnet.fetch.http import read_file
+from vacnet.fetch.image_checks import inspect_image
+from vacnet.fetch.user_data import is_local, local_path, read_local
+from vacnet.machines import user_data
+from vacnet.machines.driver import UnavailableError
+from vacnet.machines.metadata_pages import SITE_BYTES_MAX
+from vacnet.machines.spec import OWN_USER_MODELS, BadNameError, machine_name, machine_paths, split_node_name
+from vacnet.problems import Problem
+
+T = TypeVar("T")
+
+
+def host_problems(loaded: LoadedConfig) -> tuple[FileProblem, ...]:
+    """Return what would prevent a start on this host, then what else it lacks in the order of the files."""
+    obstacles = startup_obstacles(loaded.settings) if loaded.settings else ()
+    missing = [problem for check in _CHECKS for problem in check(loaded.draft)] if loaded.draft else []
+    return (*obstacles, *sorted(missing, key=lambda problem: (problem.place.file, problem.place.line)))
+
+
+def _at_target(target: Target, option: str, problem: Problem) -> FileProblem:
+    """Return a warning about an option of a target or, if `option` is empty, about the target itself."""
+    place = target.places.get(option) or target.places.get(option.partition(".")[0])
+    key = f"targets.{target.name}.{option}" if option else f"targets.{target.name}"
+    return FileProblem.at(place or _parse_place(target.origin), key, problem, fatal=False)
+
+
+def _with_effect(problem: Problem, effect: str) -> Problem:
+    """Add what happens until the problem is fixed, after its remedy."""
+    return replace(
+        problem, remedy="; ".join(filter(None, (problem.remedy, f"until this is fixed, {effect}")))
+    )
+
+
+_NO_START = "this target's machines will not start here"
+
+
+def _targets_with(settings: Settings, *models: Model) -> list[Target]:
+    return [target for target in settings.targets if target.machine_model in models]
+
+
+def _gather(checks: Iterable[Awaitable[T]]) -> list[T]:
+    """Run all checks at the same time, because many files may be on one server that hangs."""
+
+    async def gather() -> list[T]:
+        return await asyncio.gather(*checks)
+
+    return asyncio.run(gather())
+
+
+def _parse_place(text: str) -> Place:
+    """Parse a place written as ``file:line``."""
+    file, _, line = text.rpartition(":")
+    return Place(file, int(line)) if line.isdecimal() else Place(text)
+
+
+# --- names and users --------------------------------------------------------------------------------
+
+
+def _machine_names(settings: Settings) -> Iterator[FileProblem]:
+    """Check the names that the first and the last machine would get."""
+    factory = settings.factory
+    for number in (0, factory.processors):
+        try:
+            machine_name(factory.machine_name_pattern, *split_node_name(factory.name), number)
+        except BadNameError as error:
+            pattern = "factory.machine_name_pattern"
+            key = pattern if pattern in settings.places else "factory.name"
+            yield at_setting(settings, key, error.problem.about("cannot start any machines"))
+            return
+
+
+def _advertised_address(settings: Settings) -> Iterator[FileProblem]:
+    """Resolve the advertised host name, as the factory does."""
+    advertised = settings.space.advertise
+    host = (parse_address(advertised) or ("", 0))[0]
+    if not host or parse_ip(host):
+        return
+    found, problem = resolve_peer(advertised)
+    if found and all(is_loopback(address) for address, _ in found):
+        remedy = "correct /etc/hosts, or write an IP address"
+        problem = Problem("advertise.loopback", f"on this host it means {found[0][0]}", remedy)
+    if problem:
+        problem = _with_effect(problem, "others send to where this factory's datagrams come from")
+        yield at_setting(settings, "space.advertise", problem.about(f"{host} is no address for other hosts"))
+
+
+def _accounting(settings: Settings) -> Iterator[FileProblem]:
+    if problem := check_benchmark(settings):
+        yield at_setting(settings, "accounting.spool", problem)
+
+
+def _process_user(settings: Settings) -> Iterator[FileProblem]:
+    name = settings.process.process_user
+    if name and _targets_with(settings, *OWN_USER_MODELS):
+        try:
+            prepare.find_user(name)
+        except UnavailableError as error:
+            yield at_setting(settings, "runtimes.process.process_user", error.problem)
+
+
+# --- secrets ----------------------------------------------------------------------------------------
+
+SECRET_FILES = frozenset({"key_file", "auth_file", "token_file", "user_data_proxy_key"})
+"""Settings that name a file with a secret."""
+
+
+def _open_secrets(settings: Settings) -> Iterator[FileProblem]:
+    """Yield files with secrets that all users of this host can read, and so its process machines too."""
+    for place, key in {place.file: (place, key) for place, key in _secrets(settings)}.values():
+        if problem := check_open_secret(Path(place.file)):
+            yield FileProblem.at(place, key, problem, fatal=False)
+
+
+def _secrets(settings: Settings) -> Iterator[tuple[Place, str]]:
+    """Yield the place of each secret, and the setting that contains it or names its file."""
+    yield Place(f"{settings.files_directory}/{x509_proxy.KEY}"), "user_data_proxy_key"
+    for row in effective(settings, settings.targets):
+        if row.value == HIDDEN:
+            yield _parse_place(row.place), row.key
+        elif row.key.rpartition(".")[2] in SECRET_FILES and (name := json.loads(row.value)):
+            yield Place(name), row.key
+
+
+# --- targets and pipes ------------------------------------------------------------------------------
+
+
+def _targets(settings: Settings) -> Iterator[FileProblem]:
+    room = factory_resources(settings.factory)
+    for target in settings.targets:
+        if text := why_too_large(target, room):
+            remedy = "ignore if other hosts are larger; otherwise lower the target's requirements"
+            yield _at_target(target, "", Problem("target.too-large", text, remedy))
+
+
+def _pipes(settings: Settings) -> Iterator[FileProblem]:
+    """Yield the problems in pipes that are files on this host; the factory reports those from the web."""
+    for source in settings.pipes:
+        pipe = _read_local_pipe(source, settings)
+        if pipe.error:
+            place = source.places.get("vacuum_pipe_url", source.place)
+            problem = _with_effect(pipe.error, "the factory keeps the targets it last got from this pipe")
+            yield FileProblem.at(place, f"pipes.{source.prefix}", problem, fatal=False)
+        yield from pipe.quarantined
+        yield from _credentials(pipe.targets)
+
+
+def _read_local_pipe(source: PipeSource, settings: Settings) -> ParsedPipe:
+    """Read a pipe from a file on this host; a pipe from the web counts as empty."""
+    try:
+        path = http.parse_url(source.vacuum_pipe_url).path
+    except UnavailableError as error:
+        return ParsedPipe(error=error.problem)
+    if path is None:
+        return ParsedPipe()
+    try:
+        return read_pipe(source, read_file(path, settings.fetch.pipe_bytes_max, "pipe_bytes_max"), settings)
+    except UnavailableError as error:
+        return ParsedPipe(error=error.problem.about(str(path)))
+
+
+def _credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
+    """Yield the credentials that machines of these targets would lack."""
+    source = CredentialSource(HangSafeReader())
+    for target, found in zip(targets, _gather(map(source.check, targets)), strict=True):
+        if problem := found.error:
+            yield _at_target(target, found.option, _with_effect(problem, _NO_START))
+
+
+def _mounts(settings: Settings) -> Iterator[FileProblem]:
+    files, no_sandbox = HangSafeReader(), ""
+    targets = [target for target in settings.targets if target.mounts]
+    if any(target.machine_model is Model.PROCESS for target in targets) and not any(_process_user(settings)):
+        with suppress(UnavailableError):  # reported with the setting that is wrong
+            state = Path(settings.state_directory)
+            no_sandbox = asyncio.run(prepare.find_capabilities(settings.process, state)).no_sandbox_reason
+
+    async def check(target: Target) -> Problem | None:
+        try:
+            await check_directories(target, files)
+            if target.machine_model is Model.PROCESS:
+                await files.run(f"{target.name}'s mounts", lambda: check_mounts(target, no_sandbox))
+        except UnavailableError as error:
+            return error.problem
+        return _check_mount_points(target)
+
+    for target, problem in zip(targets, _gather(map(check, targets)), strict=True):
+        if problem:
+            yield _at_target(target, "mounts", _with_effect(problem, _NO_START))
+
+
+def _check_mount_points(target: Target) -> Problem | None:
+    """Check that no two mounts have the same path in a machine: engines refuse that, or hide one of them."""
+    points = [*(directory.inside for directory in host_directories(target)), *target.tmp_binds]
+    if target.machine_model in (Model.DOCKER, Model.APPTAINER):
+        points += ["/user_data", *machine_paths(target.machine_model, Path("/")).values()]
+    if duplicate := next((point for point in points if points.count(point) > 1), ""):
+        text = f"two directories would be mounted at {duplicate}"
+        return Problem("mounts.duplicate", text, "change the path of one in mounts")
+    return None
+
+
+def _user_data(settings: Settings) -> Iterator[FileProblem]:
+    files = HangSafeReader()
+
+    async def check(target: Target, option: str, name: str) -> FileProblem | None:
+        place = f"{target.name}'s {option} {name}"
+        try:
+            problem = await files.run(place, lambda: _check_user_data(settings, target, option, name))
+        except UnavailableError as error:
+            problem = error.problem
+        return _at_target(target, option, problem) if problem else None
+
+    checks = [
+        check(target, option, name)
+        for target in settings.targets
+        for option, name in _user_data_files(settings, target).items()
+        if name and is_local(name)
+    ]
+    yield from filter(None, _gather(checks))
+
+
+def _user_data_files(settings: Settings, target: Target) -> dict[str, str]:
+    """Return the files that make up a target's user_data, by option."""
+    entries = {**settings.user_data_files, **target.user_data_files}
+    return {
+        "user_data": target.user_data,
+        **{f"user_data_files.{name}": file for name, file in entries.items()},
+    }
+
+
+def _check_user_data(settings: Settings, target: Target, option: str, name: str) -> Problem | None:
+    """Check one file of a target's user_data; raise UnavailableError if it cannot be read."""
+    body = read_local(target, name, settings.fetch.user_data_bytes_max)
+    is_secret = SECRET_NAME.search(option.partition(".")[2]) or any(
+        form.search(body.decode(errors="replace")) for form in SECRET_FORMS
+    )
+    if is_secret and (problem := check_open_secret(local_path(target, name))):
+        return problem
+    start = body[: user_data.PROGRAM_START_BYTES]
+    if option != "user_data" or start.startswith(b"##user_data_"):  # a pattern: each machine fills it in
+        return None
+    if user_data.executes_user_data(target):
+        return user_data.why_no_program(name, start)
+    if target.machine_model in (Model.VM, Model.VM_RAW):
+        return user_data.why_ignored_by_cloud_init(name, start)
+    return None
+
+
+# --- engines and images -----------------------------------------------------------------------------
+
+
+def _docker(settings: Settings) -> Iterator[FileProblem]:
+    if not (targets := _targets_with(settings, Model.DOCKER)):
+        return
+    if problem := asyncio.run(docker_driver.find_engine_problem(settings.docker)):
+        yield at_setting(settings, "runtimes.docker.socket", problem, targets[0].places.get("machine_model"))
+        return
+    images = sorted({target.root_image for target in targets if target.root_image})
+    missing = asyncio.run(find_missing_images(settings.docker, images))
+    for target in targets:
+        if target.root_image in missing:
+            yield _at_target(target, "root_image", missing[target.root_image])
+
+
+def _apptainer(settings: Settings) -> Iterator[FileProblem]:
+    targets = _targets_with(settings, Model.APPTAINER)
+    if not targets or any(_process_user(settings)):  # the user does not exist, so there is nothing to check
+        return
+    try:
+        asyncio.run(find_program(prepare.choose_user(settings.process.process_user)))
+    except UnavailableError as error:
+        yield _at_target(targets[0], "machine_model", error.problem)
+
+
+def _libvirt(settings: Settings) -> Iterator[FileProblem]:
+    targets = _targets_with(settings, *LibvirtDriver.models)
+    if targets and (problem := asyncio.run(libvirt_driver.find_engine_problem(settings.libvirt))):
+        yield at_setting(settings, "runtimes.libvirt.uri", problem, targets[0].places.get("machine_model"))
+    for target in targets:
+        if problem := _check_image(target):
+            yield _at_target(target, "root_image", problem)
+        if target.image_signing_dn and (problem := image_checks.check_cryptography("image_signing_dn")):
+            yield _at_target(target, "image_signing_dn", problem)
+
+
+def _check_image(target: Target) -> Problem | None:
+    """Return what is wrong with an image file, or with an image address that is not secure."""
+    name = target.root_image
+    if name.startswith("docker://"):  # refused with the settings
+        return None
+    if name and is_local(name):
+        try:
+            path = local_path(target, name)
+            inspect_image(path)
+        except UnavailableError as error:
+            return error.problem.about(name)
+        # QEMU runs as another user only if vacnet is root; otherwise this user has just read the file.
+        return None if os.geteuid() else disks.find_unreadable(path) or disks.find_unreachable(path)
+    is_verified = target.image_sha256 or target.image_sha512 or target.image_signing_dn
+    if name.startswith("http://") and not is_verified:
+        remedy = "use https://, or set image_sha256, image_sha512 or image_signing_dn"
+        return Problem("image.insecure", f"{name} could be tampered with in transit", remedy)
+    return None
+
+
+def _metadata_files(settings: Settings) -> Iterator[FileProblem]:
+    for key in ("vendor_data_file", "root_public_key"):
+        name = getattr(settings.metadata, key)
+        try:
+            if name:
+                read_file(Path(name), SITE_BYTES_MAX)
+        except UnavailableError as error:
+            problem = _with_effect(error.problem.about(name), "virtual machines will not get this file")
+            yield at_setting(settings, f"metadata.{key}", problem)
+
+
+_CHECKS: tuple[Callable[[Settings], Iterator[FileProblem]], ...] = (
+    _open_secrets,
+    _machine_names,
+    _advertised_address,
+    _accounting,
+    _process_user,
+    _targets,
+    _pipes,
+    lambda settings: _credentials(settings.targets),
+    _mounts,
+    _user_data,
+    _apptainer,
+    _docker,
+    _libvirt,
+    _metadata_files,
+)
