@@ -16,8 +16,9 @@ from weakref import WeakValueDictionary
 
 import structlog
 
+from vacnet.config.model import Model
 from vacnet.machines.driver import NameTakenError, StartFailedError, UnavailableError
-from vacnet.machines.spec import LABEL_PREFIX, Spec, parse_machine_id
+from vacnet.machines.spec import LABEL_PREFIX, Spec, machine_paths, parse_machine_id, token_variables
 from vacnet.record.disk_full import file_remedy
 from vacnet.tasks import Tasks, in_own_thread, resolve
 from vacnet.throttle import Throttle
@@ -130,6 +131,16 @@ def name_taken_error(spec: Spec, found: str, labels: Mapping[str, str], rename: 
             "name.other-factory", f"{taken} belongs to factory {owner}", f"{pattern} on either factory"
         )
     return NameTakenError("name.foreign", f"{taken} does not belong to vacnet", f"{rename}, or {pattern}")
+
+
+def payload_variables(spec: Spec, model: Model) -> dict[str, str]:
+    """Return the environment variables that every process and container gets."""
+    return {
+        **{name.upper(): path for name, path in machine_paths(model, spec.directory).items()},
+        **token_variables(spec.target, spec.directory),
+        "VACNET_MACHINE": spec.id,
+        "VACNET_UUID": spec.uuid,
+    }
 
 
 class Locks:

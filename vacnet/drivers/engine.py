@@ -15,7 +15,6 @@ never used. The driver of each engine implements the abstract methods.
 from __future__ import annotations
 
 import asyncio
-import json
 import time
 from abc import ABC, abstractmethod
 from collections import defaultdict
@@ -103,16 +102,14 @@ STUCK_FILE = "stuck.json"
 def write_stuck(home: Path, why: Stuck) -> None:
     """Save why we are about to end a machine: after a restart it would look as if somebody else did."""
     if home.exists():  # if somebody has deleted the directory, the machine is still ended
-        values = {"failed": why.failed, "lost": why.lost}
-        write_atomically(home / STUCK_FILE, json.dumps(values).encode(), 0o600, durable=True)
+        write_atomically(home / STUCK_FILE, msgspec.json.encode(why), 0o600, durable=True)
 
 
 def read_stuck(home: Path) -> Stuck | None:
     """Return why the driver ended a machine, or None if no reason was saved."""
     try:
-        found = json.loads((home / STUCK_FILE).read_bytes())
-        return Stuck(str(found["failed"]), str(found["lost"]))
-    except (OSError, ValueError, KeyError, TypeError):
+        return msgspec.json.decode((home / STUCK_FILE).read_bytes(), type=Stuck)
+    except (OSError, ValueError, msgspec.DecodeError):
         return None
 
 

@@ -27,8 +27,7 @@ import grp
 import os
 import pwd
 import re
-import stat
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
 from pathlib import Path
@@ -365,10 +364,6 @@ class Virtualization(msgspec.Struct, frozen=True, kw_only=True):
         return None
 
     @property
-    def why_no_kvm(self) -> tuple[str, str] | None:
-        return (self.missing_kvm.text, self.missing_kvm.remedy) if self.missing_kvm else None
-
-    @property
     def closed_device(self) -> Problem | None:
         """The problem if /dev/kvm exists but QEMU's user cannot open it."""
         if not self.has_device or self.opens_device:
@@ -435,17 +430,15 @@ def inspect_kvm(
         user=user,
         has_virtualization=_FLAGS.search(cpuinfo) is not None,
         has_device=device.exists(),
-        opens_device=device.exists() and (uid is None or _may_open(device.stat(), uid, groups)),
+        opens_device=device.exists()
+        and (uid is None or permits(device.stat(), uid, groups, os.R_OK | os.W_OK)),
     )
 
 
-def _may_open(found: os.stat_result, uid: int, groups: frozenset[int]) -> bool:
-    wanted = stat.S_IROTH | stat.S_IWOTH
-    if uid == found.st_uid:
-        wanted = stat.S_IRUSR | stat.S_IWUSR
-    elif found.st_gid in groups:
-        wanted = stat.S_IRGRP | stat.S_IWGRP
-    return uid == 0 or found.st_mode & wanted == wanted
+def permits(found: os.stat_result, uid: int, groups: Container[int], wanted: int) -> bool:
+    """Return True if a file's mode gives a user the access in `wanted`, such as `os.X_OK`."""
+    shift = 6 if uid == found.st_uid else 3 if found.st_gid in groups else 0  # owner, group, others
+    return uid == 0 or found.st_mode >> shift & wanted == wanted
 
 
 FILES_FREE_MIN = 0.01
@@ -455,7 +448,3 @@ FILES_FREE_MIN = 0.01
 def lacks_files(disk: os.statvfs_result, margin: float = 0.0) -> bool:
     """Return True if a file system has hardly any free inodes. Some file systems have no such limit."""
     return disk.f_favail < disk.f_files * FILES_FREE_MIN * (1 + margin)
-
-
-async def look_at_repositories(paths: Sequence[Path]) -> list[str]:
-    return [str(problem or "") for problem in await find_repository_problems(paths)]

@@ -8,9 +8,11 @@ import msgspec
 import pytest
 
 from tests.unit.drivers.docker_samples import MIB, spec_in
+from vacnet.config.model import Model
 from vacnet.config.sections import DockerSettings
+from vacnet.drivers.base import payload_variables
 from vacnet.drivers.docker import create
-from vacnet.drivers.docker.create import ContainerPlan, environment_of
+from vacnet.drivers.docker.create import ContainerPlan
 
 CVMFS = Path("/cvmfs")
 
@@ -134,7 +136,7 @@ def test_the_page_for_payloads_names_every_variable(tmp_path):
     page = Path(__file__).parents[3] / "docs" / "what-a-machine-sees.md"
     section = page.read_text().partition("## A Docker container")[2]
     variables = re.findall("`([A-Z_]+)`", section.partition(".")[0])
-    assert variables == list(environment_of(spec_in(tmp_path)))
+    assert variables == list(payload_variables(spec_in(tmp_path), Model.DOCKER))
 
 
 def test_podman_gets_what_containers_inside_need_in_the_form_that_it_takes(tmp_path):

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from tests import wording
 from vacnet.config.model import Model, Target
+from vacnet.drivers.host import permits
 from vacnet.drivers.process import limits, prepare, sandbox, status
 from vacnet.drivers.process.prepare import Capabilities
 from vacnet.machines.driver import UnavailableError
@@ -121,7 +122,7 @@ REACH = (
 @pytest.mark.parametrize(("uid", "gid", "mode", "may"), REACH)
 def test_a_folder_is_passed_by_owner_group_or_others_in_that_order(uid, gid, mode, *, may):
     status = os.stat_result((0o040000 | mode, 0, 0, 1, uid, gid, 0, 0, 0, 0))
-    assert prepare._can_enter(status, SOMEBODY) is may
+    assert permits(status, SOMEBODY["uid"], (SOMEBODY["gid"], *SOMEBODY["groups"]), os.X_OK) is may
 
 
 def test_a_start_that_is_cut_off_while_its_folders_are_made_leaves_nothing(tmp_path, monkeypatch):
@@ -192,5 +193,5 @@ def test_a_root_factory_needs_an_unprivileged_user(monkeypatch, name, code):
 
 def test_missing_cgroups_and_sandbox_are_problems(tmp_path):
     found = Capabilities(None, (), "", "there is no bwrap", tmp_path)
-    assert [problem.code for problem in found.problems] == ["cgroup.missing", "sandbox.missing"]
+    assert [problem.code for problem in found.describe()[1:]] == ["cgroup.missing", "sandbox.missing"]
     wording.check(found.describe())

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from vacnet.config.model import Model, Settings
 from vacnet.config.sections import ApptainerSettings, ProcessSettings
 from vacnet.drivers.apptainer.images import ApptainerImages, FindFile, tmpdir
-from vacnet.drivers.base import SYSTEM_PATH, shorten
+from vacnet.drivers.base import SYSTEM_PATH, payload_variables, shorten
 from vacnet.drivers.docker.create import GPUS_LABEL
 from vacnet.drivers.host import CVMFS, FUSE, GpuAllocator, check_cvmfs_in_time, gpu_options, host_directories
 from vacnet.drivers.process import processes
@@ -44,7 +44,6 @@ from vacnet.machines.spec import (
     Spec,
     machine_paths,
     token_path,
-    token_variables,
 )
 from vacnet.problems import Problem
 
@@ -222,13 +221,7 @@ def command_of(spec: Spec, program: str, image: Path, gpus: str = "") -> Command
         binds.append((FUSE, str(FUSE), ""))
     for directory in host_directories(spec.target):
         binds.append((directory.source, directory.inside, "ro" if directory.read_only else ""))
-    variables = {
-        **{name.upper(): path for name, path in paths.items()},
-        **token_variables(spec.target, home),
-        **dict([marker_inside(home)]),
-        "VACNET_MACHINE": spec.id,
-        "VACNET_UUID": spec.uuid,
-    }
+    variables = payload_variables(spec, Model.APPTAINER) | dict([marker_inside(home)])
     gpu_arguments = []
     if gpus:
         option, variable, _ = gpu_options()

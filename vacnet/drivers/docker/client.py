@@ -253,6 +253,12 @@ def _root_message(error: BaseException) -> str:
     return type(error).__name__
 
 
+def json_object(values: Mapping[str, Any], key: str) -> Mapping[str, Any]:
+    """Return the JSON object under a key, or an empty one if there is something else."""
+    found = values.get(key)
+    return found if isinstance(found, Mapping) else {}
+
+
 def name_is_taken(refusal: RefusalError) -> bool:
     """Return True if another container has the name. Podman reports this with status 500."""
     return refusal.code == CONFLICT or "is already in use" in refusal.message
@@ -374,10 +380,8 @@ class ContainerEvents:
 
 def parse_event(event: Mapping[str, Any], factory: str) -> ContainerEvent | None:
     """Parse an event from the engine. Return None if it is not about one of our containers."""
-    actor = event.get("Actor")
-    attributes = actor.get("Attributes") if isinstance(actor, Mapping) else None
-    if not isinstance(actor, Mapping) or not isinstance(attributes, Mapping):
-        return None
+    actor = json_object(event, "Actor")
+    attributes = json_object(actor, "Attributes")
     machine_id = machine_of(attributes, factory)
     if not machine_id:
         return None

@@ -26,8 +26,10 @@ import msgspec
 
 from vacnet.config.model import Model
 from vacnet.config.sections import DockerSettings
+from vacnet.drivers.base import payload_variables
 from vacnet.drivers.docker.pull import reference_of
 from vacnet.drivers.host import CVMFS, FUSE, host_directories
+from vacnet.drivers.process.limits import PERIOD_MICROSECONDS
 from vacnet.machines.spec import (
     CREDENTIALS,
     JOBFEATURES,
@@ -39,7 +41,6 @@ from vacnet.machines.spec import (
     Spec,
     machine_paths,
     token_path,
-    token_variables,
 )
 
 USER_DATA_INSIDE = "/user_data"
@@ -47,8 +48,6 @@ TMP_BINDS = "tmp_binds"
 """The folder in the machine's directory that holds a folder for each of its `tmp_binds`."""
 SECCOMP = "seccomp.json"
 """The file in the machine's directory that says which system calls containers inside it may use."""
-PERIOD_MICROSECONDS = 100_000
-"""The kernel's default cfs period."""
 SHARES_PER_PROCESSOR = 1024
 """The kernel's default weight of a cgroup, which Vac uses too."""
 SHARES_MAX = 262_144
@@ -224,7 +223,7 @@ def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     yield _log(plan.settings)
     seconds = plan.settings.stop_grace_seconds
     yield _top(["--stop-timeout", str(seconds)], StopTimeout=seconds)
-    environment = environment_of(spec)
+    environment = payload_variables(spec, Model.DOCKER)
     yield _top(_each("--env", environment), Env=[f"{name}={environment[name]}" for name in environment])
     # Not in the command line: the factory should not manage a container that somebody creates by hand.
     yield _top([], Labels=labels_of(plan))
@@ -308,17 +307,6 @@ def _log(settings: DockerSettings) -> ContainerOption:
 
 def _each(option: str, values: Mapping[str, str]) -> list[str]:
     return [word for name in values for word in (option, f"{name}={values[name]}")]
-
-
-def environment_of(spec: Spec) -> dict[str, str]:
-    """Return the variables that a payload gets in addition to those of its image."""
-    paths = machine_paths(Model.DOCKER, spec.directory)
-    return {
-        **{name.upper(): path for name, path in paths.items()},
-        **token_variables(spec.target, spec.directory),
-        "VACNET_MACHINE": spec.id,
-        "VACNET_UUID": spec.uuid,
-    }
 
 
 def labels_of(plan: ContainerPlan) -> dict[str, str]:

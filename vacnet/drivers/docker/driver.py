@@ -329,16 +329,14 @@ class DockerDriver(EngineDriver[Container]):
 
     async def _copy_logs(self) -> None:
         while True:
-            for container in await asyncio.to_thread(self._find_output, self._responsive_containers()):
+            changed = filter(self._logs.has_new_output, self._responsive_containers())
+            for container in await asyncio.to_thread(list, changed):
                 with self._failures.tolerate(f"copy the output of {container.machine_id}"):
                     try:
                         await self._client.ask(partial(self._logs.copy_new_output, container=container))
                     except (UnavailableError, RefusalError, CopyError) as error:
                         log.debug("docker.console-later", machine=container.machine_id, why=str(error))
             await asyncio.sleep(self.console_seconds)
-
-    def _find_output(self, containers: Sequence[Container]) -> list[Container]:
-        return [container for container in containers if self._logs.has_new_output(container)]
 
     async def _enforce_disk_limits(self) -> None:
         """End containers that exceed their disk limit, if the engine does not enforce it."""
@@ -402,7 +400,3 @@ async def find_engine_problem(settings: DockerSettings) -> Problem | None:
         except UnavailableError as error:
             return error.problem
     return None
-
-
-async def why_no_engine(settings: DockerSettings) -> str:
-    return str(await find_engine_problem(settings) or "")

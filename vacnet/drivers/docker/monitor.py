@@ -32,6 +32,7 @@ from vacnet.drivers.docker.client import RESTART
 from vacnet.drivers.docker.create import TMP_BINDS
 from vacnet.drivers.docker.status import UNKNOWN_EXIT, Container, ContainerEvidence
 from vacnet.drivers.engine import read_stuck
+from vacnet.drivers.host import MOUNTINFO
 from vacnet.drivers.process import limits, processes
 from vacnet.drivers.process.limits import deleted_bytes, disk_bytes
 from vacnet.machines.directory import write_atomically
@@ -134,8 +135,7 @@ class Monitor:
 
     def disk_visible(self, container: Container) -> int:
         """Return the part of a container's disk usage that the factory can see itself, in bytes."""
-        counts_layer = container.layer is not None and not container.engine_limits_layer
-        layer = cast("Iterable[Path]", [container.layer] if counts_layer else [])
+        layer = [container.layer] if container.layer and not container.engine_limits_layer else []
         return disk_bytes([*self._folders(container), *layer])
 
     def _folders(self, container: Container) -> list[Path]:
@@ -175,7 +175,7 @@ def cgroups_of(pid: int, container: str) -> list[str]:
     or the PID now belongs to another process.
     """
     inside = limits.parse_cgroups(processes.text(f"/proc/{pid}/cgroup"))
-    mounted = processes.text("/proc/self/mountinfo").split("\n")
+    mounted = processes.text(MOUNTINFO).split("\n")
     # Parse only the cgroup mounts: engines add mounts for each container, and parsing all of them is slow.
     mounts = limits.mounts_of("\n".join(line for line in mounted if " - cgroup" in line))
     names = [name for name in _CONTROLLERS if name in mounts and container in inside.get(name, "")]

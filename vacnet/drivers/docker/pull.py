@@ -34,7 +34,13 @@ import structlog
 from vacnet.config.sections import DockerSettings, PullPolicy
 from vacnet.config.text import decode_text
 from vacnet.drivers.base import RefusalError, ThreadPool, find_pattern, shorten
-from vacnet.drivers.docker.client import RATE_LIMITED, START_REMEDIES, DockerClient, rate_limit_remedy
+from vacnet.drivers.docker.client import (
+    RATE_LIMITED,
+    START_REMEDIES,
+    DockerClient,
+    json_object,
+    rate_limit_remedy,
+)
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks
@@ -340,7 +346,7 @@ def credentials_for(registry: str, auth_file: str) -> Credentials:
     source = f"auth_file {auth_file} in [runtimes.docker]" if auth_file else str(own)
     config = _read(auth_file or str(own), source)
     key = _HUB if registry == DEFAULT_REGISTRY else registry
-    helper = _table(config, "credHelpers").get(key) or config.get("credsStore")
+    helper = json_object(config, "credHelpers").get(key) or config.get("credsStore")
     found = _from_helper(str(helper), key, source) if helper else {}
     return found or _from_file(config, registry, source)
 
@@ -363,8 +369,8 @@ def _read(file: str, source: str) -> Mapping[str, object]:
 
 def _from_file(config: Mapping[str, object], registry: str, source: str) -> Credentials:
     # In the oldest format, the whole file consists of credentials, without sections.
-    auths = _table(config, "auths") if _SECTIONS & config.keys() else config
-    entry = next((_table(auths, address) for address in auths if _host(address) == registry), {})
+    auths = json_object(config, "auths") if _SECTIONS & config.keys() else config
+    entry = next((json_object(auths, address) for address in auths if _host(address) == registry), {})
     if token := entry.get("identitytoken"):
         return {"IdentityToken": str(token)}
     if not entry.get("auth"):
@@ -424,12 +430,3 @@ def _host(address: str) -> str:
     """Return the registry of an entry. Old entries are complete URLs."""
     host = address.removeprefix("https://").removeprefix("http://").partition("/")[0]
     return DEFAULT_REGISTRY if host == f"index.{DEFAULT_REGISTRY}" else host
-
-
-def _table(values: Mapping[str, object], key: str) -> Mapping[str, object]:
-    found = values.get(key)
-    return found if isinstance(found, dict) else {}
-
-
-async def missing_images(settings: DockerSettings, root_images: Collection[str]) -> Mapping[str, str]:
-    return {image: str(why) for image, why in (await find_missing_images(settings, root_images)).items()}

@@ -31,7 +31,13 @@ from vacnet.drivers.base import (
     name_taken_error,
 )
 from vacnet.drivers.docker import create
-from vacnet.drivers.docker.client import NO_SUCH, RESTART_IF_PERSISTS, DockerClient, name_is_taken
+from vacnet.drivers.docker.client import (
+    NO_SUCH,
+    RESTART_IF_PERSISTS,
+    DockerClient,
+    json_object,
+    name_is_taken,
+)
 from vacnet.drivers.docker.create import GPUS_LABEL, ContainerPlan
 from vacnet.drivers.docker.pull import Pulls, reference_of
 from vacnet.drivers.docker.status import INSPECT_SECONDS, Container, is_copy, parse_container
@@ -178,7 +184,7 @@ class ContainerStarter:
         if data is None:
             text = f"the name {spec.name} is still reserved for a container that no longer exists"
             raise NameTakenError("name.reserved", text, RESTART_IF_PERSISTS)
-        labels = (data.get("Config") or {}).get("Labels") or {}
+        labels = json_object(json_object(data, "Config"), "Labels")
         if machine_of(labels, spec.owner) == spec.id:
             return parse_container(data, spec.id)
         raise name_taken_error(spec, f"container {data['Id'][:12]}", labels, "rename that container")
@@ -254,11 +260,7 @@ def kill_orphans(container: str) -> int:
         return 0
     killed = 0
     for _ in range(KILL_ROUNDS):
-        found = [
-            process
-            for pid, process in processes.table().items()
-            if process.alive and container.encode() in (processes.read(f"/proc/{pid}/cgroup") or b"")
-        ]
+        found = processes.find_living("cgroup", container.encode())
         if not found:
             break
         for process in found:

@@ -43,9 +43,10 @@ import msgspec
 import structlog
 
 from vacnet.drivers.base import FACTORY_LABEL, machine_of
-from vacnet.drivers.docker.client import RESTART_IF_PERSISTS
+from vacnet.drivers.docker.client import RESTART_IF_PERSISTS, json_object
 from vacnet.drivers.docker.create import DISK_LABEL
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, EngineObject, Stuck
+from vacnet.drivers.process.processes import FILE_TOO_LARGE, SIGNAL_BASE
 from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.machine import NEVER_STARTED, REBOOTED
 from vacnet.machines.spec import LABEL_PREFIX
@@ -124,9 +125,13 @@ class Container(EngineObject):
 
 def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
     """Parse the engine's answer to an inspection of a machine's container."""
-    state, host, config = _table(data, "State"), _table(data, "HostConfig"), _table(data, "Config")
-    labels, driver = _table(config, "Labels"), _table(data, "GraphDriver")
-    upper = _table(driver, "Data").get("UpperDir")
+    state, host, config = (
+        json_object(data, "State"),
+        json_object(data, "HostConfig"),
+        json_object(data, "Config"),
+    )
+    labels, driver = json_object(config, "Labels"), json_object(data, "GraphDriver")
+    upper = json_object(driver, "Data").get("UpperDir")
     mounts = [one for one in data.get("Mounts") or () if one.get("Type") == "volume" and one.get("Source")]
     return Container(
         id=str(data["Id"]),
@@ -145,7 +150,7 @@ def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
         engine_limits_layer=bool(host.get("StorageOpt")) and str(driver.get("Name")) in _SIZING_DRIVERS,
         layer=Path(str(upper)) if upper else None,
         volumes=tuple(Path(str(mount["Source"])) for mount in mounts),
-        restarts=_table(host, "RestartPolicy").get("Name") not in {None, "", "no"},
+        restarts=json_object(host, "RestartPolicy").get("Name") not in {None, "", "no"},
     )
 
 
@@ -155,11 +160,6 @@ def unix_seconds(text: object) -> float | None:
         with suppress(ValueError):
             return datetime.fromisoformat(text).timestamp()
     return None
-
-
-def _table(values: Mapping[str, Any], key: str) -> Mapping[str, Any]:
-    found = values.get(key)
-    return found if isinstance(found, Mapping) else {}
 
 
 def _number(value: object) -> int:
@@ -279,7 +279,7 @@ def is_copy(api: Api, row: Mapping[str, Any]) -> bool:
     if not image or labels.get(_NAME) in {name.lstrip("/") for name in row.get("Names") or ()}:
         return False  # it has the machine's name, so it is the original
     with suppress(_refusal()):
-        inherited = _table(_table(api.image(image) or {}, "Config"), "Labels")
+        inherited = json_object(json_object(api.image(image) or {}, "Config"), "Labels")
         return _UUID in inherited and inherited[_UUID] == labels.get(_UUID)
     return False
 
@@ -328,11 +328,7 @@ SHUTDOWN_SECONDS = 60.0
 """How long a restart of the engine may take. It gives containers 15 s to end, and then has to start."""
 OUTLIVED_SECONDS = 5.0
 """If a container runs for so long after an OOM kill, the kill was not the reason for its end."""
-SIGNALS_FROM = 128
-"""Higher exit codes mean that a signal ended the container, as in a shell."""
-KILLED = SIGNALS_FROM + signal.SIGKILL
-FILE_TOO_LARGE = SIGNALS_FROM + signal.SIGXFSZ
-"""A single file exceeded the machine's disk limit."""
+KILLED = SIGNAL_BASE + signal.SIGKILL
 
 
 class ContainerEvidence(msgspec.Struct, kw_only=True):
@@ -407,7 +403,7 @@ def is_unexplained_kill(container: Container, evidence: ContainerEvidence) -> bo
 
 def failed_by_itself(container: Container) -> bool:
     """Return True if a container ended with an error code of its own, not by a signal."""
-    return not container.running and not container.never_ran and 0 < container.exit_code < SIGNALS_FROM
+    return not container.running and not container.never_ran and 0 < container.exit_code < SIGNAL_BASE
 
 
 def _over_disk(container: Container, evidence: ContainerEvidence) -> bool:

@@ -352,11 +352,3 @@ def overlay(base: Path, base_format: str, size_bytes: int) -> bytes:
     table = struct.pack(">Q", 2 * CLUSTER).ljust(CLUSTER, b"\0")
     block = struct.pack(f">{_CLUSTERS}H", *[1] * _CLUSTERS).ljust(CLUSTER, b"\0")
     return first + table + block + bytes(CLUSTER)
-
-
-def why_unreadable(path: Path) -> str:
-    return str(find_unreadable(path) or "")
-
-
-def why_unreachable(path: Path) -> str:
-    return str(find_unreachable(path) or "")

@@ -385,7 +385,3 @@ async def find_engine_problem(settings: LibvirtSettings) -> Problem | None:
     )
     problem = found.kvm_problem
     return problem and replace(problem, remedy=f"{problem.remedy}; {slower}")
-
-
-async def why_no_engine(settings: LibvirtSettings) -> str:
-    return str(await find_engine_problem(settings) or "")

@@ -354,11 +354,7 @@ def usages(connection: Connection) -> Mapping[str, Usage]:
 
 def find_qemu(uuid: str) -> Process | None:
     """Return the QEMU process of a domain, or None if there is none. This reads all of /proc and blocks."""
-    option = b"\0-uuid\0%s\0" % uuid.encode()
-    for pid, process in processes.table().items():
-        if process.alive and option in (processes.read(f"/proc/{pid}/cmdline") or b""):
-            return process
-    return None
+    return next(iter(processes.find_living("cmdline", b"\0-uuid\0%s\0" % uuid.encode())), None)
 
 
 def kill_qemu(uuid: str) -> bool:

@@ -16,7 +16,6 @@ import os
 import pwd
 import shlex
 import shutil
-import stat
 from pathlib import Path
 
 import msgspec
@@ -24,23 +23,15 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Model
 from vacnet.config.sections import ProcessSettings
-from vacnet.drivers.base import SYSTEM_PATH
+from vacnet.drivers.base import SYSTEM_PATH, payload_variables
+from vacnet.drivers.host import permits
 from vacnet.drivers.process import limits, processes
 from vacnet.drivers.process.limits import SCRATCH, TMP, UNPACKED, WRITABLE
 from vacnet.drivers.process.plan import Plan, User
 from vacnet.drivers.process.sandbox import NAME_SPACES, check_mounts, sandbox_arguments
 from vacnet.machines.directory import remove
 from vacnet.machines.driver import StartFailedError, UnavailableError
-from vacnet.machines.spec import (
-    CONSOLE,
-    CREDENTIALS,
-    MACHINEFEATURES,
-    TOKEN,
-    USER_DATA,
-    Spec,
-    machine_paths,
-    token_variables,
-)
+from vacnet.machines.spec import CONSOLE, CREDENTIALS, MACHINEFEATURES, TOKEN, USER_DATA, Spec
 from vacnet.machines.user_data import PROGRAM_START_BYTES, USER_DATA_COMMAND, interpreter_of
 from vacnet.problems import Problem
 
@@ -83,17 +74,6 @@ class Capabilities(msgspec.Struct, frozen=True):
             f"limited by cgroups: {', '.join(self.limited)}" if self.limited else no_cgroup,
             f"sandbox: {self.bwrap}" if self.bwrap else no_sandbox,
         )
-
-    @property
-    def features(self) -> tuple[str, ...]:
-        return tuple(line for line in self.describe() if isinstance(line, str))
-
-    @property
-    def problems(self) -> tuple[Problem, ...]:
-        return tuple(line for line in self.describe() if isinstance(line, Problem))
-
-    def words(self) -> tuple[str, ...]:
-        return tuple(map(str, self.describe()))
 
 
 async def find_capabilities(settings: ProcessSettings, state_directory: Path) -> Capabilities:
@@ -162,21 +142,13 @@ def check_reach(user: User | None, directory: Path) -> None:
     if user is None:
         return
     for folder in (*reversed(directory.parents), directory):
-        if not _can_enter(folder.stat(), user):
+        if not permits(folder.stat(), user["uid"], (user["gid"], *user["groups"]), os.X_OK):
             name = pwd.getpwuid(user["uid"]).pw_name
             raise UnavailableError(
                 "process-user.cannot-enter",
                 f"the user {name} ({_SETTING}) cannot enter {folder}, which is on the path to {directory}",
                 f"run `chmod a+x {shlex.quote(str(folder))}`",
             )
-
-
-def _can_enter(status: os.stat_result, user: User) -> bool:
-    if status.st_uid == user["uid"]:
-        return bool(status.st_mode & stat.S_IXUSR)
-    if status.st_gid in (user["gid"], *user["groups"]):
-        return bool(status.st_mode & stat.S_IXGRP)
-    return bool(status.st_mode & stat.S_IXOTH)
 
 
 async def _try_sandbox(user: User | None) -> str:
@@ -341,10 +313,7 @@ def environment(spec: Spec, *, sandboxed: bool) -> dict[str, str]:
         "PATH": SYSTEM_PATH,
         "HOME": str(directory / SCRATCH),
         "TMPDIR": "/tmp" if sandboxed else str(directory / TMP),  # noqa: S108 (the sandbox's own)
-        **{name.upper(): path for name, path in machine_paths(Model.PROCESS, directory).items()},
-        **token_variables(spec.target, directory),
-        "VACNET_MACHINE": spec.id,
-        "VACNET_UUID": spec.uuid,
+        **payload_variables(spec, Model.PROCESS),
         "HOSTNAME": spec.name,
     }
 

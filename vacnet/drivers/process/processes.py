@@ -47,18 +47,21 @@ def text(path: str) -> str:
     return os.fsdecode(read(path) or b"")
 
 
-def put(path: str, value: str) -> bool:
-    """Write a value to a control file of the kernel, and return True if the kernel accepted it."""
+def write_control(path: str, value: str) -> None:
+    """Write to a control file of the kernel, and raise `OSError` if it refuses the value."""
+    handle = os.open(path, os.O_WRONLY)
     try:
-        handle = os.open(path, os.O_WRONLY)
-    except OSError:
-        return False
-    try:
-        return os.write(handle, value.encode()) > 0
-    except OSError:
-        return False
+        os.write(handle, value.encode())
     finally:
         os.close(handle)
+
+
+def put(path: str, value: str) -> bool:
+    """Try `write_control`, and return True if the kernel accepted the value."""
+    with contextlib.suppress(OSError):
+        write_control(path, value)
+        return True
+    return False
 
 
 # --- prctl(2), which Python does not offer --------------------------------------------------------
@@ -104,6 +107,8 @@ def set_name(name: str) -> None:
 
 SIGNAL_BASE = 128
 """A payload that signal N ended gets exit code 128 + N, as in a shell."""
+FILE_TOO_LARGE = SIGNAL_BASE + signal.SIGXFSZ
+"""Exit code of a payload that wrote a single file larger than its disk limit (RLIMIT_FSIZE)."""
 TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
@@ -158,6 +163,13 @@ def table() -> dict[int, Process]:
         numbers = [int(entry.name) for entry in entries if entry.name.isdigit()]
     found = ((pid, find_process(pid)) for pid in numbers)
     return {pid: process for pid, process in found if process is not None}
+
+
+def find_living(file: str, content: bytes) -> list[Process]:
+    """Return the living processes whose `/proc/PID/<file>` contains some bytes. This reads all of /proc."""
+    return [
+        one for pid, one in table().items() if one.alive and content in (read(f"/proc/{pid}/{file}") or b"")
+    ]
 
 
 def descendants(root: int, processes: dict[int, Process]) -> list[Process]:

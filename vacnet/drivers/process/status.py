@@ -28,12 +28,10 @@ from typing import cast
 
 from vacnet.drivers.process import limits, prepare, processes
 from vacnet.drivers.process.plan import EngineFolder, Plan
-from vacnet.drivers.process.processes import SIGNAL_BASE, Process, Values
+from vacnet.drivers.process.processes import Process, Values
 from vacnet.machines.driver import MachineStatus, UnavailableError, Usage
 from vacnet.machines.machine import REBOOTED
 
-FILE_TOO_LARGE = SIGNAL_BASE + signal.SIGXFSZ
-"""Exit code of a payload that wrote a single file larger than its disk limit (RLIMIT_FSIZE)."""
 _LIMITS = frozenset({"memory_limit_bytes", "disk_limit_bytes"})
 """The keys in `over.json` that show that we ended the machine for exceeding a limit."""
 
@@ -82,7 +80,7 @@ def read_folder(directory: Path) -> EngineFolder | None:
 def describe(folder: EngineFolder) -> MachineStatus:
     ended = folder.ended or {}
     used, limit = _memory(folder)
-    too_large = folder.plan["disk_bytes"] > 0 and ended.get("exit_code") == FILE_TOO_LARGE
+    too_large = folder.plan["disk_bytes"] > 0 and ended.get("exit_code") == processes.FILE_TOO_LARGE
     return MachineStatus(
         machine_id=folder.plan["machine"],
         labels=folder.plan["labels"],
@@ -121,18 +119,14 @@ def _count(values: Values, key: str) -> int:
 
 
 def usage_in(directory: Path) -> Usage:
-    """Return the usage of the machine in a directory, or zeros if there is none."""
-    folder = read_folder(directory)
-    return Usage() if folder is None else usage_of(folder)
-
-
-def usage_of(folder: EngineFolder) -> Usage:
     """Return a machine's CPU seconds and resident bytes. After its end, return what its supervisor saved.
 
     The values come from its cgroups, or from `/proc` if there are none. `/proc` also has the CPU time of
     ended processes, in the total of the parent that waited for them (proc(5), cutime and cstime). For
     orphans, that parent is the supervisor.
     """
+    if (folder := read_folder(directory)) is None:
+        return Usage()
     if folder.ended is not None or not folder.supervisor:
         return describe(folder).usage
     paths = folder.plan["cgroups"]

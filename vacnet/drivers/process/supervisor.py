@@ -275,22 +275,13 @@ def enter(cgroup: str) -> None:
         OSError: the kernel refuses the move.
     """
     if _is_v1(cgroup):
-        put(f"{cgroup}/tasks", b"0")
+        processes.write_control(f"{cgroup}/tasks", "0")
     elif os.getpid() not in processes.members([cgroup]):
-        put(f"{cgroup}/cgroup.procs", b"0")
+        processes.write_control(f"{cgroup}/cgroup.procs", "0")
 
 
 def _is_v1(cgroup: str) -> bool:
     return os.access(f"{cgroup}/tasks", os.F_OK)
-
-
-def put(path: str, value: bytes) -> None:
-    """Write to a control file, and raise an error if the kernel refuses the value."""
-    handle = os.open(path, os.O_WRONLY)
-    try:
-        os.write(handle, value)
-    finally:
-        os.close(handle)
 
 
 # --- the payload's process, from the fork to execve(2) --------------------------------------------
@@ -326,7 +317,7 @@ def _set_up_process(plan: Plan, output: int, supervisor: int) -> None:
         signal.signal(number, signal.SIG_DFL)
     for cgroup in plan["cgroups"]:
         enter(cgroup)
-    put(f"/proc/{os.getpid()}/oom_score_adj", str(OUT_OF_MEMORY_SCORE).encode())
+    processes.write_control(f"/proc/{os.getpid()}/oom_score_adj", str(OUT_OF_MEMORY_SCORE))
     _limit(plan)
     os.dup2(os.open("/dev/null", os.O_RDONLY), 0)
     os.dup2(output, 1)
