@@ -17,24 +17,12 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from cyclopts import App, Parameter
 
 from vacnet import __version__
-from vacnet.exits import Exit as Exit  # noqa: PLC0414
+from vacnet.exits import Exit
 
 if TYPE_CHECKING:
     from cyclopts.completion import CompletionContext
 
     from vacnet.cli.connect import NameKind
-    from vacnet.cli.errors import CommandError as CommandError  # noqa: PLC0414
-    from vacnet.cli.errors import list_names as list_names  # noqa: PLC0414
-    from vacnet.cli.errors import suggest as suggest  # noqa: PLC0414
-    from vacnet.cli.errors import suggest_similar as suggest_similar  # noqa: PLC0414
-
-
-def __getattr__(name: str) -> object:
-    if name not in {"CommandError", "suggest", "suggest_similar", "list_names"}:
-        raise AttributeError(name)
-    from vacnet.cli import errors
-
-    return getattr(errors, name)
 
 
 def _completer(kind: NameKind) -> Parameter:

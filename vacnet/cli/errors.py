@@ -14,15 +14,11 @@ class CommandError(ProblemError):
     exit_code = Exit.FAILED
 
     def __init__(
-        self, code: str | Problem, text: str | Exit = "", remedy: str = "", *, exit_code: Exit | None = None
+        self, code: str | Problem, text: str = "", remedy: str = "", *, exit_code: Exit | None = None
     ) -> None:
         """Take a problem, or its parts."""
-        if isinstance(text, Exit):
-            exit_code = text
-            text = ""
         super().__init__(code, text, remedy)
         self.exit_code = exit_code or self.exit_code
-        self.words, self.code = str(self), self.exit_code
 
 
 class UsageError(CommandError):

@@ -16,6 +16,7 @@ from tests.unit.cli.conftest import PROGRAM, ROOT
 from tests.unit.cli.terminal import SCREEN_GIVEN_BACK, SCREEN_TAKEN, terminal
 from tests.unit.console import scenes
 from vacnet.cli import output
+from vacnet.console.dashboard import rows
 from vacnet.exits import Exit
 
 LAST = scenes.space((scenes.factory("vac02.example.org", machines_running=1, flags=("draining",)),))
@@ -130,7 +131,7 @@ def test_a_wider_window_shows_more(daemon):
     with terminal(daemon) as shown:
         shown.wait_for("q quit")
         shown.resize(160, 50)
-        shown.wait_for("Decisions and events")
+        shown.wait_for(rows.EVENTS.title)
         shown.type("q")
         assert shown.code() == 0
 
