@@ -1,9 +1,9 @@
 """The dashboard at 5,000 factories x 20 targets: its first screen, a key, and a redraw of everything.
 
-The first two are taken from outside, of `vacnet space` in a pseudo terminal of 160x50 that asks a canned
-factory: from its start to its footer, and from a key to the line that it changes. The third is the processor
-time of drawing the whole screen when all data are new. By turns with each runs its floor: the import of the
-same libraries, and a screen of that size with nothing but text (`plain_screen`).
+The first two are measured from outside, with `vacnet space` in a 160x50 pseudo terminal and a canned factory:
+from its start to its footer, and from a key to the line that it changes. The third is the processor time for
+drawing the whole screen when all data are new. Each alternates with its baseline: importing the same
+libraries, and a screen of the same size with nothing but text (`plain_screen`).
 """
 
 from __future__ import annotations
@@ -31,6 +31,7 @@ from textual.pilot import Pilot
 
 from tests.unit.cli.canned import answering
 from tests.unit.console import scenes
+from tests.unit.console.builders import make_factory, make_machine, make_target, make_view
 from tools.bench.figure import Figure, quantile, quantiles
 from tools.bench.plain_screen import PlainScreen
 from tools.bench.start_up import seconds_of
@@ -151,22 +152,22 @@ async def _redraws() -> tuple[list[float], list[float]]:
         gc.freeze()  # as the command does
         for turn in range(REDRAWS):
             app.live.space = _space(FACTORIES, turn)
-            spent.append(await _redraw(pilot, app.renew))
-            floor.append(await _redraw(other, plain.renew))
+            spent.append(await _redraw(pilot, app.update_panes))
+            floor.append(await _redraw(other, plain.update_panes))
     return spent, floor
 
 
-async def _redraw(pilot: Pilot[None], renew: Callable[[], None]) -> float:
-    """Return the milliseconds of a processor that drawing anew takes."""
+async def _redraw(pilot: Pilot[None], update_panes: Callable[[], None]) -> float:
+    """Return the processor time of one redraw, in milliseconds."""
     await pilot.pause(0.0)
     began = time.thread_time()
-    renew()
+    update_panes()
     await pilot.pause(0.0)
     return 1000 * (time.thread_time() - began)
 
 
 def _answers(factories: int) -> dict[str, object]:
-    machines = tuple(scenes.machine(n, f"target-{n % TARGETS:02d}", "running") for n in range(MACHINES))
+    machines = tuple(make_machine(n, f"target-{n % TARGETS:02d}", "running") for n in range(MACHINES))
     return {
         "/v1/space": msgspec.json.encode(_space(factories)),  # encoded once: the command is measured
         "/v1/machines": Machines(factory=FACTORY, time=scenes.NOW, machines=machines),
@@ -176,7 +177,7 @@ def _answers(factories: int) -> dict[str, object]:
 def _space(factories: int, seed: int = 0) -> SpaceState:
     """Return a space; each seed gives other numbers."""
     random = Random(seed)
-    return scenes.space(
+    return make_view(
         tuple(_factory(number, random) for number in range(factories)),
         tuple(_target(number, random) for number in range(TARGETS)),
         factory=FACTORY,
@@ -186,7 +187,7 @@ def _space(factories: int, seed: int = 0) -> SpaceState:
 
 def _factory(number: int, random: Random) -> FactoryState:
     free = random.randint(0, 16)
-    return scenes.factory(
+    return make_factory(
         f"node{number:04d}.example.org",
         itself=number == 0,
         heard_seconds=random.random(),
@@ -198,7 +199,7 @@ def _factory(number: int, random: Random) -> FactoryState:
 
 
 def _target(number: int, random: Random) -> TargetState:
-    return scenes.target(
+    return make_target(
         f"target-{number:02d}",
         random.choice(("open", "growing", "back-off")),
         "5 tickets of 9 taken, 4 proofs",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tools.pages.markdown import table, with_blocks
-from vacnet.console.dashboard.keys import KEYS, Key
+from vacnet.console.dashboard.keys import KEYS, KeyBinding
 
 
 def dashboard_page() -> str:
@@ -11,7 +11,11 @@ def dashboard_page() -> str:
     return with_blocks("docs/dashboard.md", table("key | what it does | where", map(_row, KEYS)))
 
 
-def _row(key: Key) -> tuple[str, str, str]:
+def _row(key: KeyBinding) -> tuple[str, str, str]:
     when = {True: "in the past", False: "now", None: ""}[key.past]
-    where = (" and ".join(key.panes), when, "with `--write`" if key.orders else "")
-    return " ".join(f"`{part}`" for part in key.shown.split()), key.words, ", ".join(filter(None, where))
+    where = (key.pane, when, "with `--write`" if key.orders else "")
+    return (
+        " ".join(f"`{part}`" for part in key.label.split()),
+        key.description,
+        ", ".join(filter(None, where)),
+    )

@@ -68,7 +68,7 @@ async def draw(story: Sequence[Frame]) -> list[str]:
             await dashboard.poller.space()
             await dashboard.poller.events()
             await dashboard.poller.machines()
-            dashboard.renew()
+            dashboard.update_panes()
             await pilot.pause()
             screens.append(_self_contained(dashboard.export_screenshot(title="vacnet space")))
     return screens

@@ -1,1 +1,1 @@
-"""What people see: view models of a factory's answers, and the tables that print them."""
+"""Turns a factory's answers into tables, and draws them."""

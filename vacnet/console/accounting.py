@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from vacnet.accounting.sums import Sum
 from vacnet.console import model
-from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
+from vacnet.console.model import Column, Row, Table, View, cell
 
 HOUR = 3600.0
 NOTHING = "No machines ended in this period. Running machines are counted when they end."
@@ -31,12 +31,7 @@ def accounting_view(factory: str, since: float, until: float, sums: Sequence[Sum
         facts=(
             model.title("accounting of", factory),
             cell(f"{model.date_time(since)} to {model.date_time(until)}"),
-            Cell(
-                (
-                    Span(str(whole.machines), Tone.STRONG),
-                    Span(f" machine{'' if whole.machines == 1 else 's'} ended"),
-                )
-            ),
+            model.machine_count(whole.machines, " ended"),
         ),
         tables=(
             Table(

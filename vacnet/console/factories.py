@@ -21,7 +21,7 @@ LOAD_HIGH = 1.25
 HIGH = "!"
 """The mark of a high load."""
 UNMEASURED_BYTES = 1 << 60
-"""A size from here on means that the factory has not measured it yet: no host has an exbibyte."""
+"""A size of this or more means that the factory has not measured it yet: no host has an exbibyte."""
 
 
 class FactoryStatus(msgspec.Struct, frozen=True):
@@ -33,7 +33,7 @@ class FactoryStatus(msgspec.Struct, frozen=True):
     flag: str
     """The state or flag of factories with this status; empty: the status of all others."""
     meaning: str = ""
-    """What the status means and what to do; empty: the factory's note always says it."""
+    """What the status means and what to do, for a factory without a note."""
 
 
 STATUSES: tuple[FactoryStatus, ...] = (
@@ -104,10 +104,12 @@ def factory_row(factory: FactoryState, late_seconds: float) -> Row:
     """Return a row with the cells for all views of factories; `late_seconds` is how old the answer is."""
     status, known = status_of(factory), factory.state == "live"
     total, used = factory.processors_total, factory.processors_total - factory.processors_free
-    deadline, heard = factory.deadline_seconds, factory.heard_seconds
+    heard = factory.heard_seconds
     high = known and _is_load_high(factory)
     load = f"{factory.load:.1f}{HIGH if high else ''}" if known else model.UNKNOWN
     starting = f"+{factory.machines_starting}" if known and factory.machines_starting else ""
+    # The overview has no room to explain how the machines of absent factories are counted.
+    note = _with_deadline("" if factory.state in {"silent", "departed"} else _note(factory), factory)
     if factory.state == "unknown":
         processors = running = "?"
     else:
@@ -124,21 +126,21 @@ def factory_row(factory: FactoryState, late_seconds: float) -> Row:
         "heard": cell(
             "here" if factory.itself else model.age(None if heard is None else heard + late_seconds)
         ),
-        "note": _note(factory, status),
-        "meaning": _meaning(factory, status),
+        "note": _with_status(factory, status, note),
+        "meaning": cell(_with_deadline(_note(factory) or status.meaning, factory)),
         "memory": cell(_size(factory.memory_free_bytes, known=known)),
         "disk": cell(_size(factory.disk_free_bytes, known=known)),
-        "deadline": cell("" if deadline is None else quantities.duration(deadline)),
         "address": cell(model.clean(factory.address)),
         "version": cell(model.clean(factory.version)),
-        "settings": cell("differ" if factory.settings_differ else "", Tone.WARN),
     }
-    return Row(
-        cells=cells,
-        status=status.name,
-        important=status is not LIVE or factory.itself,
-        stale=not known or late_seconds > STALE_SECONDS,
-    )
+    return Row(cells=cells, stale=not known or late_seconds > STALE_SECONDS)
+
+
+def describe(factory: FactoryState) -> str:
+    """Return a factory's status and its full explanation."""
+    status = status_of(factory)
+    text = _with_deadline(_note(factory) or status.meaning, factory)
+    return _with_status(factory, status, text).text or status.name
 
 
 def _size(count_bytes: int, *, known: bool) -> str:
@@ -158,38 +160,34 @@ def _is_load_high(factory: FactoryState) -> bool:
 def factory_legend(factories: Iterable[FactoryState]) -> tuple[Cell, ...]:
     """Return the legend for the mark of a high load, if any factory has it."""
     marked = any(factory.state == "live" and _is_load_high(factory) for factory in factories)
-    return (Cell((Span(HIGH, Tone.WARN), Span(" high load"))),) if marked else ()
+    return (model.with_sign(HIGH, Tone.WARN, "high load"),) if marked else ()
 
 
-def _note(factory: FactoryState, status: FactoryStatus) -> Cell:
-    """Return the status and the factory's note; the status `live` is left out."""
-    own = "" if status.name in {"silent", "departed"} else model.clean(factory.note)
-    is_named = status is not LIVE and not own.startswith(status.name)
-    name = (Span(status.name, status.tone),) if is_named else ()
-    rest = _with_deadline(own, factory)
-    return Cell((*name, Span(f": {rest}" if is_named else rest))) if rest else Cell(name)
+def _note(factory: FactoryState) -> str:
+    return model.clean(factory.detail or factory.note)
 
 
-def _meaning(factory: FactoryState, status: FactoryStatus) -> Cell:
-    """Return the factory's note or, if it has none, what the status means and what to do."""
-    own = model.clean(factory.note).removeprefix(status.name).lstrip(":; ,")
-    return cell(_with_deadline(own or status.meaning, factory))
+def _with_status(factory: FactoryState, status: FactoryStatus, text: str) -> Cell:
+    """Return a text after the name of the status, unless that is `live` or our own note names it."""
+    if status is LIVE:
+        return cell(text)
+    if factory.itself and factory.note and status.flag in {"draining", "settling", "isolated"}:
+        return cell(text, status.tone)
+    return Cell((Span(status.name, status.tone), Span(f": {text}" if text else "")))
 
 
-def _with_deadline(words: str, factory: FactoryState) -> str:
+def _with_deadline(text: str, factory: FactoryState) -> str:
     """Add the time within which all machines end, if it is not over."""
     deadline = factory.deadline_seconds
     gone = f"all machines end within {quantities.duration(deadline)}" if deadline and deadline > 0 else ""
-    return "; ".join(filter(None, (words, gone)))
+    return "; ".join(filter(None, (text, gone)))
 
 
 def by_name(factories: Iterable[FactoryState]) -> list[FactoryState]:
-    """Sort factories as in every table: by name."""
     return sorted(factories, key=lambda factory: factory.name)
 
 
 def factories_table(state: SpaceState, columns: tuple[Column, ...], now: float) -> Table:
-    """Return a table of all factories with the given columns."""
     late = model.late_by(state.time, now)
     rows = tuple(factory_row(factory, late) for factory in by_name(state.factories))
     return Table(columns=columns, rows=rows, empty=NO_FACTORIES)
@@ -202,7 +200,7 @@ def status_counts(factories: Collection[FactoryState]) -> list[Cell]:
     # Live factories are not looked at one by one: there may be thousands, and this runs every second.
     counts[LIVE.name] += len(factories) - len(others)
     return [
-        Cell((Span(status.glyph, status.tone), Span(f" {counts[status.name]} {status.name}")))
+        model.with_sign(status.glyph, status.tone, f"{counts[status.name]} {status.name}")
         for status in (LIVE, *STATUSES[:-1])
         if counts[status.name]
     ]

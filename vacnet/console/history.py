@@ -21,9 +21,9 @@ from vacnet.outcomes import means
 from vacnet.view.types import TallyState
 
 HOUR = 3600.0
-SHORTEST_SECONDS = 60.0
+RATE_SECONDS_MIN = 60.0
 """A rate over less time than this means nothing."""
-AGO_BEGINS = 2.0
+LATE_START_SECONDS = 2.0
 """If the record begins at most this many seconds late, it counts as complete."""
 ALL = "all"
 NOTHING_ENDED = (
@@ -48,11 +48,11 @@ class Dimension(msgspec.Struct, frozen=True):
     columns: tuple[Column, ...]
     time_format: str = ""
     """The format of hours or days; their rows have no gaps. Empty: the rows do not stand for times."""
-    words: str = "history of"
+    heading: str = "history of"
 
 
 _COUNTS = tuple(
-    Column(key=kind, title=sign.words, right=True, drop=2 if kind == "neutral" else 0)
+    Column(key=kind, title=sign.name, right=True, drop=2 if kind == "neutral" else 0)
     for kind, sign in OUTCOMES.items()
 )
 _ENDED = Column(key="ended", title="ended", right=True)
@@ -61,13 +61,13 @@ _RATE = Column(key="rate", title="per hour", right=True, drop=5)
 _BAR = Column(key="bar", width=8, width_max=20, drop=6)
 _LIFE = Column(key="life", title="mean life", right=True, drop=1)
 _LAST = Column(key="last", title="last", drop=9, below=True, width=24, lines_max=2)
-_BY_THING = (_ENDED, _RATE, *_COUNTS, _LIFE, _LAST)
+_BY_ORIGIN = (_ENDED, _RATE, *_COUNTS, _LIFE, _LAST)
 _BY_ENDING = (_ENDED, _PART, _BAR, _RATE, _LIFE, _LAST)
 _HOUR_FORMAT, _DAY_FORMAT = "%m-%d %H:%M", "%Y-%m-%d"
 
 
 def _outcome(tally: TallyState) -> str:
-    return OUTCOMES[tally.outcome].words if tally.outcome in OUTCOMES else tally.outcome
+    return OUTCOMES[tally.outcome].name if tally.outcome in OUTCOMES else tally.outcome
 
 
 def _code(tally: TallyState) -> str:
@@ -80,14 +80,14 @@ def _time(format_: str) -> Callable[[TallyState], str]:
 
 
 DIMENSIONS: Mapping[str, Dimension] = {
-    "target": Dimension("TARGET", lambda tally: tally.target, _BY_THING),
+    "target": Dimension("TARGET", lambda tally: tally.target, _BY_ORIGIN),
     "hour": Dimension("HOUR", _time(_HOUR_FORMAT), (_ENDED, _BAR, *_COUNTS, _LIFE), _HOUR_FORMAT),
     "day": Dimension("DAY", _time(_DAY_FORMAT), (_ENDED, _RATE, _BAR, *_COUNTS, _LIFE), _DAY_FORMAT),
     "outcome": Dimension("OUTCOME", _outcome, _BY_ENDING),
     "code": Dimension("CODE", _code, _BY_ENDING),
-    "kind": Dimension("KIND", lambda tally: tally.kind or model.UNKNOWN, _BY_THING),
+    "kind": Dimension("KIND", lambda tally: tally.kind or model.UNKNOWN, _BY_ORIGIN),
     "factory": Dimension(
-        "FACTORY", lambda tally: tally.factory, (_ENDED, *_COUNTS, _LAST), words="outcomes known to"
+        "FACTORY", lambda tally: tally.factory, (_ENDED, *_COUNTS, _LAST), heading="outcomes known to"
     ),
 }
 
@@ -104,14 +104,14 @@ def history_view(state: History, now: float, by: str, asked: float, until: float
     """
     dimension = DIMENSIONS[by]
     ended = sum(tally.ended for tally in state.tallies)
-    begins = ", when the record begins" if state.since > asked + AGO_BEGINS else ""
+    begins = ", when the record begins" if state.since > asked + LATE_START_SECONDS else ""
     end = min(state.time, until)
     ends = f", until {model.date_time(end)}" if end < state.time else ""
     return View(
         facts=(
-            model.title(dimension.words, state.factory),
+            model.title(dimension.heading, state.factory),
             cell(f"since {model.date_time(state.since)}{begins}{ends}"),
-            Cell((Span(str(ended), Tone.STRONG), Span(f" machine{'' if ended == 1 else 's'} ended"))),
+            model.machine_count(ended, " ended"),
         ),
         warnings=model.staleness(state.factory, state.time, now),
         tables=(
@@ -154,7 +154,7 @@ def _slots(since: float, until: float, format_: str) -> Iterator[Slot]:
 
 def _ordered(names: Iterable[str]) -> list[str]:
     """Sort names alphabetically, but outcomes in the same order as in all tables."""
-    known = [sign.words for sign in OUTCOMES.values()]
+    known = [sign.name for sign in OUTCOMES.values()]
     return sorted(names, key=lambda name: (known.index(name) if name in known else len(known), name))
 
 
@@ -169,13 +169,13 @@ def _row(slot: Slot, tallies: list[TallyState], total: int, most: int, now: floa
         "name": cell(model.clean(slot.name), Tone.FAINT if is_sum else Tone.STRONG),
         "ended": cell(ended, Tone.PLAIN if ended else Tone.FAINT),
         "part": cell(_percent(ended, total)),
-        "rate": cell(f"{ended * HOUR / seconds:.1f}" if seconds >= SHORTEST_SECONDS else model.UNKNOWN),
+        "rate": cell(f"{ended * HOUR / seconds:.1f}" if seconds >= RATE_SECONDS_MIN else model.UNKNOWN),
         "bar": Cell(bar=Bar(ended / most)) if most and ended else EMPTY,
         **{kind: _part(tallies, kind, ended) for kind in OUTCOMES},
         "life": cell(life or (model.UNKNOWN if tallies else "")),
         "last": EMPTY if is_sum or not tallies else _last(tallies, now),
     }
-    return Row(cells=cells, status="ended")
+    return Row(cells=cells)
 
 
 def _part(tallies: list[TallyState], kind: str, ended: int) -> Cell:
@@ -192,8 +192,8 @@ def _percent(count: int, whole: int) -> str:
 
 def _last(tallies: list[TallyState], now: float) -> Cell:
     newest = max(tallies, key=lambda tally: tally.last)
-    words = f'"{newest.code} {newest.words}"' if newest.words else str(newest.code)
-    return Cell((Span(f"{model.age(now - newest.last)} ago: ", Tone.FAINT), Span(model.clean(words))))
+    message = f'"{newest.code} {newest.words}"' if newest.words else str(newest.code)
+    return Cell((Span(f"{model.age(now - newest.last)} ago: ", Tone.FAINT), Span(model.clean(message))))
 
 
 def heard(state: SpaceState, since: float) -> History:

@@ -61,6 +61,8 @@ NO_MACHINES = (
 def machines_view(state: Machines, now: float) -> View:
     """Return the view of a factory's machines; `now` is in Unix seconds."""
     counts = Counter(machine.state for machine in state.machines)
+    any_ended = any(machine.ended is not None for machine in state.machines)
+    rows = tuple(machine_row(machine, now) for machine in state.machines)
     asked = ""
     if state.asked_by:
         asked = f", as reported to {model.clean(state.asked_by)} {model.age(state.age_seconds)} ago"
@@ -71,15 +73,7 @@ def machines_view(state: Machines, now: float) -> View:
             cell(f"at {model.clock(state.time)}{asked}", Tone.FAINT),
         ),
         warnings=model.staleness(state.factory, state.time, now),
-        tables=(
-            Table(
-                columns=WITH_ENDED
-                if any(one.ended is not None for one in state.machines)
-                else MACHINE_COLUMNS,
-                rows=tuple(machine_row(machine, now) for machine in state.machines),
-                empty=NO_MACHINES,
-            ),
-        ),
+        tables=(Table(columns=WITH_ENDED if any_ended else MACHINE_COLUMNS, rows=rows, empty=NO_MACHINES),),
     )
 
 
@@ -104,7 +98,7 @@ def machine_row(machine: MachineState, now: float) -> Row:
         "message": _message(machine, now),
         "id": cell(model.clean(machine.id), Tone.FAINT),
     }
-    return Row(cells=cells, status=machine.state, important=machine.state != "ended")
+    return Row(cells=cells)
 
 
 def _efficiency(machine: MachineState, efficiency: float | None) -> Cell:

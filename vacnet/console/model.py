@@ -14,7 +14,8 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from vacnet import quantities
-from vacnet.config.text import clean as clean  # noqa: PLC0414 (the console's files take it from here)
+from vacnet.config.text import clean as clean  # noqa: PLC0414 (exported)
+from vacnet.problems import Problem
 
 
 class Tone(enum.StrEnum):
@@ -41,7 +42,6 @@ class Bar(msgspec.Struct, frozen=True):
 
     part: float
     mark: float | None = None
-    tone: Tone = Tone.BAR
 
 
 class Cell(msgspec.Struct, frozen=True):
@@ -64,18 +64,26 @@ EMPTY = Cell()
 
 
 def cell(text: object, tone: Tone = Tone.PLAIN) -> Cell:
-    """Return a cell with text in one tone."""
     return Cell((Span(str(text), tone),))
 
 
-def title(words: str, name: str) -> Cell:
+def title(label: str, name: str) -> Cell:
     """Return the title of a view, such as `machines of vac01`, with the name in bold."""
-    return Cell((Span(f"{words} "), Span(clean(name), Tone.STRONG)))
+    return Cell((Span(f"{label} "), Span(clean(name), Tone.STRONG)))
 
 
-def warning(text: str) -> Cell:
-    """Return a warning, with a `!` before it."""
-    return Cell((Span("! ", Tone.WARN), Span(clean(text), Tone.WARN)))
+def warning(problem: Problem | str) -> Cell:
+    return Cell((Span("! ", Tone.WARN), Span(clean(str(problem)), Tone.WARN)))
+
+
+def machine_count(count: int, suffix: str) -> Cell:
+    """Return a fact such as `3 machines ended`, with the number in bold."""
+    return Cell((Span(str(count), Tone.STRONG), Span(f" machine{'' if count == 1 else 's'}{suffix}")))
+
+
+def with_sign(glyph: str, tone: Tone, text: str) -> Cell:
+    """Return plain text after a coloured sign."""
+    return Cell((Span(glyph, tone), Span(f" {text}")))
 
 
 class Column(msgspec.Struct, frozen=True, kw_only=True):
@@ -109,10 +117,6 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     """Cells by column key."""
 
     cells: Mapping[str, Cell]
-    status: str = ""
-    """One word; rows that are left out are counted by it."""
-    important: bool = False
-    """Leave this row out last if there are more rows than lines."""
     stale: bool = False
     """The row may be out of date, and is drawn dim."""
 

@@ -59,13 +59,12 @@ def _time(at: float, now: float) -> str:
 
 def drained(state: DrainState) -> str:
     """Return the answer to an order to drain."""
-    before = [f"this replaces: {_without_end(state.before)}"] if state.before else []
+    before = [f"this replaces: {_previous(state)}"] if state.before else []
     return "\n".join((f"{state.factory}: {clean(state.words)}", *before, left(state)))
 
 
-def _without_end(drain: str) -> str:
-    """Return the description of a past drain without the part that says when it ends."""
-    return clean(drain.partition("; the drain ends")[0])
+def _previous(state: DrainState) -> str:
+    return clean(state.before_summary or state.before)
 
 
 def over(state: DrainState) -> str:
@@ -78,25 +77,23 @@ def undrained(state: DrainState) -> str:
     """Return the answer to an order to undrain."""
     if not state.before:
         return f"{state.factory} is not draining; nothing was changed"
-    return f"{state.factory} starts machines again\nbefore: {_without_end(state.before)}"
-
-
-def still_drained(state: DrainState) -> str:
-    """Return why a factory is still draining after `vacnet undrain`, and what would end that."""
-    if state.in_settings.startswith("[downtime]"):
-        why = state.in_settings.removeprefix("[downtime] draining for ")
-        return (
-            f"{state.factory} is still draining because of {why}; machines will start again after the outage"
-        )
-    setting = state.in_settings.partition("; [downtime]")[0]
-    return (
-        f"{state.factory} is still draining because of `{setting}` in its settings; remove that line "
-        "(`vacnet config show` names the file)"
-    )
+    return f"{state.factory} starts machines again\nbefore: {_previous(state)}"
 
 
 def why_still_draining(state: DrainState) -> Problem:
-    return Problem("drain.in-settings", still_drained(state))
+    """Return why a factory is still draining after `vacnet undrain`, and what would end that."""
+    because = f"{state.factory} is still draining because of"
+    if state.setting:
+        remedy = "remove that line (`vacnet config show` names the file)"
+        return Problem("drain.by-setting", f"{because} `{state.setting}` in its settings", remedy)
+    if state.outage:
+        return Problem(
+            "drain.by-outage", f"{because} {state.outage}", "machines will start again after the outage"
+        )
+    # An older factory does not say which of the two it is.
+    return Problem(
+        "drain.continues", f"{because} its settings: {state.in_settings}", "see `vacnet config show`"
+    )
 
 
 def held(state: HoldState) -> str:
@@ -125,18 +122,10 @@ class GoalProgress(msgspec.Struct, frozen=True):
     """How far a space is from a goal."""
 
     done: bool
-    words: str
+    text: str
     """What is left, or the message that the goal is reached."""
-    fatal: str = ""
-    """Why the goal cannot be reached; empty if it can."""
-
-    @property
-    def text(self) -> str:
-        return self.words
-
-    @property
-    def problem(self) -> Problem | None:
-        return Problem("wait.none-draining", self.fatal) if self.fatal else None
+    problem: Problem | None = None
+    """Why the goal cannot be reached."""
 
 
 def progress(state: SpaceState, goal: Goal) -> GoalProgress:
@@ -149,10 +138,11 @@ def progress(state: SpaceState, goal: Goal) -> GoalProgress:
         factories = [factory for factory in state.factories if "draining" in factory.flags]
         done = f"no machines are left on {_names(factories)}"
     if not factories and goal == "drained":
-        words = "no factory in the space is draining; run `vacnet drain --reason TEXT` on a host"
-        return GoalProgress(done=False, words="", fatal=words)
+        remedy = "run `vacnet drain --reason TEXT` on a host"
+        problem = Problem("wait.none-draining", "no factory in the space is draining", remedy)
+        return GoalProgress(done=False, text="", problem=problem)
     busy = [factory for factory in factories if _machines(factory) or factory.state == "silent"]
-    return GoalProgress(done=False, words=_left_on(busy)) if busy else GoalProgress(done=True, words=done)
+    return GoalProgress(done=False, text=_left_on(busy)) if busy else GoalProgress(done=True, text=done)
 
 
 def _machines(factory: FactoryState) -> int:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 import msgspec
 
 from vacnet.console import model
-from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
+from vacnet.console.model import Column, Row, Table, Tone, View, cell
 from vacnet.factory.api.types import Peers, PeerState
 from vacnet.problems import Problem
 from vacnet.quantities import plural
@@ -53,7 +53,6 @@ class Listed(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def keys_view(listed: Listed) -> View:
-    """Return the view of a key file."""
     rows = tuple(_key_row(key) for key in listed.keys)
     empty = NO_KEYS.format(file=shlex.quote(model.clean(listed.file)))
     return View(
@@ -70,7 +69,7 @@ def _key_row(key: ListedKey) -> Row:
         "peers": cell("" if key.peers is None else len(key.peers)),
         "note": cell(NOT_LOADED if key.loaded is False else model.summarize_names(key.peers or ())),
     }
-    return Row(cells=cells, important=key.loaded is False)
+    return Row(cells=cells)
 
 
 def missing_key_warning(key: str, state: Peers) -> Problem | None:
@@ -108,7 +107,7 @@ STATES: Mapping[str, tuple[str, str, Tone]] = {
     "unknown": (model.SILENT, "never heard from", Tone.WARN),
 }
 """The sign, name and tone of each state; the names are the same as in `vacnet factories`."""
-CONFLICT = (model.ERROR, "conflict", Tone.BAD)
+NAME_CONFLICT = (model.ERROR, "conflict", Tone.BAD)
 NO_PEERS = "No peers. To connect two hosts, run `vacnet peers add HOST` on one of them."
 
 
@@ -116,7 +115,7 @@ def peers_view(state: Peers, now: float) -> View:
     """Return the view of the peers that the daemon knows; `now` is in Unix seconds."""
     late = model.late_by(state.time, now)
     peers = sorted(state.peers, key=lambda peer: (not peer.configured, peer.name))
-    warnings = (text for text in state.warnings if not _is_noted(text, state.peers))
+    warnings = state.warnings if state.other_warnings is None else state.other_warnings
     return View(
         facts=(model.title("peers of", state.factory), cell(f"at {model.clock(state.time)}", Tone.FAINT)),
         warnings=(*model.staleness(state.factory, state.time, now), *map(model.warning, warnings)),
@@ -124,12 +123,6 @@ def peers_view(state: Peers, now: float) -> View:
             Table(columns=PEER_COLUMNS, rows=tuple(_peer_row(peer, late) for peer in peers), empty=NO_PEERS),
         ),
     )
-
-
-def _is_noted(warning: str, peers: tuple[PeerState, ...]) -> bool:
-    """Return whether the row of a peer already shows a warning."""
-    noted = (peer for peer in peers if peer.note and peer.address)
-    return any(peer.address in warning and warning.endswith(peer.note) for peer in noted)
 
 
 def listed_view(names: tuple[str, ...], file: str, problems: tuple[str, ...] = ()) -> View:
@@ -143,15 +136,15 @@ def listed_view(names: tuple[str, ...], file: str, problems: tuple[str, ...] = (
 
 
 def _peer_row(peer: PeerState, late_seconds: float) -> Row:
-    glyph, word, tone = STATES.get(peer.state, ("?", peer.state, Tone.WARN))
-    if peer.state in {"live", "unknown"} and CONFLICT[1] in peer.flags:
-        glyph, word, tone = CONFLICT
+    glyph, state, tone = STATES.get(peer.state, ("?", peer.state, Tone.WARN))
+    if peer.state in {"live", "unknown"} and "conflict" in peer.flags:
+        glyph, state, tone = NAME_CONFLICT
     heard = None if peer.heard_seconds is None else peer.heard_seconds + late_seconds
-    note = peer.note.removeprefix(word).lstrip(":; ,")
+    note = peer.detail or peer.note
     missing = f"waiting for {plural(peer.rows_missing, 'change')} from this peer" if peer.rows_missing else ""
     cells = {
         "name": cell(model.clean(peer.name), Tone.STRONG),
-        "state": Cell((Span(glyph, tone), Span(f" {word}"))),
+        "state": model.with_sign(glyph, tone, state),
         "heard": cell(model.age(heard)),
         "round": cell(model.milliseconds(peer.round_trip_seconds)),
         "delay": cell(model.milliseconds(peer.delay_seconds)),
@@ -161,7 +154,7 @@ def _peer_row(peer: PeerState, late_seconds: float) -> Row:
         "from": cell("file" if peer.configured else "met"),
         "note": cell(model.clean("; ".join(filter(None, (note, missing))))),
     }
-    return Row(cells=cells, status=peer.state, important=peer.state != "live", stale=peer.state != "live")
+    return Row(cells=cells, stale=peer.state != "live")
 
 
 # --- `vacnet peers check` ----------------------------------------------------------------------------------
@@ -176,9 +169,9 @@ CHECK_COLUMNS = (
 )
 CAUSE_COLUMNS = (
     Column(key="cause", title="WHY A PEER MAY NOT ANSWER"),
-    Column(key="tells", title="what to do on the peer's host", drop=9, below=True, width=30),
+    Column(key="remedy", title="what to do on the peer's host", drop=9, below=True, width=30),
 )
-LIKELY = (
+LIKELY_CAUSES = (
     ("the peer is not running", "run `systemctl status vacnet`"),
     ("a firewall blocks UDP", "run `vacnet peers check` there too, and check the firewalls on both hosts"),
     (
@@ -202,7 +195,7 @@ class CheckedPeer(msgspec.Struct, frozen=True, kw_only=True):
     address: str
     """The one that answered, or the first one tried; empty: the name has none."""
     factory: str
-    """Who answered."""
+    """The factory that answered."""
     round_trip_seconds: float | None
     words: str
     """What is wrong and what to do; empty: nothing."""
@@ -221,30 +214,24 @@ class Checked(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def check_view(checked: Checked) -> View:
-    """Return the view of peers that were asked, and the likely causes if one is mute."""
-    rows = tuple(map(_check_row, checked.peers))
-    causes = tuple(Row(cells={"cause": cell(cause), "tells": cell(tells)}) for cause, tells in LIKELY)
-    return View(
-        facts=(model.title("peers of space", checked.space),),
-        tables=(
-            Table(columns=CHECK_COLUMNS, rows=rows),
-            *(
-                [Table(columns=CAUSE_COLUMNS, rows=causes)]
-                if any(peer.mute for peer in checked.peers)
-                else []
-            ),
-        ),
-    )
+    """Return the view of peers that were asked, and the likely causes if one sent nothing back."""
+    tables = [Table(columns=CHECK_COLUMNS, rows=tuple(map(_check_row, checked.peers)))]
+    if any(peer.mute for peer in checked.peers):
+        rows = tuple(
+            Row(cells={"cause": cell(cause), "remedy": cell(remedy)}) for cause, remedy in LIKELY_CAUSES
+        )
+        tables.append(Table(columns=CAUSE_COLUMNS, rows=rows))
+    return View(facts=(model.title("peers of space", checked.space),), tables=tuple(tables))
 
 
 def _check_row(peer: CheckedPeer) -> Row:
     glyph, tone = (model.LIVE, Tone.GOOD) if peer.answers else (model.SILENT, Tone.BAD)
     cells = {
         "name": cell(model.clean(peer.name), Tone.STRONG),
-        "answers": Cell((Span(glyph, tone), Span(" yes" if peer.answers else " no"))),
+        "answers": model.with_sign(glyph, tone, "yes" if peer.answers else "no"),
         "round": cell(model.milliseconds(peer.round_trip_seconds)),
         "address": cell(model.clean(peer.address)),
         "factory": cell(model.clean(peer.factory)),
         "words": cell(model.clean(peer.words)),
     }
-    return Row(cells=cells, important=not peer.answers)
+    return Row(cells=cells)

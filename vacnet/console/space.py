@@ -11,8 +11,9 @@ from vacnet import quantities
 from vacnet.console import model
 from vacnet.console.factories import factories_table, factory_legend, status_counts
 from vacnet.console.model import Cell, Column, Span, Table, Tone, View, cell
-from vacnet.console.targets import by_share, scale_of, target_legend, target_row, why_no_targets
+from vacnet.console.targets import by_share, own_note, scale_of, target_legend, target_row, why_no_targets
 from vacnet.factory.api.types import SpaceState
+from vacnet.problems import Problem
 
 TARGET_COLUMNS = (
     Column(key="name", title="TARGETS"),
@@ -36,20 +37,20 @@ FACTORY_COLUMNS = (
 )
 
 
-def space_view(state: SpaceState, now: float, *, trouble: str = "") -> View:
+def space_view(state: SpaceState, now: float, *, trouble: Problem | None = None) -> View:
     """Return the view of a space; `now` is in Unix seconds, and `trouble` says why the data is old."""
     late, scale = model.late_by(state.time, now), scale_of(state.targets)
-    notes = [factory.note for factory in state.factories if factory.itself and factory.note]
-    here = f"; here: {notes[0]}" if notes else "; here"  # the row of this factory shows it
+    note = own_note(state)  # shown in this factory's row, so the targets need not repeat it
     targets = (
-        msgspec.structs.replace(target, words=target.words.removesuffix(here))
-        for target in by_share(state.targets)
+        msgspec.structs.replace(one, words=one.detail) if one.detail and one.here == note else one
+        for one in by_share(state.targets)
     )
     return View(
         facts=header_facts(state),
         warnings=(
             *model.staleness(state.factory, state.time, now),
-            *map(model.warning, (*filter(None, (trouble,)), *state.warnings)),
+            *([model.warning(trouble)] if trouble else []),
+            *map(model.warning, state.warnings),
         ),
         tables=(
             Table(
@@ -70,14 +71,11 @@ def header_facts(state: SpaceState) -> tuple[Cell, ...]:
     used = total - sum(factory.processors_free for factory in live)
     running = sum(factory.machines_running for factory in live)
     silent = sum(factory.machines_running for factory in state.factories) - running
-    machines = f" machine{'' if running == 1 else 's'}" + (
-        f" (perhaps {silent} more on silent hosts)" if silent else ""
-    )
     return (
         model.title("space", state.space),
         *status_counts(state.factories),
         Cell((Span(f"{used}/{total}", Tone.STRONG), Span(" processors used"))),
-        Cell((Span(str(running), Tone.STRONG), Span(machines))),
+        model.machine_count(running, f" (perhaps {silent} more on silent hosts)" if silent else ""),
         cell(f"{quantities.plural(state.starts_last_minute, 'start')}/min"),
         model.seen_by(state.factory, state.time),
     )

@@ -1,4 +1,4 @@
-"""Draws views as text that fits a given width and, if wanted, a given height.
+"""Draws views as text that fits a given width.
 
 If a table is too wide, its least important parts go first:
 
@@ -19,8 +19,6 @@ import functools
 import io
 import os
 import sys
-from bisect import bisect_right
-from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import zip_longest
 from typing import IO
@@ -53,8 +51,6 @@ LOG_LINES_MAX = 3
 """How many lines an event may take on a terminal; `--full` shows the rest."""
 SHORTEST_CUT = 8
 """Columns of text are not cut to less than this."""
-ROWS_MIN = 2
-"""How many rows a table keeps if there are not enough lines for all tables."""
 UNBOUNDED = 1 << 16
 """The width if the output goes to a file or a pipe."""
 
@@ -67,9 +63,9 @@ def text_of(cell: Cell) -> Text:
     return Text.assemble(*((span.text, STYLES[span.tone]) for span in cell.spans))
 
 
-def bar_text(bar: Bar, width: int) -> Text:
+def _bar_text(bar: Bar, width: int) -> Text:
     """Return a bar as text, with its mark highlighted."""
-    drawn = Text(model.draw_bar(bar, width), style=STYLES[bar.tone])
+    drawn = Text(model.draw_bar(bar, width), style=STYLES[Tone.BAR])
     drawn.highlight_regex(model.MARK, "not dim bold default")
     return drawn
 
@@ -122,36 +118,36 @@ def finish(line: Text, *, ascii_signs: bool) -> Text:
 # --- columns and rows --------------------------------------------------------------------------------------
 
 
-class Layout(msgspec.Struct, frozen=True):
+class ColumnLayout(msgspec.Struct, frozen=True):
     """The columns that are shown, each with its width, and those that are printed below each row."""
 
     columns: tuple[tuple[Column, int], ...]
     below: tuple[Column, ...] = ()
 
 
-def fit_columns(table: Table, width: int) -> Layout:
+def fit_columns(table: Table, width: int) -> ColumnLayout:
     """Choose the columns and their widths so that a row fits in `width` cells."""
     columns = [one for one in table.columns if not one.drop or any(_cell(row, one) for row in table.rows)]
-    whole = {column.key: natural_width(column, table) for column in columns}
-    least = {
-        column.key: (min if column.below else max)(whole[column.key], column.width) for column in columns
+    natural = {column.key: natural_width(column, table) for column in columns}
+    minimum = {
+        column.key: (min if column.below else max)(natural[column.key], column.width) for column in columns
     }
     below: list[Column] = []
-    while _line_width(least, columns) > width and any(column.drop for column in columns):
+    while _line_width(minimum, columns) > width and any(column.drop for column in columns):
         dropped = max(columns, key=lambda column: column.drop)
         columns.remove(dropped)
         below += [dropped] if dropped.below else []
-    widths = _cut(columns, least, width)
+    widths = _cut(columns, minimum, width)
     while len(columns) > 1 and _line_width(widths, columns) > width:
         columns.pop()
-        widths = _cut(columns, least, width)
+        widths = _cut(columns, minimum, width)
     room = width - _line_width(widths, columns)
     for column in columns:
-        wanted = whole[column.key] if column.below else column.width_max
+        wanted = natural[column.key] if column.below else column.width_max
         more = max(0, min(room, wanted - widths[column.key]))
         widths[column.key] += more
         room -= more
-    return Layout(tuple((column, widths[column.key]) for column in columns), tuple(below[::-1]))
+    return ColumnLayout(tuple((column, widths[column.key]) for column in columns), tuple(below[::-1]))
 
 
 def natural_width(column: Column, table: Table) -> int:
@@ -167,48 +163,30 @@ def _line_width(widths: dict[str, int], columns: list[Column]) -> int:
     return sum(widths[column.key] for column in columns) + len(GAP) * (len(columns) - 1)
 
 
-def _cut(columns: list[Column], least: dict[str, int], width: int) -> dict[str, int]:
+def _cut(columns: list[Column], minimum: dict[str, int], width: int) -> dict[str, int]:
     """Return the widths after cutting: the widest column of text shrinks by one cell until the row fits."""
-    widths = dict(least)
-    words = [column.key for column in columns if not column.right and not column.uncut]
+    widths = dict(minimum)
+    cuttable = [column.key for column in columns if not column.right and not column.uncut]
     floors = {column.key: max(SHORTEST_CUT, cell_len(column.short or column.title)) for column in columns}
-    while _line_width(widths, columns) > width and words:
-        widest = max(words, key=widths.__getitem__)
+    while _line_width(widths, columns) > width and cuttable:
+        widest = max(cuttable, key=widths.__getitem__)
         if widths[widest] <= floors[widest]:
-            words.remove(widest)
+            cuttable.remove(widest)
         else:
             widths[widest] -= 1
     return widths
 
 
-def choose_rows(rows: tuple[Row, ...], count: int) -> tuple[tuple[Row, ...], str]:
-    """Return at most `count` rows in their order, and a summary of the rest. Important rows stay longest."""
-    if count >= len(rows):
-        return rows, ""
-    ranked = sorted(range(len(rows)), key=lambda index: (not rows[index].important, index))
-    kept = set(ranked[: max(0, count)])
-    missing = [row for index, row in enumerate(rows) if index not in kept]
-    statuses = Counter(row.status for row in missing if row.status).most_common()
-    details = ", ".join(f"{number} {status}" for status, number in statuses)
-    words = f"and {len(missing)} more{': ' if details else ''}{details}"
-    return tuple(row for index, row in enumerate(rows) if index in kept), words
-
-
-def table_lines(table: Table, width: int, count: int | None) -> Iterator[Text]:
-    """Yield the lines of a table with at most `count` rows (None: all)."""
+def _table_lines(table: Table, width: int) -> Iterator[Text]:
     layout = fit_columns(table, width)
     yield title_line(layout)
     if not table.rows:
         yield from wrap_cell(model.cell(table.empty), width, INDENT)
-    rows, left_out = choose_rows(table.rows, len(table.rows) if count is None else count)
-    for row in rows:
+    for row in table.rows:
         yield from _row_lines(row, layout, width)
-    if left_out:
-        yield Text(f"{INDENT}{left_out}", style=STALE_STYLE)
 
 
-def title_line(layout: Layout) -> Text:
-    """Return the titles of the columns."""
+def title_line(layout: ColumnLayout) -> Text:
     titles: list[Text] = []
     for column, width in layout.columns:
         style = STYLES[Tone.FAINT if titles else Tone.STRONG]
@@ -217,19 +195,19 @@ def title_line(layout: Layout) -> Text:
     return _join(titles)
 
 
-def row_line(row: Row, layout: Layout) -> Text:
+def row_line(row: Row, layout: ColumnLayout) -> Text:
     """Return a row as one line, cut where necessary, without the columns below it."""
     cells = (fit(_text(_cell(row, column), width), width, column) for column, width in layout.columns)
     return _dim_if_stale(_join(cells), row)
 
 
-def below_line(row: Row, layout: Layout) -> Text:
+def below_line(row: Row, layout: ColumnLayout) -> Text:
     """Return the columns below a row as one line."""
     texts = (text_of(_named(row, column)) for column in layout.below)
     return _dim_if_stale(Text(INDENT) + Text("   ").join(text for text in texts if text), row)
 
 
-def _row_lines(row: Row, layout: Layout, width: int) -> Iterator[Text]:
+def _row_lines(row: Row, layout: ColumnLayout, width: int) -> Iterator[Text]:
     """Yield the lines of one row: there are several if text wraps or is printed below the row."""
     parts = []
     for column, room in layout.columns:
@@ -245,7 +223,7 @@ def _row_lines(row: Row, layout: Layout, width: int) -> Iterator[Text]:
 
 
 def _text(cell: Cell, width: int) -> Text:
-    return text_of(cell) if cell.bar is None else bar_text(cell.bar, width)
+    return text_of(cell) if cell.bar is None else _bar_text(cell.bar, width)
 
 
 def _named(row: Row, column: Column) -> Cell:
@@ -268,41 +246,18 @@ def _join(cells: Iterable[Text]) -> Text:
 # --- whole views -------------------------------------------------------------------------------------------
 
 
-def draw(view: View, width: int, *, height: int | None = None, ascii_signs: bool = False) -> list[Text]:
-    """Return the lines of a view. If they do not fit in `height`, the least important ones are left out.
-
-    Blank lines between blocks go first, then the legend, then rows. A line tells how many rows are missing.
-    """
-    lines = _lines(view, width) if height is None else _lines_within(view, width, height)
-    for line in lines:
-        line.truncate(width)
-    return [finish(line, ascii_signs=ascii_signs) for line in lines]
-
-
-def _lines_within(view: View, width: int, height: int) -> list[Text]:
-    longest = max((len(table.rows) for table in view.tables), default=0)
-    for blanks, legend in ((True, True), (False, True), (False, False)) if longest < height else ():
-        lines = _lines(view, width, blanks=blanks, legend=legend)
-        if len(lines) <= height:
-            return lines
-    few = functools.partial(_lines, view, width, blanks=False, legend=False)
-    fitting = bisect_right(range(ROWS_MIN, height), height, key=lambda rows: len(few(rows=rows)))
-    return few(rows=ROWS_MIN + max(0, fitting - 1))[:height]
-
-
-def _lines(
-    view: View, width: int, *, blanks: bool = True, legend: bool = True, rows: int | None = None
-) -> list[Text]:
-    """Return the lines of a view, with at most `rows` rows in each table (None: all)."""
+def draw(view: View, width: int, *, ascii_signs: bool = False) -> list[Text]:
+    """Return the lines of a view, with a blank line between its parts."""
     blocks = [
         list(_flow(view.facts, width)),
         [line for warning in view.warnings for line in wrap_cell(warning, width)],
-        *(list(table_lines(table, width, rows)) for table in view.tables),
-        list(_flow(view.legend, width)) if legend else [],
+        *(list(_table_lines(table, width)) for table in view.tables),
+        list(_flow(view.legend, width)),
     ]
-    filled = [block for block in blocks if block]
-    blank = [Text()] if blanks else []
-    return [line for index, block in enumerate(filled) for line in (blank if index else []) + block]
+    lines = [line for block in blocks if block for line in (Text(), *block)][1:]
+    for line in lines:
+        line.truncate(width)
+    return [finish(line, ascii_signs=ascii_signs) for line in lines]
 
 
 def _flow(facts: tuple[Cell, ...], width: int) -> Iterator[Text]:
@@ -327,7 +282,6 @@ class _Console(Console):
     """A console that raises an error if its reader closes the pipe; rich itself would exit with code 1."""
 
     def on_broken_pipe(self) -> None:
-        """Raise BrokenPipeError, for the command to handle."""
         raise BrokenPipeError
 
 
@@ -347,7 +301,6 @@ def knows_unicode(stream: IO[str]) -> bool:
 
 
 def print_view(view: View, console: Console, *, ascii_signs: bool = False) -> None:
-    """Print a view once."""
     for line in draw(view, _width(console), ascii_signs=ascii_signs or not knows_unicode(console.file)):
         console.print(line)
 

@@ -17,7 +17,7 @@ class OutcomeSign(msgspec.Struct, frozen=True):
 
     glyph: str
     tone: Tone
-    words: str
+    name: str
 
 
 OUTCOMES: Mapping[str, OutcomeSign] = {
@@ -27,15 +27,12 @@ OUTCOMES: Mapping[str, OutcomeSign] = {
     "neutral": OutcomeSign(model.NEUTRAL, Tone.FAINT, "neutral"),
 }
 OUTCOMES_SHOWN = 24
-HELD_HERE = "held on this host"
 STATES: Mapping[str, Tone] = {
     "open": Tone.GOOD,
     "growing": Tone.GOOD,
     "probing": Tone.STRONG,
     "back-off": Tone.WARN,
     "no share": Tone.FAINT,
-    "held": Tone.WARN,
-    HELD_HERE: Tone.WARN,
 }
 TARGET_LIST_COLUMNS = (
     Column(key="name", title="TARGET"),
@@ -63,8 +60,8 @@ NO_GOOD_TARGET = "No usable targets (see the errors above)."
 
 def target_legend() -> tuple[Cell, ...]:
     """Return the legend for the signs of outcomes and for the mark in bars."""
-    signs = (Cell((Span(sign.glyph, sign.tone), Span(f" {sign.words}"))) for sign in OUTCOMES.values())
-    return (*signs, Cell((Span(model.MARK), Span(" share"))))
+    signs = (model.with_sign(sign.glyph, sign.tone, sign.name) for sign in OUTCOMES.values())
+    return (*signs, model.with_sign(model.MARK, Tone.PLAIN, "share"))
 
 
 def scale_of(targets: Iterable[TargetState]) -> float:
@@ -97,14 +94,8 @@ def target_row(target: TargetState, scale: float, late_seconds: float) -> Row:
         "noworks": cell(target.noworks),
         "last": last,
         "here": cell(model.clean(target.here)),
-        "origin": cell(model.clean(target.origin), Tone.FAINT),
     }
-    return Row(
-        cells=cells,
-        status=target.state,
-        important=target.state == "probing" or target.machines_running > 0,
-        stale=late_seconds > STALE_SECONDS,
-    )
+    return Row(cells=cells, stale=late_seconds > STALE_SECONDS)
 
 
 def _outcomes(outcomes: tuple[OutcomeState, ...]) -> Cell:
@@ -115,12 +106,17 @@ def _outcomes(outcomes: tuple[OutcomeState, ...]) -> Cell:
 
 
 def target_state(target: TargetState) -> Cell:
-    """Return the state and its explanation; a hold on this host replaces the state in the space."""
-    words = model.clean(target.words)
-    state = HELD_HERE if target.held_here and words.startswith(HELD_HERE) else target.state
-    words = words.removeprefix(state).lstrip(":; ,")
-    name = Span(state, STATES.get(state, Tone.PLAIN))
-    return Cell((name, Span(f": {words}"))) if words else Cell((name,))
+    """Return the state and its explanation. The explanation of a hold already says that it is one."""
+    text = model.clean(target.words)
+    if target.state == "held" or (target.held_here and target.state != "no share"):
+        return cell(text, Tone.WARN)
+    name = Span(target.state, STATES.get(target.state, Tone.PLAIN))
+    return Cell((name, Span(f": {text}"))) if text else Cell((name,))
+
+
+def own_note(state: SpaceState) -> str:
+    """Return the note of the factory that answers."""
+    return next((factory.note for factory in state.factories if factory.itself), "")
 
 
 def by_share(targets: Iterable[TargetState]) -> list[TargetState]:
@@ -138,9 +134,9 @@ def why_no_targets(state: SpaceState) -> str:
 def targets_view(state: SpaceState, now: float) -> View:
     """Return the view of all targets; `now` is in Unix seconds."""
     late = model.late_by(state.time, now)
-    note = next((factory.note for factory in state.factories if factory.itself), "")
+    note = own_note(state)
     common = note if any(target.here == note for target in state.targets) else ""
-    targets = (_without_repeats(target, common) for target in by_share(state.targets))
+    targets = (without_repeats(target, common) for target in by_share(state.targets))
     warnings = (
         *([f"no machines will start here: {common}"] if common else []),
         *(pipe.words for pipe in state.bad_pipes),
@@ -160,13 +156,14 @@ def targets_view(state: SpaceState, now: float) -> View:
     )
 
 
-def _without_repeats(target: TargetState, common: str) -> TargetState:
-    """Remove texts that repeat another column, or the warning above the table."""
-    words = target.words.removesuffix(f"; here: {target.here}")
+def without_repeats(target: TargetState, common: str = "") -> TargetState:
+    """Remove the texts that repeat one another, or the `common` warning above the table."""
     is_repeated = (
-        target.here == common
-        or (target.held_here and target.words.startswith(target.here))
+        target.here in {common, target.words}
+        or (target.held_here and target.here_rule == "hold.here")
         # `here` comes from the last decision, and the state is newer
-        or (target.state in {"back-off", "held"} and target.here.startswith(target.state))
+        or (target.state, target.here_rule) in {("back-off", "window.back-off"), ("held", "hold.space")}
     )
-    return msgspec.structs.replace(target, words=words, here="" if is_repeated else target.here)
+    return msgspec.structs.replace(
+        target, words=target.detail or target.words, here="" if is_repeated else target.here
+    )

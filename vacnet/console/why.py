@@ -2,7 +2,7 @@
 
 `proof` can be checked by hand: it shows how each number was calculated, and `docs/why.md` has the rules.
 `answer` shows only the deciding reason: the first veto of the host or, if there is none, the reason of the
-target. For each rule, `VERDICTS` says what it means, `STEPS_OF` which steps of the proof explain it, and
+target. For each rule, `VERDICTS` says what it means, `STEPS_BY_RULE` which steps of the proof explain it, and
 `REMEDIES` what helps.
 """
 
@@ -29,8 +29,8 @@ CANDIDATES_SHOWN = 3
 FACTORIES_SHOWN = 20
 OPEN = "open"
 BACK_OFF = "back-off"
-WAITS = "window.back-off"
-HELD = "hold.space"
+BACK_OFF_RULE = "window.back-off"
+HOLD_RULE = "hold.space"
 
 
 def proof(why: Why, width: int) -> str:
@@ -85,9 +85,9 @@ def _here(why: Why) -> list[str]:
 
 def _reason(why: Why, reason: Reason) -> str:
     """Return the text of a reason; times in it are updated, because it comes from the last decision."""
-    if reason.rule == WAITS and why.window.state == BACK_OFF:
+    if reason.rule == BACK_OFF_RULE and why.window.state == BACK_OFF:
         return _back_off(why)
-    return _hold_words(why.hold) if reason.rule == HELD and why.hold else model.clean(reason.words)
+    return _describe_hold(why.hold) if reason.rule == HOLD_RULE and why.hold else model.clean(reason.words)
 
 
 def _back_off(why: Why) -> str:
@@ -102,11 +102,11 @@ def _waits_without_room(why: Why) -> bool:
 
 
 def _hold(why: Why) -> list[str]:
-    is_told = why.reason is not None and why.reason.rule == HELD
-    return [_hold_words(why.hold)] if why.hold and not is_told else []
+    is_the_reason = why.reason is not None and why.reason.rule == HOLD_RULE
+    return [_describe_hold(why.hold)] if why.hold and not is_the_reason else []
 
 
-def _hold_words(hold: HoldFacts) -> str:
+def _describe_hold(hold: HoldFacts) -> str:
     when = f"for the last {duration(hold.ago)}" if hold.held else f"{duration(hold.ago)} ago"
     reason = f": {model.clean(hold.reason)}" if hold.reason else ""
     return f"{'held' if hold.held else 'released'} across the space {when} by {hold.author}{reason}"
@@ -131,9 +131,9 @@ def _window(why: Why) -> list[str]:
 
 def _last_of_opener(why: Why) -> str:
     """Return how the last machine ended on the factory that opened the window: that is the likely cause."""
-    for has in why.has:
-        if has.factory == why.window.opener and has.last_ago is not None and has.last_code:
-            return f", whose last machine ended {duration(has.last_ago)} ago with code {has.last_code}"
+    for one in why.has:
+        if one.factory == why.window.opener and one.last_ago is not None and one.last_code:
+            return f", whose last machine ended {duration(one.last_ago)} ago with code {one.last_code}"
     return ""
 
 
@@ -205,9 +205,9 @@ def _holders(why: Why) -> list[str]:
     """Return which other targets take up the room that this one needs, and until when."""
     if not why.holders:
         return []
-    few = [f"{one.target} with {plural(one.processors, 'processor')}" for one in why.holders]
+    holders = [f"{one.target} with {plural(one.processors, 'processor')}" for one in why.holders]
     until = f"; a machine will fit in {duration(why.room_in)} at the latest" if why.room_in else ""
-    return [f"taken by machines of {model.summarize_names(few)}{until}"]
+    return [f"taken by machines of {model.summarize_names(holders)}{until}"]
 
 
 def _room_kept(why: Why) -> list[str]:
@@ -253,23 +253,23 @@ def _reservation(kept: RoomFacts) -> str:
 
 
 _COLUMNS: tuple[tuple[str, Callable[[FactoryCounts], object]], ...] = (
-    ("factory", lambda has: has.factory if has.live else f"{has.factory} ?"),
-    ("run", lambda has: has.machines_running),
-    ("start", lambda has: has.machines_starting),
-    ("procs", lambda has: has.processors),
-    ("can", lambda has: has.can),
-    ("proofs", lambda has: has.proofs),
-    ("noworks", lambda has: has.noworks),
-    ("unproven", lambda has: has.unproven),
-    ("kept", lambda has: has.kept),
+    ("factory", lambda one: one.factory if one.live else f"{one.factory} ?"),
+    ("run", lambda one: one.machines_running),
+    ("start", lambda one: one.machines_starting),
+    ("procs", lambda one: one.processors),
+    ("can", lambda one: one.can),
+    ("proofs", lambda one: one.proofs),
+    ("noworks", lambda one: one.noworks),
+    ("unproven", lambda one: one.unproven),
+    ("kept", lambda one: one.kept),
     (
         "tickets",
-        lambda has: (
-            ",".join(map(str, has.tickets[:TICKETS_SHOWN]))
-            + (",.." if len(has.tickets) > TICKETS_SHOWN else "")
+        lambda one: (
+            ",".join(map(str, one.tickets[:TICKETS_SHOWN]))
+            + (",.." if len(one.tickets) > TICKETS_SHOWN else "")
         ),
     ),
-    ("error", lambda has: has.error_code or ""),
+    ("error", lambda one: one.error_code or ""),
 )
 _DROPPED = ("unproven", "tickets", "kept", "start", "error")
 """The columns that are dropped on a narrow terminal, in this order."""
@@ -283,17 +283,17 @@ NOT_LIVE = (
 
 def _runs(why: Why, room: int) -> list[str]:
     """Return a table, at most `room` wide, of the factories with machines of the target, and the total."""
-    shown = sorted(why.has, key=lambda has: (-has.processors, has.factory))[:FACTORIES_SHOWN]
+    shown = sorted(why.has, key=lambda one: (-one.processors, one.factory))[:FACTORIES_SHOWN]
     left = len(why.has) - len(shown)
-    total = sum(has.processors * has.weight for has in why.has)
+    total = sum(one.processors * one.weight for one in why.has)
     more = [f"and {plural(left, 'more factory')}"] if left else []
-    silent = [] if all(has.live for has in shown) else [NOT_LIVE]
+    silent = [] if all(one.live for one in shown) else [NOT_LIVE]
     return [*_table(shown, room), *more, *silent, f"in total {total:g} (processors x weight)"]
 
 
 def _table(shown: Sequence[FactoryCounts], room: int) -> list[str]:
     """Return the titles and a line for each factory, without columns that are empty or do not fit."""
-    columns = {title: [title, *(str(value(has)) for has in shown)] for title, value in _COLUMNS}
+    columns = {title: [title, *(str(value(one)) for one in shown)] for title, value in _COLUMNS}
     columns = {title: column for title, column in columns.items() if {*column[1:]} - {"", "0"}}
     for title in _DROPPED:
         if sum(max(map(len, column)) + len(GAP) for column in columns.values()) - len(GAP) > room:
@@ -308,10 +308,10 @@ def _share(why: Why) -> list[str]:
     if why.choice is None or why.choice_ago is None:
         return [f"target_share {why.share:g}; this factory has not chosen a target yet"]
     ago = duration(why.choice_ago)
-    return [f"target_share {why.share:g}; this factory's last choice, {ago} ago:", *choice_lines(why.choice)]
+    return [f"target_share {why.share:g}; this factory's last choice, {ago} ago:", *_choice_lines(why.choice)]
 
 
-def choice_lines(choice: Choice) -> list[str]:
+def _choice_lines(choice: Choice) -> list[str]:
     """Return the calculation that chose a target by its share."""
     total_share = sum(lot.share for lot in choice.lots)
     total = sum(lot.weight for lot in choice.lots)
@@ -354,7 +354,7 @@ def past(state: DecisionState, target: str, width: int) -> str:
     steps = [
         ("Chosen", [decision.chosen or "nothing"]),
         ("Reasons", reasons),
-        ("Share", choice_lines(decision.choice) if decision.choice else []),
+        ("Share", _choice_lines(decision.choice) if decision.choice else []),
     ]
     head = f"decision by {state.factory} at {model.date_time(state.made)}, valid until the next one"
     return _page(head, steps, width)
@@ -376,9 +376,9 @@ VERDICTS: Mapping[str, str] = {
     "share.other": "another target goes first",
 }
 """What a rule means for the target. With any other rule, no machine starts."""
-NOTHING = "no machines will start for now"
+NO_START = "no machines will start for now"
 
-STEPS_OF: Mapping[str, Sequence[str]] = {
+STEPS_BY_RULE: Mapping[str, Sequence[str]] = {
     "window": ("Window",),
     "ticket": ("Tickets",),
     "open": ("Growth",),
@@ -392,7 +392,7 @@ STEPS_OF: Mapping[str, Sequence[str]] = {
 }
 """The steps of the proof that explain a rule, by the rule or its first word. Back-off adds the window."""
 
-_LAST = "`vacnet events --target {target}` lists recent machines, and `vacnet logs ID` shows their output"
+_SEE_LOGS = "`vacnet events --target {target}` lists recent machines, and `vacnet logs ID` shows their output"
 REMEDIES: Mapping[str, str] = {
     "host.draining": (
         "unless this is a downtime, run `vacnet undrain` or remove `draining = true` from [factory]"
@@ -410,16 +410,19 @@ REMEDIES: Mapping[str, str] = {
     "engine": "run `vacnet doctor`",
     "hold.space": "run `vacnet target release {target} --space`",
     "hold.here": "run `vacnet target release {target}`",
-    "window": f"nothing, if there is no work for the target; otherwise, on {{opener}}, {_LAST}",
-    "local": _LAST,
+    "local": _SEE_LOGS,
     "target": "`vacnet events --target {target}` lists previous attempts",
+}
+"""What helps against a rule, by the rule or its first word. For other rules the reason itself says it."""
+MAYBE_HARMLESS: Mapping[str, str] = {
+    "window": f"nothing, if there is no work for the target; otherwise, on {{opener}}, {_SEE_LOGS}",
     "fit.never": (
         "nothing, if other hosts are larger; otherwise lower the target's requirements (min_processors, "
         "memory_per_processor, disk_gb_per_processor or gpus), or raise this host's limits in [factory]"
     ),
     "fit": "nothing; `vacnet machines` shows what is using the host",
 }
-"""What helps against a rule, by the rule or its first word. For other rules the reason itself says it."""
+"""Like `REMEDIES`, for rules that may need no action. This advice is given only for the deciding rule."""
 ROOM_IS_TAKEN = (
     "wait, or end a machine of {holder} (`vacnet machines`, `vacnet stop`); to wait less in future, lower "
     "max_wallclock_seconds of {holder} ({seconds} now), or set its max_machines_per_factory"
@@ -431,13 +434,13 @@ def answer(why: Why, width: int) -> str:
     """Return the deciding reason why machines are or are not starting, its explanation, and what helps."""
     rules = [reason.rule for reason in (*why.vetoes, why.reason) if reason is not None] or [""]
     if _waits_without_room(why):
-        rules.insert(0, WAITS)
-    titles = {"Here", *(_of_rule(STEPS_OF, rules[0]) or ())}
+        rules.insert(0, BACK_OFF_RULE)
+    titles = {"Here", *(_lookup(STEPS_BY_RULE, rules[0]) or ())}
     if why.window.state == BACK_OFF and not why.vetoes:
         titles.add("Window")
     steps = [
         *((title, lines) for title, lines in _steps(why, width) if title in titles),
-        ("Space", [f"{_machines(why.has)}; {_able(why.has)}"]),
+        ("Space", [f"{_machines(why.has)}; {_able_factories(why.has)}"]),
         ("Do", _remedies(why, rules)),
         ("More", [f"`vacnet why {why.target} --full` shows every number"]),
     ]
@@ -447,38 +450,39 @@ def answer(why: Why, width: int) -> str:
 def _verdict(why: Why, rule: str) -> str:
     """Return what will happen next. An open target with too many unproven machines cannot start any."""
     has_no_chance = rule == "open.not-drawn" and why.growth is not None and why.growth.chance <= 0
-    return NOTHING if has_no_chance else VERDICTS.get(rule, NOTHING)
+    return NO_START if has_no_chance else VERDICTS.get(rule, NO_START)
 
 
 def _remedies(why: Why, rules: Sequence[str]) -> list[str]:
-    """Return what helps against each rule; `nothing` is only said for the first one."""
-    names = {"target": why.target, "opener": why.window.opener}
-    remedies = [(_of_rule(REMEDIES, rule) or "").format_map(names) for rule in rules]
+    """Return what helps against each rule; the first rule is the deciding one."""
     if why.holders and rules[0] == "fit.none":
         first = why.holders[0]
-        remedies = [ROOM_IS_TAKEN.format(holder=first.target, seconds=first.max_wallclock_seconds)]
-    return [words for n, words in enumerate(remedies) if words and not (n and words.startswith("nothing"))]
+        return [ROOM_IS_TAKEN.format(holder=first.target, seconds=first.max_wallclock_seconds)]
+    remedies = (_lookup(MAYBE_HARMLESS, rules[0]), *(_lookup(REMEDIES, rule) for rule in rules))
+    return [remedy.format(target=why.target, opener=why.window.opener) for remedy in remedies if remedy]
 
 
 _Value = TypeVar("_Value")
 
 
-def _of_rule(table: Mapping[str, _Value], rule: str) -> _Value | None:
+def _lookup(table: Mapping[str, _Value], rule: str) -> _Value | None:
     """Return the entry for a rule or, if there is none, for its first word."""
     return table.get(rule, table.get(rule.partition(".")[0]))
 
 
-def _machines(has: Sequence[FactoryCounts]) -> str:
-    counts = {one.factory: one.machines_running + one.machines_starting for one in has}
-    names = sorted((name for name, count in counts.items() if count), key=lambda name: (-counts[name], name))
+def _machines(counts: Sequence[FactoryCounts]) -> str:
+    machines = {one.factory: one.machines_running + one.machines_starting for one in counts}
+    names = sorted(
+        (name for name, count in machines.items() if count), key=lambda name: (-machines[name], name)
+    )
     if not names:
         return "no machines"
-    where = model.summarize_names([f"{name} {counts[name]}" for name in names])
-    return f"{plural(sum(counts.values()), 'machine')}: {where}"
+    where = model.summarize_names([f"{name} {machines[name]}" for name in names])
+    return f"{plural(sum(machines.values()), 'machine')}: {where}"
 
 
-def _able(has: Sequence[FactoryCounts]) -> str:
-    able = [one.factory for one in has if one.live and one.can]
+def _able_factories(counts: Sequence[FactoryCounts]) -> str:
+    able = [one.factory for one in counts if one.live and one.can]
     return (
         f"able to start a machine: {model.summarize_names(able)}"
         if able

@@ -98,36 +98,6 @@ def _own_conflict(gossip: Gossip, now: float) -> dict[Address, Problem]:
     return {address: Problem("name.own-conflict", text, NAME_CONFLICT_REMEDY)}
 
 
-# --- the same as text -------------------------------------------------------------------------------------
-
-STOP_ONE = NAME_CONFLICT_REMEDY
-twins = name_conflict_addresses
-
-
-def stranger_lines(gossip: Gossip, now: float) -> tuple[str, ...]:
-    return tuple(map(str, wrong_key_warnings(gossip, now, brief=True).values()))
-
-
-def stranger_reports(gossip: Gossip, now: float) -> tuple[str, ...]:
-    return tuple(map(str, wrong_key_warnings(gossip, now).values()))
-
-
-def address_notes(gossip: Gossip, now: float) -> dict[Address, str]:
-    return {address: str(problem) for address, problem in why_unheard(gossip, now).items()}
-
-
-def brief_notes(gossip: Gossip, now: float) -> dict[Address, str]:
-    return {address: str(problem) for address, problem in why_unheard(gossip, now, brief=True).items()}
-
-
-def namesake_reports(table: Table, now: float) -> tuple[str, ...]:
-    return tuple(f"{problem.text}: {problem.remedy}" for problem in name_conflict_warnings(table, now))
-
-
-def namesake_notes(table: Table, now: float) -> dict[Address, str]:
-    return {address: str(problem) for address, problem in _other_conflicts(table, now)}
-
-
 # --- settings that differ ---------------------------------------------------------------------------------
 
 NAMED_MAX = 3

@@ -1,4 +1,4 @@
-"""What the tests of pictures share: times of day are those of UTC, wherever they run."""
+"""Screens show times in UTC, wherever the tests run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What happened before each of the `scenes`, and how the factory is then: by hand."""
+"""The events, the history and the factory's health for each of the `scenes`."""
 
 from __future__ import annotations
 

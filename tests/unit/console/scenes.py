@@ -7,7 +7,6 @@ import msgspec
 from tests.unit.console.builders import GIB, NOW, VERSION, make_factory, make_machine, make_target, make_view
 from vacnet.agent.readiness import ISOLATED
 from vacnet.factory.api.types import Machines, Peers, PeerState
-from vacnet.factory.peers import NEVER_HEARD
 from vacnet.view.types import OutcomeState
 
 factory, machine, target = make_factory, make_machine, make_target
@@ -103,19 +102,16 @@ def space(factories, targets=TARGETS, **changes):
     return make_view(factories, targets, **changes)
 
 
-SILENT = (
-    "silent: its machines count as running until it has been silent for a day; check its host and the network"
-)
-SILENT_04 = make_factory(
-    "vac04.example.org", state="silent", heard_seconds=372.0, machines_running=16, note=SILENT
-)
+ABSENT = "its machines count as running until it has been silent for a day; check its host and the network"
+SILENT = {"state": "silent", "note": f"silent: {ABSENT}", "detail": ABSENT}
+SILENT_04 = make_factory("vac04.example.org", heard_seconds=372.0, machines_running=16, **SILENT)
 DRAINING_02 = make_factory(
     "vac02.example.org",
     flags=("draining",),
     processors_free=9,
     machines_running=7,
     deadline_seconds=21_600.0,
-    note="draining since 11:40: new DIMMs; 7 machines left",
+    note="new DIMMs",
 )
 
 HEALTHY = space((VAC01, VAC02, VAC03, VAC04))
@@ -152,14 +148,15 @@ BACK_OFF = space(
 PARTITIONED = space(
     (
         msgspec.structs.replace(VAC01, flags=("isolated",), note=ISOLATED.words),
-        make_factory("vac02.example.org", state="silent", heard_seconds=48.0, note=SILENT),
-        make_factory("vac03.example.org", state="silent", heard_seconds=47.0, note=SILENT),
+        make_factory("vac02.example.org", heard_seconds=48.0, **SILENT),
+        make_factory("vac03.example.org", heard_seconds=47.0, **SILENT),
         make_factory(
             "vac04.example.org",
             state="unknown",
             heard_seconds=None,
             address="192.0.2.14:5995",
-            note=str(NEVER_HEARD),
+            note="never heard from; run `vacnet peers check`",
+            detail="run `vacnet peers check`",
         ),
     )
 )
@@ -204,60 +201,6 @@ BLACK_HOLE = space(
     ),
 )
 
-DEMO = space(
-    (
-        make_factory(
-            "demo-1", itself=True, processors_total=4, processors_free=0, machines_running=4, load=6.2
-        ),
-        make_factory(
-            "demo-2",
-            processors_total=4,
-            processors_free=1,
-            machines_running=3,
-            machines_starting=1,
-            load=6.2,
-            heard_seconds=0.2,
-        ),
-        make_factory(
-            "demo-3", processors_total=4, processors_free=0, machines_running=4, load=6.2, heard_seconds=0.7
-        ),
-    ),
-    (
-        make_target(
-            "mandelbrot",
-            "open",
-            "working: furthest below its share",
-            share=0.6,
-            got=0.82,
-            machines_running=9,
-            machines_starting=1,
-            outcomes=outcomes("oooooooooooo"),
-        ),
-        make_target(
-            "idle",
-            "back-off",
-            "no work; 23s left, then demo-2 probes first",
-            share=0.2,
-            got=0.0,
-            streak=3,
-            back_off_left_seconds=23.0,
-            outcomes=outcomes("nnn"),
-        ),
-        make_target(
-            "faulty",
-            "growing",
-            "errors on demo-3 alone, kept away from there for 16s",
-            share=0.2,
-            got=0.18,
-            machines_running=2,
-            outcomes=outcomes("oeooeoe"),
-        ),
-    ),
-    space="demo",
-    factory="demo-1",
-    starts_last_minute=14,
-)
-
 SPACES = {
     "healthy": HEALTHY,
     "one-silent": ONE_SILENT,
@@ -266,7 +209,6 @@ SPACES = {
     "partitioned": PARTITIONED,
     "black-hole": BLACK_HOLE,
     "empty": EMPTY,
-    "demo": DEMO,
 }
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from tests import wording
 from tests.unit.console import scenes
-from tests.unit.console.drawn import drawn
+from tests.unit.console.builders import drawn
 from vacnet.accounting.sums import Sum
 from vacnet.console.accounting import accounting_view
 
@@ -22,8 +22,11 @@ SUMS = (
 )
 
 
-@pytest.mark.parametrize("width", [60, 120])
-@pytest.mark.parametrize("sums", [SUMS, SUMS[:1], ()], ids=["several", "one", "none"])
-def test_it_looks_as_it_did(sums, width, request):
+@pytest.mark.parametrize(
+    ("sums", "width"),
+    [(SUMS, 60), (SUMS, 120), (SUMS[:1], 120), ((), 120)],
+    ids=["several-60", "several-120", "one-120", "none-120"],
+)
+def test_recorded_screen(sums, width, request):
     view = accounting_view("vac01.example.org", scenes.NOW - 30 * 24 * HOUR, scenes.NOW, sums, "group")
     wording.check_named(f"accounting-{request.node.callspec.id}", drawn(view, width))

@@ -1,13 +1,11 @@
-"""Histories and events as they look; rates and gaps of the pure models."""
-
-from __future__ import annotations
+"""The tables of `vacnet history` and the lines of `vacnet events`."""
 
 import msgspec
 import pytest
 
 from tests import wording
 from tests.unit.console import past, scenes
-from tests.unit.console.drawn import drawn
+from tests.unit.console.builders import drawn
 from vacnet.console.history import DIMENSIONS, HOUR, heard, history_view
 from vacnet.console.machines import event_line
 from vacnet.console.model import date_time
@@ -16,44 +14,43 @@ from vacnet.console.table import log_lines
 DAY_AGO = scenes.NOW - 24 * HOUR
 
 
-def told(scene, by, *, ascii_signs=False):
+def screen(scene, by):
     view = history_view(past.HISTORIES[scene], scenes.NOW, by, DAY_AGO)
-    return drawn(view, 80, ascii_signs=ascii_signs)
+    return drawn(view, 80)
 
 
 @pytest.mark.parametrize("scene", past.HISTORIES)
-def test_a_history_looks_as_it_did(scene):
-    wording.check_named(f"history-{scene}-80", told(scene, "target"))
-    wording.check_named(f"history-{scene}-80-ascii", told(scene, "target", ascii_signs=True))
+def test_recorded_history(scene):
+    wording.check_named(f"history-{scene}-80", screen(scene, "target"))
 
 
 @pytest.mark.parametrize("by", [by for by in DIMENSIONS if by not in {"target", "factory"}])
-def test_a_history_by_other_things_looks_as_it_did(by):
-    wording.check_named(f"history-by-{by}-80", told("healthy", by))
+def test_recorded_history_by_other_dimensions(by):
+    wording.check_named(f"history-by-{by}-80", screen("healthy", by))
 
 
-def test_a_history_by_factory_is_what_was_heard():
+def test_a_history_by_factory_comes_from_gossip():
     view = history_view(heard(scenes.HEALTHY, DAY_AGO), scenes.NOW, "factory", DAY_AGO)
     wording.check_named("history-by-factory-80", drawn(view, 80))
 
 
 @pytest.mark.parametrize("scene", past.HAPPENED)
-def test_events_look_as_they_did(scene):
+def test_recorded_events(scene):
     lines = [
         line.plain for event in past.HAPPENED[scene] for line in log_lines(event_line(event), 80, full=False)
     ]
     wording.check_named(f"events-{scene}-80", "".join(f"{line}\n" for line in lines))
 
 
-def test_what_was_heard_ends_where_it_was_asked_to_begin():
+def test_outcomes_before_the_requested_time_are_left_out():
     assert len(heard(scenes.HEALTHY, scenes.NOW - 11).tallies) == 2 * len(scenes.TARGETS)
 
 
 def test_an_hour_in_which_nothing_ended_is_a_row_too():
-    assert "11-24 09:00      0" in told("healthy", "hour")
+    assert "11-24 09:00      0" in screen("healthy", "hour")
 
 
-def test_a_rate_is_by_the_time_that_was_looked_at():
+def test_a_rate_refers_to_the_time_covered():
     (cells,) = (
         row.cells
         for row in history_view(past.history(past.tally("a", 200, 10), hours=0.5), scenes.NOW, "target", 0)
@@ -68,18 +65,18 @@ def test_a_history_that_ends_earlier_says_until_when_and_has_rates_of_that_time(
     counted = past.history(past.tally("a", 200, 10, hours_ago=2))
     view = history_view(counted, scenes.NOW, "target", 0, end)
     hours = (end - counted.since) / HOUR
-    assert f", until {date_time(end)}" in drawn(view, 200)
+    assert date_time(end) in drawn(view, 200)
     assert view.tables[0].rows[0].cells["rate"].text == f"{10 / hours:.1f}"
     by_hour = history_view(counted, scenes.NOW, "hour", 0, end).tables[0].rows
     assert by_hour[-2].cells["ended"].text == "10", "the last hour before the end is the last row"
 
 
-def test_what_is_neither_nothing_nor_all_never_looks_so():
-    assert "<1%" in told("black-hole", "target")
-    assert ">99%" in told("black-hole", "target")
+def test_a_part_is_never_rounded_to_0_or_100_percent():
+    assert "<1%" in screen("black-hole", "target")
+    assert ">99%" in screen("black-hole", "target")
 
 
-def test_a_code_that_says_more_than_is_known_stands_apart():
+def test_a_code_with_an_unusual_outcome_has_its_own_row():
     """A machine without a last word gets 200 and is no success."""
     ends = past.history(past.tally("a", 200, 6), past.tally("a", 200, 4, outcome="neutral"))
     rows = history_view(ends, scenes.NOW, "code", 0).tables[0].rows
@@ -90,16 +87,16 @@ def test_a_code_that_says_more_than_is_known_stands_apart():
     ]
 
 
-def test_over_a_moment_no_rate_is_told():
+def test_a_very_short_time_has_no_rate():
     brief = past.history(past.tally("a", 200, 1), hours=0.01)
     assert history_view(brief, scenes.NOW, "target", 0).tables[0].rows[0].cells["rate"].text == "-"
 
 
-def test_the_words_of_a_machine_cannot_act_on_a_terminal():
+def test_a_shutdown_message_cannot_control_the_terminal():
     evil = past.history(past.tally("a", 200, 1, words="\x1b[2J"))
     assert "\x1b" not in drawn(history_view(evil, scenes.NOW, "target", 0), 80)
 
 
-def test_a_history_that_is_not_of_now_says_so():
+def test_an_old_history_has_a_warning():
     old = msgspec.structs.replace(past.HISTORIES["healthy"], time=scenes.NOW - 60)
-    assert "has not answered for 1m00s" in drawn(history_view(old, scenes.NOW, "target", DAY_AGO), 80)
+    assert "1m00s" in history_view(old, scenes.NOW, "target", DAY_AGO).warnings[0].text

@@ -1,7 +1,5 @@
 """Numbers, bars and text of tables: exact, and harmless whatever they hold."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -49,7 +47,7 @@ def _read(text):
 @pytest.mark.parametrize(
     ("seconds", "text"), [(None, "-"), (0.34, "0.3s"), (9.99, "10.0s"), (10, "10s"), (-1, "0.0s")]
 )
-def test_young_ages_are_told_in_tenths(seconds, text):
+def test_short_ages_show_tenths(seconds, text):
     assert model.age(seconds) == text
 
 
@@ -116,11 +114,11 @@ def test_a_little_is_never_drawn_as_nothing(part, width):
 
 
 @given(PARTS, st.floats(0, 1), st.integers(1, 40))
-def test_what_is_due_is_always_marked(part, mark, width):
+def test_the_mark_is_always_drawn(part, mark, width):
     assert draw_bar(Bar(part, mark), width).count(MARK) == 1
 
 
-def test_what_is_due_stands_where_a_bar_of_that_length_ends():
+def test_the_mark_is_where_a_bar_of_that_length_ends():
     assert draw_bar(Bar(0.0, 0.5), 8) == "    \u2502   "
     assert draw_bar(Bar(0.5, 0.5), 8) == "\u2588\u2588\u2588\u2588\u2502   "
 

@@ -1,10 +1,9 @@
-from __future__ import annotations
-
 import pytest
 from msgspec.structs import replace
 
+from tests import wording
 from tests.unit.console import scenes
-from tests.unit.console.drawn import drawn
+from tests.unit.console.builders import drawn, make_view
 from vacnet.console.factories import factory_row
 from vacnet.console.machines import machine_row, machines_view
 from vacnet.console.peers import peers_view
@@ -13,23 +12,23 @@ from vacnet.console.targets import OUTCOMES, targets_view
 from vacnet.factory.api.types import Flaw
 
 
-def test_a_fresh_answer_bears_no_warning():
+def test_a_fresh_answer_has_no_warning():
     assert space_view(scenes.HEALTHY, scenes.NOW + 1).warnings == ()
 
 
-def test_an_old_answer_says_how_old_it_is():
-    assert "has not answered for 2m05s" in space_view(scenes.HEALTHY, scenes.NOW + 125).warnings[0].text
-    assert (
-        "has not answered for 2m05s"
-        in machines_view(scenes.MACHINES["working"], scenes.NOW + 125).warnings[0].text
-    )
-    assert (
-        "has not answered for 2m05s"
-        in peers_view(scenes.PEERS["one-silent"], scenes.NOW + 125).warnings[0].text
-    )
+@pytest.mark.parametrize(
+    ("view", "state"),
+    [
+        (space_view, scenes.HEALTHY),
+        (machines_view, scenes.MACHINES["working"]),
+        (peers_view, scenes.PEERS["one-silent"]),
+    ],
+)
+def test_an_old_answer_says_how_old_it_is(view, state):
+    assert "2m05s" in view(state, scenes.NOW + 125).warnings[0].text
 
 
-def test_in_an_old_answer_what_was_heard_is_older_by_as_much():
+def test_the_age_of_the_answer_adds_to_the_heard_column():
     assert factory_row(scenes.VAC02, 100.0).cells["heard"].text == "1m40s"
 
 
@@ -49,32 +48,31 @@ def test_numbers_of_a_silent_factory_are_marked_as_the_last_heard():
     assert row.cells["bar"].bar is None
 
 
-def test_sums_of_the_header_count_live_factories_alone():
+def test_the_totals_count_only_live_factories():
     header = drawn(space_view(scenes.ONE_SILENT, scenes.NOW), 160).splitlines()[0]
-    assert "34/48 processors" in header
-    assert "(perhaps 16 more" in header
+    assert {"34/48", "34", "16"} <= set(header.split())
 
 
-@pytest.mark.parametrize(
-    ("flaws", "told"),
-    [
-        ({}, "Add [targets.NAME]"),
-        ({"refused": (Flaw(name="a-b", words="no image"),)}, "No usable targets"),
-        ({"bad_pipes": (Flaw(name="a", words="away"),)}, "because pipes are unavailable"),
-    ],
-)
-def test_an_empty_table_of_targets_says_why_it_is_empty(flaws, told):
-    assert told in drawn(targets_view(replace(scenes.HEALTHY, targets=(), **flaws), scenes.NOW), 160)
+@pytest.mark.parametrize("flaw", ["refused", "bad_pipes"])
+def test_an_empty_table_of_targets_says_why_it_is_empty(flaw):
+    state = make_view((scenes.VAC01,), **{flaw: (Flaw(name="a", words="broken"),)})
+    wording.check(drawn(targets_view(state, scenes.NOW), 160))
+
+
+def test_the_own_note_of_a_draining_factory_is_not_preceded_by_its_status():
+    own = replace(scenes.VAC01, flags=("draining",), note="NOTE")
+    assert factory_row(own, 0.0).cells["note"].text == "NOTE"
+    assert factory_row(replace(own, itself=False), 0.0).cells["note"].text == "draining: NOTE"
 
 
 def test_every_kind_of_outcome_has_a_sign_of_its_own():
     assert len({sign.glyph for sign in OUTCOMES.values()}) == len(OUTCOMES)
 
 
-def test_every_state_of_a_factory_can_be_told_without_colours():
+def test_factory_states_differ_without_colours():
     factories = (scenes.VAC02, scenes.SILENT_04, scenes.DRAINING_02)
-    told = {
+    shown = {
         (factory_row(factory, 0.0).cells["name"].text[0], factory_row(factory, 0.0).cells["note"].text)
         for factory in factories
     }
-    assert len(told) == 3
+    assert len(shown) == 3

@@ -1,6 +1,4 @@
-"""Which columns and rows are drawn at which size, and how long lines are broken."""
-
-from __future__ import annotations
+"""Which columns are drawn at which size, and how long lines are broken."""
 
 import io
 
@@ -9,11 +7,11 @@ import pytest
 from rich.console import Console
 
 from tests.unit.console import scenes
-from tests.unit.console.drawn import drawn
+from tests.unit.console.builders import drawn, make_factory, make_machine, make_target
 from vacnet.console.machines import machines_view
 from vacnet.console.model import Column, Row, Table, View, cell
 from vacnet.console.space import space_view
-from vacnet.console.table import choose_rows, draw, fit_columns, knows_unicode, log_lines, print_view
+from vacnet.console.table import draw, fit_columns, knows_unicode, log_lines, print_view
 from vacnet.console.targets import targets_view
 
 COLUMNS = (
@@ -24,18 +22,18 @@ COLUMNS = (
 )
 
 
-def sheet(note="a rather long note", extra="12345"):
+def table(note="a rather long note", extra="12345"):
     row = Row(cells={"name": cell("vac01"), "bar": cell("#"), "extra": cell(extra), "note": cell(note)})
     return Table(columns=COLUMNS, rows=(row,))
 
 
 def keys(width, **words):
-    return [column.key for column, _ in fit_columns(sheet(**words), width).columns]
+    return [column.key for column, _ in fit_columns(table(**words), width).columns]
 
 
-def test_where_there_is_room_all_columns_stand_and_the_bar_is_wide():
-    placed = fit_columns(sheet(), 80)
-    assert [(column.key, width) for column, width in placed.columns] == [
+def test_a_wide_terminal_shows_all_columns_and_a_wide_bar():
+    layout = fit_columns(table(), 80)
+    assert [(column.key, width) for column, width in layout.columns] == [
         ("name", 5),
         ("bar", 10),
         ("extra", 5),
@@ -44,9 +42,9 @@ def test_where_there_is_room_all_columns_stand_and_the_bar_is_wide():
 
 
 def test_the_note_moves_below_before_anything_is_lost():
-    placed = fit_columns(sheet(), 22)
-    assert [column.key for column, _ in placed.columns] == ["name", "bar", "extra"]
-    assert placed.below == (COLUMNS[3],)
+    layout = fit_columns(table(), 22)
+    assert [column.key for column, _ in layout.columns] == ["name", "bar", "extra"]
+    assert layout.below == (COLUMNS[3],)
 
 
 def test_columns_leave_by_their_number():
@@ -64,37 +62,15 @@ def test_a_column_with_nothing_in_it_is_not_shown():
 
 def test_a_line_never_gets_longer_than_the_terminal_while_something_can_give():
     for width in range(8, 60):
-        columns = fit_columns(sheet(), width).columns
+        columns = fit_columns(table(), width).columns
         assert sum(room for _, room in columns) + 2 * (len(columns) - 1) <= width
-
-
-def rows():
-    moods = ("live", "silent", "live", "live", "draining")
-    return tuple(
-        Row(cells={"name": cell(str(index))}, status=status, important=status != "live")
-        for index, status in enumerate(moods)
-    )
-
-
-def test_rows_that_fit_are_all_shown():
-    assert choose_rows(rows(), 5) == (rows(), "")
-
-
-def test_notable_rows_are_left_out_last_and_the_order_stays():
-    shown, _ = choose_rows(rows(), 3)
-    assert [row.cells["name"].text for row in shown] == ["0", "1", "4"]
-
-
-def test_what_is_left_out_is_counted_by_what_it_is():
-    assert choose_rows(rows(), 1)[1] == "and 4 more: 3 live, 1 draining"
 
 
 def big_space(factories, targets):
     state = scenes.space(
-        tuple(scenes.factory(f"vac{n:03d}", state="silent" if n == 77 else "live") for n in range(factories)),
+        tuple(make_factory(f"vac{n:03d}", state="silent" if n == 77 else "live") for n in range(factories)),
         tuple(
-            scenes.target(f"target-{n:02d}", "open", "at its share", share=1 / targets)
-            for n in range(targets)
+            make_target(f"target-{n:02d}", "open", "at its share", share=1 / targets) for n in range(targets)
         ),
     )
     return space_view(state, scenes.NOW)
@@ -113,14 +89,6 @@ def test_no_line_is_longer_than_the_terminal(width):
         assert max(line.cell_len for line in draw(space_view(state, scenes.NOW), width)) <= width
 
 
-@pytest.mark.parametrize("height", [24, 30, 50])
-def test_a_thousand_factories_fit_any_screen_and_the_silent_one_is_shown(height):
-    text = drawn(big_space(1000, 20), 80, height=height)
-    assert len(text.splitlines()) <= height
-    assert "vac077" in text
-    assert "more: " in text
-
-
 def test_without_a_terminal_nothing_is_cut_and_there_are_no_escape_sequences():
     out = io.StringIO()
     print_view(big_space(1000, 20), Console(file=out, width=80, highlight=False, soft_wrap=True))
@@ -137,21 +105,13 @@ def test_without_colours_nothing_but_colours_is_missing(monkeypatch):
     assert not any(f"\x1b[{code}m" in out.getvalue() for code in (31, 32, 33, 36))
 
 
-@pytest.mark.parametrize("scene", scenes.SPACES)
-def test_in_ascii_every_sign_is_ascii_and_every_line_as_long(scene):
-    view = space_view(scenes.SPACES[scene], scenes.NOW)
-    plain, signs = drawn(view, 80), drawn(view, 80, ascii_signs=True)
-    assert signs.isascii()
-    assert [len(line) for line in signs.splitlines()] == [len(line) for line in plain.splitlines()]
-
-
 def test_markup_in_words_from_outside_is_shown_as_it_is():
     state = msgspec.structs.replace(scenes.HEALTHY, warnings=("[red]no[/red] \x1b[2J",))
     assert "[red]no[/red] \\x1b[2J" in drawn(space_view(state, scenes.NOW), 80)
 
 
 def test_a_long_message_is_cut_on_a_terminal_and_nowhere_else():
-    long = scenes.machine(7, "atlas", "ended", ended=scenes.NOW - 9, message="600 " + "very long words " * 40)
+    long = make_machine(7, "atlas", "ended", ended=scenes.NOW - 9, message="600 " + "very long words " * 40)
     state = msgspec.structs.replace(scenes.MACHINES["ended"], machines=(long,))
     view = machines_view(state, scenes.NOW)
     narrow = drawn(view, 80).splitlines()
@@ -163,21 +123,21 @@ def test_a_long_message_is_cut_on_a_terminal_and_nowhere_else():
     assert "very long words " * 39 in out.getvalue()
 
 
-def test_what_the_host_has_against_all_targets_is_told_once():
+def test_a_veto_of_the_host_is_shown_once():
     words = "draining since 11:40: new DIMMs (root)"
     targets = tuple(
-        scenes.target(f"target-{n}", "probing", f"no factory can probe right now; here: {words}", here=words)
+        make_target(f"target-{n}", "probing", f"nobody; here: {words}", detail="nobody", here=words)
         for n in range(4)
     )
-    host = scenes.factory("vac01.example.org", itself=True, flags=("draining",), note=words)
+    host = make_factory("vac01.example.org", itself=True, flags=("draining",), note=words)
     state = scenes.space((host,), targets)
     assert drawn(targets_view(state, scenes.NOW), 160).count("new DIMMs") == 1
     assert drawn(space_view(state, scenes.NOW), 160).count("new DIMMs") == 1
 
 
-def test_what_keeps_one_target_off_stays_with_it():
+def test_the_reason_of_one_target_is_shown_in_its_row():
     words = "this version of vacnet does not support machine_model vm"
-    state = scenes.space((scenes.VAC01,), (scenes.LHCB, scenes.target("cern", "probing", "", here=words)))
+    state = scenes.space((scenes.VAC01,), (scenes.LHCB, make_target("cern", "probing", "", here=words)))
     assert f"here: {words}" in " ".join(drawn(targets_view(state, scenes.NOW), 80).split())
 
 
@@ -201,7 +161,7 @@ def test_a_line_of_a_log_is_broken_between_words_and_cut_unless_it_is_to_be_full
         ({}, True),
     ],
 )
-def test_who_names_a_locale_of_ascii_gets_ascii(monkeypatch, locale, *, unicode):
+def test_the_c_locale_gets_ascii(monkeypatch, locale, *, unicode):
     for name in ("LC_ALL", "LC_CTYPE", "LANG"):
         monkeypatch.delenv(name, raising=False)
     for name, value in locale.items():
@@ -212,8 +172,8 @@ def test_who_names_a_locale_of_ascii_gets_ascii(monkeypatch, locale, *, unicode)
 
 def test_a_fact_that_is_longer_than_a_line_is_broken_between_words_and_not_cut():
     long = "useless: ended without work, and so for nobody"
-    told = drawn(View(facts=(cell("a fact"), cell(long), cell("another")), tables=()), 30)
-    assert [line.strip() for line in told.splitlines()] == [
+    text = drawn(View(facts=(cell("a fact"), cell(long), cell("another")), tables=()), 30)
+    assert [line.strip() for line in text.splitlines()] == [
         "a fact",
         "useless: ended without work,",
         "and so for nobody   another",

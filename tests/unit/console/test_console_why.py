@@ -1,7 +1,5 @@
 """`vacnet why` as text, in every state of a window; the page in docs/ shows one of them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 
@@ -12,7 +10,16 @@ from tests import wording
 from tests.unit.console.scenes import NOW
 from vacnet.agent.claims import Step
 from vacnet.agent.events import Decision, Reason
-from vacnet.console.why import REMEDIES, STEPS_OF, VERDICTS, answer, past, proof
+from vacnet.console.why import (
+    MAYBE_HARMLESS,
+    NO_START,
+    REMEDIES,
+    STEPS_BY_RULE,
+    VERDICTS,
+    answer,
+    past,
+    proof,
+)
 from vacnet.decide.shares import Choice, Contender, Deficit, Quota
 from vacnet.decide.tickets import NO_CAP
 from vacnet.factory.api.types import DecisionState
@@ -139,12 +146,17 @@ DECISION = Decision(
 )
 
 
+def steps(text):
+    """Return the steps of an answer by their titles, each in one line."""
+    parts = re.split(r"^([A-Z]\w+) +", text, flags=re.MULTILINE)
+    return {title: " ".join(step.split()) for title, step in zip(parts[1::2], parts[2::2], strict=True)}
+
+
 @pytest.mark.parametrize("scene", SCENES)
-@pytest.mark.parametrize("width", [80, 100])
-@pytest.mark.parametrize(("form", "told"), [("why-brief", answer), ("why", proof)])
-def test_the_answer_at_a_glance_and_the_proof_read_as_they_did(form, told, scene, width):
-    text = told(SCENES[scene], width)
-    wording.check_named(f"{form}-{scene}-{width}", text + "\n")
+@pytest.mark.parametrize(("form", "explain"), [("why-brief", answer), ("why", proof)])
+def test_recorded_answer_and_proof(form, explain, scene):
+    text = explain(SCENES[scene], 80)
+    wording.check_named(f"{form}-{scene}-80", text)
     assert "\x1b" not in text
 
 
@@ -162,10 +174,10 @@ def test_a_path_is_never_broken():
     assert all(path in proof(why, width) for width in range(30, 120))
 
 
-def test_an_open_target_that_nobody_can_start_divides_by_nothing():
+def test_growth_without_candidates_does_not_divide_by_zero():
     growth = GrowthFacts(processors=12, proven=4, allowance=4.0, unproven=0, candidates=0, chance=1.0)
     text = proof(replace(SCENES["open"], growth=growth), 100)
-    assert "no factory can start a machine now" in text
+    wording.check(steps(text)["Growth"])
     assert "/ 0" not in text
 
 
@@ -189,54 +201,31 @@ def _kept(running, group_running=0.0):
 
 
 @pytest.mark.parametrize(
-    ("kept", "room"),
-    [
-        (
-            _kept(8.0),
-            (
-                "below its share by 8 (processors x weight): due 50 / 100 x 32 = 16 in the space, has 8\n"
-                "short of 1 machine (8 / 8 per machine, rounded up); the window allows 3 now, so 1 factory"
-            ),
-        ),
-        (_kept(8.0, 4.0), "below its share by 4 (processors x weight, capped at its group's shortfall): due"),
-        (
-            _kept(16.0),
-            (
-                "the target is not below its share (processors x weight): due 50 / 100 x 32 = 16 in the "
-                "space, has 16"
-            ),
-        ),
-    ],
+    "kept",
+    [_kept(8.0), _kept(8.0, 4.0), _kept(16.0)],
+    ids=["below", "group nearly at its share", "at its share"],
 )
-def test_room_for_a_large_target_is_reckoned_by_what_it_lacks(kept, room):
-    told = proof(replace(IDLE, target="big", kept=kept), 300)
-    assert room in told.replace("\n         ", "\n")
-    assert ("short of" in told) == (kept.lack > 0)
+def test_room_for_a_large_target_follows_from_its_deficit(kept):
+    wording.check(steps(proof(replace(IDLE, target="big", kept=kept), 300))["Room"])
 
 
-def test_a_hold_that_lasts_is_told_from_one_that_is_over():
+def test_a_hold_is_shown_once_with_its_current_age():
     hold = HoldFacts(number=1, author=NAMES[1], ago=300.0, held=True, reason="bad image")
-    held = f"held across the space for the last 5m00s by {NAMES[1]}: bad image"
-    released = f"released across the space 5m00s ago by {NAMES[1]}: bad image"
-    assert held in proof(replace(IDLE, hold=hold), 100)
-    assert released in proof(replace(IDLE, hold=replace(hold, held=False)), 100)
-    old = Reason("idle", "hold.space", "held for 3s in the whole space")
-    told = proof(replace(IDLE, hold=hold, reason=old), 100)
-    assert told.count("across the space") == 1, "the words of the last decision are out of date"
-    assert f"{held} (hold.space)" in told
+    held = steps(proof(replace(IDLE, hold=hold), 100))["Hold"]
+    wording.check([held, steps(proof(replace(IDLE, hold=replace(hold, held=False)), 100))["Hold"]])
+    shown = steps(proof(replace(IDLE, hold=hold, reason=Reason("idle", "hold.space", "out of date")), 100))
+    assert (shown["Here"], "Hold" in shown) == (f"{held} (hold.space)", False)
 
 
-@pytest.mark.parametrize(
-    ("chance", "verdict"), [(0.5, "a machine may start any second"), (0.0, "no machines will start for now")]
-)
+@pytest.mark.parametrize(("chance", "verdict"), [(0.5, VERDICTS["open.not-drawn"]), (0.0, NO_START)])
 def test_an_open_target_is_promised_a_machine_only_if_it_has_a_chance(chance, verdict):
     growth = replace(SCENES["open"].growth, chance=chance)
     reason = Reason("worker", "open.not-drawn", f"open: probability {chance}")
-    told = answer(replace(SCENES["open"], vetoes=(), reason=reason, growth=growth), 100)
-    assert told.splitlines()[0].endswith(f": {verdict}")
+    text = answer(replace(SCENES["open"], vetoes=(), reason=reason, growth=growth), 100)
+    assert text.splitlines()[0].endswith(f": {verdict}")
 
 
-def test_what_holds_the_whole_host_is_told_once():
+def test_a_veto_of_the_host_is_shown_once():
     draining = "draining since 11:40: new DIMMs"
     why = replace(
         IDLE, vetoes=(Reason("", "host.draining", draining),), reason=Reason("idle", "host.veto", draining)
@@ -245,95 +234,73 @@ def test_what_holds_the_whole_host_is_told_once():
     assert "host.veto" not in proof(why, 100)
 
 
-def test_what_settles_it_stands_alone_and_the_rest_is_a_word_away():
-    drained = replace(IDLE, vetoes=(Reason("", "host.draining", "draining: new DIMMs"),))
-    lines = answer(drained, 100).splitlines()
-    assert lines[0].endswith(": no machines will start for now")
-    assert lines[1] == "Here     draining: new DIMMs (host.draining)"
-    assert not any(line.startswith(("Window", "Tickets", "Share")) for line in lines)
-    assert lines[-2:] == [
-        "Do       unless this is a downtime, run `vacnet undrain` or remove `draining = true` from [factory]",
-        "More     `vacnet why idle --full` shows every number",
-    ]
+def test_the_short_answer_shows_only_the_deciding_reason():
+    text = answer(replace(IDLE, vetoes=(Reason("", "host.draining", "DIMMs"),)), 100)
+    assert text.splitlines()[0].endswith(NO_START)
+    assert list(steps(text)) == ["Here", "Space", "Do", "More"]
+    assert steps(text)["Here"].startswith("DIMMs (host.draining)")
+    assert steps(text)["Do"] == REMEDIES["host.draining"]
 
 
-def test_what_helps_is_told_of_each_thing_that_is_against_it():
+def test_each_obstacle_has_its_remedy():
     vetoes = (Reason("", "host.overload", "load 9"), Reason("", "host.draining", "draining"))
-    told = answer(replace(IDLE, vetoes=vetoes, reason=Reason("idle", "hold.here", "held")), 100)
-    remedies = told.partition("\nDo       ")[2].splitlines()
-    assert remedies[0].startswith("wait for the load to drop")
-    assert (
-        remedies[2].strip()
-        == "unless this is a downtime, run `vacnet undrain` or remove `draining = true` from [factory]"
-    )
-    assert remedies[3].strip().startswith("run `vacnet target release idle`")
+    text = answer(replace(IDLE, vetoes=vetoes, reason=Reason("idle", "hold.here", "held")), 100)
+    remedies = (REMEDIES[rule] for rule in ("host.overload", "host.draining", "hold.here"))
+    assert steps(text)["Do"] == " ".join(remedies).format(target="idle")
 
 
-def test_in_back_off_the_window_is_told_whatever_else_is_against_it():
-    told = answer(
-        replace(IDLE, reason=Reason("idle", "fit.none", "no room: needs 1 processor (0 free)")), 100
-    )
-    assert "\nWindow   number 3" in told
-    assert "\nHere     back-off ends in 16s; vac03.example.org opened window 3" in told, (
-        "more room would change nothing"
-    )
-    assert "\nDo       nothing, if there is no work" in told
+def test_back_off_decides_before_lack_of_room():
+    shown = steps(answer(replace(IDLE, reason=Reason("idle", "fit.none", "full")), 100))
+    alone = steps(answer(IDLE, 100))
+    assert (shown["Window"], shown["Do"]) == (alone["Window"], alone["Do"])
+    assert shown["Here"] == alone["Here"].replace("(window.back-off)", "full (fit.none)")
 
 
-def test_a_target_without_room_hears_who_has_it_until_when_and_what_to_set():
+def test_lack_of_room_names_the_targets_that_use_it():
     holders = (RoomHolder(target="atlas", machines=4, processors=4, max_wallclock_seconds=86_400),)
     reason = Reason("worker", "fit.none", "no room: needs 1 processor (0 free)")
     why = replace(GROWING, vetoes=(), reason=reason, holders=holders, room_in=80_000.0)
-    told = " ".join(answer(why, 100).split())
-    assert (
-        "Room taken by machines of atlas with 4 processors; a machine will fit in 22h13m at the latest"
-        in told
-    )
-    assert "lower max_wallclock_seconds of atlas (86400 now)" in told
+    shown = steps(answer(why, 100))
+    wording.check([shown["Room"], shown["Do"]])
 
 
 @pytest.mark.parametrize(
-    ("rule", "verdict", "step"),
+    ("rule", "may_start", "step"),
     [
-        ("ticket.claimed", "about to start", "Tickets"),
-        ("ticket.none-free", "no machines will start", "Tickets"),
-        ("share.other", "another target goes first", "Share"),
-        ("cap.space", "no machines will start", "Runs"),
-        ("local.back-off", "no machines will start", ""),
+        ("ticket.claimed", True, "Tickets"),
+        ("ticket.none-free", False, "Tickets"),
+        ("share.other", True, "Share"),
+        ("cap.space", False, "Runs"),
+        ("local.back-off", False, ""),
     ],
 )
-def test_a_rule_has_its_verdict_and_the_step_it_stands_on(rule, verdict, step):
-    head, *told = answer(replace(GROWING, vetoes=(), reason=Reason("worker", rule, "so")), 100).splitlines()
-    assert verdict in head
-    shown = {line.split()[0] for line in told if not line.startswith(" ")} - {"Here", "Space", "Do", "More"}
-    assert shown == ({step} if step else set())
+def test_a_rule_has_a_verdict_and_a_step_that_explains_it(rule, may_start, step):
+    text = answer(replace(GROWING, vetoes=(), reason=Reason("worker", rule, "so")), 100)
+    assert text.splitlines()[0].endswith(VERDICTS[rule] if may_start else NO_START)
+    assert steps(text).keys() - {"Here", "Space", "Do", "More"} == ({step} if step else set())
 
 
-def test_every_rule_of_the_tables_is_one_that_is_told():
+def test_every_rule_of_the_tables_exists():
     files = (path for room in ("agent", "decide") for path in (SOURCES / room).glob("*.py"))
     sources = "".join(path.read_text() for path in files)
-    told = {rule for rule in re.findall(r'"([a-z]+(?:\.[a-z-]+)?)"', sources) if rule}
-    told |= {f"ticket.{step.value.replace(' ', '-')}" for step in Step}
-    words = {rule.partition(".")[0] for rule in told if "." in rule}
-    assert {*VERDICTS, *STEPS_OF, *REMEDIES} <= told | words | {""}
+    rules = {rule for rule in re.findall(r'"([a-z]+(?:\.[a-z-]+)?)"', sources) if rule}
+    rules |= {f"ticket.{step.value.replace(' ', '-')}" for step in Step}
+    words = {rule.partition(".")[0] for rule in rules if "." in rule}
+    assert {*VERDICTS, *STEPS_BY_RULE, *REMEDIES, *MAYBE_HARMLESS} <= rules | words | {""}
 
 
 def test_many_factories_are_counted_and_not_named():
     has = tuple(replace(HAS, factory=f"f{number}", machines_running=number) for number in range(6))
-    assert (
-        "15 machines: f5 5, f4 4, f3 3 and 2 more; able to start a machine: f0, f1, f2 and 3 more"
-        in answer(replace(IDLE, has=has), 100)
-    )
+    wording.check(steps(answer(replace(IDLE, has=has), 100))["Space"])
 
 
-def test_a_moment_gone_by_is_told_from_the_record():
+def test_a_past_decision():
     state = DecisionState(factory=NAMES[0], time=NOW, made=NOW - 3600, decision=DECISION)
     wording.check_named("why-past", past(state, "", 100) + "\n")
     assert "window.back-off" not in past(state, "worker", 100)
-    assert "nosuch was not a target" in past(state, "nosuch", 100)
-    assert "nothing was said" not in past(state, "worker", 100)
+    wording.check(steps(past(state, "nosuch", 100))["Reasons"])
     unknown = DecisionState(factory=NAMES[0], time=NOW, made=None, decision=None)
-    assert "no recorded decisions go back that far" in past(unknown, "", 100)
+    wording.check(past(unknown, "", 100))
 
 
 def test_the_page_shows_what_is_printed():

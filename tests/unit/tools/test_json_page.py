@@ -112,7 +112,9 @@ def test_a_command_prints_what_the_page_says_and_nothing_else(
     printed = capfd.readouterr().out.splitlines()
     assert printed
     kind = next(
-        getattr(module, OF_COMMAND[command]) for module in SOURCES if hasattr(module, OF_COMMAND[command])
+        getattr(module, OF_COMMAND[command])
+        for module in reversed(SOURCES)
+        if hasattr(module, OF_COMMAND[command])
     )
     fields = _fields(OF_COMMAND[command])
     for line in printed:

@@ -7,7 +7,7 @@ opens when it arrives. Each `action_` method belongs to a key in `keys.KEYS`.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from typing import ClassVar
 
 import msgspec
@@ -34,7 +34,7 @@ class Dashboard(SpaceScreen):
 
     BINDINGS: ClassVar[list[BindingType]] = [
         *(
-            Binding(key.keys, key.action, key.words, show=False, priority=key.keys in PRIORITY_KEYS)
+            Binding(key.keys, key.action, key.description, show=False, priority=key.keys in PRIORITY_KEYS)
             for key in keys.KEYS
         ),
         Binding("ctrl+c", "leave", "end", show=False, priority=True),
@@ -47,7 +47,7 @@ class Dashboard(SpaceScreen):
             return super().check_action(action, parameters)
         if len(self.screen_stack) > 1:
             return action == "leave"
-        return any(key.name == action for key in keys.active(self.chosen, past=self._is_past()))
+        return any(key.name == action for key in keys.active(self.active, past=self._is_past()))
 
     def _is_past(self) -> bool:
         return self.travel.snapshot is not None
@@ -55,30 +55,27 @@ class Dashboard(SpaceScreen):
     # --- moving -------------------------------------------------------------------------------------------
 
     def action_pane(self, name: str) -> None:
-        """Go to a pane."""
-        if name != self.chosen:
+        if name != self.active:
             self._close_filter()
-        self.chosen = name
-        self.ask_machines()
+        self.active = name
+        self.poll_machines()
         self.draw()
 
     def action_next_pane(self, by: int) -> None:
         """Go to the next pane, or to the previous one."""
         names = list(self.panes)
-        self.action_pane(names[(names.index(self.chosen) + by) % len(names)])
+        self.action_pane(names[(names.index(self.active) + by) % len(names)])
 
     def action_move(self, by: int) -> None:
-        """Choose another line."""
         self.pane.listing.move(by)
-        self.draw_chosen()
+        self.draw_active()
 
     def action_page(self, by: int) -> None:
-        """Move by a number of pages."""
         self.action_move(by * max(1, self.pane.size.height - 3))
 
     def action_into(self) -> None:
-        """Open the chosen item."""
-        item = self.pane.listing.chosen
+        """Open the selected item."""
+        item = self.pane.listing.selected
         if isinstance(item, TargetState):
             self._show_machines(Scope(target=item.name))
         elif isinstance(item, FactoryState):
@@ -86,7 +83,7 @@ class Dashboard(SpaceScreen):
         elif isinstance(item, MachineState):
             self.action_log()
         elif isinstance(item, EventState):
-            self._open_text(item.name, rows.event_text(item, self._columns()))
+            self._open_text(item.name, rows.event_text(item, self._popup_width()))
 
     def _show_machines(self, scope: Scope) -> None:
         shown = self.snapshot.machines.scope
@@ -94,50 +91,48 @@ class Dashboard(SpaceScreen):
             self.live.machines = MachinesAnswer(scope=scope)
         elif shown != scope:
             leave = "press t to return to the present" if self._is_past() else "press z to unfreeze"
-            self.tell(f"this snapshot shows only {shown}'s machines; for others, {leave}")
-        self._came_from = self.chosen
+            self.show_message(f"this snapshot shows only {shown}'s machines; for others, {leave}")
+        self._came_from = self.active
         self.action_pane("machines")
-        self.renew()
+        self.update_panes()
 
     def action_out(self) -> None:
         """Clear the filter or, if there is none, go back."""
         if self.pane.listing.filter:
             self.pane.listing.set_filter("")
-        elif self.alone:
-            self.alone = False
-        elif self.chosen in {"machines", "events"}:
-            self.chosen = self._came_from
+        elif self.enlarged:
+            self.enlarged = False
+        elif self.active in {"machines", "events"}:
+            self.active = self._came_from
         self.draw()
 
     def action_enlarge(self) -> None:
         """Give the pane the whole screen, or show the other panes again."""
-        self.alone = not self.alone
+        self.enlarged = not self.enlarged
         self.draw()
 
     def action_sort(self) -> None:
-        """Sort by the next column."""
         self.pane.listing.sort()
         self.draw()
 
     def action_reverse(self) -> None:
-        """Reverse the order."""
         self.pane.listing.reverse()
         self.draw()
 
     def action_ended(self) -> None:
         """Show or hide the machines that ended last."""
         self.poller.ended = 0 if self.poller.ended else ENDED_SHOWN
-        self.ask_machines()
+        self.poll_machines()
 
-    def on_pane_pressed(self, message: Pane.Pressed) -> None:
-        """Choose the line that was clicked; a second click opens it."""
-        if message.place is not None:
-            message.pane.listing.choose(message.place)
+    def on_pane_clicked(self, message: Pane.Clicked) -> None:
+        """Select the line that was clicked; a second click opens it."""
+        if message.index is not None:
+            message.pane.listing.select(message.index)
         self.action_pane(message.pane.kind.name)
-        if message.again and message.place is not None:
+        if message.double and message.index is not None:
             self.action_into()
 
-    def on_pane_wheeled(self, message: Pane.Wheeled) -> None:
+    def on_pane_scrolled(self, message: Pane.Scrolled) -> None:
         """Scroll the pane under the mouse."""
         message.pane.listing.move(message.lines)
         self.draw()
@@ -180,34 +175,33 @@ class Dashboard(SpaceScreen):
     # --- reading more -------------------------------------------------------------------------------------
 
     def action_why(self) -> None:
-        """Show why machines of the chosen target are or are not starting."""
-        target, width = self._target(), self._columns()
+        """Show why machines of the selected target are or are not starting."""
+        target, width = self._selected_target(), self._popup_width()
         if target is None:
-            self.tell("select a target or machine before pressing w")
+            self.show_message("select a target or machine before pressing w")
         elif self._is_past():
             at = int(self.travel.made)
             self._open(f"why {target}", lambda: why.past(self.source.decision(at), target, width))
         else:
             self._open(f"why {target}", lambda: why.proof(self.source.why(target).why, width))
 
-    def _columns(self) -> int:
+    def _popup_width(self) -> int:
         return max(40, self.size.width - 4)
 
-    def _target(self) -> str | None:
-        """Return the target that the chosen item is about."""
-        item = self.pane.listing.chosen
+    def _selected_target(self) -> str | None:
+        item = self.pane.listing.selected
         if isinstance(item, TargetState):
             return item.name
         if isinstance(item, MachineState):
             return item.target
         if isinstance(item, EventState):
             return str(item.fields.get("target") or "") or None
-        chosen = self.panes["targets"].listing.chosen
-        return chosen.name if chosen is not None else None
+        selected = self.panes["targets"].listing.selected
+        return selected.name if selected is not None else None
 
     def action_log(self) -> None:
-        """Show the console log of the chosen machine."""
-        machine = self.pane.listing.chosen
+        """Show the console log of the selected machine."""
+        machine = self.pane.listing.selected
         if not isinstance(machine, MachineState) or self._is_simulated("its machines have no logs"):
             return
         if self._is_elsewhere(machine.factory):
@@ -222,8 +216,8 @@ class Dashboard(SpaceScreen):
         self._open(f"last lines of {machine.name}'s log", log, at_end=True)
 
     def action_raw(self) -> None:
-        """Show everything about the chosen item as JSON, as on the control socket."""
-        item = self.pane.listing.chosen
+        """Show everything about the selected item as JSON, as on the control socket."""
+        item = self.pane.listing.selected
         if item is not None:
             text = msgspec.json.format(msgspec.json.encode(item), indent=2).decode()
             self._open_text(self.pane.kind.name_of(item), text)
@@ -234,23 +228,23 @@ class Dashboard(SpaceScreen):
         self._open_text("Warnings", "\n\n".join(cell.text for cell in cells) or "There are no warnings.")
 
     def action_copy(self) -> None:
-        """Copy the name of the chosen item."""
-        item = self.pane.listing.chosen
+        """Copy the name of the selected item."""
+        item = self.pane.listing.selected
         if item is not None:
             name = self.pane.kind.name_of(item)
             self.copy_to_clipboard(name)
-            self.tell(f"copied {name}")
+            self.show_message(f"copied {name}")
 
     def action_keys(self) -> None:
         """Show what each key does in this pane, and what the signs mean."""
-        text = "\n".join((*keys.help_lines(self.chosen, past=self._is_past()), "", *_signs()))
+        text = "\n".join((*keys.help_lines(self.active, past=self._is_past()), "", *_signs()))
         text = model.ascii_only(text) if self.options.ascii_signs else text
         self._open_text("Keys in this pane", text)
 
     def _is_simulated(self, consequence: str) -> bool:
-        """Return whether this is a simulation; if so, tell the user the consequence."""
+        """Return whether this is a simulation; if so, show the consequence."""
         if self.options.simulated:
-            self.tell(f"this space is simulated, so {consequence}")
+            self.show_message(f"this space is simulated, so {consequence}")
         return self.options.simulated
 
     def _is_elsewhere(self, factory: str) -> bool:
@@ -260,14 +254,14 @@ class Dashboard(SpaceScreen):
     def _open_text(self, title: str, text: str) -> None:
         self.push_screen(TextPopup(title, text))
 
-    def _open(self, title: str, question: Callable[[], str], *, at_end: bool = False) -> None:
-        """Ask a question in a thread, then open the answer or the error."""
+    def _open(self, title: str, request: Callable[[], str], *, at_end: bool = False) -> None:
+        """Make a request in a thread, then open the answer or the error."""
 
         def ask() -> None:
             try:
-                text = question()
+                text = request()
             except ClientError as error:
-                text = error.words
+                text = str(error)
             self.call_from_thread(self.push_screen, TextPopup(title, text or "(nothing)", at_end=at_end))
 
         self.run_worker(ask, thread=True)
@@ -275,41 +269,29 @@ class Dashboard(SpaceScreen):
     # --- time ---------------------------------------------------------------------------------------------
 
     def action_freeze(self) -> None:
-        """Freeze or unfreeze the screen."""
         if self._is_past():
-            self.tell("snapshots cannot be frozen; press t to return to the present")
+            self.show_message("snapshots cannot be frozen; press t to return to the present")
             return
         self.frozen = None if self.frozen else self.live.frozen()
-        self.frozen_at = self.live.space.time
-        self.renew()
+        self.update_panes()
 
     def action_travel(self) -> None:
         """Go back in time, or return to the present."""
         if self._is_past():
             self.workers.cancel_group(self, "travel")
             self.travel.leave()
-            self.renew()
+            self.update_panes()
             return
-        at = self.frozen_at if self.frozen else self.live.space.time
-        self._travel(lambda: self.travel.go(at))
-
-    def _travel(self, go: Callable[[], Awaitable[str]]) -> None:
-        async def travelled() -> None:
-            async with self.travel.busy:
-                trouble = await go()
-            if trouble:
-                self.tell(trouble)
-            self.renew()
-
-        self.run_worker(travelled(), group="travel")
+        at = self.snapshot.space.time
+        self.run_travel(lambda: self.travel.go(at))
 
     def action_step(self, by: int) -> None:
         """Show the next or the previous snapshot."""
-        self._travel(lambda: self.travel.step(by))
+        self.run_travel(lambda: self.travel.step(by))
 
     def action_jump(self, seconds: int) -> None:
         """Show the snapshot that is a number of seconds later or earlier."""
-        self._travel(lambda: self.travel.jump(seconds))
+        self.run_travel(lambda: self.travel.jump(seconds))
 
     def action_play(self) -> None:
         """Play or pause the snapshots."""
@@ -330,7 +312,7 @@ class Dashboard(SpaceScreen):
         def go(text: str | None) -> None:
             if text:
                 at = read(text)
-                self._travel(lambda: self.travel.go(at))
+                self.run_travel(lambda: self.travel.go(at))
 
         self.push_screen(
             LinePopup("Go to a time", "E.g. 03:10, 2026-11-24T03:10, or 2h for two hours ago", check), go
@@ -339,24 +321,23 @@ class Dashboard(SpaceScreen):
     # --- orders -------------------------------------------------------------------------------------------
 
     def action_hold(self) -> None:
-        """Hold or release the chosen target."""
-        item = self.pane.listing.chosen
+        """Hold or release the selected target."""
+        item = self.pane.listing.selected
         if isinstance(item, TargetState):
             self._order(keys.hold(item, self.snapshot.here, self.options.who))
 
     def action_drain(self) -> None:
-        """Drain the chosen factory, or end its drain."""
-        item = self.pane.listing.chosen
+        """Drain the selected factory, or end its drain."""
+        item = self.pane.listing.selected
         if isinstance(item, FactoryState):
             self._order(keys.drain(item, self.options.who))
 
     def action_stop(self) -> None:
-        """Stop the chosen machine."""
-        item = self.pane.listing.chosen
+        item = self.pane.listing.selected
         if isinstance(item, MachineState):
             self._order(keys.stop(item, self.options.who))
 
-    def _order(self, order: keys.Order) -> None:
+    def _order(self, order: keys.AdminOrder) -> None:
         """Ask for a reason and give the order, or show the command to run."""
         if self._is_simulated("you cannot hold, drain or stop anything"):
             return
@@ -365,9 +346,9 @@ class Dashboard(SpaceScreen):
             return
         if not self.options.write:
             writing = shlex.join(("vacnet", "space", "--write", *self.options.asked))
-            words = f"This screen is read-only. Use `{writing}`, or run"
+            hint = f"This screen is read-only. Use `{writing}`, or run"
             command = f"{order.command()} {shlex.join(self.options.asked)}".rstrip()
-            self._open_text(order.title, f"{words}\n\n    {command}")
+            self._open_text(order.title, f"{hint}\n\n    {command}")
             return
 
         def check(reason: str) -> str:
@@ -378,11 +359,10 @@ class Dashboard(SpaceScreen):
             if reason is not None:
                 self._open(order.title, lambda: order.give(self.source, reason))
 
-        explained = f"{order.consequence}{' Your reason:' if order.needs_reason else ''}"
-        self.push_screen(LinePopup(order.title, explained, check), give)
+        prompt = f"{order.consequence}{' Your reason:' if order.needs_reason else ''}"
+        self.push_screen(LinePopup(order.title, prompt, check), give)
 
     def action_leave(self) -> None:
-        """Quit."""
         self.exit()
 
 

@@ -1,7 +1,7 @@
 """The data that the dashboard shows, and how it is fetched without blocking the screen.
 
-Threads ask a `Source`, with at most one question of each kind at a time, so that questions to a slow factory
-do not pile up. Answers go into a `Snapshot`. If a question fails, the old answer stays, with the error beside
+Threads query a `Source`, with at most one request of each kind at a time, so that requests to a slow factory
+do not pile up. Answers go into a `Snapshot`. If a request fails, the old answer stays, with the error beside
 it. A snapshot of the past is complete, and is never mixed with present data.
 """
 
@@ -34,6 +34,7 @@ from vacnet.factory.api.types import (
     Stopped,
     WhyState,
 )
+from vacnet.problems import Problem, ProblemError
 from vacnet.view.types import EventState, MachineState
 
 EVENTS_KEPT = 1_000
@@ -106,18 +107,18 @@ class MachinesAnswer(msgspec.Struct, frozen=True, kw_only=True):
     machines: tuple[MachineState, ...] = ()
     asked_at: float | None = None
     """When the oldest part of the answer was true, in Unix seconds; None: there is no answer yet."""
-    trouble: str = ""
+    trouble: Problem | None = None
 
 
 class Snapshot(msgspec.Struct, kw_only=True):
     """Everything that the screen shows."""
 
     space: SpaceState
-    trouble: str = ""
-    """Why `space` is out of date; empty if it is not."""
+    trouble: Problem | None = None
+    """Why `space` is out of date."""
     machines: MachinesAnswer
     events: list[EventState] = msgspec.field(default_factory=list)
-    events_trouble: str = ""
+    events_trouble: Problem | None = None
     delay_seconds: float | None = None
     """The median time that gossip takes from a peer to here; None: not known."""
 
@@ -143,38 +144,35 @@ class Poller:
         self._serial = 0
         self._decided = 0.0
 
-    async def space(self) -> bool:
-        """Update the space. Return False if that failed, or if it is already in progress."""
-        return await self._once("space", self._space)
+    async def space(self) -> None:
+        await self._unless_busy("space", self._space)
 
-    async def delay(self) -> bool:
+    async def delay(self) -> None:
         """Update the time that gossip takes."""
-        return await self._once("delay", self._delay)
+        await self._unless_busy("delay", self._delay)
 
-    async def events(self) -> bool:
+    async def events(self) -> None:
         """Add new events and decisions."""
-        return await self._once("events", self._events)
+        await self._unless_busy("events", self._events)
 
-    async def machines(self) -> bool:
-        """Update the machines that are shown."""
-        return await self._once(f"machines {self.snapshot.machines.scope} {self.ended}", self._machines)
+    async def machines(self) -> None:
+        await self._unless_busy(f"machines {self.snapshot.machines.scope} {self.ended}", self._machines)
 
-    async def _once(self, kind: str, ask: Callable[[], Awaitable[None]]) -> bool:
+    async def _unless_busy(self, kind: str, request: Callable[[], Awaitable[None]]) -> None:
         if kind in self._busy:
-            return False
+            return
         self._busy.add(kind)
-        trouble = ""
+        trouble = None
         try:
-            await ask()
+            await request()
         except ClientError as error:
-            trouble = error.words
+            trouble = error.problem
         finally:
             self._busy.discard(kind)
         if kind == "space":
             self.snapshot.trouble = trouble
         if kind == "events":
             self.snapshot.events_trouble = trouble
-        return not trouble
 
     async def _space(self) -> None:
         self.snapshot.space = await asyncio.to_thread(self.source.space)
@@ -205,7 +203,7 @@ class Poller:
             answers, trouble = await self._answers(scope)
         except ClientError as error:
             if self.snapshot.machines.scope == scope:
-                self.snapshot.machines = replace(self.snapshot.machines, trouble=error.words)
+                self.snapshot.machines = replace(self.snapshot.machines, trouble=error.problem)
             return
         machines = tuple(
             machine
@@ -219,8 +217,8 @@ class Poller:
                 scope=scope, machines=machines, asked_at=asked_at, trouble=trouble
             )
 
-    async def _answers(self, scope: Scope) -> tuple[list[Machines], str]:
-        """Return the answers, and a text that says which ones are missing.
+    async def _answers(self, scope: Scope) -> tuple[list[Machines], Problem | None]:
+        """Return the answers, and a problem if some are missing.
 
         Raises:
             ClientError: no factory answered.
@@ -229,7 +227,7 @@ class Poller:
         if scope.target:
             why = (await asyncio.to_thread(self.source.why, scope.target)).why
             factories = [
-                has.factory for has in why.has if has.live and has.machines_running + has.machines_starting
+                one.factory for one in why.has if one.live and one.machines_running + one.machines_starting
             ]
         left = len(factories) - FACTORIES_ASKED_MAX
         asked = (
@@ -246,7 +244,7 @@ class Poller:
         if errors:
             whole = quantities.plural(len(results), "factory")
             missing.append(f"machines on {len(errors)} of {whole} not shown: {errors[0]}")
-        return answers, "; ".join(missing)
+        return answers, Problem("machines.incomplete", "; ".join(missing)) if missing else None
 
 
 def _in_order(events: Sequence[EventState]) -> list[EventState]:
@@ -255,7 +253,10 @@ def _in_order(events: Sequence[EventState]) -> list[EventState]:
 
 
 class TimeTravel(msgspec.Struct):
-    """Steps through the snapshots that the factory that answers has recorded."""
+    """Steps through the snapshots that the answering factory has recorded.
+
+    A step that is not possible raises `ProblemError`, and the snapshot that is shown stays.
+    """
 
     source: Source
     snapshot: Snapshot | None = None
@@ -275,48 +276,40 @@ class TimeTravel(msgspec.Struct):
         """Return to the present."""
         self.snapshot, self.playing = None, False
 
-    async def go(self, at: float, step: int = 0) -> str:
-        """Show the snapshot of a time, or the one `step` snapshots later or earlier.
-
-        Return why that is not possible; empty if it is.
-        """
-        try:
-            past = await asyncio.to_thread(self.source.past, at, step)
-            if past.space is None or past.made is None:
-                self._at = past.made or self._at
-                return _why_none(past)
-            events = await self._events(past.made)
-        except ClientError as error:
-            return error.words
+    async def go(self, at: float, step: int = 0) -> None:
+        """Show the snapshot of a time, or the one `step` snapshots later or earlier."""
+        past = await asyncio.to_thread(self.source.past, at, step)
+        if past.space is None or past.made is None:
+            self._at = past.made or self._at
+            raise ProblemError(_why_no_snapshot(past))
+        events = await self._events(past.made)
         self.made = self._at = past.made
         self.first = past.first or past.made
         machines = MachinesAnswer(
             scope=Scope(factory=past.factory), machines=past.machines, asked_at=past.made
         )
         self.snapshot = Snapshot(space=past.space, machines=machines, events=events)
-        return ""
 
-    async def step(self, by: int) -> str:
+    async def step(self, by: int) -> None:
         """Go forward by a number of snapshots, or back if it is negative."""
-        return await self.go(self._at, by)
+        await self.go(self._at, by)
 
-    async def jump(self, seconds: float) -> str:
+    async def jump(self, seconds: float) -> None:
         """Go forward by a number of seconds, or back if it is negative, but at least to the next snapshot."""
         before = self._at
-        trouble = await self.go(max(self.first, before + seconds))
-        if not trouble and seconds > 0 and self._at <= before:
-            return await self.step(1)
-        if not trouble and seconds < 0 and self._at >= before:
-            return "this is the oldest snapshot"
-        return trouble
+        await self.go(max(self.first, before + seconds))
+        if seconds > 0 and self._at <= before:
+            await self.step(1)
+        elif seconds < 0 and self._at >= before:
+            raise ProblemError("snapshot.oldest", "this is the oldest snapshot")
 
-    async def play_on(self) -> str:
-        """Show the next snapshot, and stop playing at the newest one."""
+    async def play_next(self) -> None:
+        """Show the next snapshot; stop playing if there is none or it cannot be read."""
         before = self.made
-        trouble = await self.step(1)
-        if trouble or self.made <= before:
-            self.playing = False
-        return trouble
+        try:
+            await self.step(1)
+        finally:
+            self.playing &= self.made > before
 
     async def _events(self, until: float) -> list[EventState]:
         """Return the events up to a time, and the last decision before it."""
@@ -331,10 +324,14 @@ class TimeTravel(msgspec.Struct):
         return _in_order([*events, *([decision] if decision else [])])
 
 
-def _why_none(past: PastState) -> str:
+def _why_no_snapshot(past: PastState) -> Problem:
     if past.first is None:
-        return "there are no snapshots yet; if none appear within a minute, `vacnet events` says why"
+        remedy = "if none appear within a minute, `vacnet events` says why"
+        return Problem("snapshot.none", "there are no snapshots yet", remedy)
     if past.made is not None:
         made = model.date_time(past.made)
-        return f"the snapshot from {made} was made by another vacnet version and cannot be read"
-    return f"there is no snapshot that old; the first is from {model.date_time(past.first)}"
+        text = f"the snapshot from {made} was made by another vacnet version and cannot be read"
+        return Problem("snapshot.other-version", text)
+    return Problem(
+        "snapshot.too-old", f"there is no snapshot that old; the first is from {model.date_time(past.first)}"
+    )

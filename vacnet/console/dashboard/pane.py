@@ -13,7 +13,6 @@ from typing import Any, ClassVar
 
 import msgspec
 from msgspec import structs
-from rich.cells import cell_len, set_cell_size
 from rich.text import Text
 from textual import events
 from textual.app import ComposeResult
@@ -26,12 +25,12 @@ from textual.widget import Widget
 from textual.widgets import Input, Static
 
 from vacnet.console import model
-from vacnet.console.dashboard.filter import Listing
+from vacnet.console.dashboard.listing import Listing
 from vacnet.console.dashboard.rows import PaneKind, RowContext
 from vacnet.console.model import EMPTY, Row, Table, Tone, clean
 from vacnet.console.table import (
     STYLES,
-    Layout,
+    ColumnLayout,
     below_line,
     finish,
     fit_columns,
@@ -51,13 +50,13 @@ OVERVIEW = ("targets", "factories")
 DETAILS = ("machines", "events")
 
 
-def panes_shown(lines: int, wanted: int, chosen: str, *, alone: bool) -> tuple[str, ...]:
+def panes_shown(lines: int, wanted: int, active: str, *, enlarged: bool) -> tuple[str, ...]:
     """Return the panes that fit on a screen; `wanted` is how many lines targets and factories need."""
-    if alone or lines < len(OVERVIEW) * (HEADING_LINES + 1):
-        return (chosen,)
+    if enlarged or lines < len(OVERVIEW) * (HEADING_LINES + 1):
+        return (active,)
     if lines >= HIGH_SCREEN_LINES or lines - wanted >= len(DETAILS) * (HEADING_LINES + ROWS_MIN):
         return (*OVERVIEW, *DETAILS)
-    return OVERVIEW if chosen in OVERVIEW else (chosen,)
+    return OVERVIEW if active in OVERVIEW else (active,)
 
 
 def heights(lines: int, rows: Mapping[str, int], more: Mapping[str, int]) -> dict[str, int]:
@@ -77,12 +76,12 @@ def heights(lines: int, rows: Mapping[str, int], more: Mapping[str, int]) -> dic
     given = dict.fromkeys(rows, 0)
     plain = {name: HEADING_LINES + count for name, count in rows.items()}
     _share({name: min(HEADING_LINES + ROWS_MIN, wanted) for name, wanted in plain.items()}, given, lines)
-    for name, words in more.items():
-        if plain[name] + words <= lines // 2:
-            _fill(name, plain[name] + words, given, lines)
+    for name, extra in more.items():
+        if plain[name] + extra <= lines // 2:
+            _fill(name, plain[name] + extra, given, lines)
     _share(plain, given, lines)
-    for name, words in more.items():
-        _fill(name, plain[name] + words, given, lines)
+    for name, extra in more.items():
+        _fill(name, plain[name] + extra, given, lines)
     given[next(reversed(given))] += max(0, lines - sum(given.values()))
     return given
 
@@ -96,8 +95,8 @@ def _fill(name: str, wanted: int, given: dict[str, int], lines: int) -> None:
 def _share(wanted: Mapping[str, int], given: dict[str, int], lines: int) -> None:
     """Give the panes one line each in turn, until all have what they want or no lines are left."""
     left = lines - sum(given.values())
-    while left > 0 and (hungry := [name for name in given if given[name] < wanted[name]]):
-        for name in hungry[:left]:
+    while left > 0 and (wanting := [name for name in given if given[name] < wanted[name]]):
+        for name in wanting[:left]:
             given[name] += 1
         left = lines - sum(given.values())
 
@@ -121,8 +120,8 @@ class PaneRenderer(msgspec.Struct):
     _width: int = 0
     _measured: tuple[Sequence[Any], int, int] = ((), 0, 0)
     """The result of the last measurement: the items, the width, and how many lines they need."""
-    _places: list[int] = msgspec.field(default_factory=list)
-    """The place of the item in each line below the titles."""
+    _indexes: list[int] = msgspec.field(default_factory=list)
+    """The index of the item in each line below the titles."""
 
     def lines(
         self,
@@ -131,34 +130,34 @@ class PaneRenderer(msgspec.Struct):
         width: int,
         height: int,
         *,
-        chosen: bool,
+        active: bool,
         status: str = "",
         empty: str = "",
     ) -> list[Text]:
         """Return exactly `height` lines.
 
-        `chosen` is whether the keys apply to this pane, and `status` goes into its heading. `empty` replaces
+        `active` is whether the keys apply to this pane, and `status` goes into its heading. `empty` replaces
         the usual text for a pane without items.
         """
         rows_room = max(0, height - HEADING_LINES)
         room = max(0, width - len(NO_CURSOR))
         rows = [self.kind.row_of(item, context) for item in listing.window(rows_room)]
         layout = self._layout(rows, room, two_lines=True)
-        two_lines = len(listing.shown) + _count_with_words(rows, layout) <= rows_room
+        two_lines = len(listing.shown) + _count_texts_below(rows, layout) <= rows_room
         if not two_lines:
             layout = self._layout(rows, room, two_lines=False)
-        body = list(self._body(rows, layout, listing, two_lines=two_lines, chosen=chosen))
-        self._places = [place for place, _ in body]
+        body = list(self._body(rows, layout, listing, two_lines=two_lines, active=active))
+        self._indexes = [index for index, _ in body]
         drawn = [
-            self._heading(listing, width, status, chosen=chosen),
+            self._heading(listing, width, status, active=active),
             Text(NO_CURSOR) + title_line(layout),
             *(line for _, line in body),
         ]
         if not rows:
-            words = clean(empty or self.kind.empty)
+            text = clean(empty or self.kind.empty)
             if listing.filter and listing.all:
-                words = f"No lines match {listing.filter!r}; Esc clears the filter."
-            drawn += [Text(NO_CURSOR) + line for line in wrap(Text(words, style="dim"), max(1, room))]
+                text = f"No lines match {listing.filter!r}; Esc clears the filter."
+            drawn += [Text(NO_CURSOR) + line for line in wrap(Text(text, style="dim"), max(1, room))]
         for line in drawn:
             line.truncate(width)
         return [*drawn, *(Text() for _ in range(height - len(drawn)))][:height]
@@ -172,16 +171,16 @@ class PaneRenderer(msgspec.Struct):
             return len(items)
         if self._measured[0] is not items or self._measured[1] != width:
             rows = [self.kind.row_of(item, context) for item in items]
-            words = _count_with_words(rows, self._layout(rows, room, two_lines=True))
-            self._measured = items, width, len(items) + words
+            extra = _count_texts_below(rows, self._layout(rows, room, two_lines=True))
+            self._measured = items, width, len(items) + extra
         return self._measured[2]
 
     def row_at(self, line: int) -> int | None:
-        """Return the place of the item that is shown in a line of the pane; None if there is none."""
+        """Return the index of the item that is shown in a line of the pane; None if there is none."""
         below_titles = line - HEADING_LINES
-        return self._places[below_titles] if 0 <= below_titles < len(self._places) else None
+        return self._indexes[below_titles] if 0 <= below_titles < len(self._indexes) else None
 
-    def _layout(self, rows: list[Row], width: int, *, two_lines: bool) -> Layout:
+    def _layout(self, rows: list[Row], width: int, *, two_lines: bool) -> ColumnLayout:
         """Return the columns; none is narrower than before, unless the width of the pane has changed.
 
         If rows may have two lines, a column of text that would be cut goes to the second line.
@@ -197,31 +196,31 @@ class PaneRenderer(msgspec.Struct):
             structs.replace(one, width=self._widths.get(one.key, one.width)) for one in table.columns
         )
         layout = fit_columns(structs.replace(table, columns=columns), width)
-        cut_ones = [one for one, room in layout.columns if one.below and natural_width(one, table) > room]
-        if not cut_ones:
+        too_long = [one for one, room in layout.columns if one.below and natural_width(one, table) > room]
+        if not too_long:
             return layout
         if not two_lines:
             return _with_shorter_strips(layout, table)
-        beside = tuple(one for one in columns if one not in cut_ones)
+        beside = tuple(one for one in columns if one not in too_long)
         layout = fit_columns(structs.replace(table, columns=beside), width)
-        return structs.replace(layout, below=(*layout.below, *cut_ones))
+        return structs.replace(layout, below=(*layout.below, *too_long))
 
     def _body(
-        self, rows: list[Row], layout: Layout, listing: Listing[Any], *, two_lines: bool, chosen: bool
+        self, rows: list[Row], layout: ColumnLayout, listing: Listing[Any], *, two_lines: bool, active: bool
     ) -> Iterator[tuple[int, Text]]:
-        """Yield the lines of all visible rows, each with the place of its item."""
-        for place, row in enumerate(rows, listing.top):
-            has_cursor = chosen and place == listing.at
+        """Yield the lines of all visible rows, each with the index of its item."""
+        for index, row in enumerate(rows, listing.top):
+            has_cursor = active and index == listing.at
             line = Text(CURSOR if has_cursor else NO_CURSOR) + row_line(row, layout)
             if has_cursor:
                 line.stylize("bold")
                 line.stylize("reverse", 0, len(CURSOR) + layout.columns[0][1])
-            yield place, line
-            if two_lines and _has_words(row, layout):
-                yield place, Text(NO_CURSOR) + below_line(row, layout)
+            yield index, line
+            if two_lines and _has_text_below(row, layout):
+                yield index, Text(NO_CURSOR) + below_line(row, layout)
 
-    def _heading(self, listing: Listing[Any], width: int, status: str, *, chosen: bool) -> Text:
-        shown, seen = len(listing.shown), len(set(self._places))
+    def _heading(self, listing: Listing[Any], width: int, status: str, *, active: bool) -> Text:
+        shown, seen = len(listing.shown), len(set(self._indexes))
         count = f"{shown} of {len(listing.all)}" if listing.filter else f"{shown}"
         if seen < shown:
             count = f"{listing.top + 1}-{listing.top + seen} of {count}"
@@ -233,7 +232,7 @@ class PaneRenderer(msgspec.Struct):
             clean(status),
         )
         line = Text.assemble(
-            (f" {self.number} {self.kind.title} ", "bold reverse" if chosen else "bold"),
+            (f" {self.number} {self.kind.title} ", "bold reverse" if active else "bold"),
             (f" {'  '.join(filter(None, parts))} ", STYLES[Tone.FAINT]),
         )
         if line.cell_len > width:
@@ -241,33 +240,26 @@ class PaneRenderer(msgspec.Struct):
         return line + Text(model.RULE * (width - line.cell_len), style="dim")
 
 
-def _with_shorter_strips(layout: Layout, table: Table) -> Layout:
+def _with_shorter_strips(layout: ColumnLayout, table: Table) -> ColumnLayout:
     """Shorten the strips of outcomes to make room for text that is cut: the oldest outcomes matter least."""
     widths = {column.key: width for column, width in layout.columns}
     strips = [column for column, _ in layout.columns if column.keep_end]
-    for words, width in layout.columns:
-        for strip in strips if words.below else ():
-            given = max(0, min(widths[strip.key] - OUTCOMES_MIN, natural_width(words, table) - width))
+    for column, width in layout.columns:
+        for strip in strips if column.below else ():
+            given = max(0, min(widths[strip.key] - OUTCOMES_MIN, natural_width(column, table) - width))
             widths[strip.key] -= given
-            widths[words.key] += given
+            widths[column.key] += given
     return structs.replace(
         layout, columns=tuple((column, widths[column.key]) for column, _ in layout.columns)
     )
 
 
-def _has_words(row: Row, layout: Layout) -> bool:
+def _has_text_below(row: Row, layout: ColumnLayout) -> bool:
     return any(row.cells.get(column.key, EMPTY) for column in layout.below)
 
 
-def _count_with_words(rows: list[Row], layout: Layout) -> int:
-    return sum(_has_words(row, layout) for row in rows)
-
-
-def cut(text: str, width: int) -> str:
-    """Cut a line to a width, and end it with an ellipsis if it was longer."""
-    if cell_len(text) <= width:
-        return text
-    return set_cell_size(text, width - 1) + model.ELLIPSIS if width > 0 else ""
+def _count_texts_below(rows: list[Row], layout: ColumnLayout) -> int:
+    return sum(_has_text_below(row, layout) for row in rows)
 
 
 # --- widgets -----------------------------------------------------------------------------------------------
@@ -285,7 +277,6 @@ class Lines(Widget):
         self._strips: list[Strip] = []
 
     def show(self, lines: list[Text]) -> None:
-        """Replace the lines."""
         console = self.app.console
         self._strips = [Strip(finish(line, ascii_signs=self._ascii_signs).render(console)) for line in lines]
         self.refresh()
@@ -301,15 +292,15 @@ class Lines(Widget):
 class Pane(Lines):
     """A widget that lists the items of one kind."""
 
-    class Pressed(Message):
-        """A line was clicked; `again` means that it was a double click."""
+    class Clicked(Message):
+        """A line was clicked; `double` means that it was a double click."""
 
-        def __init__(self, pane: Pane, place: int | None, *, again: bool) -> None:
-            """Take the pane and the place of the item; None: there is no item in that line."""
+        def __init__(self, pane: Pane, index: int | None, *, double: bool) -> None:
+            """Take the pane and the index of the item; None: there is no item in that line."""
             super().__init__()
-            self.pane, self.place, self.again = pane, place, again
+            self.pane, self.index, self.double = pane, index, double
 
-    class Wheeled(Message):
+    class Scrolled(Message):
         """The mouse wheel was turned over the pane."""
 
         def __init__(self, pane: Pane, lines: int) -> None:
@@ -329,16 +320,13 @@ class Pane(Lines):
         return self.renderer.lines_wanted(items, context, width)
 
     def on_click(self, event: events.Click) -> None:
-        """Report which line was clicked."""
-        self.post_message(self.Pressed(self, self.renderer.row_at(event.y), again=event.chain > 1))
+        self.post_message(self.Clicked(self, self.renderer.row_at(event.y), double=event.chain > 1))
 
     def on_mouse_scroll_down(self) -> None:
-        """Report a turn of the wheel downwards."""
-        self.post_message(self.Wheeled(self, WHEEL_LINES))
+        self.post_message(self.Scrolled(self, WHEEL_LINES))
 
     def on_mouse_scroll_up(self) -> None:
-        """Report a turn of the wheel upwards."""
-        self.post_message(self.Wheeled(self, -WHEEL_LINES))
+        self.post_message(self.Scrolled(self, -WHEEL_LINES))
 
 
 class TextPopup(ModalScreen[None]):
@@ -362,23 +350,19 @@ class TextPopup(ModalScreen[None]):
         self.text = "\n".join(clean(line.rstrip("\r").expandtabs()) for line in text.split("\n"))
 
     def compose(self) -> ComposeResult:
-        """Lay out the widgets."""
         with Vertical(id="paper"):
             yield Static(Text(f"{self._title}   Esc closes   c copies", style="bold"), id="paper-title")
             with VerticalScroll(id="paper-body", can_focus=False):
                 yield Static(Text(self.text), id="paper-text")
 
     def on_mount(self) -> None:
-        """Scroll to the end if that is wanted."""
         if self._at_end:
             self.query_one("#paper-body", VerticalScroll).scroll_end(animate=False)
 
     def action_scroll(self, lines: int) -> None:
-        """Scroll by a number of lines."""
         self.query_one("#paper-body", VerticalScroll).scroll_relative(y=lines, animate=False)
 
     def action_copy(self) -> None:
-        """Copy the whole text."""
         self.app.copy_to_clipboard(self.text)
         self.notify("copied")
 
@@ -394,22 +378,21 @@ class LinePopup(ModalScreen[str | None]):
     AUTO_FOCUS = "Input"
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "dismiss", "no", priority=True)]
 
-    def __init__(self, title: str, explained: str, check: Callable[[str], str]) -> None:
+    def __init__(self, title: str, prompt: str, check: Callable[[str], str]) -> None:
         """Ask for a line; `check` returns what is wrong with it, or an empty text."""
         super().__init__()
-        self._title, self._explained, self._check = clean(title), explained, check
+        self._title, self._prompt, self._check = clean(title), prompt, check
 
     def compose(self) -> ComposeResult:
-        """Lay out the widgets."""
         with Vertical(id="question"):
             yield Static(Text(self._title, style="bold"))
-            yield Static(Text(self._explained), id="question-words")
+            yield Static(Text(self._prompt), id="question-prompt")
             yield Input(id="question-line")
             yield Static(Text("Enter confirms   Esc cancels", style="dim"))
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         """Close with the answer, or show what is wrong with it."""
         if wrong := self._check(event.value.strip()):
-            self.query_one("#question-words", Static).update(Text(clean(wrong), style="bold red"))
+            self.query_one("#question-prompt", Static).update(Text(clean(wrong), style="bold red"))
         else:
             self.dismiss(event.value.strip())

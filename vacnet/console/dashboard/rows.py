@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Callable
-from typing import Any
+from operator import attrgetter
+from typing import Any, cast
 
 import msgspec
 
-from vacnet.console import factories, machines, model, targets
-from vacnet.console.dashboard.filter import Listing, SortOrder
+from vacnet.console import factories, machines, model, space, targets
+from vacnet.console.dashboard.listing import Listing, SortOrder
 from vacnet.console.model import Cell, Column, Row, Span, Tone, cell
 from vacnet.factory.api.types import DecisionState
 from vacnet.view.types import EventState, FactoryState, MachineState, TargetState
@@ -37,31 +38,31 @@ class PaneKind(msgspec.Struct, frozen=True, kw_only=True):
     title: str
     columns: tuple[Column, ...]
     row_of: Callable[[Any, RowContext], Row]
-    words_of: Callable[[Any], str]
+    summarize: Callable[[Any], str]
     """Returns the whole item in one line, because a narrow pane leaves out a lot."""
-    name_of: Callable[[Any], str]
+    name_of: Callable[[Any], str] = attrgetter("name")
     """Returns the name that `c` copies, and that commands accept."""
     empty: str
     listing: Callable[[], Listing[Any]]
 
 
-def _rising(name: str, key: Callable[[Any], Any]) -> SortOrder[Any]:
+def _ascending(name: str, key: Callable[[Any], Any]) -> SortOrder[Any]:
     """Return an order with the smallest value first; equal items are sorted by name."""
     return SortOrder(name, lambda item: (key(item), item.name))
 
 
-def _falling(name: str, key: Callable[[Any], float]) -> SortOrder[Any]:
+def _descending(name: str, key: Callable[[Any], float]) -> SortOrder[Any]:
     """Return an order with the largest value first; equal items are sorted by name."""
-    return _rising(name, lambda item: -key(item))
+    return _ascending(name, lambda item: -key(item))
 
 
 _BY_NAME: SortOrder[Any] = SortOrder("name", lambda item: item.name)
 
 
-def _target_words(target: TargetState) -> str:
-    state = targets.target_state(target).text
-    here = f"; here: {target.here}" if target.here and target.here not in state else ""
-    return f"{target.name}: {state}{here}"
+def _summarize_target(target: TargetState) -> str:
+    target = targets.without_repeats(target)
+    here = f"; here: {target.here}" if target.here else ""
+    return f"{target.name}: {targets.target_state(target).text}{here}"
 
 
 def _last_ago(target: TargetState) -> float:
@@ -73,26 +74,20 @@ TARGETS = PaneKind(
     title="Targets",
     columns=(
         Column(key="name"),
-        Column(key="share", title="share", right=True),
-        Column(key="got", title="got", right=True),
-        Column(key="bar", width=8, width_max=16),
-        Column(key="running", title="run", right=True),
-        Column(key="starting", title="start", right=True, drop=3),
-        Column(key="outcomes", title="outcomes, newest right", short="outcomes", keep_end=True, width=24),
+        *space.TARGET_COLUMNS[1:-1],
         Column(key="state", title="state", below=True, width=14),
     ),
     row_of=lambda target, context: targets.target_row(target, context.scale, context.late_seconds),
-    words_of=_target_words,
-    name_of=lambda target: target.name,
+    summarize=_summarize_target,
     empty=targets.NO_TARGETS,
     listing=lambda: Listing(
         orders=(
-            _falling("share", lambda target: target.share),
+            _descending("share", lambda target: target.share),
             _BY_NAME,
-            _falling("got", lambda target: target.got),
-            _falling("running", lambda target: target.machines_running),
-            _rising("last outcome", _last_ago),
-            _rising("state", lambda target: target.state),
+            _descending("got", lambda target: target.got),
+            _descending("running", lambda target: target.machines_running),
+            _ascending("last outcome", _last_ago),
+            _ascending("state", lambda target: target.state),
         ),
         id_of=lambda target: target.name,
         text_of=lambda target: f"{target.name} {target.state} {target.words} {target.model}",
@@ -100,16 +95,10 @@ TARGETS = PaneKind(
 )
 
 
-def _factory_words(factory: FactoryState) -> str:
-    cells, status = factories.factory_row(factory, 0.0).cells, factories.status_of(factory)
-    note, meaning = cells["note"].text or status.name, cells["meaning"].text
-    parts = (
-        note,
-        meaning if status is not factories.LIVE and meaning not in note else "",
-        f"at {factory.address}" if factory.address else "",
-        f"vacnet {factory.version}" if factory.version else "",
-    )
-    return f"{factory.name}: {'; '.join(dict.fromkeys(filter(None, parts)))}"
+def _summarize_factory(factory: FactoryState) -> str:
+    address = f"; at {factory.address}" if factory.address else ""
+    version = f"; vacnet {factory.version}" if factory.version else ""
+    return f"{factory.name}: {factories.describe(factory)}{address}{version}"
 
 
 def _factory_text(factory: FactoryState) -> str:
@@ -133,17 +122,16 @@ FACTORIES = PaneKind(
         Column(key="note", title="note", drop=1, below=True, width=12),
     ),
     row_of=lambda factory, context: factories.factory_row(factory, context.late_seconds),
-    words_of=_factory_words,
-    name_of=lambda factory: factory.name,
+    summarize=_summarize_factory,
     empty=factories.NO_FACTORIES,
     listing=lambda: Listing(
         orders=(
-            _rising("trouble, name", factories.rank_of),
+            _ascending("trouble, name", factories.rank_of),
             _BY_NAME,
-            _falling("free processors", lambda factory: factory.processors_free),
-            _falling("load", lambda factory: factory.load),
-            _falling("running", lambda factory: factory.machines_running),
-            _falling("heard", lambda factory: factory.heard_seconds or 0.0),
+            _descending("free processors", lambda factory: factory.processors_free),
+            _descending("load", lambda factory: factory.load),
+            _descending("running", lambda factory: factory.machines_running),
+            _descending("heard", lambda factory: factory.heard_seconds or 0.0),
         ),
         id_of=lambda factory: factory.name,
         text_of=_factory_text,
@@ -151,7 +139,7 @@ FACTORIES = PaneKind(
 )
 
 
-def _machine_words(machine: MachineState) -> str:
+def _summarize_machine(machine: MachineState) -> str:
     parts = (f"{machine.name} on {machine.factory}", f"id {machine.id}", machine.message)
     return "; ".join(filter(None, parts))
 
@@ -166,8 +154,7 @@ MACHINES = PaneKind(
     title="Machines",
     columns=(Column(key="name"), *machines.MACHINE_COLUMNS[1:]),
     row_of=lambda machine, context: machines.machine_row(machine, context.now),
-    words_of=_machine_words,
-    name_of=lambda machine: machine.name,
+    summarize=_summarize_machine,
     empty=(
         "No machines. Press `w` on a target to see why none are starting here; for other hosts, run `vacnet "
         "why` there."
@@ -176,10 +163,10 @@ MACHINES = PaneKind(
         orders=(
             SortOrder("created", lambda machine: machine.created),
             _BY_NAME,
-            _rising("target", lambda machine: machine.target),
-            _rising("state", lambda machine: machine.state),
-            _rising("cpu", lambda machine: machine.cpu_efficiency or 0.0),
-            _falling("memory", lambda machine: machine.memory_bytes),
+            _ascending("target", lambda machine: machine.target),
+            _ascending("state", lambda machine: machine.state),
+            _ascending("cpu", lambda machine: machine.cpu_efficiency or 0.0),
+            _descending("memory", lambda machine: machine.memory_bytes),
         ),
         id_of=lambda machine: f"{machine.factory} {machine.id}",
         text_of=_machine_text,
@@ -202,8 +189,12 @@ def decision_event(state: DecisionState) -> EventState | None:
         reasons = [reason.words for reason in decision.reasons if reason.target == decision.chosen]
     else:
         reasons = [f"{reason.target or 'this host'}: {reason.words}" for reason in decision.reasons]
-    fields: dict[str, object] = {"chose": decision.chosen or "nothing", "why": "; ".join(reasons)}
+    fields: dict[str, object] = {"chose": decision.chosen or "nothing", "why": reasons}
     return EventState(serial=0, time=state.made, name=DECISION, fields=fields, warning=False)
+
+
+def _reasons(decision: EventState) -> list[str]:
+    return cast("list[str]", decision.fields["why"])
 
 
 def _fields(event: EventState) -> dict[str, object]:
@@ -212,10 +203,9 @@ def _fields(event: EventState) -> dict[str, object]:
     return first | dict(event.fields)
 
 
-def event_words(event: EventState) -> str:
-    """Return an event's fields in one line."""
+def _summarize_fields(event: EventState) -> str:
     if event.name == DECISION:
-        return f"{model.clean(str(event.fields['chose']))}: {model.clean(str(event.fields['why']))}"
+        return model.clean(f"{event.fields['chose']}: {'; '.join(_reasons(event))}")
     fields = {key: value for key, value in _fields(event).items() if key != "id"}
     return machines.event_fields(msgspec.structs.replace(event, fields=fields))
 
@@ -223,7 +213,7 @@ def event_words(event: EventState) -> str:
 def event_text(event: EventState, width: int) -> str:
     """Return the full text of an event: its time, then each field on its own lines."""
     if event.name == DECISION:
-        lines = [f"chosen: {event.fields['chose']}", *str(event.fields["why"]).split("; ")]
+        lines = [f"chosen: {event.fields['chose']}", *_reasons(event)]
     else:
         lines = [f"{key}: {value}" for key, value in _fields(event).items()]
     wrapped = (
@@ -238,9 +228,9 @@ def _event_row(event: EventState, _context: RowContext) -> Row:
     cells = {
         "time": cell(model.clock(event.time), Tone.FAINT),
         "event": Cell((sign, Span(model.clean(event.name), Tone.STRONG))),
-        "what": cell(event_words(event)),
+        "what": cell(_summarize_fields(event)),
     }
-    return Row(cells=cells, important=event.warning)
+    return Row(cells=cells)
 
 
 EVENTS = PaneKind(
@@ -252,7 +242,7 @@ EVENTS = PaneKind(
         Column(key="what", title="what", below=True, width=20),
     ),
     row_of=_event_row,
-    words_of=lambda event: f"{event.name}: {event_words(event)}",
+    summarize=lambda event: f"{event.name}: {_summarize_fields(event)}",
     name_of=lambda event: str(event.fields.get("machine") or event.fields.get("target") or event.name),
     empty="Nothing has happened yet.",
     listing=lambda: Listing(

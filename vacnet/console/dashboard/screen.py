@@ -22,23 +22,32 @@ from vacnet import quantities
 from vacnet.console import model, space, table, targets
 from vacnet.console.dashboard import keys
 from vacnet.console.dashboard.data import MachinesAnswer, Poller, Scope, Snapshot, Source, TimeTravel
-from vacnet.console.dashboard.pane import HEADING_LINES, OVERVIEW, Lines, Pane, cut, heights, panes_shown
+from vacnet.console.dashboard.pane import (
+    HEADING_LINES,
+    HIGH_SCREEN_LINES,
+    OVERVIEW,
+    Lines,
+    Pane,
+    heights,
+    panes_shown,
+)
 from vacnet.console.dashboard.rows import KINDS, PaneKind, RowContext
 from vacnet.console.model import Cell, Span, Tone, View
 from vacnet.factory.api.types import SpaceState
+from vacnet.problems import Problem, ProblemError
 
 # --- the header --------------------------------------------------------------------------------------------
 
 WARNINGS_SHOWN = 2
 STALE = "NOT LIVE"
-WAY_BACK = {"FROZEN": "z resumes", "PAST": "t: back to now", "PLAYING": "p stops, t: back to now"}
+RETURN_HINTS = {"FROZEN": "z resumes", "PAST": "t: back to now", "PLAYING": "p stops, t: back to now"}
 
 
 class Mode(msgspec.Struct, frozen=True, kw_only=True):
     """Which time the screen shows."""
 
     name: str = "LIVE"
-    """`LIVE`, or a key of `WAY_BACK`."""
+    """`LIVE`, or a key of `RETURN_HINTS`."""
     since: float = 0.0
     """The time of a frozen or past snapshot, in Unix seconds."""
     simulated: bool = False
@@ -47,7 +56,7 @@ class Mode(msgspec.Struct, frozen=True, kw_only=True):
 LIVE = Mode()
 
 
-def header(snapshot: Snapshot, mode: Mode, now: float) -> View:
+def _header(snapshot: Snapshot, mode: Mode, now: float) -> View:
     """Return the header as a view without tables, `now` in Unix seconds."""
     state, delay = snapshot.space, snapshot.delay_seconds
     all_warnings = warnings(snapshot, mode, now)
@@ -83,8 +92,8 @@ def _mode(mode: Mode, answered: float, now: float) -> Cell:
     if mode.name == "LIVE":
         return model.cell(name, Tone.BAD if late else Tone.GOOD)
     ago = quantities.duration(now - mode.since)
-    words = f"{name} {model.date_time(mode.since)}, {ago} ago"
-    return Cell((Span(words, Tone.WARN), Span(f" ({WAY_BACK[mode.name]})", Tone.FAINT)))
+    text = f"{name} {model.date_time(mode.since)}, {ago} ago"
+    return Cell((Span(text, Tone.WARN), Span(f" ({RETURN_HINTS[mode.name]})", Tone.FAINT)))
 
 
 def _milliseconds(seconds: float) -> str:
@@ -94,19 +103,21 @@ def _milliseconds(seconds: float) -> str:
 # --- the two lines at the bottom, and the status of a pane -------------------------------------------------
 
 
-def item_line(kind: PaneKind, item: Any, trouble: str, width: int) -> Text:
-    """Return the chosen item in full or, if its pane is out of date, the reason."""
+def _summary_line(kind: PaneKind, item: Any, trouble: Problem | None, width: int) -> Text:
+    """Return the selected item in full or, if its pane is out of date, the reason."""
     if trouble:
-        return Text(cut(f"! {model.clean(trouble)}", width), style=table.STYLES[Tone.WARN])
-    words = "" if item is None else kind.words_of(item)
-    return Text(cut(f"  {model.clean(words)}", width), style="italic")
+        line = Text(model.warning(trouble).text, style=table.STYLES[Tone.WARN])
+    else:
+        line = Text("" if item is None else f"  {model.clean(kind.summarize(item))}", style="italic")
+    line.truncate(max(1, width), overflow="ellipsis")
+    return line
 
 
-def keys_line(kind: PaneKind, item: Any, width: int, *, past: bool, write: bool) -> Text:
+def _keys_line(kind: PaneKind, item: Any, width: int, *, past: bool, write: bool) -> Text:
     """Return the footer: as many keys as fit, and whether orders can be given."""
     right = "orders allowed" if write else "read-only"
     margins, line = 5, ""  # at both ends, and between the keys and the text on the right
-    for key in keys.footer(kind.name, past=past, write=write, undoes=keys.undoes(item)):
+    for key in keys.footer(kind.name, past=past, write=write, in_force=keys.order_in_force(item)):
         longer = f"{line}   {key}" if line else key
         if not line or len(longer) <= width - len(right) - margins:
             line = longer
@@ -115,29 +126,29 @@ def keys_line(kind: PaneKind, item: Any, width: int, *, past: bool, write: bool)
     )
 
 
-def heading(name: str, snapshot: Snapshot, age_of: Callable[[float], str]) -> str:
+def _pane_status(name: str, snapshot: Snapshot, age_of: Callable[[float], str]) -> str:
     """Return the status of a pane's data for its heading; `age_of` turns a time into an age as text."""
     if name != "machines":
-        return trouble_of(name, snapshot)
+        return str(_pane_trouble(name, snapshot) or "")
     answer = snapshot.machines
     age = "asked now" if answer.asked_at is None else age_of(answer.asked_at)
-    return "  ".join(filter(None, (f"of {answer.scope}", age, answer.trouble)))
+    return "  ".join(filter(None, (f"of {answer.scope}", age, str(answer.trouble or ""))))
 
 
-def empty_words(name: str, snapshot: Snapshot) -> str:
+def _empty_text(name: str, snapshot: Snapshot) -> str:
     """Return the text for an empty pane; empty: use the usual text of its kind."""
     answer = snapshot.machines
     if name == "targets":
         return targets.why_no_targets(snapshot.space)
     if name == "machines":
         asking = f"Fetching {answer.scope}'s machines ..."
-        return "" if answer.asked_at is not None else answer.trouble or asking
-    return trouble_of(name, snapshot)
+        return "" if answer.asked_at is not None else str(answer.trouble or asking)
+    return str(_pane_trouble(name, snapshot) or "")
 
 
-def trouble_of(name: str, snapshot: Snapshot) -> str:
-    """Return why a pane is out of date; empty if it is not."""
-    return {"machines": snapshot.machines.trouble, "events": snapshot.events_trouble}.get(name, "")
+def _pane_trouble(name: str, snapshot: Snapshot) -> Problem | None:
+    """Return why a pane is out of date."""
+    return {"machines": snapshot.machines.trouble, "events": snapshot.events_trouble}.get(name)
 
 
 # --- the screen --------------------------------------------------------------------------------------------
@@ -166,13 +177,11 @@ MACHINES_SECONDS = 3.0
 """Longer, because machines are asked for over the network; the heading shows how old the answer is."""
 DELAY_SECONDS = 10.0
 THREADS_MAX = 32
-"""More than the number of questions at any time, so that none waits for a slow answer to another."""
-LEAVING_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
+"""More than the number of requests at any time, so that none waits for a slow answer to another."""
+QUIT_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 """Signals that quit the dashboard and restore the terminal. Ctrl-C is not among them: it arrives as a key."""
 WARNING_LINES = 2
 """How many lines a warning may take if the screen is high or there is only one; `!` shows them in full."""
-WARNED_WHOLE_LINES = 34
-"""The height from which a screen counts as high."""
 FRAME_LINES = 4
 """The approximate height of header and footer together."""
 FOOT_LINES = 2
@@ -208,12 +217,11 @@ class SpaceScreen(App[None]):
         self.source, self.options = source, options
         self.live = Snapshot(space=first, machines=MachinesAnswer(scope=Scope(factory=first.factory)))
         self.frozen: Snapshot | None = None
-        self.frozen_at = 0.0
         self.poller = Poller(source, self.live, options.clock)
         self.travel = TimeTravel(source)
-        self.chosen = "targets"
-        self.alone = False
-        """Whether the chosen pane has the whole screen."""
+        self.active = "targets"
+        self.enlarged = False
+        """Whether the active pane has the whole screen."""
         self._heights: dict[str, int] = {}
         """The heights of the panes that are shown."""
         signs = options.ascii_signs
@@ -221,7 +229,7 @@ class SpaceScreen(App[None]):
             kind.name: Pane(kind, number, ascii_signs=signs) for number, kind in enumerate(KINDS.values(), 1)
         }
         # Not queried from textual, because an answer may arrive after it has removed the widgets.
-        self._lines = {name: Lines(ascii_signs=signs, name=name) for name in ("head", "words", "foot")}
+        self._lines = {name: Lines(ascii_signs=signs, name=name) for name in ("head", "summary", "foot")}
 
     @property
     def snapshot(self) -> Snapshot:
@@ -236,19 +244,18 @@ class SpaceScreen(App[None]):
             name = "PLAYING" if self.travel.playing else "PAST"
             return Mode(name=name, since=self.travel.made, simulated=simulated)
         if self.frozen:
-            return Mode(name="FROZEN", since=self.frozen_at, simulated=simulated)
+            return Mode(name="FROZEN", since=self.frozen.space.time, simulated=simulated)
         return Mode(simulated=simulated)
 
     @property
     def pane(self) -> Pane:
-        """Return the chosen pane, to which the keys apply."""
-        return self.panes[self.chosen]
+        """Return the active pane, to which the keys apply."""
+        return self.panes[self.active]
 
     def compose(self) -> ComposeResult:
-        """Lay out the widgets from top to bottom."""
         yield self._lines["head"]
         yield from self.panes.values()
-        yield self._lines["words"]
+        yield self._lines["summary"]
         yield self._lines["foot"]
         yield Input(id="filter", placeholder="words to look for; !word hides lines with that word")
 
@@ -256,59 +263,64 @@ class SpaceScreen(App[None]):
         """Draw the first data, and start to ask for more."""
         loop = asyncio.get_running_loop()
         loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
-        for number in LEAVING_SIGNALS:
+        for number in QUIT_SIGNALS:
             loop.add_signal_handler(number, self.exit)
-        self.renew()
-        self.set_interval(REFRESH_SECONDS, self._ask_space)
-        self.set_interval(MACHINES_SECONDS, self.ask_machines)
-        self.set_interval(DELAY_SECONDS, self._ask_delay)
-        self.ask_machines()
-        self._ask_delay()
-        self._ask(self.poller.events)
+        self.update_panes()
+        self.set_interval(REFRESH_SECONDS, self.poll)
+        self.set_interval(MACHINES_SECONDS, self.poll_machines)
+        self.set_interval(DELAY_SECONDS, self._poll_delay)
+        self.poll_machines()
+        self._poll_delay()
+        self._poll(self.poller.events)
 
     def on_resize(self) -> None:
-        """Draw again for the new size."""
         self.draw()
 
-    # --- asking -------------------------------------------------------------------------------------------
+    # --- polling ------------------------------------------------------------------------------------------
 
-    def _ask(self, question: Callable[[], Awaitable[bool]]) -> None:
-        async def renewed() -> None:
-            await question()
-            self.renew()
+    def _poll(self, request: Callable[[], Awaitable[None]]) -> None:
+        async def run() -> None:
+            await request()
+            self.update_panes()
 
-        self.run_worker(renewed())
+        self.run_worker(run())
 
-    def _ask_space(self) -> None:
-        if self.travel.playing and self.travel.snapshot:
-            self.run_worker(self._play(), group="travel")
+    def poll(self) -> None:
+        """Fetch the space and new events, and show the next snapshot if they are being played."""
+        if self.travel.playing and self.travel.snapshot and not self.travel.busy.locked():
+            self.run_travel(self.travel.play_next)
         # Also while the past is shown: otherwise the live data would be out of date on the return.
-        self._ask(self.poller.space)
-        self._ask(self.poller.events)
+        self._poll(self.poller.space)
+        self._poll(self.poller.events)
 
-    def _ask_delay(self) -> None:
-        self._ask(self.poller.delay)
+    def _poll_delay(self) -> None:
+        self._poll(self.poller.delay)
 
-    def ask_machines(self) -> None:
+    def poll_machines(self) -> None:
         """Ask for machines if their pane is shown."""
         if "machines" in self._heights and not self.travel.snapshot:
-            self._ask(self.poller.machines)
+            self._poll(self.poller.machines)
 
-    async def _play(self) -> None:
-        if not self.travel.busy.locked():
-            async with self.travel.busy:
-                trouble = await self.travel.play_on()
-            if trouble:
-                self.tell(trouble)
-            self.renew()
+    def run_travel(self, step: Callable[[], Awaitable[None]]) -> None:
+        """Take a step through time in the background, then draw the new snapshot or show what went wrong."""
 
-    def tell(self, words: str) -> None:
+        async def run() -> None:
+            try:
+                async with self.travel.busy:
+                    await step()
+            except ProblemError as error:
+                self.show_message(error.problem)
+            self.update_panes()
+
+        self.run_worker(run(), group="travel")
+
+    def show_message(self, message: Problem | str) -> None:
         """Show a message for a few seconds; the text may come from outside."""
-        self.notify(model.clean(words), severity="warning", markup=False)
+        self.notify(model.clean(str(message)), severity="warning", markup=False)
 
     # --- drawing ------------------------------------------------------------------------------------------
 
-    def renew(self) -> None:
+    def update_panes(self) -> None:
         """Put the snapshot into the panes, and draw them."""
         snapshot = self.snapshot
         self.panes["targets"].listing.put(snapshot.space.targets)
@@ -318,27 +330,26 @@ class SpaceScreen(App[None]):
         self.draw()
 
     def draw(self) -> None:
-        """Draw the whole screen."""
         width, height = self.size
         head = self._head(width)[: max(1, height // 2)]
         foot_lines = FOOT_LINES if height >= LOW_SCREEN_LINES else 0
         self._lines["head"].styles.height = len(head)
         self._lines["head"].show(head)
         self._draw_panes(width, height - len(head) - foot_lines)
-        for name in ("words", "foot"):
+        for name in ("summary", "foot"):
             self._lines[name].styles.height = min(1, foot_lines)
         self._draw_foot(width)
 
-    def draw_chosen(self) -> None:
-        """Draw only the chosen pane and the footer, which is enough when another line is chosen."""
+    def draw_active(self) -> None:
+        """Draw only the active pane and the footer, which is enough when another line is selected."""
         width, _ = self.size
-        self._draw_pane(self.chosen, self._row_context(), width)
+        self._draw_pane(self.active, self._row_context(), width)
         self._draw_foot(width)
 
     def _head(self, width: int) -> list[Text]:
-        view = header(self.snapshot, self.mode, self.options.clock())
-        facts = [line for line in table.draw(View(facts=view.facts), width) if line.plain]
-        is_roomy = self.size.height >= WARNED_WHOLE_LINES or len(view.warnings) == 1
+        view = _header(self.snapshot, self.mode, self.options.clock())
+        facts = table.draw(View(facts=view.facts), width)
+        is_roomy = self.size.height >= HIGH_SCREEN_LINES or len(view.warnings) == 1
         lines_max = WARNING_LINES if is_roomy else 1
         wrapped = (table.wrap_cell(warning, width, lines_max=lines_max) for warning in view.warnings)
         return [*facts, *(line for lines in wrapped for line in lines)]
@@ -349,17 +360,17 @@ class SpaceScreen(App[None]):
         wanted = sum(
             HEADING_LINES + self.panes[name].lines_wanted(context, width, filtered=False) for name in OVERVIEW
         )
-        shown = panes_shown(self.size.height - FRAME_LINES, wanted, self.chosen, alone=self.alone)
+        shown = panes_shown(self.size.height - FRAME_LINES, wanted, self.active, enlarged=self.enlarged)
         rows = {name: max(1, len(self.panes[name].listing.shown)) for name in shown}
-        words = {name: self.panes[name].lines_wanted(context, width) - rows[name] for name in shown}
-        self._heights = heights(lines, rows, words)
+        extra = {name: self.panes[name].lines_wanted(context, width) - rows[name] for name in shown}
+        self._heights = heights(lines, rows, extra)
         for name, pane in self.panes.items():
             pane.display = name in shown
             if pane.display:
                 pane.styles.height = self._heights[name]
                 self._draw_pane(name, context, width)
         if "machines" in shown and "machines" not in before:
-            self.ask_machines()
+            self.poll_machines()
 
     def _draw_pane(self, name: str, context: RowContext, width: int) -> None:
         pane = self.panes[name]
@@ -368,18 +379,18 @@ class SpaceScreen(App[None]):
             context,
             width,
             self._heights[name],
-            chosen=name == self.chosen,
-            status=heading(name, self.snapshot, self._age_of),
-            empty=empty_words(name, self.snapshot),
+            active=name == self.active,
+            status=_pane_status(name, self.snapshot, self._age_of),
+            empty=_empty_text(name, self.snapshot),
         )
         pane.show(lines)
 
     def _draw_foot(self, width: int) -> None:
-        kind, item = self.pane.kind, self.pane.listing.chosen
-        trouble = trouble_of(self.chosen, self.snapshot)
+        kind, item = self.pane.kind, self.pane.listing.selected
+        trouble = _pane_trouble(self.active, self.snapshot)
         past = self.travel.snapshot is not None
-        self._lines["words"].show([item_line(kind, item, trouble, width)])
-        self._lines["foot"].show([keys_line(kind, item, width, past=past, write=self.options.write)])
+        self._lines["summary"].show([_summary_line(kind, item, trouble, width)])
+        self._lines["foot"].show([_keys_line(kind, item, width, past=past, write=self.options.write)])
 
     def _row_context(self) -> RowContext:
         state = self.snapshot.space

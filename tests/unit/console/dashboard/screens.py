@@ -1,7 +1,5 @@
 """The dashboard without a terminal: opened, driven, and read as the text that stands on the screen."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from contextlib import asynccontextmanager
@@ -12,7 +10,7 @@ from rich.console import Console
 from textual import events
 from textual.pilot import Pilot
 
-from tests.unit.console.dashboard.sources import Canned
+from tests.unit.console.dashboard.sources import FakeSource
 from tests.unit.console.scenes import NOW
 from vacnet.cli.output import parse_time
 from vacnet.console.dashboard.app import Dashboard
@@ -27,7 +25,7 @@ SIGNS = {"space": " "}
 
 
 def text_of(app):
-    """Return the whole screen as text: the one place that uses a private name of textual."""
+    """Return the whole screen as text."""
     width, height = app.size
     console = Console(file=io.StringIO(), record=True, width=width, height=height, color_system=None)
     console.print(app.screen._compositor.render_update(full=True))
@@ -35,11 +33,11 @@ def text_of(app):
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
-    """An open dashboard in the hands of a test."""
+class OpenDashboard:
+    """A running dashboard, and the means to drive it."""
 
     app: Dashboard
-    source: Canned
+    source: FakeSource
     pilot: Pilot[None]
 
     @property
@@ -77,6 +75,11 @@ class Shown:
         for _ in range(HOPS):
             await self.pilot.pause(0.0)
 
+    async def message(self):
+        """Wait for a notification, and return the newest one."""
+        await self.until(lambda: self.app._notifications)
+        return [*self.app._notifications][-1].message
+
     async def sees(self, words):
         """Wait until words stand on the screen, in however many lines; the test fails when they never do."""
         async with asyncio.timeout(DEADLINE_SECONDS):
@@ -103,10 +106,10 @@ def options(**changes):
 @asynccontextmanager
 async def opened(source=None, size=SMALL, **changes):
     """Open the dashboard at a size, and wait until its first questions are answered."""
-    source = source or Canned()
+    source = source or FakeSource()
     app = Dashboard(source, source.state, options(**changes))
     app.NOTIFICATION_TIMEOUT = 2 * DEADLINE_SECONDS  # a word that goes after a few seconds may never be seen
     async with app.run_test(size=size, notifications=True) as pilot:
-        shown = Shown(app, source, pilot)
+        shown = OpenDashboard(app, source, pilot)
         await shown.settled()
         yield shown

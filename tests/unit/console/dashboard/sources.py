@@ -1,6 +1,4 @@
-"""A source that answers by heart, can be made to hang or fail, and writes down what it was told."""
-
-from __future__ import annotations
+"""A source with fixed answers, which can be made to hang or fail, and which records its orders."""
 
 import threading
 from collections import Counter
@@ -66,20 +64,20 @@ LOG = b"first line\nsecond \x1b[31mline\nno end of line"
 
 
 @dataclass(slots=True, kw_only=True)
-class Canned:
+class FakeSource:
     """See `vacnet.console.dashboard.data.Source`: what each question gets is an attribute."""
 
     state: SpaceState = scenes.HEALTHY
     machines: Mapping[str, Machines] = field(default_factory=lambda: dict(OWN))
     happened: tuple[EventState, ...] = past.HAPPENED["healthy"]
     decided: DecisionState = DECIDED
-    album: tuple[PastState, ...] = ()
-    """Pictures, oldest first."""
+    snapshots: tuple[PastState, ...] = ()
+    """Snapshots, oldest first."""
     log: bytes = LOG
     asked: Counter[str] = field(default_factory=Counter)
     orders: list[object] = field(default_factory=list)
     failing: dict[str, str] = field(default_factory=dict)
-    """Words of failure by question."""
+    """The error message for each question that should fail."""
     gates: dict[str, threading.Event] = field(default_factory=dict)
     at_once: Counter[str] = field(default_factory=Counter)
     most_at_once: Counter[str] = field(default_factory=Counter)
@@ -102,7 +100,7 @@ class Canned:
             if gate := self.gates.get(question):
                 assert gate.wait(PATIENCE_SECONDS)
             if words := self.failing.get(question):
-                raise ClientError(words, 69)
+                raise ClientError("test.failed", words)
         finally:
             self.at_once[question] -= 1
 
@@ -144,12 +142,12 @@ class Canned:
 
     def past(self, at, step=0):
         self._enter("past")
-        first = self.album[0].made if self.album else None
-        until = [number for number, one in enumerate(self.album) if (one.made or 0.0) <= at]
+        first = self.snapshots[0].made if self.snapshots else None
+        until = [number for number, one in enumerate(self.snapshots) if (one.made or 0.0) <= at]
         if not until and step <= 0:
             return PastState(factory=HERE, time=NOW, first=first)
         place = (until[-1] if until else -1) + step
-        found = self.album[max(0, min(place, len(self.album) - 1))]
+        found = self.snapshots[max(0, min(place, len(self.snapshots) - 1))]
         return msgspec.structs.replace(found, first=first)
 
     def drain(self, order):
@@ -176,8 +174,8 @@ class Canned:
         return HoldState(factory=HERE, time=NOW, target=target, here=held, space="", before="", changed=True)
 
 
-def picture(ago, state, machines=scenes.MACHINES["working"]):
-    """Return the picture of a space as it was so many seconds before now."""
+def snapshot(ago, state, machines=scenes.MACHINES["working"]):
+    """Return the snapshot of a space as it was so many seconds before now."""
     then = NOW - ago
     return PastState(
         factory=HERE,
@@ -189,9 +187,9 @@ def picture(ago, state, machines=scenes.MACHINES["working"]):
     )
 
 
-ALBUM = (
-    picture(7_200.0, scenes.BACK_OFF, scenes.MACHINES["empty"]),
-    picture(1_200.0, scenes.ONE_SILENT),
-    picture(610.0, scenes.DRAINING),
-    picture(10.0, scenes.HEALTHY),
+SNAPSHOTS = (
+    snapshot(7_200.0, scenes.BACK_OFF, scenes.MACHINES["empty"]),
+    snapshot(1_200.0, scenes.ONE_SILENT),
+    snapshot(610.0, scenes.DRAINING),
+    snapshot(10.0, scenes.HEALTHY),
 )

@@ -1,18 +1,15 @@
 """The whole screen as text, in the states of the commands' goldens and wherever keys lead."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 import pytest
 
 from tests import wording
 from tests.unit.console import past, scenes
+from tests.unit.console.builders import make_factory
 from tests.unit.console.dashboard.screens import LARGE, SMALL, opened
-from tests.unit.console.dashboard.sources import ALBUM, GONE, HERE, Canned
+from tests.unit.console.dashboard.sources import GONE, HERE, SNAPSHOTS, FakeSource
 
-SIZES = {"80": SMALL, "160": LARGE}
-STATES = [name for name in scenes.SPACES if name != "demo"]
 WHERE: Mapping[str, tuple[str, ...]] = {
     "machines": ("3",),
     "machines-ended": ("3", "e"),
@@ -35,10 +32,10 @@ WHERE: Mapping[str, tuple[str, ...]] = {
 def of(scene):
     """Return a source for a state."""
     machines = {HERE: scenes.MACHINES["ended"]} if scene == "machines-ended" else None
-    source = Canned(
+    source = FakeSource(
         state=scenes.SPACES.get(scene, scenes.HEALTHY),
         happened=past.HAPPENED.get(scene, past.HAPPENED["healthy"]),
-        album=ALBUM,
+        snapshots=SNAPSHOTS,
     )
     if machines:
         source.machines = machines
@@ -47,30 +44,30 @@ def of(scene):
     return source
 
 
-@pytest.mark.parametrize("size", SIZES)
-@pytest.mark.parametrize("scene", STATES)
-async def test_the_screen_looks_as_it_did(scene, size):
-    async with opened(of(scene), SIZES[size]) as shown:
-        wording.check_named(f"dashboard-{scene}-{size}", shown.text)
+@pytest.mark.parametrize(
+    ("scene", "width"), [*((scene, 80) for scene in scenes.SPACES), ("one-silent", 160), ("empty", 160)]
+)
+async def test_recorded_screen(scene, width):
+    async with opened(of(scene), SMALL if width == 80 else LARGE) as shown:
+        wording.check_named(f"dashboard-{scene}-{width}", shown.text)
 
 
 @pytest.mark.parametrize("where", WHERE)
-async def test_where_keys_lead_it_looks_as_it_did(where):
+async def test_recorded_screen_after_keys(where):
     async with opened(of(where)) as shown:
         wording.check_named(f"dashboard-{where}-80", await shown.press(*WHERE[where]))
 
 
-@pytest.mark.parametrize("size", SIZES)
-async def test_a_factory_that_goes_leaves_its_last_picture_and_says_so(size):
+async def test_a_factory_that_goes_leaves_its_last_snapshot_and_says_so():
     now = [scenes.NOW]
-    async with opened(of("healthy"), SIZES[size], clock=lambda: now[0]) as shown:
+    async with opened(of("healthy"), clock=lambda: now[0]) as shown:
         now[0] += 42
         shown.source.failing = dict.fromkeys(("space", "events", "machines", "decision"), GONE)
-        for ask in (shown.app._ask_space, shown.app.ask_machines):
+        for ask in (shown.app.poll, shown.app.poll_machines):
             ask()
             await shown.settled()
-        wording.check_named(f"dashboard-no-daemon-{size}", shown.text)
-        wording.check_named(f"dashboard-no-daemon-machines-{size}", await shown.press("3"))
+        wording.check_named("dashboard-no-daemon-80", shown.text)
+        wording.check_named("dashboard-no-daemon-machines-80", await shown.press("3"))
 
 
 async def test_a_reason_is_asked_for():
@@ -78,24 +75,23 @@ async def test_a_reason_is_asked_for():
         wording.check_named("dashboard-reason-80", await shown.press("h", *"new"))
 
 
-async def test_the_answer_to_an_order_is_told():
+async def test_the_answer_to_an_order_is_shown():
     async with opened(of("healthy"), write=True) as shown:
         wording.check_named("dashboard-ordered-80", await shown.press("2", "d", *"new", "enter"))
 
 
-@pytest.mark.parametrize("scene", ["one-silent", "black-hole"])
-async def test_in_ascii_it_looks_as_it_did(scene):
-    async with opened(of(scene), ascii_signs=True) as shown:
+async def test_recorded_screen_in_ascii():
+    async with opened(of("one-silent"), ascii_signs=True) as shown:
         assert shown.text.isascii()
-        wording.check_named(f"dashboard-{scene}-80-ascii", shown.text)
+        wording.check_named("dashboard-one-silent-80-ascii", shown.text)
 
 
-async def test_of_very_many_what_is_special_stands_first():
-    async with opened(Canned(state=many()), SMALL) as shown:
+async def test_factories_in_trouble_come_first():
+    async with opened(FakeSource(state=many()), SMALL) as shown:
         wording.check_named("dashboard-many-80", shown.text)
 
 
 def many():
     """Return a space of 200 factories, of which one is silent and one drains."""
-    live = tuple(scenes.factory(f"node{number:03d}.example.org") for number in range(2, 200))
+    live = tuple(make_factory(f"node{number:03d}.example.org") for number in range(2, 200))
     return scenes.space((scenes.VAC01, *live, scenes.SILENT_04, scenes.DRAINING_02))

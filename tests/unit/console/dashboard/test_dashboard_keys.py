@@ -1,16 +1,15 @@
 """The table of keys, and what each does when it is pressed on the dashboard itself."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest
 from rich.cells import cell_len
 from textual.widgets import Input
 
+from tests import wording
 from tests.unit.console import scenes
 from tests.unit.console.dashboard.screens import LARGE, opened
-from tests.unit.console.dashboard.sources import ALBUM, HERE, Canned
+from tests.unit.console.dashboard.sources import HERE, SNAPSHOTS, FakeSource
 from tests.unit.console.past import event
 from vacnet.console.dashboard import keys as dashboard_keys
 from vacnet.console.dashboard.app import Dashboard
@@ -20,7 +19,7 @@ from vacnet.console.dashboard.rows import KINDS
 PLACES = list(itertools.product(KINDS, (False, True)))
 
 
-def test_every_action_of_the_table_exists_and_every_action_stands_in_the_table():
+def test_keys_and_actions_match():
     names = vars(Dashboard)
     own = {name.removeprefix("action_") for name in names if name.startswith("action_")}
     assert {key.name for key in dashboard_keys.KEYS} == own
@@ -30,7 +29,7 @@ def test_every_action_of_the_table_exists_and_every_action_stands_in_the_table()
 def test_a_key_means_one_thing_in_one_place(pane, past):
     keys = [name for key in dashboard_keys.active(pane, past=past) for name in key.keys.split(",")]
     assert len(keys) == len(set(keys))
-    shown = [key.shown for key in dashboard_keys.active(pane, past=past)]
+    shown = [key.label for key in dashboard_keys.active(pane, past=past)]
     assert len(shown) == len(set(shown))
 
 
@@ -43,20 +42,20 @@ def test_a_key_means_the_same_action_everywhere():
 @pytest.mark.parametrize(("pane", "past"), PLACES)
 @pytest.mark.parametrize("write", [False, True])
 def test_the_footer_begins_with_the_help_and_the_way_out_and_then_what_is_special_here(pane, past, write):
-    told = list(dashboard_keys.footer(pane, past=past, write=write))
-    assert told[:2] == ["? keys", "q quit"]
-    assert len(told) == len(set(told))
+    text = list(dashboard_keys.footer(pane, past=past, write=write))
+    assert text[:2] == ["? keys", "q quit"]
+    assert len(text) == len(set(text))
     orders = [key.brief for key in dashboard_keys.active(pane, past=past) if key.orders]
-    assert [brief for brief in orders if brief in told] == (orders if write else [])
-    assert past == ("[ ] step" in told)
-    assert "w why" in told[:9]
+    assert [brief for brief in orders if brief in text] == (orders if write else [])
+    assert past == ("[ ] step" in text)
+    assert "w why" in text[:9]
 
 
 @pytest.mark.parametrize(("pane", "past"), PLACES)
 def test_the_help_has_a_line_for_each_key_that_fits_a_small_terminal(pane, past):
-    told = list(dashboard_keys.help_lines(pane, past=past))
-    assert len(told) == len(list(dashboard_keys.active(pane, past=past)))
-    assert max(map(cell_len, told)) <= 76
+    text = list(dashboard_keys.help_lines(pane, past=past))
+    assert len(text) == len(list(dashboard_keys.active(pane, past=past)))
+    assert max(map(cell_len, text)) <= 76
 
 
 @pytest.mark.parametrize("pane", KINDS)
@@ -64,14 +63,14 @@ def test_nothing_can_be_ordered_in_the_past(pane):
     assert not any(key.orders for key in dashboard_keys.active(pane, past=True))
 
 
-def test_what_changes_something_is_marked():
+def test_keys_that_give_orders_are_marked():
     assert {key.name for key in dashboard_keys.KEYS if key.orders} == {"hold", "drain", "stop"}
 
 
-def chosen(shown):
+def selected(shown):
     """Return the name of what the keys are about."""
     pane = shown.app.pane
-    return pane.kind.name_of(pane.listing.chosen)
+    return pane.kind.name_of(pane.listing.selected)
 
 
 def read(shown):
@@ -86,7 +85,7 @@ def read(shown):
     ("pane", "past"), [*((pane, False) for pane in KINDS), ("targets", True), ("machines", True)]
 )
 async def test_every_key_of_the_table_can_be_pressed_in_every_pane_and_in_the_past(pane, past):
-    async with opened(Canned(album=ALBUM), LARGE) as shown:
+    async with opened(FakeSource(snapshots=SNAPSHOTS), LARGE) as shown:
         await shown.press(str(list(KINDS).index(pane) + 1), *(["t"] if past else []))
         keys = {name for key in dashboard_keys.KEYS for name in key.keys.split(",")}
         for key in sorted(keys - {"q", "t", "slash"}):
@@ -103,9 +102,9 @@ async def test_numbers_and_tab_go_to_panes_and_on_a_low_screen_show_them_alone()
         for key, title in zip("1234", KINDS.values(), strict=True):
             assert f" {key} {title.title} " in await shown.press(key)
         await shown.press("tab")
-        assert shown.app.chosen == "targets"
+        assert shown.app.active == "targets"
         await shown.press("shift+tab")
-        assert shown.app.chosen == "events"
+        assert shown.app.active == "events"
 
 
 async def test_lines_are_chosen_by_arrows_letters_pages_and_ends():
@@ -113,18 +112,18 @@ async def test_lines_are_chosen_by_arrows_letters_pages_and_ends():
         names = []
         for key in ("1", "down", "j", "down", "k", "up", "end", "home", "pagedown", "pageup"):
             await shown.press(key)
-            names.append(chosen(shown))
+            names.append(selected(shown))
         lhcb, atlas, ska = "lhcb-prod", "atlas-mcore", "ska-sim"
         assert names == [lhcb, atlas, ska, ska, atlas, lhcb, ska, lhcb, ska, lhcb]
 
 
 async def test_enter_on_a_factory_asks_it_for_its_machines_and_esc_comes_back():
     async with opened() as shown:
-        told = await shown.press("2", "down", "enter")
-        assert "of vac02.example.org" in told
+        text = await shown.press("2", "down", "enter")
+        assert "of vac02.example.org" in text
         assert [one.factory for one in shown.app.live.machines.machines] == ["vac02.example.org"]
         await shown.press("escape")
-        assert (shown.app.chosen, chosen(shown)) == ("factories", "vac02.example.org")
+        assert (shown.app.active, selected(shown)) == ("factories", "vac02.example.org")
 
 
 async def test_enter_on_a_target_asks_who_runs_it():
@@ -132,26 +131,26 @@ async def test_enter_on_a_target_asks_who_runs_it():
         await shown.press("enter")
         assert shown.source.asked["why"] == 1
         assert "of lhcb-prod" in shown.text
-        assert shown.app.chosen == "machines"
+        assert shown.app.active == "machines"
 
 
 async def test_enter_on_a_machine_opens_its_log_of_which_nothing_acts_on_the_terminal():
     async with opened() as shown:
-        told = await shown.press("3", "enter")
+        text = await shown.press("3", "enter")
         assert ("log", "1795520000_lhcb-prod_04", 500) in shown.source.orders
-        assert r"second \x1b[31mline" in told
-        assert "vac01-04.example.org's log" in told
+        assert r"second \x1b[31mline" in text
+        assert "vac01-04.example.org's log" in text
 
 
 async def test_the_log_of_a_machine_elsewhere_is_a_command_to_run_there():
     async with opened() as shown:
-        told = await shown.press("2", "down", "enter", "l")
-        assert "vacnet logs 1795520000_lhcb-prod_00" in told
-        assert "vac02.example.org" in told
+        text = await shown.press("2", "down", "enter", "l")
+        assert "vacnet logs 1795520000_lhcb-prod_00" in text
+        assert "vac02.example.org" in text
         assert shown.source.orders == []
 
 
-async def test_a_filter_is_heard_while_it_is_typed_and_esc_drops_it():
+async def test_a_filter_applies_while_it_is_typed_and_esc_clears_it():
     async with opened() as shown:
         await shown.press("slash", *"ska")
         assert [one.name for one in shown.app.pane.listing.shown] == ["ska-sim"]
@@ -175,17 +174,17 @@ async def test_esc_in_the_line_of_a_filter_drops_it_at_once():
 async def test_going_to_another_pane_ends_the_typing_of_a_filter_and_keeps_it():
     async with opened() as shown:
         await shown.press("slash", *"ska", "tab", "j")
-        assert shown.app.chosen == "factories"
+        assert shown.app.active == "factories"
         assert shown.app.panes["factories"].listing.filter == ""
         assert shown.app.panes["targets"].listing.filter == "ska"
 
 
-async def test_what_nothing_matches_is_said_and_the_chosen_one_comes_back():
+async def test_the_selection_survives_a_filter_that_matches_nothing():
     async with opened() as shown:
         await shown.press("down")
-        assert "No lines match 'xyz'" in await shown.press("slash", *"xyz", "enter")
+        assert "'xyz'" in await shown.press("slash", *"xyz", "enter")
         await shown.press("w", "c", "y", "enter", "escape")
-        assert chosen(shown) == "atlas-mcore"
+        assert selected(shown) == "atlas-mcore"
 
 
 async def test_sorting_goes_through_the_orders_and_turns_round():
@@ -195,7 +194,7 @@ async def test_sorting_goes_through_the_orders_and_turns_round():
             assert f"by {name}" in await shown.press("s")
         assert "reversed" in await shown.press("S")
         assert shown.app.pane.listing.shown[0].name == "ska-sim"
-        assert chosen(shown) == "lhcb-prod"
+        assert selected(shown) == "lhcb-prod"
 
 
 async def test_plus_gives_a_pane_the_whole_screen_and_esc_takes_it_back():
@@ -210,7 +209,7 @@ async def test_why_is_asked_of_the_target_that_is_meant_in_every_pane():
         assert "why atlas-mcore" in await shown.press("escape", "3", "down", "w")
         assert "why lhcb-prod" in await shown.press("escape", "2", "w")
         await shown.press("escape", "4", "w")
-        await shown.sees("select a target or machine")
+        wording.check(await shown.message())
 
 
 async def test_raw_is_all_that_is_known_and_copying_takes_the_name():
@@ -224,7 +223,7 @@ async def test_raw_is_all_that_is_known_and_copying_takes_the_name():
 
 
 async def test_ended_machines_are_asked_for_too_and_no_more_when_pressed_again():
-    source = Canned(machines={HERE: scenes.MACHINES["ended"]})
+    source = FakeSource(machines={HERE: scenes.MACHINES["ended"]})
     async with opened(source) as shown:
         await shown.press("3")
         assert len(shown.app.pane.listing.shown) == 2
@@ -235,13 +234,15 @@ async def test_ended_machines_are_asked_for_too_and_no_more_when_pressed_again()
 
 
 async def test_the_help_lists_the_keys_of_here_and_now_and_no_others():
-    async with opened(Canned(album=ALBUM)) as shown:
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
+        hold, play = (
+            next(key.description for key in dashboard_keys.KEYS if key.name == name)
+            for name in ("hold", "play")
+        )
         await shown.press("question_mark")
-        assert "hold (no new machines)" in read(shown)
-        assert "play" not in read(shown)
+        assert (hold in read(shown), play in read(shown)) == (True, False)
         await shown.press("escape", "t", "question_mark")
-        assert "play" in read(shown)
-        assert "hold (no new machines)" not in read(shown)
+        assert (hold in read(shown), play in read(shown)) == (False, True)
 
 
 async def test_a_question_on_its_way_holds_up_no_key():
@@ -250,7 +251,7 @@ async def test_a_question_on_its_way_holds_up_no_key():
             await shown.type("w")
             await shown.until(lambda: shown.source.at_once["why"] == 1)
             await shown.type("down")
-            assert chosen(shown) == "atlas-mcore"
+            assert selected(shown) == "atlas-mcore"
             assert len(shown.app.screen_stack) == 1
         await shown.settled()
         assert isinstance(shown.app.screen, TextPopup)
@@ -259,14 +260,14 @@ async def test_a_question_on_its_way_holds_up_no_key():
 @pytest.mark.turns
 @pytest.mark.parametrize("question", ["space", "machines", "events", "peers", "decision", "past"])
 async def test_whatever_hangs_the_keys_go_on(question):
-    async with opened(Canned(album=ALBUM)) as shown:
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         with shown.source.hanging(question):
-            for ask in (shown.app._ask_space, shown.app.ask_machines, shown.app._ask_delay):
+            for ask in (shown.app.poll, shown.app.poll_machines, shown.app._poll_delay):
                 ask()
             await shown.type("3", "t")
             await shown.until(lambda: shown.source.at_once[question] >= 1)
             await shown.type("1", "down", "down")
-            assert chosen(shown) == "ska-sim"
+            assert selected(shown) == "ska-sim"
             await shown.type("y")
             assert isinstance(shown.app.screen, TextPopup)
 
@@ -276,7 +277,7 @@ async def test_another_factory_answers_while_one_hangs():
         with shown.source.hanging("machines"):
             await shown.type("2", "down", "enter")
             await shown.until(lambda: shown.source.at_once["machines"] == 1)
-            assert "Fetching vac02.example.org's machines ..." in shown.text
+            assert "vac02.example.org" in shown.text.splitlines()[4]
             shown.source.gates.pop("machines")
             await shown.type("escape", "up", "enter")
             await shown.until(lambda: shown.app.live.machines.asked_at is not None)
@@ -285,12 +286,12 @@ async def test_another_factory_answers_while_one_hangs():
         assert str(shown.app.live.machines.scope) == HERE
 
 
-async def test_what_comes_later_does_not_change_a_frozen_picture():
+async def test_what_comes_later_does_not_change_a_frozen_snapshot():
     async with opened() as shown:
         before = await shown.press("z")
         shown.source.state = scenes.ONE_SILENT
         shown.source.happened = (*shown.source.happened, event(99, 0, "factory.silent"))
-        shown.app._ask_space()
+        shown.app.poll()
         await shown.settled()
         assert shown.app.live.space is scenes.ONE_SILENT
         assert shown.text == before
@@ -298,10 +299,10 @@ async def test_what_comes_later_does_not_change_a_frozen_picture():
         assert "1 silent" in shown.text
 
 
-async def test_a_frozen_picture_has_no_machines_that_were_not_asked_then():
+async def test_a_frozen_snapshot_has_no_machines_that_were_not_asked_then():
     async with opened(size=LARGE) as shown:
         await shown.press("z", "2", "down", "enter")
-        await shown.sees("press z to unfreeze")
+        wording.check(await shown.message())
         assert "of vac02" not in shown.text
 
 
@@ -313,7 +314,7 @@ async def test_ctrl_c_ends_it_also_from_a_text_and_from_a_line():
 
 
 async def test_a_key_of_the_past_does_nothing_in_the_present():
-    async with opened(Canned(album=ALBUM)) as shown:
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         before = shown.text
         for key in dashboard_keys.KEYS:
             if key.past:
@@ -326,15 +327,15 @@ async def test_a_click_chooses_a_second_goes_in_and_the_wheel_moves():
     async with opened() as shown:
         assert await shown.pilot.click("#factories", offset=(5, 4))
         await shown.settled()
-        assert (shown.app.chosen, chosen(shown)) == ("factories", "vac03.example.org")
+        assert (shown.app.active, selected(shown)) == ("factories", "vac03.example.org")
         await shown.pilot.click("#targets", offset=(5, 5))
-        assert chosen(shown) == "atlas-mcore"
+        assert selected(shown) == "atlas-mcore"
         shown.app.panes["targets"].on_mouse_scroll_down()
         await shown.settled()
-        assert chosen(shown) == "ska-sim"
+        assert selected(shown) == "ska-sim"
         shown.app.panes["targets"].on_mouse_scroll_up()
         await shown.settled()
-        assert chosen(shown) == "lhcb-prod"
+        assert selected(shown) == "lhcb-prod"
         await shown.pilot.click("#factories", offset=(5, 3), times=2)
         await shown.settled()
         assert "of vac02.example.org" in shown.text
@@ -346,7 +347,7 @@ async def test_a_click_beside_all_lines_chooses_only_the_pane():
             await shown.press("1")
             await shown.pilot.click("#factories", offset=(5, line))
             await shown.settled()
-            assert (shown.app.chosen, chosen(shown)) == ("factories", "vac01.example.org")
+            assert (shown.app.active, selected(shown)) == ("factories", "vac01.example.org")
 
 
 async def test_the_line_of_an_order_is_not_a_filter():

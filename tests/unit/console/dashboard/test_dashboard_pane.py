@@ -1,7 +1,5 @@
 """How high panes are, and the lines of each: never too wide, and where a click says."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec
@@ -9,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from rich.cells import cell_len
 
 from tests.unit.console import past, scenes
+from tests.unit.console.builders import make_factory, make_machine, make_target
 from tests.unit.console.scenes import NOW
 from vacnet.console.dashboard.pane import (
     DETAILS,
@@ -19,7 +17,6 @@ from vacnet.console.dashboard.pane import (
     OVERVIEW,
     ROWS_MIN,
     PaneRenderer,
-    cut,
     heights,
     panes_shown,
 )
@@ -36,10 +33,10 @@ THINGS: dict[str, tuple[Any, ...]] = {
     "events": past.HAPPENED["back-off"] + past.HAPPENED["healthy"],
 }
 ODD: dict[str, tuple[Any, ...]] = {
-    "targets": tuple(scenes.target(name, "open", f"said {name}") for name in HOSTILE),
-    "factories": tuple(scenes.factory(name, note=name, flags=("draining",)) for name in HOSTILE),
+    "targets": tuple(make_target(name, "open", f"said {name}") for name in HOSTILE),
+    "factories": tuple(make_factory(name, note=name, flags=("draining",)) for name in HOSTILE),
     "machines": tuple(
-        scenes.machine(number, "t", "running", name=name, id=name, message=name)
+        make_machine(number, "t", "running", name=name, id=name, message=name)
         for number, name in enumerate(HOSTILE)
     ),
     "events": tuple(
@@ -54,14 +51,14 @@ widths, lines_given = st.integers(20, 250), st.integers(1, 60)
 def filled(kind, things, at=0):
     listing = KINDS[kind].listing()
     listing.put(things)
-    listing.choose(at)
+    listing.select(at)
     return PaneRenderer(KINDS[kind], 1), listing
 
 
 @given(kinds, widths, lines_given, st.booleans(), st.integers(0, 7), st.booleans())
 def test_no_line_is_wider_than_the_pane_and_none_is_missing(kind, width, height, odd, at, chosen):
-    drawing, listing = filled(kind, (ODD if odd else THINGS)[kind], at)
-    lines = drawing.lines(listing, MOMENT, width, height, chosen=chosen, status=WIDE)
+    renderer, listing = filled(kind, (ODD if odd else THINGS)[kind], at)
+    lines = renderer.lines(listing, MOMENT, width, height, active=chosen, status=WIDE)
     assert len(lines) == height
     assert max(line.cell_len for line in lines) <= width
     assert all(line.plain.isprintable() for line in lines), "nothing in it acts on a terminal"
@@ -69,9 +66,9 @@ def test_no_line_is_wider_than_the_pane_and_none_is_missing(kind, width, height,
 
 @given(kinds, widths, st.integers(3, 60), st.integers(0, 7))
 def test_a_click_on_a_line_means_the_thing_that_is_drawn_there(kind, width, height, at):
-    drawing, listing = filled(kind, THINGS[kind], at)
-    drawn = drawing.lines(listing, MOMENT, width, height, chosen=True)
-    places = [drawing.row_at(line) for line in range(-1, height + 2)][1:-2]
+    renderer, listing = filled(kind, THINGS[kind], at)
+    drawn = renderer.lines(listing, MOMENT, width, height, active=True)
+    places = [renderer.row_at(line) for line in range(-1, height + 2)][1:-2]
     assert places[:HEADING_LINES] == [None] * HEADING_LINES
     named = [place for place in places if place is not None]
     assert named == sorted(named)
@@ -84,56 +81,56 @@ def test_a_click_on_a_line_means_the_thing_that_is_drawn_there(kind, width, heig
 
 
 @pytest.mark.parametrize("kind", THINGS)
-def test_with_room_each_line_names_its_thing_and_words_stand_below_only_where_there_are_any(kind):
-    drawing, listing = filled(kind, THINGS[kind])
-    wanted = drawing.lines_wanted(listing.shown, MOMENT, 80)
-    lines = drawing.lines(listing, MOMENT, 80, HEADING_LINES + wanted, chosen=True)
+def test_only_rows_with_long_text_get_a_second_line(kind):
+    renderer, listing = filled(kind, THINGS[kind])
+    wanted = renderer.lines_wanted(listing.shown, MOMENT, 80)
+    lines = renderer.lines(listing, MOMENT, 80, HEADING_LINES + wanted, active=True)
     assert all(line.plain.strip() for line in lines), "as many lines as it said, and none of them empty"
     row = KINDS[kind].row_of
     for number, line in enumerate(lines[HEADING_LINES:], HEADING_LINES):
-        place = drawing.row_at(number)
+        place = renderer.row_at(number)
         assert place is not None
-        first = drawing.row_at(number - 1) != place
+        first = renderer.row_at(number - 1) != place
         name = next(iter(row(listing.shown[place], MOMENT).cells.values())).text
         assert (name[:8] in line.plain) == first
     assert wanted > len(listing.shown)
-    assert drawing.lines_wanted(listing.shown, MOMENT, 250) == len(listing.shown)
+    assert renderer.lines_wanted(listing.shown, MOMENT, 250) == len(listing.shown)
 
 
-def test_with_a_line_less_all_rows_stand_and_no_words_below_them():
-    drawing, listing = filled("targets", THINGS["targets"])
-    lines = drawing.lines(listing, MOMENT, 80, HEADING_LINES + 5, chosen=True)
-    assert [drawing.row_at(line) for line in range(2, 7)] == [0, 1, 2, None, None]
+def test_second_lines_go_before_rows_do():
+    renderer, listing = filled("targets", THINGS["targets"])
+    lines = renderer.lines(listing, MOMENT, 80, HEADING_LINES + 5, active=True)
+    assert [renderer.row_at(line) for line in range(2, 7)] == [0, 1, 2, None, None]
     assert "back-off" in lines[4].plain, "its state keeps a place beside the rest"
 
 
 def test_columns_stand_still_while_one_scrolls():
-    factories = [scenes.factory(f"n{number}") for number in range(30)]
-    factories[0] = scenes.factory("a-very-long-name.example.org", itself=True)
-    drawing, listing = filled("factories", tuple(factories))
-    first = drawing.lines(listing, MOMENT, 120, 10, chosen=True)[1].plain
+    factories = [make_factory(f"n{number}") for number in range(30)]
+    factories[0] = make_factory("a-very-long-name.example.org", itself=True)
+    renderer, listing = filled("factories", tuple(factories))
+    first = renderer.lines(listing, MOMENT, 120, 10, active=True)[1].plain
     listing.move(29)
-    assert drawing.lines(listing, MOMENT, 120, 10, chosen=True)[1].plain == first
+    assert renderer.lines(listing, MOMENT, 120, 10, active=True)[1].plain == first
 
 
 def test_where_there_is_nothing_it_says_what_to_do_in_whole_words():
-    drawing, listing = filled("targets", ())
-    lines = drawing.lines(listing, MOMENT, 40, HEADING_LINES + 4, chosen=True)
+    renderer, listing = filled("targets", ())
+    lines = renderer.lines(listing, MOMENT, 40, HEADING_LINES + 4, active=True)
     assert "vacnet config check" in " ".join(" ".join(line.plain for line in lines).split())
-    lines = drawing.lines(listing, MOMENT, 80, 10, chosen=True, empty="Asking vac02 ...")
+    lines = renderer.lines(listing, MOMENT, 80, 10, active=True, empty="Asking vac02 ...")
     assert lines[2].plain == "  Asking vac02 ..."
 
 
 def test_the_heading_says_how_many_in_which_order_and_what_is_left_out():
-    drawing, listing = filled("factories", THINGS["factories"])
+    renderer, listing = filled("factories", THINGS["factories"])
     listing.set_filter("vac0 !silent")
     listing.sort()
     listing.reverse()
-    told = drawing.lines(listing, MOMENT, 100, 5, chosen=True, status="of x")[0].plain
-    assert told.startswith(" 1 Factories  3 of 4  by name reversed  /vac0 !silent  of x ──")
+    text = renderer.lines(listing, MOMENT, 100, 5, active=True, status="of x")[0].plain
+    assert text.startswith(" 1 Factories  3 of 4  by name reversed  /vac0 !silent  of x ──")
 
 
-def test_a_row_for_each_is_made_of_no_more_than_can_be_seen():
+def test_only_visible_rows_are_built():
     made = []
 
     def row_of(one, moment):
@@ -141,22 +138,15 @@ def test_a_row_for_each_is_made_of_no_more_than_can_be_seen():
         return FACTORIES.row_of(one, moment)
 
     listing = FACTORIES.listing()
-    listing.put([scenes.factory(f"node{number:04d}") for number in range(1_000)])
-    drawing = PaneRenderer(replace(FACTORIES, row_of=row_of), 2)
-    drawing.lines_wanted(listing.shown, MOMENT, 160)
-    drawing.lines(listing, MOMENT, 160, 40, chosen=True)
+    listing.put([make_factory(f"node{number:04d}") for number in range(1_000)])
+    renderer = PaneRenderer(replace(FACTORIES, row_of=row_of), 2)
+    renderer.lines_wanted(listing.shown, MOMENT, 160)
+    renderer.lines(listing, MOMENT, 160, 40, active=True)
     assert len(made) == 38
 
 
-@given(st.text(), st.integers(-2, 60))
-def test_a_cut_line_is_as_wide_as_was_said(text, width):
-    assert cell_len(cut(text, width)) <= max(0, width)
-    if cell_len(text) <= width:
-        assert cut(text, width) == text
-
-
 @pytest.mark.parametrize("kind", [TARGETS, FACTORIES, MACHINES, EVENTS], ids=lambda kind: kind.name)
-def test_every_order_and_every_word_can_be_had_of_everything(kind):
+def test_every_item_can_be_sorted_named_and_summarized(kind):
     listing = kind.listing()
     listing.put((*THINGS[kind.name], *ODD[kind.name]))
     for _ in listing.orders:
@@ -164,30 +154,30 @@ def test_every_order_and_every_word_can_be_had_of_everything(kind):
         assert len(listing.shown) == len(listing.all)
     for thing in listing.all:
         assert kind.name_of(thing)
-        assert kind.words_of(thing).startswith(kind.name_of(thing) if kind is not EVENTS else thing.name)
+        assert kind.summarize(thing).startswith(kind.name_of(thing) if kind is not EVENTS else thing.name)
         assert kind.name_of(thing) in listing.text_of(thing)
 
 
 @pytest.mark.parametrize("age", [-1e12, -0.5, 0.0, 1e12, float("inf"), float("nan")])
 def test_ages_that_nobody_can_have_are_drawn_all_the_same(age):
     odd = {
-        "factories": scenes.factory("f", heard_seconds=age, load=age, deadline_seconds=age),
-        "targets": scenes.target("t", "open", "w", share=age, got=age, last_ago_seconds=age),
-        "machines": scenes.machine(1, "t", "running", deadline=age, created=age, started=age, hours=age),
+        "factories": make_factory("f", heard_seconds=age, load=age, deadline_seconds=age),
+        "targets": make_target("t", "open", "w", share=age, got=age, last_ago_seconds=age),
+        "machines": make_machine(1, "t", "running", deadline=age, created=age, started=age, hours=age),
         "events": EventState(serial=1, time=NOW, name="e", fields={"a": age}, warning=False),
     }
     for kind, thing in odd.items():
-        drawing, listing = filled(kind, (thing, *THINGS[kind]))
+        renderer, listing = filled(kind, (thing, *THINGS[kind]))
         for _ in listing.orders:
             listing.sort()
-            lines = drawing.lines(listing, RowContext(now=NOW, late_seconds=age), 160, 20, chosen=True)
+            lines = renderer.lines(listing, RowContext(now=NOW, late_seconds=age), 160, 20, active=True)
             assert any(KINDS[kind].name_of(thing) in line.plain for line in lines)
 
 
 def test_a_factory_with_more_processors_free_than_it_has_is_drawn_all_the_same():
     odd = msgspec.structs.replace(scenes.VAC01, processors_free=99, processors_total=0, memory_free_bytes=-5)
-    drawing, listing = filled("factories", (odd,))
-    assert "vac01" in drawing.lines(listing, MOMENT, 80, 5, chosen=True)[2].plain
+    renderer, listing = filled("factories", (odd,))
+    assert "vac01" in renderer.lines(listing, MOMENT, 80, 5, active=True)[2].plain
 
 
 ALL = (*OVERVIEW, *DETAILS)
@@ -209,14 +199,14 @@ def test_together_they_fill_the_screen_and_none_is_below_nothing(given_lines, as
 
 
 @given(lines, wishes)
-def test_nobody_but_the_last_gets_more_than_it_can_fill(given_lines, asked):
+def test_only_the_last_pane_gets_more_than_it_can_fill(given_lines, asked):
     found = placed(given_lines, asked)
     for name, (rows, more) in list(zip(ALL, asked, strict=False))[:-1]:
         assert found[name] <= HEADING_LINES + rows + more
 
 
 @given(lines, wishes)
-def test_nobody_starves_beside_one_who_wants_much(given_lines, asked):
+def test_every_pane_gets_its_minimum(given_lines, asked):
     least = sum(HEADING_LINES + min(ROWS_MIN, rows) for rows, _ in asked)
     found = placed(given_lines, asked)
     if given_lines >= least:
@@ -226,20 +216,20 @@ def test_nobody_starves_beside_one_who_wants_much(given_lines, asked):
 
 @given(st.integers(-3, 200), st.integers(0, 500), st.sampled_from(ALL), st.booleans())
 def test_the_chosen_pane_is_always_there(height, wanted, chosen, alone):
-    shown = panes_shown(height, wanted, chosen, alone=alone)
+    shown = panes_shown(height, wanted, chosen, enlarged=alone)
     assert chosen in shown
     assert list(shown) == sorted(shown, key=ALL.index)
     assert not alone or shown == (chosen,)
 
 
 def test_a_high_screen_has_all_and_a_low_one_the_overview():
-    assert panes_shown(46, 100, "targets", alone=False) == ALL
-    assert panes_shown(20, 14, "factories", alone=False) == OVERVIEW
-    assert panes_shown(20, 8, "targets", alone=False) == ALL
-    assert panes_shown(20, 14, "events", alone=False) == ("events",)
+    assert panes_shown(46, 100, "targets", enlarged=False) == ALL
+    assert panes_shown(20, 14, "factories", enlarged=False) == OVERVIEW
+    assert panes_shown(20, 8, "targets", enlarged=False) == ALL
+    assert panes_shown(20, 14, "events", enlarged=False) == ("events",)
 
 
-def test_few_targets_have_their_words_before_the_hundredth_factory_has_its_line():
+def test_the_text_of_targets_comes_before_the_hundredth_factory():
     assert heights(19, {"targets": 3, "factories": 200}, {"targets": 3, "factories": 0}) == {
         "targets": 8,
         "factories": 11,

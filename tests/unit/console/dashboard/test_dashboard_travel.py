@@ -1,13 +1,12 @@
-"""Time travel by its keys, over an album of four pictures, and the rules behind it."""
-
-from __future__ import annotations
+"""Time travel by its keys, over four snapshots, and the rules behind it."""
 
 import msgspec
 import pytest
 
+from tests import wording
 from tests.unit.console import scenes
 from tests.unit.console.dashboard.screens import LARGE, opened
-from tests.unit.console.dashboard.sources import ALBUM, Canned
+from tests.unit.console.dashboard.sources import SNAPSHOTS, FakeSource
 from tests.unit.console.past import event
 from tests.unit.console.scenes import NOW
 from vacnet.console.dashboard import screen
@@ -18,19 +17,19 @@ AGO = [7_200.0, 1_200.0, 610.0, 10.0]
 
 
 def ago(shown):
-    """Return how old the picture shown is."""
+    """Return how old the snapshot shown is."""
     assert shown.app.travel.snapshot is not None
     return NOW - shown.app.travel.made
 
 
-async def test_t_goes_to_the_newest_picture_and_back_to_now():
-    async with opened(Canned(album=ALBUM)) as shown:
+async def test_t_goes_to_the_newest_snapshot_and_back_to_now():
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         assert "PAST 2026-11-24 12:02:51, 10s ago" in await shown.press("t")
         assert "LIVE" in await shown.press("t")
 
 
-async def test_brackets_step_through_the_pictures_and_stop_at_both_ends():
-    async with opened(Canned(album=ALBUM)) as shown:
+async def test_brackets_step_through_the_snapshots_and_stop_at_both_ends():
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t")
         seen = []
         for key in ["left_square_bracket"] * 4 + ["right_square_bracket"] * 4:
@@ -40,23 +39,23 @@ async def test_brackets_step_through_the_pictures_and_stop_at_both_ends():
 
 
 async def test_braces_jump_ten_minutes_and_say_where_the_record_begins():
-    async with opened(Canned(album=ALBUM)) as shown:
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t", "left_curly_bracket")
         assert ago(shown) == 610.0
         await shown.press("left_curly_bracket", "left_curly_bracket")
         assert ago(shown) == 7_200.0
         await shown.press("left_curly_bracket")
-        await shown.sees("the oldest snapshot")
+        wording.check(await shown.message())
         assert ago(shown) == 7_200.0
         await shown.press("right_curly_bracket")
-        assert ago(shown) == 1_200.0, "no picture was kept for so long: the next one"
+        assert ago(shown) == 1_200.0, "no snapshot was kept for so long: the next one"
 
 
 async def test_g_goes_to_a_time_and_says_what_is_no_time():
-    async with opened(Canned(album=ALBUM)) as shown:
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t", "g", *"yesterdey", "enter")
         assert isinstance(shown.app.screen, LinePopup)
-        assert "'yesterdey' is not a valid time" in shown.text
+        assert "'yesterdey'" in shown.text
         await shown.press(*["backspace"] * 9, *"20m", "enter")
         assert ago(shown) == 1_200.0
         await shown.press("g", "escape")
@@ -64,13 +63,13 @@ async def test_g_goes_to_a_time_and_says_what_is_no_time():
 
 
 async def test_playing_shows_one_after_the_other_and_stops_at_the_newest(monkeypatch):
-    monkeypatch.setattr(screen, "REFRESH_SECONDS", 1e6)  # the test asks, and no timer besides
-    async with opened(Canned(album=ALBUM)) as shown:
+    monkeypatch.setattr(screen, "REFRESH_SECONDS", 1e6)  # the test asks, and no timer does
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t", "g", *"2h", "enter")
         assert "PLAYING" in await shown.press("p")
         seen = []
         while shown.app.travel.playing:
-            shown.app._ask_space()
+            shown.app.poll()
             await shown.settled()
             seen.append(ago(shown))
         assert seen == [1_200.0, 610.0, 10.0, 10.0]
@@ -78,39 +77,41 @@ async def test_playing_shows_one_after_the_other_and_stops_at_the_newest(monkeyp
 
 
 async def test_the_past_is_whole_and_nothing_of_now_is_mixed_into_it():
-    source = Canned(album=ALBUM, happened=(event(1, 9_000, "one.before"), event(2, 60, "one.later")))
+    source = FakeSource(
+        snapshots=SNAPSHOTS, happened=(event(1, 9_000, "one.before"), event(2, 60, "one.later"))
+    )
     async with opened(source, LARGE) as shown:
-        told = await shown.press("t", "g", *"2h", "enter")
-        assert "probing: vac02.example.org holds the only ticket" in told
-        assert "one.before" in told
-        assert "one.later" not in told
-        assert "No machines" in told
+        text = await shown.press("t", "g", *"2h", "enter")
+        assert "probing: vac02.example.org holds the only ticket" in text
+        assert "one.before" in text
+        assert "one.later" not in text
+        assert not shown.app.panes["machines"].listing.all
         asked = shown.source.asked["machines"]
-        shown.app.ask_machines()
+        shown.app.poll_machines()
         await shown.settled()
         assert shown.source.asked["machines"] == asked
 
 
 async def test_the_present_is_as_new_as_ever_after_a_long_look_at_the_past(monkeypatch):
-    monkeypatch.setattr(screen, "REFRESH_SECONDS", 1e6)  # the test asks, and no timer besides
-    async with opened(Canned(album=ALBUM)) as shown:
+    monkeypatch.setattr(screen, "REFRESH_SECONDS", 1e6)  # the test asks, and no timer does
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t")
         asked = shown.source.asked["space"]
-        shown.app._ask_space()
+        shown.app.poll()
         await shown.settled()
         assert shown.source.asked["space"] == asked + 1
         assert "PAST" in shown.text
 
 
 async def test_nothing_is_ordered_in_the_past():
-    async with opened(Canned(album=ALBUM), write=True) as shown:
+    async with opened(FakeSource(snapshots=SNAPSHOTS), write=True) as shown:
         await shown.press("t", "h", "2", "d", "3", "x")
         assert len(shown.app.screen_stack) == 1
         assert shown.source.orders == []
 
 
-async def test_why_is_of_then():
-    async with opened(Canned(album=ALBUM), LARGE) as shown:
+async def test_why_shows_the_past_decision():
+    async with opened(FakeSource(snapshots=SNAPSHOTS), LARGE) as shown:
         await shown.press("t", "w")
         assert isinstance(shown.app.screen, TextPopup)
         assert shown.source.asked["why"] == 0
@@ -118,17 +119,17 @@ async def test_why_is_of_then():
 
 
 @pytest.mark.parametrize("trouble", ["", "no factory is listening"])
-async def test_where_there_is_no_past_it_is_said_and_the_present_stays(trouble):
-    source = Canned()
+async def test_without_snapshots_the_present_stays(trouble):
+    source = FakeSource()
     async with opened(source) as shown:
         source.failing = {"past": trouble} if trouble else {}
         assert "LIVE" in await shown.press("t")
-        await shown.sees(trouble or "there are no snapshots yet")
+        wording.check(await shown.message())
         assert shown.app.travel.snapshot is None
 
 
-async def test_a_past_that_cannot_be_read_any_more_leaves_the_picture_before():
-    async with opened(Canned(album=ALBUM)) as shown:
+async def test_a_past_that_cannot_be_read_any_more_leaves_the_snapshot_before():
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t")
         shown.source.failing["past"] = "the disk is at fault"
         await shown.press("left_square_bracket")
@@ -136,43 +137,45 @@ async def test_a_past_that_cannot_be_read_any_more_leaves_the_picture_before():
         assert ago(shown) == 10.0
 
 
-async def test_from_a_frozen_picture_one_travels_to_its_time_and_comes_back_to_it():
-    async with opened(Canned(album=ALBUM)) as shown:
+async def test_from_a_frozen_snapshot_one_travels_to_its_time_and_comes_back_to_it():
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("z")
-        shown.app.frozen_at = NOW - 1_000
+        shown.app.frozen.space = msgspec.structs.replace(scenes.HEALTHY, time=NOW - 1_000)
         await shown.press("t")
         assert ago(shown) == 1_200.0
         assert "FROZEN" in await shown.press("t")
 
 
 async def test_a_long_record_is_read_to_the_moment_and_once():
-    source = Canned(album=ALBUM, happened=tuple(event(n, 9_000 - n, "some") for n in range(1, 5_001)))
+    source = FakeSource(
+        snapshots=SNAPSHOTS, happened=tuple(event(n, 9_000 - n, "some") for n in range(1, 5_001))
+    )
     travel = TimeTravel(source)
-    assert await travel.go(NOW - 7_000) == ""
+    await travel.go(NOW - 7_000)
     assert travel.snapshot is not None
     assert travel.snapshot.events[-1].time <= NOW - 7_000
     assert len(travel.snapshot.events) == 1_000
     asked = source.asked["events"]
-    assert await travel.step(1) == ""
+    await travel.step(1)
     assert travel.snapshot.events[-1].serial == 5_000
     assert source.asked["events"] - asked <= 4
     asked = source.asked["events"]
-    assert await travel.step(1) == ""
+    await travel.step(1)
     assert source.asked["events"] - asked == 1, "what was read is not read again"
 
 
-async def test_a_picture_that_nobody_can_read_is_told_and_stepped_over():
-    unreadable = msgspec.structs.replace(ALBUM[2], space=None)
-    async with opened(Canned(album=(*ALBUM[:2], unreadable, ALBUM[3]))) as shown:
+async def test_an_unreadable_snapshot_is_reported_and_skipped():
+    unreadable = msgspec.structs.replace(SNAPSHOTS[2], space=None)
+    async with opened(FakeSource(snapshots=(*SNAPSHOTS[:2], unreadable, SNAPSHOTS[3]))) as shown:
         await shown.press("t", "left_square_bracket")
-        await shown.sees("cannot be read")
+        wording.check(await shown.message())
         assert "PAST 2026-11-24 12:02:51" in shown.text
         await shown.press("left_square_bracket")
         assert ago(shown) == 1_200.0
 
 
 async def test_two_steps_asked_for_at_once_are_two_steps():
-    async with opened(Canned(album=ALBUM)) as shown:
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t")
         with shown.source.hanging("past"):
             await shown.type("left_square_bracket", "left_square_bracket")
@@ -181,8 +184,8 @@ async def test_two_steps_asked_for_at_once_are_two_steps():
         assert ago(shown) == 1_200.0
 
 
-async def test_who_went_back_to_now_is_not_taken_into_the_past_by_a_late_answer():
-    async with opened(Canned(album=ALBUM)) as shown:
+async def test_a_late_snapshot_does_not_replace_the_present():
+    async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t")
         with shown.source.hanging("past"):
             await shown.type("left_square_bracket")
@@ -193,8 +196,8 @@ async def test_who_went_back_to_now_is_not_taken_into_the_past_by_a_late_answer(
         assert "LIVE" in shown.text
 
 
-async def test_the_newest_picture_has_the_machines_of_then():
-    travel = TimeTravel(Canned(album=ALBUM))
+async def test_the_newest_snapshot_has_the_machines_of_then():
+    travel = TimeTravel(FakeSource(snapshots=SNAPSHOTS))
     await travel.go(NOW)
     assert travel.snapshot is not None
     assert travel.snapshot.machines.machines == scenes.MACHINES["working"].machines

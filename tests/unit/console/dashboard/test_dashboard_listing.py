@@ -1,7 +1,5 @@
 """What is filtered, sorted and chosen: what somebody chose stays chosen, and is always in sight."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import pytest
@@ -9,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from vacnet.console.dashboard.filter import Listing, SortOrder, matches
+from vacnet.console.dashboard.listing import Listing, SortOrder, matches
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,9 +43,9 @@ class Chosen(RuleBasedStateMachine):
         before = self.chosen
         change()
         if before in {one.name for one in self.listing.shown}:
-            assert self.listing.chosen is not None
-            assert self.listing.chosen.name == before
-        self.chosen = self.listing.chosen.name if self.listing.chosen else ""
+            assert self.listing.selected is not None
+            assert self.listing.selected.name == before
+        self.chosen = self.listing.selected.name if self.listing.selected else ""
 
     @rule(given=things)
     def put(self, given):
@@ -63,28 +61,28 @@ class Chosen(RuleBasedStateMachine):
 
     @rule(words=st.text("abc!", max_size=2))
     def filter(self, words):
-        meant = self.listing._meant
+        meant = self.listing._preferred_id
         self.listing.set_filter(words)
         shown = {one.name for one in self.listing.shown}
         for name in (meant, self.chosen):
             if name in shown:
-                assert self.listing.chosen is not None
-                assert self.listing.chosen.name == name
+                assert self.listing.selected is not None
+                assert self.listing.selected.name == name
                 break
-        self.chosen = self.listing.chosen.name if self.listing.chosen else ""
+        self.chosen = self.listing.selected.name if self.listing.selected else ""
 
     @precondition(lambda self: bool(self.listing.shown))
     @rule(by=st.integers(-20, 20))
     def move(self, by):
         self.listing.move(by)
-        assert self.listing.chosen is not None
-        self.chosen = self.listing.chosen.name
+        assert self.listing.selected is not None
+        self.chosen = self.listing.selected.name
 
     @rule(rows=st.integers(-1, 9))
     def look(self, rows):
         window = self.listing.window(rows)
         assert len(window) <= max(1, rows)
-        assert self.listing.chosen is None or self.listing.chosen in window
+        assert self.listing.selected is None or self.listing.selected in window
         assert window == self.listing.shown[self.listing.top : self.listing.top + len(window)]
         assert len(window) == min(max(1, rows), len(self.listing.shown)), "no line is left empty"
 
@@ -92,7 +90,7 @@ class Chosen(RuleBasedStateMachine):
     def what_is_shown_is_what_passes_in_its_order(self):
         passed = [one for one in self.listing.all if matches(one.name, self.listing.filter)]
         assert set(self.listing.shown) == set(passed)
-        assert (self.listing.chosen is None) == (not passed)
+        assert (self.listing.selected is None) == (not passed)
 
 
 TestChosen = Chosen.TestCase
@@ -104,36 +102,36 @@ def test_a_filter_typed_and_dropped_changes_nothing(given, words):
     one = listing()
     one.put(given)
     one.move(len(given) // 2)
-    before = one.chosen
+    before = one.selected
     for end in range(len(words) + 1):
         one.set_filter(words[:end])
     one.set_filter("")
-    assert one.chosen == before
+    assert one.selected == before
 
 
 @pytest.mark.parametrize("reverse", [False, True])
 @given(things.filter(bool), things.filter(bool))
-def test_what_follows_goes_with_the_newest_until_another_is_chosen(reverse, first, second):
+def test_a_log_follows_the_newest_item_until_another_is_selected(reverse, first, second):
     one = listing(follows=True)
     if reverse:
         one.reverse()
     for given_now in (first, second):
         one.put(given_now)
-        assert one.chosen == max(given_now, key=lambda thing: thing.name)
+        assert one.selected == max(given_now, key=lambda thing: thing.name)
     one.move(1 if reverse else -1)
-    chosen = one.chosen
+    chosen = one.selected
     one.put([*second, Thing("zz", 1)])
-    assert one.chosen == (chosen if len(second) > 1 else Thing("zz", 1))
+    assert one.selected == (chosen if len(second) > 1 else Thing("zz", 1))
 
 
 def test_where_the_chosen_one_goes_the_one_in_its_place_is_chosen():
     one = listing()
     one.put([Thing(name, 0) for name in "abcd"])
-    one.choose(1)
+    one.select(1)
     one.put([Thing(name, 0) for name in "acd"])
-    assert one.chosen == Thing("c", 0)
+    assert one.selected == Thing("c", 0)
     one.put([Thing("a", 0)])
-    assert one.chosen == Thing("a", 0)
+    assert one.selected == Thing("a", 0)
 
 
 def test_the_very_same_things_are_not_sorted_again():
@@ -163,5 +161,5 @@ def test_the_very_same_things_are_not_sorted_again():
         ("no warning", "!", False),
     ],
 )
-def test_words_have_to_stand_there_and_words_after_a_sign_must_not(text, words, passes):
+def test_a_filter_requires_and_excludes_words(text, words, passes):
     assert matches(text, words) is passes
