@@ -80,7 +80,7 @@ def write(directory: Path, name: str, text: str) -> None:
         file.write(text)
         file.flush()
         os.fsync(file.fileno())
-    sync_directory(directory)
+    _sync_directory(directory)
 
 
 def publish(waiting: Path, place: Path) -> None:
@@ -92,11 +92,11 @@ def publish(waiting: Path, place: Path) -> None:
         place.parent.mkdir(exist_ok=True)
         with suppress(FileNotFoundError):
             waiting.rename(place)
-            sync_directory(place.parent)
-            sync_directory(waiting.parent.parent)  # the spool directory, in which that directory may be new
+            _sync_directory(place.parent)
+            _sync_directory(waiting.parent.parent)  # the spool directory, in which that directory may be new
 
 
-def sync_directory(directory: Path) -> None:
+def _sync_directory(directory: Path) -> None:
     """Make sure that the changes to a directory are on disk."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:

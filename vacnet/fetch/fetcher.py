@@ -53,6 +53,7 @@ class Fetched(msgspec.Struct, frozen=True):
     body: bytes
     fetched_wall: float
     """When its source last confirmed that this is the newest version, in Unix seconds."""
+    validators: Validators = Validators()
     stale: Problem | None = None
     """Why an old copy is used; None if it is not older than requested."""
 
@@ -194,18 +195,17 @@ class Fetcher:
     def copy(self, url: str, *, kind: str) -> Fetched | None:
         """Return the last copy without asking its source; None if there is none. Blocks for a moment."""
         try:
-            copy = self._cache.read(kind, parse_url(url))
+            return self._cache.read(kind, parse_url(url))
         except UnavailableError:
             return None
-        return Fetched(copy.body, copy.confirmed_wall) if copy else None
 
     async def _get(self, request: _Request, cache_seconds: float, check: Check) -> Fetched:
         copy = await asyncio.to_thread(self._cache.read, request.kind, request.address)
         if copy is not None and (len(copy.body) > request.bytes_max or not is_valid(copy.body, check)):
             copy = None
         # If the copy is from the future, the clock was wrong, so its age is unknown.
-        if copy and not request.address.path and 0 <= self.wall() - copy.confirmed_wall < cache_seconds:
-            return Fetched(copy.body, copy.confirmed_wall)
+        if copy and not request.address.path and 0 <= self.wall() - copy.fetched_wall < cache_seconds:
+            return copy
         try:
             return await self._renew(request, copy, check)
         except UnavailableError as error:
@@ -215,9 +215,9 @@ class Fetcher:
                 raise WithdrawnError(problem) from None
             if copy is None:
                 raise UnavailableError(problem) from None
-            return Fetched(copy.body, copy.confirmed_wall, problem)
+            return replace(copy, stale=problem)
 
-    async def _renew(self, request: _Request, copy: CachedCopy | None, check: Check) -> Fetched:
+    async def _renew(self, request: _Request, copy: Fetched | None, check: Check) -> Fetched:
         if last_error := self._failures.pausing(request):
             raise last_error
         try:
@@ -231,16 +231,16 @@ class Fetcher:
         self._failures.latest.pop(request, None)
         return await asyncio.to_thread(self._save, request, copy, content)
 
-    def _save(self, request: _Request, copy: CachedCopy | None, content: Content) -> Fetched:
+    def _save(self, request: _Request, copy: Fetched | None, content: Content) -> Fetched:
         now = self.wall()
         if content.body is None and copy is not None:
             self._cache.confirm(request.kind, request.address, now)
-            return Fetched(copy.body, now)
+            return replace(copy, fetched_wall=now)
         body = content.body or b""
         self._cache.write(request.kind, request.address, body, content.validators, now)
-        return Fetched(body, now)
+        return Fetched(body, now, content.validators)
 
-    async def _request(self, request: _Request, copy: CachedCopy | None) -> Content:
+    async def _request(self, request: _Request, copy: Fetched | None) -> Content:
         if (path := request.address.path) is not None:
             body = await self.files.run(
                 str(path), lambda: http.read_file(path, request.bytes_max, request.limit)
@@ -308,15 +308,6 @@ class _Header(msgspec.Struct, frozen=True):
     validators: Validators
 
 
-class CachedCopy(msgspec.Struct, frozen=True):
-    """A copy from the cache."""
-
-    body: bytes
-    validators: Validators
-    confirmed_wall: float
-    """When its source last confirmed it, in Unix seconds."""
-
-
 class Cache:
     """Stores copies in a directory, with a folder for each kind. All methods block.
 
@@ -331,7 +322,7 @@ class Cache:
         for path in directory.glob(f"*/*{UNFINISHED}"):
             path.unlink(missing_ok=True)
 
-    def read(self, kind: str, address: Address) -> CachedCopy | None:
+    def read(self, kind: str, address: Address) -> Fetched | None:
         """Read the copy of an address; None if it is missing or damaged."""
         path = self._path(kind, address)
         try:
@@ -350,7 +341,7 @@ class Cache:
         if _digest(body) != head.digest:
             _log.warning("ignoring a damaged copy", file=str(path), why="its digest does not match")
             return None
-        return CachedCopy(body, head.validators, confirmed)
+        return Fetched(body, confirmed, head.validators)
 
     def write(self, kind: str, address: Address, body: bytes, validators: Validators, wall: float) -> None:
         """Replace the copy of an address, confirmed at `wall`. If the disk is full, this is only logged."""

@@ -177,15 +177,9 @@ BLOCK_BYTES = 32 << 10
 CHAIN_MAX = 5
 AUTHORITY_BYTES_MAX = 1 << 20
 CHUNK_BYTES = 1 << 20
-NEEDS = f"needs the Python package cryptography; run `{quote(sys.executable)} -m pip install cryptography`"
-"""The command works in every environment, such as that of a clone or of a distribution's package."""
 
 # Not parsed as JSON, because real images contain invalid JSON: the comma between the two values is missing.
 _VALUE = r'"%s"\s*:\s*"([A-Za-z0-9+/=\\n\s]+)"'
-
-
-def has_cryptography() -> bool:
-    return not check_cryptography("")
 
 
 def check_cryptography(option: str) -> Problem | None:

@@ -43,10 +43,8 @@ PROGRESS_SECONDS = 30.0
 """Time between events that report a download's progress."""
 DOWNLOADS_MAX = 2
 """More simultaneous downloads would not be faster, and pipes share the same connections."""
-
-
-class _DownloadingError(UnavailableError):
-    """The image is still being downloaded. The text is the progress."""
+DOWNLOADING = "image.downloading"
+"""The code of the error whose text is a download's progress."""
 
 
 class FetchedImages:
@@ -79,12 +77,11 @@ class FetchedImages:
                     "disk or file server",
                 )
             return await self._link(target, directory / ROOT_IMAGE)
-        except _DownloadingError as error:
-            state, problem = "being downloaded", error.problem
         except UnavailableError as error:
-            state, problem = "unavailable", error.problem
+            problem = error.problem
         except OSError as error:  # a file was removed meanwhile
-            state, problem = "unavailable", Problem("image.unreadable", str(error.strerror))
+            problem = Problem("image.unreadable", str(error.strerror))
+        state = "being downloaded" if problem.code == DOWNLOADING else "unavailable"
         where = redact_url(target.root_image)
         raise UnavailableError(problem.about(f"{target.name}'s image is {state} from {where}"))
 
@@ -144,7 +141,7 @@ class FetchedImages:
         text = str(progress)
         if not progress.received_bytes:  # it may be queued
             text += f" (at most {DOWNLOADS_MAX} images are downloaded at a time)"
-        raise _DownloadingError("image.downloading", text)
+        raise UnavailableError(DOWNLOADING, text)
 
     # --- downloads ------------------------------------------------------------------------------
 

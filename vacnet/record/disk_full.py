@@ -104,10 +104,6 @@ def disk_problem(error: sqlite3.Error | OSError) -> Problem:
     return Problem(code, str(error), REMEDIES.get(result, "please report this as a bug in vacnet"))
 
 
-def explain(error: sqlite3.Error | OSError) -> str:
-    return str(disk_problem(error))
-
-
 def free_bytes(directory: Path) -> int:
     """Return the space that this process can still use on a directory's disk; 0 if it is unknown."""
     try:

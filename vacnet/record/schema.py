@@ -116,7 +116,7 @@ ADDITIVE_SCHEMA: tuple[str, ...] = (
 count the ends that an older version writes."""
 
 
-def migrate(connection: sqlite3.Connection, migrations: tuple[tuple[str, ...], ...] = MIGRATIONS) -> None:
+def migrate(connection: sqlite3.Connection) -> None:
     """Migrate a database to the latest version, with one transaction for each version.
 
     Raises:
@@ -124,7 +124,7 @@ def migrate(connection: sqlite3.Connection, migrations: tuple[tuple[str, ...], .
         sqlite3.Error: a migration cannot be written; the database stays at the version before it.
     """
     (found,) = connection.execute("PRAGMA user_version").fetchone()
-    if found > len(migrations):
+    if found > len(MIGRATIONS):
         path = connection.execute("PRAGMA database_list").fetchone()[2]
         raise RecordError(
             "record.too-new",
@@ -132,7 +132,7 @@ def migrate(connection: sqlite3.Connection, migrations: tuple[tuple[str, ...], .
             "reinstall that version, or move this file aside to start a new record: running machines are "
             "recovered, but the history is lost",
         )
-    for version, statements in enumerate(migrations[found:], start=found + 1):
+    for version, statements in enumerate(MIGRATIONS[found:], start=found + 1):
         pragmas = (f"PRAGMA application_id = {APPLICATION_ID}", f"PRAGMA user_version = {version}")
         _transact(connection, (*statements, *pragmas))
     if connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'tallies'").fetchone() is None:
@@ -140,12 +140,7 @@ def migrate(connection: sqlite3.Connection, migrations: tuple[tuple[str, ...], .
 
 
 def _transact(connection: sqlite3.Connection, statements: tuple[str, ...]) -> None:
-    connection.execute("BEGIN IMMEDIATE")
-    try:
+    with connection:  # commits, or rolls back after an error
+        connection.execute("BEGIN IMMEDIATE")
         for statement in statements:
             connection.execute(statement)
-        connection.execute("COMMIT")
-    except sqlite3.Error:
-        if connection.in_transaction:
-            connection.execute("ROLLBACK")
-        raise

@@ -49,7 +49,7 @@ def interval_seconds(size_bytes: int) -> float:
 class SnapshotLog:
     """The file of snapshots. Its methods block for a moment, so do not call them in the event loop."""
 
-    def __init__(self, path: Path, bytes_max: int = BYTES_MAX) -> None:
+    def __init__(self, path: Path) -> None:
         """Open the file, or create it.
 
         Raises:
@@ -57,7 +57,6 @@ class SnapshotLog:
         """
         self._lock = threading.Lock()
         self._path = path
-        self._bytes_max = bytes_max
         try:
             self._open()
         except sqlite3.OperationalError:
@@ -88,7 +87,7 @@ class SnapshotLog:
                 self._open()
             with self._connection as connection:
                 total = self._bytes + len(body)
-                while total > self._bytes_max and (row := connection.execute(oldest).fetchone()):
+                while total > BYTES_MAX and (row := connection.execute(oldest).fetchone()):
                     connection.execute("DELETE FROM pictures WHERE serial = ?", (row[0],))
                     total -= row[1]
                 connection.execute("INSERT INTO pictures (time, body) VALUES (?, ?)", (time, body))

@@ -73,7 +73,7 @@ class Record:
         boottime: Clock,
         boot_id: str,
     ) -> None:
-        self.rebuilt = rebuilt or ""
+        self.rebuilt = rebuilt
         """If an unusable database was set aside at this start, why and where."""
         self.owner = ""
         """The factory's first name. Engines know its machines by it, even after the factory is renamed."""

@@ -5,7 +5,7 @@ invalid step fails alone. Events and decisions wait for a moment to share a comm
 at once. Reads see all writes that were queued before them. A step may run more than once, so it must only
 touch its connection.
 
-If the disk cannot be written, `WRITE_POLICIES` says what happens to each kind of write. The reserves (see
+If the disk cannot be written, a write's priority determines what happens to it. The reserves (see
 `disk_full`) are then used to record the ends of machines, and nothing new is created until both are restored.
 A test write is queued with those that failed, so that the problem only ends once something has really been
 written.
@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
 from pathlib import Path
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, TypeVar
 
 import msgspec
 import structlog
@@ -61,28 +61,13 @@ class WritePriority(enum.Enum):
     UNAWAITED = "unawaited"
     """The same, but nobody waits for it, because a restart can recover the value."""
     OPTIONAL = "optional"
-    """Is dropped if the disk cannot be written."""
+    """May wait for others to share a commit, and is dropped if the disk cannot be written."""
 
 
-class WritePolicy(NamedTuple):
-    """What happens to a write if the disk cannot be written."""
-
-    tried_during_fault: bool
-    """Whether it is attempted although earlier writes have failed."""
-    retried: bool
-    """Whether it is kept until it succeeds."""
-    lingers: bool
-    """Whether it may wait for others to share a commit."""
-
-
-WRITE_POLICIES: dict[WritePriority, WritePolicy] = {
-    WritePriority.READ: WritePolicy(tried_during_fault=True, retried=False, lingers=False),
-    WritePriority.CREATE: WritePolicy(tried_during_fault=False, retried=False, lingers=False),
-    WritePriority.NOW: WritePolicy(tried_during_fault=True, retried=False, lingers=False),
-    WritePriority.MUST: WritePolicy(tried_during_fault=True, retried=True, lingers=False),
-    WritePriority.UNAWAITED: WritePolicy(tried_during_fault=True, retried=True, lingers=False),
-    WritePriority.OPTIONAL: WritePolicy(tried_during_fault=False, retried=False, lingers=True),
-}
+REFUSED_DURING_FAULT = frozenset({WritePriority.CREATE, WritePriority.OPTIONAL})
+"""These are not even attempted after the disk has failed, so that they do not use up the reserves."""
+RETRIED = frozenset({WritePriority.MUST, WritePriority.UNAWAITED})
+"""These are kept until they have been written."""
 
 
 class Job(msgspec.Struct, Generic[T], eq=False):
@@ -106,7 +91,7 @@ class Job(msgspec.Struct, Generic[T], eq=False):
         self.future.set_exception(error)
 
 
-def newest_of_each_key(jobs: Iterable[Job[Any]]) -> list[Job[Any]]:
+def _newest_per_key(jobs: Iterable[Job[Any]]) -> list[Job[Any]]:
     """Return the jobs without those that a later one with the same key replaces."""
     kept: dict[object, Job[Any]] = {}
     for job in jobs:
@@ -134,7 +119,7 @@ class Writer:
         self._backlog: list[Job[Any]] = []
         self._dropped = 0
         self._closed = False
-        self._ending = False
+        self._stopping = False
         self._restore_reserves()
         self._thread = threading.Thread(target=self._run, name="record", daemon=True)
         self._thread.start()
@@ -161,7 +146,7 @@ class Writer:
     def _run(self) -> None:
         batch: list[Job[Any]] = []
         try:
-            while not self._ending:
+            while not self._stopping:
                 batch = self._next_batch()
                 self._process(batch)
         except Exception as error:  # noqa: BLE001 (whatever it is, callers must not wait forever)
@@ -180,7 +165,7 @@ class Writer:
     def _next_batch(self) -> list[Job[Any]]:
         batch = self._take(RETRY_SECONDS if self.problem else None)
         until = time.monotonic() + LINGER_SECONDS
-        while not self._ending and batch and all(WRITE_POLICIES[job.priority].lingers for job in batch):
+        while not self._stopping and batch and all(job.priority is WritePriority.OPTIONAL for job in batch):
             left = until - time.monotonic()
             if left <= 0 or len(batch) >= BATCH_MAX:
                 break
@@ -197,7 +182,7 @@ class Writer:
                 if len(jobs) >= BATCH_MAX:
                     return jobs
                 job = self._queue.get_nowait()
-            self._ending = True
+            self._stopping = True
         except queue.Empty:
             pass
         return jobs
@@ -217,7 +202,7 @@ class Writer:
             self._read(job)
 
     def _admit(self, job: Job[Any]) -> bool:
-        if not self.problem or WRITE_POLICIES[job.priority].tried_during_fault:
+        if not self.problem or job.priority not in REFUSED_DURING_FAULT:
             return True
         self._drop(job)
         return False
@@ -291,10 +276,10 @@ class Writer:
         # Try each alone, so that a small write does not fail because of a larger one.
         left = [job for job in urgent if self._commit([job]) is not None]
         for job in left:
-            if not WRITE_POLICIES[job.priority].retried:
+            if job.priority not in RETRIED:
                 job.fail(NotWrittenError(problem))
-        waiting = [job for job in left if WRITE_POLICIES[job.priority].retried]
-        self._backlog = newest_of_each_key([*waiting, Job(_probe, WritePriority.MUST, "probe")])
+        waiting = [job for job in left if job.priority in RETRIED]
+        self._backlog = _newest_per_key([*waiting, Job(_probe, WritePriority.MUST, "probe")])
 
     def _is_low(self) -> bool:
         try:

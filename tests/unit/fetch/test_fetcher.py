@@ -28,7 +28,7 @@ def test_a_copy_comes_back_with_its_validators_and_time(tmp_path):
     Cache(tmp_path).write("pipes", PIPE, b"line\nline\n", validators, 1_800_000_000.0)
     copy = Cache(tmp_path).read("pipes", PIPE)
     assert copy is not None
-    assert (copy.body, copy.validators, copy.confirmed_wall) == (b"line\nline\n", validators, 1_800_000_000.0)
+    assert (copy.body, copy.validators, copy.fetched_wall) == (b"line\nline\n", validators, 1_800_000_000.0)
     assert Cache(tmp_path).read("user_data", PIPE) is None
 
 

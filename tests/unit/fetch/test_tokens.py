@@ -12,8 +12,8 @@ from tests.unit.fetch.fetch_samples import raises_recorded, record
 from tests.unit.machines.harness import until
 from vacnet.config.model import Target
 from vacnet.drivers.base import HangSafeReader
-from vacnet.fetch import tokens
-from vacnet.fetch.tokens import Tokens
+from vacnet.fetch import credentials
+from vacnet.fetch.credentials import Tokens
 from vacnet.machines.driver import UnavailableError
 
 
@@ -33,7 +33,7 @@ def source(monkeypatch):
         "COMMAND_INTERVAL_SECONDS_MAX",
         "COMMAND_INTERVAL_SECONDS_MIN",
     ):
-        monkeypatch.setattr(tokens, name, 0.0)
+        monkeypatch.setattr(credentials, name, 0.0)
     return Tokens(HangSafeReader())
 
 
@@ -59,7 +59,7 @@ async def test_a_file_gives_the_newest_token(tmp_path, source):
 
 async def test_a_file_that_is_too_large_is_reported_without_naming_a_setting(tmp_path, source):
     path = tmp_path / "token"
-    path.write_text("x" * (tokens.BYTES_MAX + 1))
+    path.write_text("x" * (credentials.BYTES_MAX + 1))
     problem = await refusal(source, Target(name="t", token_file=str(path)))
     assert problem.code == "fetch.too-large"
     record(problem)
@@ -74,7 +74,7 @@ async def test_the_last_token_bridges_a_failure_for_as_long_as_it_is_good(tmp_pa
     assert (good.body, good.stale) == (bridged.body, None)
     record(bridged.stale, r"\d{4}-\d\d-\d\d \d\d:\d\d")
     later = time.time() + 601
-    monkeypatch.setattr(tokens.time, "time", lambda: later)
+    monkeypatch.setattr(credentials.time, "time", lambda: later)
     assert (await refusal(source, target)).code == "file.unreadable"
 
 
@@ -106,7 +106,7 @@ async def test_a_command_that_is_missing_is_named(source):
 
 
 async def test_a_command_that_hangs_is_ended_with_all_that_it_started(tmp_path, source, monkeypatch):
-    monkeypatch.setattr(tokens, "COMMAND_SECONDS", 0.5)
+    monkeypatch.setattr(credentials, "COMMAND_SECONDS", 0.5)
     target = command(tmp_path, f"sleep 600 & echo $! >{tmp_path}/child; wait")
     with raises_recorded("token.timeout"):
         await source.get(target)
@@ -122,7 +122,7 @@ def _has_ended(pid):
 
 async def test_a_command_runs_once_for_all_and_again_when_half_of_the_time_is_over(tmp_path, monkeypatch):
     now = [100.0]
-    monkeypatch.setattr(tokens.time, "monotonic", lambda: now[0])
+    monkeypatch.setattr(credentials.time, "monotonic", lambda: now[0])
     target = command(tmp_path, f"echo x >>{tmp_path}/runs; echo {jwt(600)}")
     source = Tokens(HangSafeReader())
     for at, runs in ((100.0, 1), (101.0, 1), (380.0, 1), (401.0, 2)):
@@ -139,4 +139,4 @@ async def test_invalid_claims_are_ignored(tmp_path, source, claims):
 
 
 def test_a_token_is_never_in_what_is_printed_of_it():
-    assert "secret" not in repr(tokens.Token(b"secret", 0.0))
+    assert "secret" not in repr(credentials.Token(b"secret", 0.0))

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from tests.unit.record.record_samples import Clocks, finish, machine
 from vacnet.outcomes import Kind
 from vacnet.record.rows import Finish
-from vacnet.record.schema import MIGRATIONS, migrate
+from vacnet.record.schema import migrate
 
 DEEDS = ("create", "start", "finish", "not made", "forget", "reopen")
 Found = dict[tuple[str, str], int]
@@ -112,7 +112,7 @@ async def test_a_record_from_before_there_were_counts_begins_with_what_it_knows(
         connection.execute("DROP TABLE counts")
         connection.execute("ALTER TABLE machines DROP COLUMN ended_boot")
         connection.execute("PRAGMA user_version = 2")
-        migrate(connection, MIGRATIONS)
+        migrate(connection)
     record = await clocks.open(path)
     assert await record.counts() == counted
     assert {one.what: one.count for one in counted} == {"started": 3, "ended": 2}

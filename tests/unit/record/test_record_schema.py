@@ -14,6 +14,7 @@ import pytest
 
 from tests import wording
 from tests.unit.record.record_samples import finish, machine
+from vacnet.record import schema
 from vacnet.record.database_file import open_database
 from vacnet.record.disk_full import ReserveFile
 from vacnet.record.rows import NameMismatchError, RecordError
@@ -72,9 +73,11 @@ async def test_an_unusable_database_is_set_aside_and_a_new_one_begun(clocks, pat
     assert aside.exists()
     assert record.rebuilt.code == "record.rebuilt"
     assert str(aside) in record.rebuilt.text
+    if damage is _another_programs:  # the other reasons come from SQLite
+        wording.check(record.rebuilt)
     await record.create_machine(machine(1))
     await record.close()
-    assert (await _reopened(clocks, path)) == ("", [1])
+    assert (await _reopened(clocks, path)) == (None, [1])
 
 
 async def _reopened(clocks, path):
@@ -146,15 +149,16 @@ async def test_a_database_of_a_later_vacnet_is_refused_and_left_as_it_is(clocks,
     assert list(path.parent.glob("*corrupt*")) == []
 
 
-def test_a_migration_that_fails_leaves_the_version_before_it_whole():
+def test_a_migration_that_fails_leaves_the_version_before_it_whole(monkeypatch):
     connection = sqlite3.connect(":memory:", isolation_level=None)
     migrate(connection)
-    bad = (*MIGRATIONS, ("CREATE TABLE half (a)", "this is no SQL"))
+    monkeypatch.setattr(schema, "MIGRATIONS", (*MIGRATIONS, ("CREATE TABLE half (a)", "this is no SQL")))
     with pytest.raises(sqlite3.OperationalError):
-        migrate(connection, bad)
+        migrate(connection)
     assert connection.execute("PRAGMA user_version").fetchone()[0] == len(MIGRATIONS)
     assert connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'half'").fetchone() is None
-    migrate(connection, (*MIGRATIONS, ("CREATE TABLE whole (a)",)))
+    monkeypatch.setattr(schema, "MIGRATIONS", (*MIGRATIONS, ("CREATE TABLE whole (a)",)))
+    migrate(connection)
     assert connection.execute("PRAGMA user_version").fetchone()[0] == len(MIGRATIONS) + 1
 
 

@@ -107,7 +107,7 @@ async def test_a_small_fact_cannot_overwrite_what_the_record_keeps_for_itself(re
 
 
 async def test_a_new_record_is_empty(record):
-    assert (record.rebuilt, record.problem) == ("", None)
+    assert (record.rebuilt, record.problem) == (None, None)
     assert await record.machines(unfinished=False) == []
     assert await record.windows(5_000.0) == {}
     assert (await record.members(), await record.last_settings()) == ((), ())

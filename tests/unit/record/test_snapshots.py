@@ -3,9 +3,10 @@
 import resource
 import sqlite3
 import threading
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
@@ -28,16 +29,13 @@ def path(tmp_path):
 
 @contextmanager
 def opened(path, bytes_max=BYTES_MAX):
-    snapshots = SnapshotLog(path, bytes_max)
-    try:
+    with patch("vacnet.record.snapshots.BYTES_MAX", bytes_max), closing(SnapshotLog(path)) as snapshots:
         yield snapshots
-    finally:
-        snapshots.close()
 
 
 @contextmanager
 def ring(bytes_max=BYTES_MAX):
-    """Open one of its own: a property is tried many times in one test."""
+    """Open a log in a new directory, because a property is tried many times in one test."""
     with TemporaryDirectory(prefix="vn-snapshots") as directory:
         path = Path(directory, "pictures.db")
         with opened(path, bytes_max) as snapshots:
