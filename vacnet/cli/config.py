@@ -370,7 +370,7 @@ def check(*, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT
         config: Directory with vacnet.toml and conf.d/, or one file; default: /etc/vacnet.
         options: How to print.
     """
-    from vacnet.cli.settings_checks import host_problems  # late: it imports the drivers
+    from vacnet.cli.checks.settings import host_problems  # late: it imports the drivers
 
     loaded = load_config(config)
     with Waiting("checking this host"):

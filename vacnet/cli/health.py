@@ -201,17 +201,18 @@ def diagnose(
     options: FactoryOptions, on_step: Callable[[str], None] = lambda _step: None
 ) -> Iterator[Finding]:
     """Run all checks and yield their findings; `on_step` is called with the name of each step."""
-    from vacnet.cli import host_checks, settings_checks  # late: they import the drivers
+    from vacnet.cli.checks import host  # late: they import the drivers
+    from vacnet.cli.checks.settings import host_problems
 
     loaded = load_config(options.config)
-    yield from _check_settings(loaded, settings_checks.host_problems(loaded))
+    yield from _check_settings(loaded, host_problems(loaded))
     yield from _check_key(loaded)
     settings = loaded.draft or default_settings(loaded.places)
     if settings is None:
         return
     on_step("checking the host")
-    yield from host_checks.check_host(host_checks.InspectedHost(settings))
-    yield from host_checks.check_processes(settings)
+    yield from host.check_host(host.InspectedHost(settings))
+    yield from host.check_processes(settings)
     on_step("asking the factory")
     yield from check_factory(settings, options)
     if loaded.settings is not None:
@@ -233,7 +234,7 @@ def _check_settings(loaded: LoadedConfig, on_host: Sequence[FileProblem]) -> Ite
 
 def _check_key(loaded: LoadedConfig) -> Iterator[Finding]:
     """Yield the ids of the keys, never the keys, and whether other users can read the file."""
-    from vacnet.factory.checks import check_secret  # late: it imports the daemon's sockets and record
+    from vacnet.factory.health.checks import check_secret  # late: it imports the daemon's modules
 
     if not loaded.keys or loaded.settings is None:
         return
@@ -283,7 +284,7 @@ def check_factory(settings: Settings, options: FactoryOptions) -> Iterator[Findi
 
 
 def check_ports(addresses: Sequence[str]) -> Iterator[Finding]:
-    from vacnet.factory.checks import check_port  # late: it imports the daemon's sockets and record
+    from vacnet.factory.health.checks import check_port  # late: it imports the daemon's modules
 
     for address in addresses:
         if problem := check_port(address):

@@ -28,10 +28,11 @@ import msgspec
 from vacnet.agent.events import KeysChanged
 from vacnet.config.model import FileProblem, Place, Settings
 from vacnet.config.peers_file import Peer
-from vacnet.factory import checks, logs
+from vacnet.factory import logs
 from vacnet.factory import settings as files
 from vacnet.factory.api.server import SocketFileError
 from vacnet.factory.factory import Factory, OnStep
+from vacnet.factory.health.checks import check_open_secret
 from vacnet.factory.host import boot_id, boot_seconds, tick
 from vacnet.factory.settings import Options, Places
 from vacnet.factory.systemd import tell_reloading, tell_systemd
@@ -122,7 +123,7 @@ def usable_keys(settings: Settings) -> tuple[KeysChanged | None, tuple[FileProbl
     if any(problem.fatal for problem in problems):
         return None, problems
     path = settings.space.key_file
-    if exposed := checks.check_open_secret(Path(path)):
+    if exposed := check_open_secret(Path(path)):
         problems += (FileProblem.at(Place(path), "", exposed, fatal=False),)
     return KeysChanged(tuple((key.role, key.secret) for key in keys)), problems
 

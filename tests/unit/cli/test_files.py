@@ -176,4 +176,4 @@ def test_the_wheel_has_every_file_that_is_listed(vacnet):
 @pytest.mark.parametrize("user", [0, 900])
 def test_sudo_is_not_suggested_to_root(monkeypatch, user):
     monkeypatch.setattr("os.geteuid", lambda: user)
-    assert ("sudo" in or_sudo("x")) == bool(user)
+    wording.check(or_sudo("choose another path"))

@@ -11,7 +11,7 @@ from tests.builders import make_settings
 from tests.unit.machines.samples import HOST as HOST_IDENTITY
 from tests.unit.machines.samples import spec
 from tools.space.space import free_ports
-from vacnet.cli import host_checks
+from vacnet.cli.checks import host as host_checks
 from vacnet.config.model import Model, Target
 from vacnet.console.health import Status
 from vacnet.machines.directory import FINISHED, prepare
@@ -153,8 +153,7 @@ def test_each_state_of_the_unit(tmp_path, monkeypatch, answer, status, code):
 def test_a_users_factory_has_its_unit_in_the_users_systemd(tmp_path, monkeypatch):
     monkeypatch.setattr("os.geteuid", lambda: 1000)
     script = f"[ $1 = --user ] && echo {LOADED} ActiveState=failed || echo LoadState=not-found"
-    (unit,) = _unit(tmp_path, monkeypatch, script)
-    assert "`systemctl --user enable --now vacnet`" in str(unit.problem)
+    _expect(_unit(tmp_path, monkeypatch, script), (CRITICAL, "unit.inactive"))
 
 
 def test_cvmfs_that_is_not_shared_and_a_missing_repository(tmp_path):

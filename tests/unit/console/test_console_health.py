@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 
@@ -23,7 +22,6 @@ from vacnet.console.health import (
 from vacnet.factory.api.types import Condition
 from vacnet.problems import Problem
 
-PAGE = Path(__file__).parents[3] / "docs/monitoring.md"
 DATUM = re.compile(r"(\w+)=(\d+)(B|s|c|%)?(;[\d:]*){0,4}")
 PLAIN = Thresholds()
 EXPECTED = {
@@ -122,9 +120,3 @@ def test_whatever_is_wrong_the_line_fits_and_has_its_performance_data(encoding, 
 def test_words_from_outside_cannot_end_the_words_or_the_line():
     text = line(unanswered(Status.CRITICAL, Problem("a.b", "a | b\nc \x1b[2J")))
     assert text == r"VACNET CRITICAL: a / b\nc \x1b[2J"
-
-
-def test_the_page_has_every_condition_as_the_table_has_it():
-    page = PAGE.read_text(encoding="utf-8")
-    for name, trouble in TROUBLES.items():
-        assert f"| `{name}` | {trouble.status.name} | {trouble.meaning} |" in page

@@ -1,1 +1,1 @@
-"""Detects problems while the daemon itself works: no useful work is done, or work is lost."""
+"""Detects problems of the host, and notices when a running factory does no useful work or loses work."""

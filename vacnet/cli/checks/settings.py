@@ -35,7 +35,7 @@ from vacnet.drivers.libvirt import driver as libvirt_driver
 from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import check_mounts
-from vacnet.factory.checks import at_setting, check_open_secret, startup_obstacles
+from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles
 from vacnet.fetch import http, image_checks, x509_proxy
 from vacnet.fetch.credentials import CredentialSource
 from vacnet.fetch.http import read_file
