@@ -105,7 +105,7 @@ async def _probe(driver: DockerDriver) -> str:
     # The terminal belongs to the table.
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     try:
-        return await driver.probe()
+        return str(await driver.probe() or "")
     finally:
         await driver.close()
 

@@ -101,13 +101,7 @@ def test_whoever_interrupts_the_demo_in_containers_finds_nothing_left(
 
 @pytest.mark.parametrize(
     ("host", "words"),
-    [
-        (
-            "unix:///nowhere/docker.sock",
-            "the engine's socket /nowhere/docker.sock does not exist; start the engine",
-        ),
-        ("tcp://127.0.0.1:9", "factories use an engine of their own host, by unix://PATH"),
-    ],
+    [("unix:///nowhere/docker.sock", "/nowhere/docker.sock"), ("tcp://127.0.0.1:9", "unix://PATH")],
 )
 def test_where_no_engine_is_that_is_said_with_what_to_do(
     host: str, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

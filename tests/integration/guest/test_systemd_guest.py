@@ -8,6 +8,7 @@ import pytest
 from tests.guest.systemd import says
 from tools.space.settings import write_file, write_keys
 from tools.space.space import until
+from vacnet.quantities import size
 
 pytestmark = [
     pytest.mark.slow,
@@ -102,10 +103,10 @@ def working(guest):
     return {target: machine for machine in machines for target in LIMITS_MIB if f"_{target}_" in machine}
 
 
-def ended(guest, machine, words):
-    """Tell whether the factory has logged that a machine ended with these words."""
+def ended(guest, machine, *words):
+    """Whether the factory has logged that a machine ended with these words."""
     log = guest.run("journalctl --unit=vacnet --output=cat --grep=machine.ended").output
-    return any(machine in line and words in line for line in log.splitlines())
+    return any(machine in line and all(word in line for word in words) for line in log.splitlines())
 
 
 def test_the_guest_has_systemd_and_cgroup_version_2_alone(guest):
@@ -131,5 +132,7 @@ def test_machines_are_limited_outlive_a_restart_and_end_with_their_own_words(fac
 
 def test_a_machine_that_takes_too_much_memory_is_ended_and_says_so(factory):
     until(
-        lambda: ended(factory, "_greedy_", "600 out of memory"), PATIENCE_SECONDS, "the greedy one has ended"
+        lambda: ended(factory, "_greedy_", "600 ", size(64 << 20)),
+        PATIENCE_SECONDS,
+        "the greedy one has ended",
     )

@@ -19,6 +19,8 @@ from tools.space import Member, Space
 from tools.space.space import until
 from vacnet.config.key_file import format_key
 from vacnet.gossip.constants import DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN
+from vacnet.gossip.security import Reject
+from vacnet.view import notices
 
 Place = tuple[str, int]
 
@@ -175,7 +177,7 @@ def test_a_factory_of_another_space_stays_outside_and_both_go_on(make_space: Mak
         assert _live(member) == {member.name}
         words = "[space] name" if wrong == "space" else "vacnet key add"
         assert all(words in peer.note for peer in member.client().peers().peers)
-        brief = "another space" if wrong == "space" else "none of our keys"
+        brief = notices._BRIEF_TEXTS[Reject.TAG if wrong == "space" else Reject.KEY]
         assert all(brief in one.note for one in member.client().space().factories if not one.itself)
 
 

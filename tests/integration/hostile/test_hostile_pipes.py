@@ -44,6 +44,10 @@ def _targets(factory: Member) -> set[str]:
     return {target.name for target in factory.client().space().targets}
 
 
+def _pipe_codes(factory: Member) -> list[str]:
+    return [flaw.problem.code for flaw in factory.client().space().bad_pipes if flaw.problem]
+
+
 def _tells(factory: Member, what: str, *words: str) -> None:
     """Wait until a warning has all these words."""
     until(lambda: warned(factory, *words), PATIENCE_SECONDS, f"it tells of {what}")
@@ -59,8 +63,8 @@ def _peak_bytes(factory: Member) -> int:
 def test_a_web_page_in_place_of_a_pipe_is_told_as_one(make_space: MakeSpace, server: PipeServer) -> None:
     server.body, server.kind = b"<!DOCTYPE html><html><body>Please log in</body></html>", "text/html"
     factory = _factory(make_space, server)
-    words = ("[pipes.vo]", server.url, "a web page", "a login or error page")
-    until(lambda: warned(factory, *words), PATIENCE_SECONDS, "it is told")
+    _tells(factory, "the web page", "[pipes.vo]", server.url)
+    assert _pipe_codes(factory) == ["pipe.web_page"]
     assert _targets(factory) == {"worker"}
     goes_on(factory)
 
@@ -85,34 +89,29 @@ def test_a_pipe_that_becomes_bad_leaves_the_targets_of_the_last_good_one(
     factory = _factory(make_space, server)
     until(lambda: "vo-good" in _targets(factory), PATIENCE_SECONDS, "the pipe is read")
     server.body = b"<html>maintenance</html>"
-    until(lambda: warned(factory, "a web page", "Using the copy from"), PATIENCE_SECONDS, "it is told")
+    _tells(factory, "the web page", "[pipes.vo]", server.url)
+    assert _pipe_codes(factory) == ["pipe.web_page"]
     assert _targets(factory) == {"worker", "vo-good"}
     server.serve(GOOD)
     goes_on(factory)
 
 
 BAD: dict[str, tuple[dict[str, Any], tuple[str, ...]]] = {
-    "a model that nobody knows": (
-        {"machine_model": "quantum"},
-        ("machine_model", '"quantum"', "one of", "left out"),
-    ),
-    "a negative share": ({"target_share": -1}, ("target_share", "-1", "a number from 0", "left out")),
+    "a model that nobody knows": ({"machine_model": "quantum"}, ("machine_model", '"quantum"', "apptainer")),
+    "a negative share": ({"target_share": -1}, ("target_share", "-1")),
     "a process where the site has not allowed it": (
         {"machine_model": "process", "root_image": None},
-        ("machine_model", '"process" is not allowed', "allow_machine_models", "[pipes.vo]"),
+        ("machine_model", '"process"', "allow_machine_models", "[pipes.vo]"),
     ),
     "shell characters in its command": (
         {"container_command": "/bin/sh -c 'touch /tmp/owned'; $(reboot)"},
-        ("container_command", "is not a valid command", "left out"),
+        ("container_command", "/bin/sh -c"),
     ),
     "shell characters in its image": (
         {"root_image": "docker://example/image;touch$IFS/tmp/owned"},
-        ("root_image", "docker://NAME", "left out"),
+        ("root_image", "docker://NAME"),
     ),
-    "the root of the host as tmp_bind": (
-        {"tmp_binds": ["/"]},
-        ("tmp_binds", "system directories", "left out"),
-    ),
+    "the root of the host as tmp_bind": ({"tmp_binds": ["/"]}, ("tmp_binds", '"/"')),
 }
 
 
@@ -126,6 +125,7 @@ def test_each_bad_entry_is_left_out_with_its_reason_and_the_good_one_stands(
     for number, (name, (_, (option, *words))) in enumerate(BAD.items()):
         told = (f"vo-bad{number}.{option}", *words)
         _tells(factory, name, *told)
+    assert {flaw.name for flaw in factory.client().space().refused} == {f"vo-bad{n}" for n in range(len(BAD))}
     assert _targets(factory) == {"worker", "vo-good"}
     goes_on(factory)
 

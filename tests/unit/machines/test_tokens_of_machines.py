@@ -17,7 +17,7 @@ WITH_TOKEN = structs.replace(PROCESS, token_file="/site/token")  # noqa: S106 (a
 def _gives(harness, token, away=""):
     async def give(_target):
         if away:
-            raise UnavailableError(away)
+            raise UnavailableError("toy.away", away)
         return token
 
     harness.sources.token = give
