@@ -221,7 +221,7 @@ def open_dashboard(
     gc.freeze()  # otherwise each collection scans all imported modules: 40 ms without an answer to a key
     dashboard.run()
     if sys.stdout.isatty():
-        view = space_view(dashboard.live.space, time.time(), trouble=dashboard.live.trouble)
+        view = space_view(dashboard.live.space, (clock or time.time)(), trouble=dashboard.live.trouble)
         table.print_view(view, table.console_for(), ascii_signs=ascii_signs)
 
 

@@ -57,12 +57,13 @@ DRAINS: Mapping[str, DrainState] = {
     "draining": replace(
         DRAIN,
         before=f"{BEGUN}; the drain ends with `vacnet undrain`",
+        before_summary=BEGUN,
         left=DRAIN.left[:2],
         last_deadline=scenes.NOW + 21_600,
     ),
     "back-off": replace(DRAIN, left=(), last_deadline=None),
     "black-hole": replace(DRAIN, left=(), last_deadline=None),
-    "empty": replace(DRAIN, left=(), last_deadline=None, in_settings="drain = true"),
+    "empty": replace(DRAIN, left=(), last_deadline=None, in_settings="drain = true", setting="drain = true"),
 }
 HELD = HoldState(
     factory=HERE,

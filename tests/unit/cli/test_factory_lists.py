@@ -11,15 +11,16 @@ import pytest
 
 from tests import wording
 from tests.unit.console import scenes
+from tests.unit.console.builders import make_factory
 from vacnet.cli.lists import ACL, prometheus_targets, squid_lines, without_address
 
 LABEL = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
 ADDRESS = re.compile(r"(\[[0-9a-f:]+\]|[A-Za-z0-9._-]+):([0-9]{1,5})")
 HERE = msgspec.structs.replace(scenes.VAC01, address="")
-SIX = scenes.factory("vac06.example.org", address="[2001:db8::6]:5995")
-GONE = scenes.factory("vac07.example.org", state="departed")
-UNHEARD = scenes.factory("vac08.example.org:5996", state="unknown", address="")
-LOST = scenes.factory("a b", address="")
+SIX = make_factory("vac06.example.org", address="[2001:db8::6]:5995")
+GONE = make_factory("vac07.example.org", state="departed")
+UNHEARD = make_factory("vac08.example.org:5996", state="unknown", address="")
+LOST = make_factory("a b", address="")
 MIXED = scenes.space((HERE, SIX, GONE, UNHEARD, scenes.SILENT_04))
 
 
@@ -103,5 +104,5 @@ def test_a_factory_without_an_address_is_left_out_and_named():
 
 
 def test_a_name_from_outside_cannot_add_a_line():
-    evil = scenes.factory("x\nacl vacnet src 0.0.0.0/0", address="192.0.2.66:1")
+    evil = make_factory("x\nacl vacnet src 0.0.0.0/0", address="192.0.2.66:1")
     assert read_acl(scenes.space((evil,))) == ["192.0.2.66/32"]

@@ -15,12 +15,13 @@ from tests.unit.cli.canned import answering, answers
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from tests.unit.cli.terminal import SCREEN_GIVEN_BACK, SCREEN_TAKEN, terminal
 from tests.unit.console import scenes
+from tests.unit.console.builders import make_factory
 from vacnet.cli import output
 from vacnet.console.dashboard import rows
 from vacnet.exits import Exit
 
-LAST = scenes.space((scenes.factory("vac02.example.org", machines_running=1, flags=("draining",)),))
-GONE = scenes.space((scenes.factory("vac02.example.org", machines_running=0, flags=("draining",)),))
+LAST = scenes.space((make_factory("vac02.example.org", machines_running=1, flags=("draining",)),))
+GONE = scenes.space((make_factory("vac02.example.org", machines_running=0, flags=("draining",)),))
 
 
 class Turning(dict[str, Any]):

@@ -8,7 +8,7 @@ from tests import wording
 from tests.unit.cli import states
 from tests.unit.cli.canned import answering
 from tests.unit.console import past, scenes
-from tests.unit.console.drawn import drawn
+from tests.unit.console.builders import drawn
 from vacnet.cli import files, health
 from vacnet.cli.app import FactoryOptions, build
 from vacnet.cli.completion import pages

@@ -67,15 +67,11 @@ class ClientError(ProblemError):
     """A failed request, with the exit code for the command."""
 
     def __init__(
-        self, code: str | Problem, text: str | int = "", remedy: str = "", *, exit_code: Exit = Exit.FAILED
+        self, code: str | Problem, text: str = "", remedy: str = "", *, exit_code: Exit = Exit.FAILED
     ) -> None:
         """Take a problem, or its parts."""
-        if isinstance(text, int):
-            exit_code = next(one for one in Exit if one == text)
-            text = ""
         super().__init__(code, text, remedy)
         self.exit_code = exit_code
-        self.words = str(self)
 
 
 def default_socket() -> Path:
