@@ -31,7 +31,7 @@ from textual.pilot import Pilot
 
 from tests.unit.cli.canned import answering
 from tests.unit.console import scenes
-from tests.unit.console.builders import make_factory, make_machine, make_target, make_view
+from tests.unit.console.builders import GIB, make_factory, make_machine, make_target, make_view
 from tools.bench.figure import Figure, quantile, quantiles
 from tools.bench.plain_screen import PlainScreen
 from tools.bench.start_up import seconds_of
@@ -194,7 +194,7 @@ def _factory(number: int, random: Random) -> FactoryState:
         processors_free=free,
         machines_running=16 - free,
         load=16.0 - free,
-        memory_free_bytes=random.randint(1, 64) * scenes.GIB,
+        memory_free_bytes=random.randint(1, 64) * GIB,
     )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.unit.console.scenes import GIB, NOW
+from tests.unit.console.builders import GIB, NOW
 from vacnet.agent.readiness import ISOLATED
 from vacnet.factory.api.types import Condition, Events, Health, HealthNumbers, History
 from vacnet.view.types import EventState, TallyState

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import msgspec
 
-from tests.unit.console.builders import GIB, NOW, VERSION, make_factory, make_machine, make_target, make_view
+from tests.unit.console.builders import NOW, VERSION, make_factory, make_machine, make_target, make_view
 from vacnet.agent.readiness import ISOLATED
 from vacnet.factory.api.types import Machines, Peers, PeerState
 from vacnet.view.types import OutcomeState
 
-factory, machine, target = make_factory, make_machine, make_target
-__all__ = ["GIB"]
+machine = make_machine
 
 KINDS = {"o": ("ok", 200), "n": ("nowork", 300), "e": ("error", 500), ".": ("neutral", 200)}
 
