@@ -371,7 +371,7 @@ class Factory:
         self._apply_orders()
         self._warnings.replace("override", overrides_in_force(self.settings))
 
-    def use_keys(self, keys: KeysChanged | None, problems: Iterable[Problem | str]) -> None:
+    def use_keys(self, keys: KeysChanged | None, problems: Iterable[Problem]) -> None:
         """Use the keys of the key file. None means that it has none; the previous keys are kept."""
         self._warnings.replace("keys", problems)
         if keys is not None:
@@ -380,7 +380,7 @@ class Factory:
         self._restrictions["keys"] = "" if self._has_keys else str(NO_KEY)
         self._apply_orders()
 
-    def use_peers(self, peers: Iterable[Peer] | None, problems: Iterable[Problem | str]) -> None:
+    def use_peers(self, peers: Iterable[Peer] | None, problems: Iterable[Problem]) -> None:
         """Use the peers of the peers file. None means that it is unreadable; the previous peers are kept."""
         self._warnings.replace("peers", problems)
         if peers is not None:

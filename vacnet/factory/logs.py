@@ -275,12 +275,11 @@ class Warnings:
         self._topics: dict[str, tuple[Problem, ...]] = {}
         self._shown_until: dict[Problem, float] = {}
 
-    def replace(self, topic: str, problems: Iterable[Problem | str]) -> None:
+    def replace(self, topic: str, problems: Iterable[Problem]) -> None:
         """Replace all warnings of a topic."""
         began, ended = CALM.get(topic, (f"{topic}.bad", f"{topic}.good"))
         before = self._topics.pop(topic, ())
-        given = (Problem(topic, one) if isinstance(one, str) else flatten(one) for one in problems)
-        now = tuple(dict.fromkeys(given))[:WARNINGS_MAX]
+        now = tuple(dict.fromkeys(map(flatten, problems)))[:WARNINGS_MAX]
         for problem in now:
             if problem not in before:
                 self._notify(Notify(began, {"why": str(problem)}, warning=topic not in CALM))

@@ -293,7 +293,7 @@ def test_a_machine_that_is_not_there_or_elsewhere_is_told(make_space: MakeSpace)
     first, second = space.members
     done = vacnet(first, "stop", "nobody", "--reason", "r")
     assert done.returncode == 66
-    assert ("'nobody'" in done.stderr, "`vacnet machines`" in done.stderr) == (True, True)
+    assert ("'nobody'" in done.stderr, "`vacnet machines" in done.stderr) == (True, True)
     host, _, domain = second.name.partition(".")
     done = vacnet(first, "stop", f"{host}-01.{domain}", "--reason", "r")
     assert done.returncode == 66

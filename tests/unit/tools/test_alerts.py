@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tools.pages.monitoring import RULES, WORDS, Alert, alerts
+from tools.pages.monitoring import PLACEHOLDERS, RULES, Alert, alerts
 from vacnet.cli.app import build
 from vacnet.factory.metrics import ROWS
 
@@ -47,7 +47,7 @@ def test_every_command_is_one_that_there_is_with_options_it_has(alert: Alert) ->
 @pytest.mark.parametrize("alert", ALERTS, ids=lambda alert: alert.name)
 def test_a_text_asks_prometheus_for_labels_that_its_query_leaves(alert: Alert) -> None:
     whole = re.search(r"\bby \(([^)]*)\)", alert.expression)
-    for word in re.findall("|".join(WORDS.values()), alert.summary + alert.runbook):
+    for word in re.findall("|".join(PLACEHOLDERS.values()), alert.summary + alert.runbook):
         assert word == "COUNT" or whole is None or LABELS[word] in whole[1], word
 
 
@@ -66,7 +66,7 @@ def test_the_rules_leave_no_word_to_prometheus_that_the_document_has_none_for() 
 
 
 def test_no_word_of_the_document_that_stands_for_something_is_in_the_rules() -> None:
-    assert not re.search(rf"\b(?:{'|'.join(WORDS.values())})\b", RULES.read_text())
+    assert not re.search(rf"\b(?:{'|'.join(PLACEHOLDERS.values())})\b", RULES.read_text())
 
 
 def test_a_summary_is_short_enough_for_the_head_of_a_message() -> None:
