@@ -35,6 +35,7 @@ from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import MachineStatus, StartFailedError, UnavailableError, Usage
 from vacnet.machines.lifecycle import PAUSE_SECONDS
 from vacnet.machines.spec import Spec
+from vacnet.problems import Problem
 from vacnet.tasks import Tasks
 
 KILL_SECONDS = 20.0
@@ -228,14 +229,14 @@ class EngineDriver(ABC, Generic[Obj]):
 
     # --- the driver ---------------------------------------------------------------------------
 
-    async def probe(self) -> str:
-        """Return an empty string if the engine can be used, otherwise what is wrong and what to do."""
+    async def probe(self) -> Problem | None:
+        """Return why machines cannot run on this engine, or None if they can."""
         self._needed.set()
         try:
             await self._check()
         except UnavailableError as error:
-            return str(error)
-        return ""
+            return error.problem
+        return None
 
     async def start(self, spec: Spec) -> str:
         async with self._locks.of(spec.id):

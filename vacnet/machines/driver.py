@@ -96,8 +96,8 @@ class Driver(Protocol):
     leftovers: frozenset[str]
     """Ids of the machines left on an engine that was replaced in the settings, which starts no new ones."""
 
-    async def probe(self) -> str:
-        """Check whether the engine responds. If not, return the reason for an admin, otherwise nothing."""
+    async def probe(self) -> Problem | None:
+        """Return why machines cannot run on this engine, or None if they can."""
 
     async def start(self, spec: Spec) -> str:
         """Start the machine, unless it was started before, and return the engine's name for it.
@@ -138,8 +138,8 @@ class NoDriver:
     models: frozenset[Model] = frozenset()
     leftovers: frozenset[str] = frozenset()
 
-    async def probe(self) -> str:
-        return str(_unsupported("this machine_model"))
+    async def probe(self) -> Problem | None:
+        return _unsupported("this machine_model")
 
     async def start(self, spec: Spec) -> str:
         remedy = "choose another machine_model, or leave the target to other hosts"

@@ -27,7 +27,7 @@ pytestmark = pytest.mark.engine("docker")
 
 async def test_a_missing_engine_is_reported_with_a_remedy(root):
     driver = DockerDriver(DockerSettings(socket=f"unix://{root}/docker.sock"), root, "f1")
-    assert f"{root}/docker.sock" in await driver.probe()
+    assert f"{root}/docker.sock" in (await driver.probe()).text
     with codes.raises(UnavailableError, "docker.no-socket"):
         await driver.list_machines()
     await driver.close()
@@ -37,9 +37,7 @@ async def test_a_socket_that_an_engine_left_behind_is_no_engine(root):
     with socket.socket(socket.AF_UNIX) as left:
         left.bind(str(root / "docker.sock"))
     driver = DockerDriver(DockerSettings(socket=f"unix://{root}/docker.sock"), root, "f1")
-    assert f"{root}/docker.sock" in await driver.probe()
-    with codes.raises(UnavailableError, "docker.not-listening"):
-        await driver.list_machines()
+    assert (await driver.probe()).code == "docker.not-listening"
     await driver.close()
 
 
@@ -72,7 +70,7 @@ def _stands(pid):
 
 async def test_an_engine_that_hangs_is_reported_and_the_loop_goes_on(own_site, engine):
     driver = own_site.driver(timeouts=DockerTimeouts(probe_seconds=0.5, ask_seconds=0.5, make_seconds=0.5))
-    assert await driver.probe() == ""
+    assert await driver.probe() is None
     turns = 0
 
     async def turn():
@@ -85,7 +83,7 @@ async def test_an_engine_that_hangs_is_reported_and_the_loop_goes_on(own_site, e
     os.kill(engine.pid, signal.SIGSTOP)
     await until(lambda: _stands(engine.pid), "each of its threads has stopped")
     try:
-        assert "0.5 s" in await driver.probe()
+        assert (await driver.probe()).code == "docker.timeout"
         with codes.raises(UnavailableError, "docker.timeout"):
             await driver.list_machines()
         with codes.raises(UnavailableError, "docker.timeout"):

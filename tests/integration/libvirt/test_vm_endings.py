@@ -141,7 +141,7 @@ async def test_machines_outlive_a_libvirt_that_is_killed(site, libvirt):
     libvirt.kill()
     with codes.raises(UnavailableError, "libvirt.no-answer"):
         await driver.list_machines()  # by a connection that has just broken, or by none
-    assert "`systemctl start libvirtd`" in await driver.probe()
+    assert "`systemctl start libvirtd`" in (await driver.probe()).remedy
     with pytest.raises(UnavailableError):
         await driver.stop(spec.id, 0.0)
     libvirt.start()

@@ -36,7 +36,7 @@ def words_of(home, name):
 )
 async def test_a_machine_gets_its_identity_and_leaves_a_shutdown_message(site, model, network):
     driver = site.driver(network=network)
-    assert await driver.probe() == ""
+    assert await driver.probe() is None
     spec = site.linux(WORK, machine_model=model, disk_bytes=GB, token=b"first")
     assert await driver.start(spec) == spec.uuid
     assert await driver.start(spec) == spec.uuid
@@ -85,7 +85,7 @@ async def test_another_factory_sees_adopts_and_touches_nothing_of_this_one(site)
     mine, other = site.driver(network="user"), site.driver("f2", network="user")
     spec = site.spec(site.sector())
     await mine.start(spec)
-    assert await other.probe() == ""
+    assert await other.probe() is None
     await other.start(site.spec(site.sector(), factory="f2"))
     assert list(await mine.list_machines()) == [spec.id]
     assert spec.id not in await other.list_machines()

@@ -94,11 +94,11 @@ async def test_a_required_sandbox_that_is_missing_is_reported(root, monkeypatch)
     site = Site(root, "bwrap")
     monkeypatch.setenv("PATH", str(root))
     problem = await site.driver().probe()
-    assert "bubblewrap" in problem
+    assert problem.code == "sandbox.required"
     with codes.raises(UnavailableError, "sandbox.required", "bubblewrap"):
         await site.driver().start(site.spec("exit 0"))
     auto = Site(root, "auto").driver()
-    assert await auto.probe() == ""
+    assert await auto.probe() is None
     assert auto.details[-1].code == "sandbox.missing"
 
 
@@ -108,4 +108,4 @@ async def test_a_failing_bwrap_is_reported_with_its_message(root, monkeypatch):
     broken.chmod(0o755)
     monkeypatch.setenv("PATH", f"{root}:{os.environ['PATH']}")
     site = Site(root, "bwrap")
-    assert "setting up uid map: Permission denied" in await site.driver().probe()
+    assert "setting up uid map: Permission denied" in (await site.driver().probe()).text

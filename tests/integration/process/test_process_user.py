@@ -61,7 +61,7 @@ async def test_a_root_factory_starts_nothing_without_a_fit_user(root, name, code
     spec = Site(root, "none").spec("exit 0")
     with codes.raises(UnavailableError, code) as caught:
         await driver.start(spec)
-    assert await driver.probe() == str(caught.value)
+    assert await driver.probe() == caught.value.problem
     assert not (spec.directory / "engine").exists()
 
 

@@ -222,7 +222,7 @@ async def test_an_engine_that_is_slow_to_describe_itself_is_there(engine, store,
     settings, timeouts = DockerSettings(socket=engine.socket_address), DockerTimeouts(probe_seconds=2)
     slow = IdleDriver(settings, tmp_path, "wn01.example.org", timeouts=timeouts)
     try:
-        assert await slow.probe() == ""
+        assert await slow.probe() is None
     finally:
         store.gate.set()
         await slow.close()

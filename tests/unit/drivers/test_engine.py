@@ -113,7 +113,7 @@ async def test_an_engine_is_asked_where_it_is_wanted_or_was_used_before(driver, 
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(anext(driver.events()), 0.01)
     assert driver.asked == 0
-    assert await driver.probe() == ""
+    assert await driver.probe() is None
     assert await anext(driver.events()) == "followed"
     await driver.list_machines()
     assert driver.asked == 1
@@ -209,7 +209,7 @@ async def test_what_cannot_be_killed_or_removed_is_reported(driver, spec, monkey
 
 async def test_an_engine_that_refuses_to_show_its_objects_has_shown_nothing(driver):
     driver.fails = {"snapshot": RefusalError(1, "sick"), "check": UnavailableError("toy.away", "start it")}
-    assert await driver.probe() == "start it"
+    assert (await driver.probe()).code == "toy.away"
     with wording.raises(UnavailableError, "engine.cannot-list"):
         await driver.list_machines()
 

@@ -83,13 +83,13 @@ class ProcessDriver:
         """Use new settings for later starts. The host is checked against them when that is needed."""
         self._settings = settings.process
 
-    async def probe(self) -> str:
-        """Check whether this host can run machines. Return an empty string, or what an admin has to fix."""
+    async def probe(self) -> Problem | None:
+        """Return why machines cannot run on this engine, or None if they can."""
         try:
             await self._find_capabilities()
         except UnavailableError as error:
-            return str(error)
-        return ""
+            return error.problem
+        return None
 
     async def _find_capabilities(self) -> Capabilities:
         settings = self._settings
