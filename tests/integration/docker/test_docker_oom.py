@@ -27,11 +27,11 @@ class Late:
         self._handle, self._awaits_oom, self._list_objects = (
             driver._handle,
             driver._awaits_oom,
-            driver._containers.look,
+            driver._containers.refresh,
         )
         driver._events._handle = self.handle
         driver._awaits_oom = self.awaits_oom
-        driver._containers.look = self.look
+        driver._containers.refresh = self.refresh
         # The cgroup's own count would tell it as well, if it were read in its last moment.
         driver._measure_all = lambda _containers: {}
 
@@ -42,7 +42,7 @@ class Late:
         else:
             self._handle(event)
 
-    def look(self, api):
+    def refresh(self, api):
         """Look with an engine that has not put the word into the state."""
         return {name: replace(one, oom_killed=False) for name, one in self._list_objects(api).items()}
 

@@ -197,12 +197,12 @@ async def test_a_machine_that_libvirt_does_not_find_again_leaves_no_qemu_and_is_
 
 async def test_machines_stay_ours_if_libvirt_stops_during_a_listing(site, libvirt):
     _, spec = await running(site)
-    look, client = DomainList("f1"), LibvirtClient(libvirt.uri)
+    domains, client = DomainList("f1"), LibvirtClient(libvirt.uri)
     with pytest.raises(AwayError):
-        await client.ask(lambda connection: look.refresh(CutOff(connection, libvirt)))
+        await client.ask(lambda connection: domains.refresh(CutOff(connection, libvirt)))
     libvirt.start()
     site.again()
-    assert list(await client.ask(look.look)) == [spec.id]
+    assert list(await client.ask(domains.refresh)) == [spec.id]
     client.close()
 
 
@@ -268,10 +268,9 @@ async def test_a_paused_machine_can_be_ended(site):
     assert not (await driver.list_machines())[spec.id].running
 
 
-async def test_a_machine_that_others_start_again_after_a_reboot_has_ended(site, tmp_path, monkeypatch):
-    (tmp_path / "boot_id").write_text("earlier")
+async def test_a_machine_that_others_start_again_after_a_reboot_has_ended(site, monkeypatch):
     with monkeypatch.context() as earlier:
-        earlier.setattr(libvirt_driver, "BOOT_ID", tmp_path / "boot_id")
+        earlier.setattr(libvirt_driver.processes, "boot_id", lambda: "earlier")
         before = site.driver(network="user")
     spec = site.spec(site.sector())
     await before.start(spec)

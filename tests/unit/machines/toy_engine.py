@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Model
 from vacnet.machines.driver import MachineStatus, NameTakenError, StartFailedError, UnavailableError, Usage
+from vacnet.problems import Problem
 
 
 @dataclass
@@ -79,7 +80,7 @@ class ToyRuntime:
         self.engine = engine
 
     async def probe(self):
-        return self.engine.away
+        return Problem("toy.away", self.engine.away) if self.engine.away else None
 
     async def start(self, spec):
         await asyncio.sleep(0)
