@@ -149,9 +149,8 @@ class Factory:
         self._remote = RemoteFactories(lambda: self._agent.gossip, self._endpoint.send)
         self._decisions = decision_histogram()
         self._record_counts = RecordCounts(record.counts)
+        self._use_settings_problems(problems)
         if problems:
-            self._targets.bad_settings = problems
-            self._warnings.replace("settings", problems)
             self._restrictions["settings"] = LAST_GOOD_SETTINGS
 
     def _make_manager(self, on_step: OnStep) -> MachineManager:
@@ -351,8 +350,7 @@ class Factory:
 
     def use_settings(self, read: Read) -> None:
         """Apply settings that were read again. Bad settings only change the warnings."""
-        self._targets.bad_settings = read.problems
-        self._warnings.replace("settings", read.problems)
+        self._use_settings_problems(read.problems)
         if read.settings is None:
             return
         self._warnings.replace("restart", waits_for_restart(self.settings, read.settings))
@@ -370,6 +368,10 @@ class Factory:
         self._targets_changed()
         self._apply_orders()
         self._warnings.replace("override", overrides_in_force(self.settings))
+
+    def _use_settings_problems(self, problems: tuple[FileProblem, ...]) -> None:
+        self._targets.bad_settings = problems
+        self._warnings.replace("settings", problems)
 
     def use_keys(self, keys: KeysChanged | None, problems: Iterable[Problem]) -> None:
         """Use the keys of the key file. None means that it has none; the previous keys are kept."""
