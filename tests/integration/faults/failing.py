@@ -30,7 +30,7 @@ class Failing(Driver):
     def _fails(self, call: str) -> None:
         self.calls[call] += 1
         if self.calls[call] <= self.away.get(call, 0):
-            raise UnavailableError("the engine is away")
+            raise UnavailableError("test.unavailable", "the engine is away")
 
     async def start(self, spec: Spec) -> str:
         self._fails("start")

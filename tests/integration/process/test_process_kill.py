@@ -147,7 +147,7 @@ async def test_a_machine_that_cannot_be_ended_hides_no_end_of_another(site, monk
     await driver.start(other)
 
     def fail(*_):
-        raise UnavailableError("processes 4711 do not end when killed")
+        raise UnavailableError("test.unavailable", "processes 4711 do not end when killed")
 
     with monkeypatch.context() as hanging:
         hanging.setattr(status, "end_processes", fail)

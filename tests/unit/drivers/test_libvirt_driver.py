@@ -299,7 +299,7 @@ async def test_the_first_of_simultaneous_starts_may_repair_the_network(stand, mo
 
     async def define(spec, **others):
         in_use[spec.id] = others["in_use"]
-        raise UnavailableError("enough seen")
+        raise UnavailableError("test.unavailable", "enough seen")
 
     monkeypatch.setattr(driver._starter, "define", define)
     await asyncio.gather(driver.start(first), driver.start(second), return_exceptions=True)
@@ -385,7 +385,7 @@ async def test_a_failure_to_serve_metadata_is_logged_once(stand, monkeypatch):
     (spec.directory / "spec.json").write_bytes(encode_spec(spec))
 
     async def closed(_resident, port=0):
-        raise UnavailableError(f"port {port} is taken")
+        raise UnavailableError("test.unavailable", f"port {port} is taken")
 
     monkeypatch.setattr(stand.supplies, "open_port", closed)
     later = stand.driver()

@@ -29,7 +29,7 @@ from vacnet.drivers.docker.status import Container
 from vacnet.machines import directory
 from vacnet.machines.spec import CONSOLE
 from vacnet.problems import ProblemError
-from vacnet.record.disk_full import file_remedy
+from vacnet.record.disk_full import disk_problem
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -110,9 +110,7 @@ class ConsoleLogs:
                     try:
                         _append(home / CONSOLE, piece, position.at)
                     except OSError as error:
-                        raise CopyError(
-                            "console.not-written", str(error.strerror), file_remedy(error)
-                        ) from error
+                        raise CopyError(disk_problem(error)) from error
 
     def drop(self, machine_id: str) -> None:
         self._positions.pop(machine_id, None)
