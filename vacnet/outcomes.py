@@ -131,7 +131,7 @@ class Outcome(msgspec.Struct, frozen=True):
         return self.by_vacnet and not self.stopped and _UNREADABLE in self.message.text
 
     @property
-    def told_code(self) -> int:
+    def wire_code(self) -> int:
         """The code for other factories, which must be able to derive the kind from it."""
         return self.message.code if means(self.message.code, self.kind) else _FIRST_CODE[self.kind]
 

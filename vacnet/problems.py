@@ -33,5 +33,5 @@ class ProblemError(Exception):
 
     def __init__(self, code: str | Problem, text: str = "", remedy: str = "") -> None:
         """Take a problem, or its parts."""
-        self.problem = code if isinstance(code, Problem) else Problem(code, text or code, remedy)
+        self.problem = code if isinstance(code, Problem) else Problem(code, text, remedy)
         super().__init__(str(self.problem))

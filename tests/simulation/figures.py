@@ -16,10 +16,10 @@ from tests.simulation.guards import IP_UDP_BYTES
 from tests.simulation.storm import Plan, Storm
 from tests.simulation.talker import Talker
 from tests.simulation.world import Weather
-from vacnet.agent.events import MetMember
 from vacnet.config.model import Target
 from vacnet.gossip.constants import SAVED_MEMBERS_MAX, heartbeat_seconds
 from vacnet.gossip.core import RowsChanged
+from vacnet.gossip.membership import MetMember
 from vacnet.gossip.table import Link
 
 TARGETS = tuple(Target(name=f"target{number}") for number in range(10))

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from random import Random
 
-from vacnet.simulate.scenario import DONE, EMPTY, Verdict
+from vacnet.simulate.scenario import DONE, EMPTY, Fate
 
 
 @dataclass(slots=True)
@@ -21,9 +21,9 @@ class Queue:
 
     def try_work(self, factory, now):
         if self.taken >= sum(jobs for since, jobs in self.jobs if since <= now):
-            return Verdict(EMPTY, proves=False, lives_on_seconds=0.0)
+            return Fate(EMPTY, proves=False, lives_on_seconds=0.0)
         self.taken += 1
-        return Verdict(DONE, proves=True, lives_on_seconds=self.work_seconds)
+        return Fate(DONE, proves=True, lives_on_seconds=self.work_seconds)
 
 
 @dataclass(slots=True)
@@ -37,14 +37,14 @@ class Always:
 
     def try_work(self, factory, now):
         code = self.broken_code if factory in self.broken else self.code
-        return Verdict(code, proves=False, lives_on_seconds=0.0)
+        return Fate(code, proves=False, lives_on_seconds=0.0)
 
 
 @dataclass(slots=True)
 class Scripted:
     """A function from factory, time and a generator to the verdict."""
 
-    course: Callable[[str, float, Random], Verdict]
+    course: Callable[[str, float, Random], Fate]
     trial_seconds: float = 5.0
     rng: Random = field(default_factory=lambda: Random(1))
     tried: int = 0
@@ -71,16 +71,16 @@ class Shifts:
 
     def try_work(self, factory, now):
         if not self.has_work(now):
-            return Verdict(EMPTY, proves=False, lives_on_seconds=self.empty_seconds)
+            return Fate(EMPTY, proves=False, lives_on_seconds=self.empty_seconds)
         seconds = self.work_seconds * self.rng.uniform(0.5, 1.5)
-        return Verdict(DONE, proves=True, lives_on_seconds=seconds, proves_after_seconds=self.proof_seconds)
+        return Fate(DONE, proves=True, lives_on_seconds=seconds, proves_after_seconds=self.proof_seconds)
 
 
 def works(seconds, proves_after=0.0):
     """Return the verdict on a machine that finds a job of this length."""
-    return Verdict(DONE, proves=True, lives_on_seconds=seconds, proves_after_seconds=proves_after)
+    return Fate(DONE, proves=True, lives_on_seconds=seconds, proves_after_seconds=proves_after)
 
 
 def says(code, after=0.0):
     """Return the verdict on a machine that proves nothing and says this code in the end."""
-    return Verdict(code, proves=False, lives_on_seconds=after)
+    return Fate(code, proves=False, lives_on_seconds=after)

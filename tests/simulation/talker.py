@@ -13,7 +13,6 @@ from vacnet.agent.events import (
     DatagramReceived,
     Effect,
     KeysChanged,
-    MetMember,
     PeersChanged,
     PersistEpoch,
     PersistMembers,
@@ -21,6 +20,7 @@ from vacnet.agent.events import (
     Woke,
 )
 from vacnet.gossip.core import AddressValidated, Datagram, FactoryChanged, GossipConfig, RowsChanged
+from vacnet.gossip.membership import MetMember
 from vacnet.gossip.protocol import Gossip
 from vacnet.gossip.rows import BackoffWindow, FactoryRow, TargetRow
 from vacnet.gossip.security import KeyRing

@@ -18,7 +18,8 @@ from tests.simulation.faults import die
 from tests.simulation.payloads import Scripted, says, works
 from tests.simulation.world import Scenario, World, run
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import MetMember, Stopping
+from vacnet.agent.events import Stopping
+from vacnet.gossip.membership import MetMember
 from vacnet.gossip.rows import BackoffWindow, Flags
 
 PAGE = Path(__file__).parents[2] / "docs/guide.md"

@@ -123,7 +123,7 @@ def test_open_targets_that_are_not_claimed_exceed_it(monkeypatch):
 
 @pytest.mark.slow
 def test_claims_that_do_not_count_exceed_it(monkeypatch):
-    monkeypatch.setattr(constraints, "claims_before", lambda *_: ())
+    monkeypatch.setattr(constraints.StartCheck, "claims_before", ())
     most = max(
         (_run(target("capped", gain=2, max_machines_running=3), seed)[0] for seed in range(2)),
         key=lambda one: one.machines,

@@ -12,7 +12,7 @@ from tests.simulation.hosts import Hosts
 from tests.simulation.payloads import Queue, Scripted, says, works
 from vacnet.decide.tickets import TURNOVER_SECONDS
 from vacnet.outcomes import Kind
-from vacnet.simulate.scenario import Verdict
+from vacnet.simulate.scenario import Fate
 
 slow = (pytest.mark.slow, pytest.mark.timeout(3600))
 
@@ -90,7 +90,7 @@ def test_ends_that_say_nothing_after_a_proof_use_their_ticket_up():
         if not jobs["left"]:
             return says(300)
         jobs["left"] -= 1
-        return Verdict(100, proves=True, lives_on_seconds=10.0)
+        return Fate(100, proves=True, lives_on_seconds=10.0)
 
     counts, _ = play(
         lambda: {"work": Scripted(course)},

@@ -9,6 +9,7 @@ import pytest
 from tests.simulation.checkers import BrokenPromiseError
 from tests.simulation.decide_space import LOSSY, play, scheduler, target
 from tests.simulation.payloads import Always, Queue
+from vacnet.agent.constraints import CONSTRAINTS
 from vacnet.agent.events import HoldOrdered
 from vacnet.agent.space_target import SpaceTarget
 
@@ -76,7 +77,7 @@ def test_nothing_is_made_of_a_held_target_anywhere_until_it_is_let_go_of():
 
 @pytest.mark.slow
 def test_a_factory_that_starts_what_it_knows_to_be_held_is_caught(monkeypatch):
-    monkeypatch.setattr("vacnet.agent.constraints.held_words", lambda *_: "")
+    monkeypatch.setitem(CONSTRAINTS, "hold.space", lambda _: False)
     with pytest.raises(BrokenPromiseError, match="started a held target"):
         _scenario()
 

@@ -195,7 +195,7 @@ def test_a_factory_whose_only_peer_said_goodbye_goes_on():
     world = run(scenario, 1, ends)
     agent = world.nodes[0].agent
     assert isinstance(agent, Agent)
-    assert agent.host.reasons == ()
+    assert agent.host.vetoes == ()
     assert ends.kinds("queue")[Kind.OK] > 100
 
 

@@ -23,7 +23,6 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
     KeysChanged,
-    MetMember,
     PeersChanged,
     PersistEpoch,
     PersistHold,
@@ -35,6 +34,7 @@ from vacnet.agent.events import (
 )
 from vacnet.config.model import Target
 from vacnet.gossip.constants import BUCKETS
+from vacnet.gossip.membership import MetMember
 from vacnet.simulate.agents import SECRET, SPACE, address_of
 from vacnet.simulate.node import WALL_SECONDS, Clock, Network, Node
 from vacnet.simulate.scenario import NetworkConditions

@@ -286,5 +286,5 @@ def test_only_ok_proves_and_only_700_and_above_is_transient() -> None:
 @given(endings)
 def test_the_code_that_others_are_told_means_the_same_kind_alone(ending: Ending) -> None:
     outcome = judge(ending, POLICY)
-    alone = judge(Ending(lived_seconds=0.0, message=str(outcome.told_code).encode()), POLICY)
+    alone = judge(Ending(lived_seconds=0.0, message=str(outcome.wire_code).encode()), POLICY)
     assert alone.kind is outcome.kind

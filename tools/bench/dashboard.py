@@ -36,7 +36,7 @@ from tools.bench.figure import Figure, quantile, quantiles
 from tools.bench.plain_screen import PlainScreen
 from tools.bench.start_up import seconds_of
 from vacnet.console.dashboard.app import Dashboard
-from vacnet.console.dashboard.screen import Options
+from vacnet.console.dashboard.screen import DashboardOptions
 from vacnet.factory.api.client import Client
 from vacnet.factory.api.types import Machines, SpaceState
 from vacnet.view.types import FactoryState, TargetState
@@ -146,7 +146,7 @@ def _terminal(program: tuple[str, ...], socket: Path, shows: bytes = FOOTER) -> 
 
 async def _redraws() -> tuple[list[float], list[float]]:
     """Return the milliseconds of redraws, each with other data, and of a plain screen."""
-    app, plain = Dashboard(Client("/nowhere"), _space(FACTORIES), Options()), PlainScreen()
+    app, plain = Dashboard(Client("/nowhere"), _space(FACTORIES), DashboardOptions()), PlainScreen()
     spent, floor = [], []
     async with app.run_test(size=(COLUMNS, LINES)) as pilot, plain.run_test(size=(COLUMNS, LINES)) as other:
         gc.freeze()  # as the command does

@@ -20,7 +20,7 @@ from vacnet.agent.agent import Agent
 from vacnet.factory import factory as wiring
 from vacnet.factory.daemon import run_factory
 from vacnet.factory.host import boot_seconds
-from vacnet.factory.settings import Options
+from vacnet.factory.settings import RunOptions
 from vacnet.gossip.broadcast import is_urgent
 from vacnet.gossip.core import FactoryLive, GossipEvent, RowsChanged
 from vacnet.gossip.rows import TargetRow
@@ -86,7 +86,7 @@ def main(kind: type[TracingAgent] = TracingAgent) -> int:
     TracingAgent._file = os.open(config.parent / FILE, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)  # noqa: SLF001
     module: Any = wiring
     module.Agent = kind
-    return asyncio.run(run_factory(Options(config=config)))
+    return asyncio.run(run_factory(RunOptions(config=config)))
 
 
 if __name__ == "__main__":

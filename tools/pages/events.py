@@ -6,9 +6,9 @@ from collections.abc import Mapping
 
 from tools.pages.markdown import table, with_blocks
 from vacnet.factory.api.answers import TOPICS
-from vacnet.factory.logs import CALM
+from vacnet.factory.logs import INFO_TOPICS
 
-TROUBLES = tuple(topic for topic in TOPICS if topic not in CALM)
+TROUBLES = tuple(topic for topic in TOPICS if topic not in INFO_TOPICS)
 
 WORDS: Mapping[str, str] = {
     "control.failed": "a request on the control socket caused an internal error; with its traceback",

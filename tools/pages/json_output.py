@@ -14,9 +14,10 @@ from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet import problems
 from vacnet.accounting import sums
 from vacnet.agent import events
-from vacnet.cli import config, history, key, logs, pipe, support
-from vacnet.cli import health as cli_health
+from vacnet.cli import config, history, key, logs, pipe
 from vacnet.cli import peers as cli_peers
+from vacnet.cli.checks import health as cli_health
+from vacnet.cli.checks import support
 from vacnet.config import model, show
 from vacnet.console import health, peers
 from vacnet.decide import placement, shares
@@ -69,14 +70,14 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("health", "HealthReport"),
     ("doctor", "Diagnosis"),
     ("support", "ArchiveMade"),
-    ("peers check", "Checked"),
-    ("peers add", "PeersChanged"),
-    ("peers remove", "PeersChanged"),
-    ("key list", "Listed"),
+    ("peers check", "PeerCheck"),
+    ("peers add", "PeersFileChanged"),
+    ("peers remove", "PeersFileChanged"),
+    ("key list", "KeyList"),
     ("key new", "KeyMade"),
-    ("key add", "KeysChanged"),
-    ("key use", "KeysChanged"),
-    ("key drop", "KeysChanged"),
+    ("key add", "KeyFileChanged"),
+    ("key use", "KeyFileChanged"),
+    ("key drop", "KeyFileChanged"),
     ("config init", "SettingsMade"),
     ("config import", "SettingsImported"),
     ("config check", "SettingsChecked"),

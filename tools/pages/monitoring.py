@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from tools.pages.markdown import ROOT, table, with_blocks
-from vacnet.console.health import TROUBLES
-from vacnet.factory.metrics import DECISION_DESCRIPTION, DECISIONS, ROWS
+from vacnet.console.health import CONDITION_KINDS
+from vacnet.factory.metrics import DECISION_DESCRIPTION, DECISIONS, METRICS
 
 RULES: Final = ROOT / "conf/alerts/vacnet.rules.yml"
 PLACEHOLDERS: Final[Mapping[str, str]] = {
@@ -47,7 +47,9 @@ def _as_text(value: str) -> str:
 
 def monitoring_page() -> str:
     """Return `docs/monitoring.md`."""
-    conditions = [(f"`{name}`", trouble.status.name, trouble.meaning) for name, trouble in TROUBLES.items()]
+    conditions = [
+        (f"`{name}`", trouble.status.name, trouble.meaning) for name, trouble in CONDITION_KINDS.items()
+    ]
     return with_blocks("docs/monitoring.md", table("condition | default | what it means", conditions))
 
 
@@ -55,7 +57,7 @@ def metrics_page() -> str:
     """Return `docs/metrics.md`."""
     metrics = [
         (f"`{row.name}`", row.kind, ", ".join(row.labels), row.description)
-        for row in sorted(ROWS, key=lambda row: row.name)
+        for row in sorted(METRICS, key=lambda row: row.name)
     ]
     metrics.append((f"`{DECISIONS}`", "histogram", "le", DECISION_DESCRIPTION))
     rules = [(alert.name, alert.severity, alert.wait, alert.summary, alert.runbook) for alert in alerts()]

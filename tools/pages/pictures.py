@@ -17,7 +17,7 @@ from vacnet.cli.files import read_scenario_file
 from vacnet.cli.simulate import build_site
 from vacnet.cli.simulated_space import SimulatedSource
 from vacnet.console.dashboard.app import Dashboard
-from vacnet.console.dashboard.screen import Options
+from vacnet.console.dashboard.screen import DashboardOptions
 
 SCENARIO = Path("conf/scenarios/queue-empties.toml")
 SIZE = (110, 30)
@@ -57,7 +57,7 @@ async def draw(story: Sequence[Frame]) -> list[str]:
     """Return the screens of a story, as SVG."""
     site = build_site([read_scenario_file(SCENARIO)])
     source = SimulatedSource(site, pace=1.0, seed=SEED)  # not entered, so only `pass_time` advances its clock
-    dashboard = Dashboard(source, source.space(), Options(simulated=True, clock=source.clock))
+    dashboard = Dashboard(source, source.space(), DashboardOptions(simulated=True, clock=source.clock))
     screens = []
     async with dashboard.run_test(size=SIZE) as pilot:
         for frame in story:

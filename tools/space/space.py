@@ -28,7 +28,7 @@ from vacnet.drivers.process import processes
 from vacnet.factory.api.client import Client, ClientError
 from vacnet.factory.api.types import SpaceState
 from vacnet.factory.drivers import AnyDriver, Drivers
-from vacnet.factory.settings import Options, find, read
+from vacnet.factory.settings import RunOptions, find, read
 from vacnet.fetch.fetcher import Fetcher
 from vacnet.machines.driver import UnavailableError
 
@@ -314,7 +314,7 @@ class Space:
 
 def _end_machines(member: Member) -> int:
     """End and forget every machine of a stopped factory, by its own drivers; return how many still ran."""
-    found = read(find(Options(config=member.config))).settings
+    found = read(find(RunOptions(config=member.config))).settings
     return asyncio.run(_end_on_all(found, member.name)) if found else 0  # without good settings it made none
 
 

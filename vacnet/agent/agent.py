@@ -118,7 +118,7 @@ class Agent:
                 local.prove(machine, now)
             case events.MachineEnded() if machine.unfinished:
                 local.end(machine, event.outcome, event.lived_seconds, now)
-                code = event.outcome.told_code
+                code = event.outcome.wire_code
                 self.activity.add_end(local.target.name, self.settings.factory, code, now)
             case events.MachineNotMade():
                 local.drop(event.uuid, event.reason, event.retry_seconds, now)

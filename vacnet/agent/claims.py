@@ -28,7 +28,6 @@ from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import TargetStatus, WindowIdentity
 from vacnet.decide.tickets import OPEN_CLAIM, Turn, isolated_probe_delay, must_yield, turn_of, wait_seconds
 from vacnet.gossip.rows import NO_CLAIM, BackoffWindow
-from vacnet.quantities import duration
 
 NO_TURN = Turn(NO_CLAIM, 0)
 
@@ -154,33 +153,18 @@ class OwnClaim(msgspec.Struct):
         self.processors, self.machines = processors * machines, machines
         self.due = now if alone else now + status.target.claim_wait_seconds
 
-    def reason(self, status: TargetStatus, now: float, unreachable: Collection[str] = ()) -> Reason:
+    def reason(self, status: TargetStatus, now: float) -> Reason:
         """Return why no machine is started yet."""
-        name, window = status.target.name, status.window
+        name = status.target.name
         if status.state is WindowState.BACK_OFF:
-            left = max(0.0, window.ends_at() - now)
-            words = f"back-off ends in {duration(left)}; {window.opener} opened window {window.number}"
-            return Reason(name, "window.back-off", words, {"left_seconds": round(left, 1)})
+            left = max(0.0, status.window.ends_at() - now)
+            return Reason(name, "window.back-off", numbers={"left_seconds": round(left, 1)})
         if self.open:
-            words = (
-                "this factory will start a machine in a moment, unless other factories reach the target's "
-                "limit first"
-            )
-            return Reason(name, "cap.claimed", words)
+            return Reason(name, "cap.claimed")
         if self.step is Step.NO_TURN:
-            words = "no free tickets; each machine that finds work adds more"
-            return Reason(name, "ticket.none-free", words, {"available": status.available})
-        place = f"number {self.turn.rank + 1} of {self.candidates} in line for ticket {self.turn.ticket}"
-        words = f"this factory is {place}"
-        if self.claimed_at is not None:
-            words = (
-                f"this factory has claimed ticket {self.turn.ticket} and will start a machine shortly "
-                "unless another factory gets there first"
-            )
-        if unreachable and self.step is Step.WAITING:
-            words += f"; waiting {duration(self.due - now)} so that isolated hosts do not all probe at once"
+            return Reason(name, "ticket.none-free", numbers={"available": status.available})
         numbers = {"ticket": self.turn.ticket, "rank": self.turn.rank, "candidates": self.candidates}
-        return Reason(name, f"ticket.{self.step.value.replace(' ', '-')}", words, numbers)
+        return Reason(name, f"ticket.{self.step.value.replace(' ', '-')}", numbers=numbers)
 
 
 class RoomDemand(msgspec.Struct, frozen=True):

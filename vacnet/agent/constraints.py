@@ -2,12 +2,13 @@
 
 While a constraint is not met, this factory is no candidate for the target, and other factories go first.
 Free room is computed each time from machines, claims and reservations, so no counter can go wrong.
+`view/reasons.py` explains each constraint to people.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import cached_property
 
 import msgspec
@@ -18,12 +19,9 @@ from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import SpaceTarget
 from vacnet.config.model import Target
-from vacnet.decide import placement
+from vacnet.decide import placement, tickets
 from vacnet.decide.placement import Allocation, Place, Resources, Superslot
 from vacnet.decide.target_status import Claim, TargetStatus
-from vacnet.decide.tickets import claimed_machines, claims_before, processors_left
-from vacnet.gossip.rows import Hold
-from vacnet.quantities import duration, plural, size
 
 
 class ScheduledTarget(msgspec.Struct):
@@ -49,6 +47,10 @@ class ScheduledTarget(msgspec.Struct):
     @property
     def definition(self) -> Target:
         return self.local.target
+
+    @property
+    def has_share(self) -> bool:
+        return self.offered and self.definition.target_share > 0
 
     @property
     def status(self) -> TargetStatus:
@@ -116,7 +118,7 @@ class Capacity(msgspec.Struct):
     def superslots(self) -> tuple[Superslot, ...]:
         """Return the superslots with free processors; none if no machine could ever join one."""
         slot_size = self.host.settings.processors_per_superslot
-        offered = [target.definition for target in self.targets.values() if not why_no_share(target)]
+        offered = [target.definition for target in self.targets.values() if target.has_share]
         longest = max((target.max_wallclock_seconds for target in offered), default=0)
         can_be_joined = any(target.min_wallclock_seconds < longest for target in offered)
         return placement.superslots(self.machines(), slot_size) if slot_size > 1 and can_be_joined else ()
@@ -146,6 +148,14 @@ class StartCheck(msgspec.Struct, frozen=True, dict=True):
     def host(self) -> Host:
         return self.capacity.host
 
+    @property
+    def local(self) -> LocalTarget:
+        return self.target.local
+
+    @property
+    def definition(self) -> Target:
+        return self.target.local.target
+
     @cached_property
     def free(self) -> Resources:
         """Return what is free for the target in all superslots together."""
@@ -159,225 +169,89 @@ class StartCheck(msgspec.Struct, frozen=True, dict=True):
     @cached_property
     def fits(self) -> bool:
         """Return whether a machine fits into that place."""
-        return placement.fits(self.target.definition, self.room) > 0
+        return placement.fits(self.definition, self.room) > 0
 
-
-def why_no_share(target: ScheduledTarget) -> str:
-    """Return why a target gets no machines anywhere; empty if it has a share."""
-    if not target.offered:
-        return "the target's definition is missing or invalid, so no more machines will start"
-    return "" if target.definition.target_share > 0 else "target_share is 0, so no machines will start"
-
-
-def held_words(hold: Hold, now: float) -> str:
-    """Return who holds a target across the space, since when and why; empty if nobody does."""
-    if not hold.held:
-        return ""
-    ago = duration(max(0.0, now - hold.at))
-    return f"held across the space for the last {ago} by {hold.author}: {hold.reason}"
-
-
-def _repository(check: StartCheck) -> str:
-    found = check.host.facts.repositories
-    if found is None:
-        return ""
-    for name in check.target.definition.host_repositories:
-        if why := found.get(name, f"the CernVM-FS repository {name} has not answered yet"):
-            return why
-    return ""
-
-
-def _not_made(check: StartCheck) -> str:
-    local = check.target.local
-    left = local.not_made_until - check.now
-    return f"{local.not_made}; next attempt in {duration(left)}" if local.not_made and left > 0 else ""
-
-
-def _suspect(check: StartCheck) -> str:
-    suspicion = check.target.local.self_check.suspicion
-    if not suspicion.count:
-        return ""
-    if suspicion.no_work:
-        often = f"{suspicion.tried:.0f} times in a row"
-        numbers = f"machines found no work here {often}, while later machines on other hosts found work"
-    else:
-        part = suspicion.failed / max(suspicion.tried, suspicion.failed)
-        here = f"{part:.0%} of the target's recent machines here failed"
-        numbers = f"{here}, but at most {suspicion.rate:.0%} elsewhere"
-    if check.now < suspicion.until:
-        left = duration(suspicion.until - check.now)
-        return f"this host is suspect: {numbers}; one machine will be tried here in {left}"
-    trial = f"this host is suspect: {numbers}; one machine is being tried here now"
-    return trial if check.target.local.on_trial() else ""
-
-
-def _failed_here(check: StartCheck) -> str:
-    local = check.target.local
-    left = local.back_off.until - check.now
-    count = local.back_off.count
-    machines = "a machine" if count == 1 else f"{count} machines in a row"
-    failed = f"{machines} failed here (last code {local.back_off_code})"
-    if local.back_off.no_work:
-        failed = "machines find work on other hosts, but not here"
-    if left > 0:
-        return f"{failed}; next attempt in {duration(left)}"
-    if (local.failed_last() or local.back_off.no_work) and local.on_trial():
-        return f"{failed}; one machine must succeed before more can start"
-    return ""
-
-
-def _cap_factory(check: StartCheck) -> str:
-    most = check.target.definition.max_machines_per_factory
-    if not most or (machines := check.target.local.counts(check.now).unfinished) < most:
-        return ""
-    return (
-        f"the target has {plural(machines, 'machine')} on this host, and max_machines_per_factory is {most}"
-    )
-
-
-def _cap_space(check: StartCheck) -> str:
-    target, status = check.target, check.target.space.status
-    claims = claims_before(status, check.host.settings.factory, target.claim.ticket)
-    return cap_of_space(status, claims, target.claim.size)
-
-
-def cap_of_space(status: TargetStatus, claims: Sequence[Claim] = (), claimed: int = 0) -> str:
-    """Return which of its own limits a target has reached across the space; empty if none.
-
-    Args:
-        status: The target's machines and claims across the space.
-        claims: Claims of other factories that go first.
-        claimed: Processors of a machine that this factory has claimed.
-    """
-    target, machines = status.target, status.machines_running + status.machines_starting
-    most = target.max_machines_running
-    planned = claimed_machines(target, claims)
-    if most and machines + planned >= most:
-        more = f" and {planned} more planned" if planned else ""
-        return (
-            f"the target has {plural(machines, 'machine')}{more} in the space, and max_machines_running "
-            f"is {most}"
+    @property
+    def claims_before(self) -> tuple[Claim, ...]:
+        """Return the claims of other factories that go first."""
+        return tickets.claims_before(
+            self.target.space.status, self.host.settings.factory, self.target.claim.ticket
         )
-    most, left = target.max_processors_running, processors_left(status, claims)
-    needed = max(target.min_processors, claimed)
-    if most and left < needed:
-        used = plural(most - left, "processor")
+
+    @property
+    def kept_for(self) -> list[str]:
+        """Return the other targets for which this host keeps room."""
+        others = (target for target in self.capacity.targets.values() if target is not self.target)
+        return [target.name for target in others if target.reservation.processors]
+
+    @property
+    def unreadable_repository(self) -> str:
+        """Return a CernVM-FS repository that the target needs, and that failed or has not answered yet."""
+        found = self.host.facts.repositories
         return (
-            f"the target's machines use {used} in the space and another machine would need "
-            f"{needed}, but max_processors_running is {most}"
+            ""
+            if found is None
+            else next((n for n in self.definition.host_repositories if found.get(n) != ""), "")
         )
-    return ""
 
 
-def why_too_large(target: Target, whole: Resources) -> str:
-    """Return what the smallest machine of a target needs and this host never has; empty if it fits."""
-    needs = _needs(target, whole)
-    lacking = ", ".join(
-        f"{need} (this factory offers {there})" for need, there, enough in needs if not enough
-    )
-    return f"too large for this host: needs {lacking}" if lacking else ""
+def _is_suspect(check: StartCheck) -> bool:
+    suspicion = check.local.self_check.suspicion
+    return suspicion.count > 0 and (check.now < suspicion.until or check.local.on_trial())
 
 
-def _time(check: StartCheck) -> str:
-    until = check.room.until
-    if until is None or placement.has_time(check.target.definition, check.room, check.now):
-        return ""
-    left = duration(until - check.now)
-    needed = duration(check.target.definition.min_wallclock_seconds)
-    return (
-        f"this host's deadline (shutdown_time in [factory], or a downtime) is in {left}, but a machine needs "
-        f"at least {needed}"
+def _is_paused_here(check: StartCheck) -> bool:
+    local = check.local
+    return check.now < local.back_off.until or (
+        (local.failed_last() or local.back_off.no_work) and local.on_trial()
     )
 
 
-def _filling(check: StartCheck) -> str:
-    reservation = check.target.reservation
-    if not reservation.processors or check.fits:
-        return ""
-    left, free = duration(reservation.until - check.now), max(0, check.room.processors)
-    kept = plural(reservation.processors, "processor")
-    return f"this host is keeping room for this target for up to {left}: {kept} needed, {free} free so far"
+def _is_at_host_cap(check: StartCheck) -> bool:
+    return 0 < check.definition.max_machines_per_factory <= check.local.counts(check.now).unfinished
 
 
-def _superslot(check: StartCheck) -> str:
-    if check.fits or not placement.fits(check.target.definition, check.free):
-        return ""
-    ends = [slot.deadline_at for slot in check.capacity.superslots()[:1]]
-    first = "".join(f"; the first group ends in {duration(max(0.0, end - check.now))}" for end in ends)
-    return (
-        "the free processors belong to groups of machines that end together (see processors_per_superslot in "
-        f"[factory]), and no group has both room and a suitable deadline for this target{first}"
+def _is_at_space_cap(check: StartCheck) -> bool:
+    if not tickets.is_capped(check.definition):
+        return False
+    status, claims = check.target.space.status, check.claims_before
+    too_few = tickets.processors_left(status, claims) < max(
+        check.definition.min_processors, check.target.claim.size
     )
+    return too_few or not tickets.machines_left(status, claims)
 
 
-def _kept(check: StartCheck) -> str:
-    others = (target for target in check.capacity.targets.values() if target is not check.target)
-    kept_for = [target.name for target in others if target.reservation.processors]
-    if not kept_for or check.fits:
-        return ""
-    if not placement.fits(check.target.definition, check.capacity.unclaimed(check.now)):
-        return ""
-    return f"the free room is being kept for larger machines ({', '.join(kept_for)})"
+def _room_is_kept(check: StartCheck) -> bool:
+    is_blocked = not check.fits and bool(check.kept_for)
+    return is_blocked and placement.fits(check.definition, check.capacity.unclaimed(check.now)) > 0
 
 
-def _fit(check: StartCheck) -> str:
-    if check.fits:
-        return ""
-    needs = _needs(check.target.definition, check.room)
-    lacking = ", ".join(f"{need} ({free} free)" for need, free, enough in needs if not enough)
-    return f"no room: needs {lacking}"
-
-
-def _needs(target: Target, room: Resources) -> tuple[tuple[str, str, bool], ...]:
-    """Return what the smallest machine of a target needs, what there is, and whether that is enough."""
-    least = target.min_processors
-    memory, disk = (
-        target.memory_bytes_per_processor * least,
-        target.disk_gb_per_processor * placement.GB * least,
-    )
-    return (
-        (plural(least, "processor"), str(max(0, room.processors)), room.processors >= least),
-        (f"{size(memory)} of memory", size(max(0, room.memory_bytes)), room.memory_bytes >= memory),
-        (f"{size(disk)} of disk", size(max(0, room.disk_bytes)), room.disk_bytes >= disk),
-        (plural(target.gpus, "GPU"), str(max(0, room.gpus)), room.gpus >= target.gpus),
-    )
-
-
-CONSTRAINTS: tuple[tuple[str, Callable[[StartCheck], str]], ...] = (
-    ("share.none", lambda check: why_no_share(check.target)),
-    ("hold.space", lambda check: held_words(check.target.local.hold, check.now)),
-    ("hold.here", lambda check: check.host.facts.holds.get(check.target.name, "")),
-    ("host.veto", lambda check: check.host.reasons[0].words if check.host.reasons else ""),
-    (
-        "engine.away",
-        lambda check: check.host.facts.engines_away.get(check.target.definition.machine_model, ""),
-    ),
-    ("cvmfs.away", _repository),
-    ("credentials.away", lambda check: check.host.facts.credentials.get(check.target.name, "")),
-    ("target.not-made", _not_made),
-    ("local.suspect", _suspect),
-    ("local.back-off", _failed_here),
-    ("cap.factory", _cap_factory),
-    ("cap.space", _cap_space),
-    ("fit.never", lambda check: why_too_large(check.target.definition, check.capacity.whole())),
-    ("time.short", _time),
-    ("room.filling", _filling),
-    ("room.superslot", _superslot),
-    ("room.kept", _kept),
-    ("fit.none", _fit),
-)
-"""The stable name of each constraint, and a function that returns why it is not met, or an empty text.
-
-People are shown the first one that is not met.
-"""
+CONSTRAINTS: Mapping[str, Callable[[StartCheck], object]] = {
+    "share.none": lambda check: not check.target.has_share,
+    "hold.space": lambda check: check.local.hold.held,
+    "hold.here": lambda check: check.host.facts.holds.get(check.target.name),
+    "host.veto": lambda check: check.host.vetoes,
+    "engine.away": lambda check: check.host.facts.engines_away.get(check.definition.machine_model),
+    "cvmfs.away": lambda check: check.unreadable_repository,
+    "credentials.away": lambda check: check.host.facts.credentials.get(check.target.name),
+    "target.not-made": lambda check: check.local.not_made and check.now < check.local.not_made_until,
+    "local.suspect": _is_suspect,
+    "local.back-off": _is_paused_here,
+    "cap.factory": _is_at_host_cap,
+    "cap.space": _is_at_space_cap,
+    "fit.never": lambda check: not placement.fits(check.definition, check.capacity.whole()),
+    "time.short": lambda check: not placement.has_time(check.definition, check.room, check.now),
+    "room.filling": lambda check: check.target.reservation.processors and not check.fits,
+    "room.superslot": lambda check: not check.fits and placement.fits(check.definition, check.free),
+    "room.kept": _room_is_kept,
+    "fit.none": lambda check: not check.fits,
+}
+"""The stable name of each constraint, and a test that is true if the constraint blocks a start."""
 
 ROOM_CONSTRAINTS = frozenset({"room.filling", "room.superslot", "room.kept", "fit.none", "fit.never"})
 """Constraints that mean that only room is missing. This factory may then keep room for a large target."""
 
 
-def first_unmet_constraint(check: StartCheck) -> Reason | None:
-    """Return why the target cannot start a machine here, or None if it can."""
-    for name, why_not in CONSTRAINTS:
-        if words := why_not(check):
-            return Reason(check.target.name, name, words)
-    return None
+def first_unmet_constraint(check: StartCheck) -> str | None:
+    """Return the constraint that keeps the target from starting a machine here, or None if it can."""
+    return next((name for name, blocks in CONSTRAINTS.items() if blocks(check)), None)

@@ -16,7 +16,7 @@ import msgspec
 from vacnet.config.model import Model, Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.decide.shares import Choice
-from vacnet.gossip.membership import MetMember as MetMember  # noqa: PLC0414
+from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult
 from vacnet.outcomes import Outcome
@@ -96,7 +96,7 @@ class Reason(msgspec.Struct, frozen=True):
     target: str
     rule: str
     """Stable name: `host.draining`, `window.back-off`, `ticket.waiting`, `share.drawn`, `chosen` …"""
-    words: str
+    words: str = ""
     numbers: Mapping[str, float | int | str] = msgspec.field(default_factory=dict)
 
 

@@ -76,7 +76,7 @@ class GossipInbox(msgspec.Struct):
                 self.scheduler.members_changed()
                 self.scheduler.wake(now + self._routine_delay())
             case core.NameConflict():
-                self.scheduler.host.in_conflict(event.message, now)
+                self.scheduler.host.note_conflict(event.message, now)
                 fields = {"factory": event.factory, "words": event.message}
                 self.effects.append(Notify("factory.conflict", fields, warning=True))
                 return True

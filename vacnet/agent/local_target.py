@@ -197,7 +197,7 @@ class LocalTarget(msgspec.Struct):
         kind = end_kind_of(machine, outcome, lived_seconds, self.target)
         machine.end_kind, machine.ended_at = kind, now
         if self.message_at is None or now >= self.message_at:  # after a restart, older ends are reported too
-            self.message_code, self.message_at = outcome.told_code, now
+            self.message_code, self.message_at = outcome.wire_code, now
         if kind is EndKind.OK:
             self.prove(machine, now)
         elif kind is EndKind.NOWORK:

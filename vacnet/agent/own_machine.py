@@ -113,14 +113,6 @@ class MachineCounts(msgspec.Struct, frozen=True):
     changes_at: float
     """When any count changes next if nothing else happens."""
 
-    @property
-    def machines_running(self) -> int:
-        return self.row.machines_running
-
-    @property
-    def proven_running(self) -> int:
-        return self.row.proven_running
-
 
 def count_machines(
     machines: Collection[OwnMachine],

@@ -12,21 +12,14 @@ import math
 
 import msgspec
 
-from vacnet.agent.events import AgentSettings, HostFacts, Reason
+from vacnet.agent.events import AgentSettings, HostFacts
 from vacnet.agent.space_target import RULE_VERSION
 from vacnet.gossip.constants import CONFLICT_SECONDS
 from vacnet.gossip.membership import PeerContact
 from vacnet.gossip.rows import FactoryRow, Flags
-from vacnet.quantities import size
 
 SETTLE_SECONDS = 15.0
 """Three of the shortest heartbeats: by then, every live factory in reach has been heard."""
-ISOLATED = Reason(
-    "",
-    "host.isolated",
-    "isolated: no contact with other factories, carrying on alone; run `vacnet peers check`",
-)
-"""Shown together with the vetoes, but stops nothing."""
 MARGIN = 0.1
 """How far a value must return past its limit before the veto ends, so that the veto does not flap."""
 STALL_SECONDS = 2.0
@@ -43,9 +36,8 @@ class Host(msgspec.Struct):
     contact: PeerContact = PeerContact(0, None)
     conflict: str = ""
     conflict_at: float = -math.inf
-    reasons: tuple[Reason, ...] = ()
-    """The vetoes in force."""
-    is_settling: bool = False
+    vetoes: tuple[str, ...] = ()
+    """The vetoes in force, most important first."""
     is_isolated: bool = False
     wake_at: float = math.inf
     """When the vetoes change next if nothing else happens."""
@@ -62,14 +54,23 @@ class Host(msgspec.Struct):
             self.listening_since = now
         return True
 
-    def in_conflict(self, words: str, now: float) -> None:
+    def note_conflict(self, words: str, now: float) -> None:
         """Record that another running factory has the same name."""
         self.conflict, self.conflict_at = words, now
 
     @property
     def is_conflicted(self) -> bool:
         """Return whether another running factory has the same name."""
-        return self._has_veto("host.conflict")
+        return "host.conflict" in self.vetoes
+
+    @property
+    def is_settling(self) -> bool:
+        return "host.settling" in self.vetoes
+
+    @property
+    def load_limit(self) -> float:
+        """Return the highest load allowed. The load is that of the whole host, not only of its machines."""
+        return self.settings.overload_per_processor * max(self.settings.processors, self.facts.processors)
 
     def has_synced(self, synced_at: float | None) -> bool:
         """Return whether a sync has been completed since the factory began to listen."""
@@ -78,89 +79,49 @@ class Host(msgspec.Struct):
     def update(self, contact: PeerContact, now: float) -> None:
         """Work out again which vetoes are in force."""
         self.contact, self.wake_at = contact, math.inf
-        settling = self._settling(contact, now)
-        vetoes = self._vetoes(settling, now)
-        self.reasons = tuple(Reason("", rule, words) for rule, words in vetoes.items() if words)
-        self.is_settling = bool(settling)
-        self.is_isolated = contact.missing and not settling
-
-    def _vetoes(self, settling: str, now: float) -> dict[str, str]:
-        """Return the words of each veto, empty if it is not in force, most important first."""
         facts, settings = self.facts, self.settings
-        has_to_be_empty = facts.deadline_at is not None and now >= facts.deadline_at
-        return {
+        blocks = {
             "host.draining": facts.draining,
             "host.settings": facts.settings_bad,
-            "host.conflict": self._until(self.conflict, self.conflict_at + CONFLICT_SECONDS, now),
-            # Any other deadline is that of a drain.
-            "host.deadline": "the host's deadline has passed; change or remove shutdown_time in [factory]"
-            if has_to_be_empty and not facts.draining
-            else "",
+            "host.conflict": self._is_before(self.conflict_at + CONFLICT_SECONDS, now),
+            # While the host is draining, the deadline is that of the drain.
+            "host.deadline": facts.deadline_at is not None
+            and now >= facts.deadline_at
+            and not facts.draining,
             "host.crashes": facts.crashes,
-            "host.settling": settling,
-            "host.overload": self._overload(),
-            "host.memory": self._shortage("memory", facts.memory_free_bytes, settings.memory_free_bytes_min),
+            "host.settling": self._must_settle(contact, now),
+            "host.overload": facts.load > self.load_limit * (1 - self._margin("host.overload")),
+            "host.memory": facts.memory_free_bytes
+            < round(settings.memory_free_bytes_min * (1 + self._margin("host.memory"))),
             "host.disk": facts.disk_unusable
-            or self._shortage("disk", facts.disk_free_bytes, settings.disk_free_bytes_min),
+            or facts.disk_free_bytes < round(settings.disk_free_bytes_min * (1 + self._margin("host.disk"))),
         }
+        self.vetoes = tuple(veto for veto, is_blocked in blocks.items() if is_blocked)
+        self.is_isolated = contact.missing and not self.is_settling
 
-    def _has_veto(self, rule: str) -> bool:
-        return any(reason.rule == rule for reason in self.reasons)
+    def _margin(self, veto: str) -> float:
+        return MARGIN if veto in self.vetoes else 0.0
 
-    def _overload(self) -> str:
-        # The load is that of the whole host, so a part of it may come from other work there.
-        per_processor = self.settings.overload_per_processor
-        limit = per_processor * max(self.settings.processors, self.facts.processors)
-        end, load = limit * (1 - MARGIN), self.facts.load
-        if load <= (end if self._has_veto("host.overload") else limit):
-            return ""
-        setting = f"overload_per_processor = {per_processor:g} in [factory]"
-        if load > limit:
-            return f"the load of {load:.1f} exceeds the limit of {limit:.1f} ({setting})"
-        return (
-            f"the load is {load:.1f}, back below the limit of {limit:.1f}, but no machines will start until "
-            f"it falls to {end:.1f} ({setting})"
-        )
+    def _is_before(self, end: float, now: float) -> bool:
+        """Return whether `end` is still to come, and wake up then."""
+        if now < end:
+            self.wake_at = min(self.wake_at, end)
+        return now < end
 
-    def _shortage(self, what: str, free: int, least: int) -> str:
-        end = round(least * (1 + MARGIN))
-        if free >= (end if self._has_veto(f"host.{what}") else least):
-            return ""
-        setting = f"{what}_free_min in [factory]"
-        if free < least:
-            return f"only {size(free)} of {what} is free, but {setting} is {size(least)}"
-        return (
-            f"{size(free)} of {what} is free, but no machines will start until {size(end)} is free, "
-            f"{MARGIN:.0%} more than {setting}"
-        )
-
-    def _until(self, words: str, end: float, now: float) -> str:
-        """Return `words` until `end`, and wake up then."""
-        if not words or now >= end:
-            return ""
-        self.wake_at = min(self.wake_at, end)
-        return words
-
-    def _settling(self, contact: PeerContact, now: float) -> str:
+    def _must_settle(self, contact: PeerContact, now: float) -> bool:
         if self.has_synced(contact.synced_at):
-            return ""
-        if contact.live:
-            return "settling: waiting for a full sync with a live peer"
-        if not (contact.missing or contact.met):
-            return ""
-        end = self.listening_since + SETTLE_SECONDS
-        return self._until("settling: waiting to hear from another factory", end, now)
-
-    def conditions(self) -> tuple[Reason, ...]:
-        """Return what an admin should know of this host: its vetoes, and that it is isolated."""
-        return (*self.reasons, ISOLATED) if self.is_isolated else self.reasons
+            return False
+        expects_others = contact.missing or bool(contact.met)
+        return contact.live > 0 or (
+            expects_others and self._is_before(self.listening_since + SETTLE_SECONDS, now)
+        )
 
     def flags(self) -> Flags:
-        flags = Flags.VETO if self.reasons else Flags.NONE
+        flags = Flags.VETO if self.vetoes else Flags.NONE
         flags |= Flags.ISOLATED if self.is_isolated else Flags.NONE
         flags |= Flags.TROUBLE if self.facts.trouble else Flags.NONE
-        for reason in self.reasons:
-            flags |= _FLAGS.get(reason.rule, Flags.NONE)
+        for veto in self.vetoes:
+            flags |= _FLAGS.get(veto, Flags.NONE)
         return flags
 
     def row(self, instance: bytes, processors_free: int, *, suspect: bool = False) -> FactoryRow:

@@ -41,7 +41,6 @@ from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
 from vacnet.decide.shares import Choice, Contender, Quota, draw, free_soon
 from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TargetRow
 from vacnet.gossip.table import Member, Table
-from vacnet.quantities import plural
 
 TOTALS_SECONDS = 1.0
 OPEN_TICKET = -1
@@ -193,8 +192,9 @@ class Scheduler:
             self._review_reservation(self.targets[name], members, now)
         ready = [target for target in self.targets.values() if self._advance_claim(target, now)]
         choice = self._choose(ready, members, now) if ready else None
+        vetoes = (Reason("", veto) for veto in self.host.vetoes)
         reasons = (target.reason for target in self.targets.values() if target.reason)
-        return Decision(now, choice.chosen if choice else "", (*self.host.reasons, *reasons), choice)
+        return Decision(now, choice.chosen if choice else "", (*vetoes, *reasons), choice)
 
     def _total_processors(self, now: float) -> None:
         if now >= self._totalled_at + TOTALS_SECONDS or self.members(now) is not self._totalled:
@@ -224,7 +224,7 @@ class Scheduler:
         """Decide whether to keep room for a large target, before others claim what is left."""
         check = StartCheck(target, self.capacity, now)
         unmet = first_unmet_constraint(check)
-        if unmet is None or unmet.rule in ROOM_CONSTRAINTS:
+        if unmet is None or unmet in ROOM_CONSTRAINTS:
             demand = self._room_demand(target, members, check, able_here=unmet is None)
             target.reservation.review(demand, partial(self._room_in, target, now), now, self.rng)
         else:
@@ -286,20 +286,20 @@ class Scheduler:
         unmet = first_unmet_constraint(StartCheck(target, self.capacity, now))
         target.is_candidate = unmet is None
         claim, status = target.claim, target.status
-        lacks_room = unmet is not None and unmet.rule in ROOM_CONSTRAINTS
+        lacks_room = unmet is not None and unmet in ROOM_CONSTRAINTS
         unreachable = self.host.contact.met
         claim.review(status, now, able=target.is_candidate, lacks_room=lacks_room, unreachable=unreachable)
         if claim.due > now:  # otherwise the claim is waiting for this factory's next choice, not for a timer
             self.wake(claim.due)
         if unmet is not None:
-            target.reason = unmet
+            target.reason = Reason(target.name, unmet)
             return False
         if status.state is WindowState.OPEN and not claim.open:
             return True
         if claim.step is Step.READY_TO_START:
             self._start_claimed(target, now)
             return False
-        target.reason = claim.reason(status, now, unreachable)
+        target.reason = claim.reason(status, now)
         return claim.step is Step.READY_TO_CLAIM
 
     # --- the choice -------------------------------------------------------------------------------------
@@ -308,18 +308,18 @@ class Scheduler:
         """Pick one of the targets that are ready, at random by share, and claim or start it."""
         if now < self.next_choice_at:
             self.wake(self.next_choice_at)
-            _explain(ready, "choice.pause")
+            _pass_over(ready, "choice.pause")
             return None
         self.next_choice_at = now + self.pause
         reserved = [target for target in ready if target.reservation.processors]
         if reserved:
-            _explain(ready, "choice.kept")
+            _pass_over(ready, "choice.kept")
         drawn = [target for target in reserved or ready if self._draws(target, now)]
         if not drawn:
             self.wake(now + min(self._seconds_to_start(target) for target in ready))
             return None
         self.wake(self.next_choice_at)
-        _explain(drawn, "share.other")
+        _pass_over(drawn, "share.other")
         self.choice, self.chosen_at = self._draw_by_share(drawn, members, now), now
         self._claim_or_start(self.targets[self.choice.chosen], now)
         return self.choice
@@ -332,9 +332,9 @@ class Scheduler:
             return True
         status, processors = target.status, self.space_processors
         seconds, target.drawn_at = min(tickets.DRAW_SECONDS, now - target.drawn_at), now
-        likely = tickets.chance(status, processors)
-        words = f"each second, this factory's chance of starting a machine is {likely:.3g}"
-        target.reason = Reason(target.name, "open.not-drawn", words, {"chance": likely})
+        target.reason = Reason(
+            target.name, "open.not-drawn", numbers={"chance": tickets.chance(status, processors)}
+        )
         return self.rng.random() < tickets.chance(status, processors, seconds)
 
     def _seconds_to_start(self, target: ScheduledTarget) -> float:
@@ -367,12 +367,8 @@ class Scheduler:
             return
         machines = self._claimable(target, processors, now) if is_open else 1
         claim.claim(status, processors, machines, now, alone=self.host.contact.is_alone)
-        what = f"the right to start {plural(claim.machines, 'machine')}"
-        if not claim.open:
-            what = f"ticket {claim.ticket} for a machine"
-        words = f"this factory has claimed {what} with {plural(claim.processors, 'processor')}"
         numbers = {"ticket": claim.ticket, "processors": claim.processors}
-        target.reason = Reason(target.name, "chosen", words, numbers)
+        target.reason = Reason(target.name, "chosen", numbers=numbers)
         self.wake(claim.due)
 
     def _claimable(self, target: ScheduledTarget, processors: int, now: float) -> int:
@@ -424,10 +420,7 @@ class Scheduler:
                 ticket=ticket,
             )
         )
-        words = "this factory starts a machine"
-        if number != OPEN_TICKET:
-            words += f" with ticket {number}"
-        target.reason = Reason(target.name, "chosen", words, {"processors": processors})
+        target.reason = Reason(target.name, "chosen", numbers={"ticket": number, "processors": processors})
         self.target_changed(target.name, now)
 
     # --- what others are told ---------------------------------------------------------------------------
@@ -457,13 +450,6 @@ def _contender(target: ScheduledTarget) -> Contender:
     return Contender(definition.name, definition.group or definition.name, definition.target_share, work)
 
 
-_NOT_CHOSEN = {
-    "choice.pause": "this factory could start a machine, but it waits a moment between two choices",
-    "choice.kept": "this factory could start a machine, but the target it is keeping room for comes first",
-    "share.other": "another target was chosen this time; this factory will choose again in a moment",
-}
-
-
-def _explain(targets: Sequence[ScheduledTarget], rule: str) -> None:
+def _pass_over(targets: Sequence[ScheduledTarget], rule: str) -> None:
     for target in targets:
-        target.reason = Reason(target.name, rule, _NOT_CHOSEN[rule])
+        target.reason = Reason(target.name, rule)

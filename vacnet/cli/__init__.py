@@ -64,7 +64,7 @@ def _report(error: Exception, words: Sequence[str]) -> int:
     """Print what went wrong and return the exit code. A bug in vacnet is raised again."""
     failure = _as_command_error(error)
     if words and words[0] == MONITORING_COMMAND:
-        from vacnet.cli.health import report_unknown  # late: only this command needs it
+        from vacnet.cli.checks.health import report_unknown  # late: only this command needs it
 
         code = report_unknown(error, failure.problem if failure else None, words)
     else:

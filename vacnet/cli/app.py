@@ -135,16 +135,19 @@ COMMANDS = {
         "logs:events",
         "Show this factory's events: machines, peers, settings, drains, holds, warnings.",
     ),
-    "health": ("health:health", "Print this factory's health on one line, for Nagios, Icinga and others."),
+    "health": (
+        "checks.health:health",
+        "Print this factory's health on one line, for Nagios, Icinga and others.",
+    ),
     "doctor": (
-        "health:doctor",
+        "checks.health:doctor",
         (
             "Check the host, settings, key, disk, clock, ports, factory and peers, and say how to fix each "
             "problem."
         ),
     ),
     "support": (
-        "support:support",
+        "checks.support:support",
         (
             "Write an archive for a bug report: settings, versions, status, events and what `vacnet doctor` "
             "finds."
@@ -224,9 +227,9 @@ def run(
     """
     with _without_unused_imports():
         from vacnet.factory.daemon import serve  # late: no other command needs the daemon
-        from vacnet.factory.settings import Options
+        from vacnet.factory.settings import RunOptions
 
-    return serve(Options(config=config, state_directory=state_directory, log=log, check=check))
+    return serve(RunOptions(config=config, state_directory=state_directory, log=log, check=check))
 
 
 @contextmanager

@@ -39,7 +39,7 @@ from vacnet.factory.api.client import ClientError
 from vacnet.factory.settings import (
     CONFIG_DIRECTORY,
     MAIN_FILE,
-    Options,
+    RunOptions,
     find,
     host_defaults,
     nearest_existing,
@@ -155,7 +155,7 @@ def _write_files(directory: Path, key: Path | None, space: str) -> dict[str, str
     key_text = (
         _given_key(key, directory / KEY_NAME) if key else f"# made by vacnet config init\n{new_key_line()}\n"
     )
-    host = host_defaults(find(Options(config=directory / MAIN_FILE)))
+    host = host_defaults(find(RunOptions(config=directory / MAIN_FILE)))
     settings_text = example_settings(host, name)
     if not os.access(nearest := nearest_existing(directory), os.W_OK):
         raise CommandError(
@@ -293,7 +293,7 @@ def import_vac(
             {path: text for path, text in texts.items() if text}, force=force, mode=mode
         )
         _make_directories(main.parent)
-        host = host_defaults(find(Options(config=main)))
+        host = host_defaults(find(RunOptions(config=main)))
         errors = read_settings([SourceFile(str(main), converted.settings.encode())], host).problems
     problems = (*converted.problems, *errors)
     to_correct = sum(problem.fatal for problem in problems)

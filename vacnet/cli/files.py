@@ -30,8 +30,8 @@ from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
 from vacnet.factory.settings import (
     CONFIG_DIRECTORY,
-    Options,
     Places,
+    RunOptions,
     empty_files,
     find,
     host_defaults,
@@ -63,7 +63,7 @@ class LoadedConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 def load_config(config: Path | None) -> LoadedConfig:
     """Read the settings at a path (None: /etc/vacnet) with the key and peers files that they name."""
-    places = find(Options(config=config or CONFIG_DIRECTORY))
+    places = find(RunOptions(config=config or CONFIG_DIRECTORY))
     files, missing = read_files(places.settings_files())
     reading = read_settings(files, host_defaults(places))
     settings, draft = (None, None) if missing else (reading.settings, reading.settings or reading.draft)

@@ -23,7 +23,7 @@ from vacnet.cli.output import ask_if_running, print_json, print_message, print_r
 from vacnet.config.key_file import FILE_BYTES_MAX, Key, add_key, drop_key, format_key, read_keys, use_key
 from vacnet.config.model import EditError, FileProblem
 from vacnet.config.toml import SourceFile
-from vacnet.console.peers import Listed, ListedKey, keys_view, may_lack
+from vacnet.console.peers import KeyList, ListedKey, keys_view, missing_key_warning
 from vacnet.exits import Exit
 from vacnet.gossip.security import key_id
 
@@ -40,7 +40,7 @@ class KeyMade(msgspec.Struct, frozen=True, kw_only=True):
     """The secret itself, as in a key file; `null`: it is only in the file."""
 
 
-class KeysChanged(msgspec.Struct, frozen=True, kw_only=True):
+class KeyFileChanged(msgspec.Struct, frozen=True, kw_only=True):
     """A change to a key file."""
 
     schema: int = 1
@@ -192,7 +192,7 @@ def list_(*, file: Path | None = None, options: FactoryOptions = LOCAL) -> int:
         files.read_key_file(file)  # a file that the user names must exist
     ring = _load(file, options.config)
     if ring.keys or options.json or not ring.problems:  # an empty table would tell the user to make a key
-        print_table(Listed(file=str(ring.path), keys=_with_users(ring, options)), keys_view, options)
+        print_table(KeyList(file=str(ring.path), keys=_with_users(ring, options)), keys_view, options)
     for problem in ring.problems:
         print_message(f"vacnet: {problem}")
     return Exit.BAD_SETTINGS if ring.problems else Exit.OK
@@ -253,7 +253,7 @@ def add(
     ids = ", ".join(map(_id, keys))
     named = f"key{'s' if len(keys) > 1 else ''} {ids}"
     text = f"added {named} to {ring.path}" if changed else f"{ring.path} already has {named}"
-    print_result(KeysChanged(file=str(ring.path), key=ids, changed=changed), text, options)
+    print_result(KeyFileChanged(file=str(ring.path), key=ids, changed=changed), text, options)
     if changed and not options.json:
         _print_next(_after_add(keys, ring))
 
@@ -299,11 +299,13 @@ def use(key: str, /, *, file: Path | None = None, options: FactoryOptions = LOCA
     found = ring.find(key)
     changed = ring.edit(lambda text: use_key(text, found.secret))
     text = f"{ring.path}: {'now' if changed else 'already'} sending with key {_id(found)}"
-    print_result(KeysChanged(file=str(ring.path), key=_id(found), changed=changed), text, options)
+    print_result(KeyFileChanged(file=str(ring.path), key=_id(found), changed=changed), text, options)
     if not changed:
         return
     without = "cannot tell whether the other factories have this key"
-    if warning := ask_if_running(lambda client: may_lack(_id(found), client.peers()), options, without):
+    if warning := ask_if_running(
+        lambda client: missing_key_warning(_id(found), client.peers()), options, without
+    ):
         print_message(f"vacnet: {warning}")
     old = [member for member in ring.members() if member != _id(found)]
     if old and not options.json:
@@ -335,7 +337,7 @@ def drop(
     if not force and ring.members() != [_id(found)]:  # for the only key, `drop_key` has its own error
         _check_unused(next(one for one in _with_users(ring, options) if one.id == _id(found)))
     changed = ring.edit(lambda text: drop_key(text, found.secret))
-    result = KeysChanged(file=str(ring.path), key=_id(found), changed=changed)
+    result = KeyFileChanged(file=str(ring.path), key=_id(found), changed=changed)
     print_result(result, f"key {_id(found)} was dropped from {ring.path}", options)
 
 

@@ -38,7 +38,7 @@ from vacnet.config.model import EditError
 from vacnet.config.show import example_peers
 from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
 from vacnet.console.model import age
-from vacnet.console.peers import Checked, CheckedPeer, check_view, listed_view, peers_view
+from vacnet.console.peers import CheckedPeer, PeerCheck, check_view, listed_view, peers_view
 from vacnet.exits import Exit
 from vacnet.factory.api.client import ClientError
 from vacnet.factory.api.types import Peers, PeerState
@@ -51,7 +51,7 @@ from vacnet.quantities import plural
 from vacnet.view.notices import NAME_CONFLICT_REMEDY
 
 
-class PeersChanged(msgspec.Struct, frozen=True, kw_only=True):
+class PeersFileChanged(msgspec.Struct, frozen=True, kw_only=True):
     """A change to a peers file."""
 
     schema: int = 1
@@ -129,7 +129,7 @@ def add(peer: str, /, *, config: Path | None = None, options: OutputOptions = DE
     _check_address(peer, config)
     path, changed = _edit(config, lambda toml: add_peer(toml, peer))
     text = f"{peer} {'was added to' if changed else 'is already in'} {path}"
-    output.print_result(PeersChanged(file=str(path), peer=peer, changed=changed), text, options)
+    output.print_result(PeersFileChanged(file=str(path), peer=peer, changed=changed), text, options)
 
 
 def _check_address(peer: str, config: Path | None) -> None:
@@ -185,7 +185,7 @@ def remove(peer: Annotated[str, PEER], /, *, options: FactoryOptions = LOCAL) ->
         hint = _why_not_listed(peer, path, options)
         raise CommandError("peer.not-listed", f"{peer} is not in {path}", hint, exit_code=Exit.NO_INPUT)
     text = f"{peer} was removed from {path}"
-    output.print_result(PeersChanged(file=str(path), peer=peer, changed=changed), text, options)
+    output.print_result(PeersFileChanged(file=str(path), peer=peer, changed=changed), text, options)
 
 
 def _why_not_listed(peer: str, path: Path, options: FactoryOptions) -> str:
@@ -369,7 +369,7 @@ STILL_HEARD = (
 )
 
 
-def check_peers(remote: RemoteOptions, options: FactoryOptions) -> Checked:
+def check_peers(remote: RemoteOptions, options: FactoryOptions) -> PeerCheck:
     """Check the peers that the options name or, by default, all peers that this host knows.
 
     Raises:
@@ -404,7 +404,7 @@ def check_peers(remote: RemoteOptions, options: FactoryOptions) -> Checked:
         elif best:
             problem = _explain_silence(best, states.get(name), known)
         peers.append(_checked(name, best, problem))
-    return Checked(space=access.space, peers=tuple(peers))
+    return PeerCheck(space=access.space, peers=tuple(peers))
 
 
 def _names(config: Path | None, discovered: Iterable[PeerState]) -> list[str]:

@@ -19,6 +19,7 @@ from vacnet.factory.api.client import ClientError
 from vacnet.problems import Problem
 from vacnet.simulate.agents import AgentSpace
 from vacnet.simulate.scenario import HOUR_SECONDS, Site
+from vacnet.view.reasons import explain_decision
 from vacnet.view.space import view_of
 from vacnet.view.types import EventState, MachineState
 from vacnet.view.why import why_of
@@ -59,9 +60,10 @@ class SimulatedSource:
         self._thread = threading.Thread(target=self._simulate, name="simulation", daemon=True)
         space = AgentSpace(site, seed, self._watch)
         self._nodes, self._clock, self._here = space.nodes, space.clock, space.nodes[0].name
-        while space.nodes[0].agent is None:
+        self._node = space.nodes[0]
+        while self._node.agent is None:
             space.clock.run_next(site.seconds)
-        self._agent: Agent = space.nodes[0].agent
+        self._agent: Agent = self._node.agent
 
     def __enter__(self) -> Self:
         """Start the simulation."""
@@ -171,8 +173,8 @@ class SimulatedSource:
         if factory != self._here:
             return
         at = self._began_wall + now
-        if isinstance(what, Decided):
-            self._decision = at, what.decision
+        if isinstance(what, Decided) and (agent := self._node.agent) is not None:
+            self._decision = at, explain_decision(agent.scheduler, what.decision)
         elif event := _event_for(what):
             name, fields, serial = event.name, dict(event.fields), next(self._serials)
             self._events.append(

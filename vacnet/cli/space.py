@@ -204,10 +204,10 @@ def open_dashboard(
     first = source.space()
     from vacnet.console import table
     from vacnet.console.dashboard.app import Dashboard  # late: it imports textual
-    from vacnet.console.dashboard.screen import Options
+    from vacnet.console.dashboard.screen import DashboardOptions
 
     ascii_signs = options.ascii or not table.knows_unicode(sys.stdout)
-    dashboard_options = Options(
+    dashboard_options = DashboardOptions(
         write=write,
         ascii_signs=ascii_signs,
         simulated=clock is not None,

@@ -70,7 +70,7 @@ def read_keys(
     if len(file.data) > FILE_BYTES_MAX:
         text = f"the file is over {FILE_BYTES_MAX} bytes, too big for a key file"
         remedy = f"expected one line per key: {_EXPECTED}"
-        return (), (FileProblem("file.too_large", text, remedy, place=Place(file.name)),)
+        return (), (FileProblem("file.too-large", text, remedy, place=Place(file.name)),)
     keys: dict[bytes, Key] = {}
     problems: list[FileProblem] = []
     for number, line in enumerate(decode_text(file.data, "replace").split("\n"), start=1):
@@ -80,7 +80,7 @@ def read_keys(
             key = Problem("keys.duplicate", "this key is already listed above", remedy)
         elif isinstance(key, Key) and len(keys) >= KEYS_MAX:
             text = f"the key is ignored, because the limit is {KEYS_MAX} per file"
-            key = Problem("keys.too_many", text, "remove unused keys")
+            key = Problem("keys.too-many", text, "remove unused keys")
         if isinstance(key, Key):
             keys[key.secret] = key
         elif key:
@@ -93,7 +93,7 @@ def read_keys(
             "copy one from another host or, if this is the first host, make one with "
             f"`vacnet key new | vacnet key add - --file {quote(file.name)}`"
         )
-        problems.append(FileProblem("keys.no_member", text, remedy, place=Place(file.name)))
+        problems.append(FileProblem("keys.no-member", text, remedy, place=Place(file.name)))
     return tuple(keys.values()), tuple(problems)
 
 
@@ -103,11 +103,11 @@ def _parse_line(line: str) -> Key | Problem | None:
     if not words:
         return None
     if len(words) != 2 or words[0] not in ROLES:  # noqa: PLR2004 - role and digits
-        return Problem("keys.invalid_line", f"the line is not {_EXPECTED}", _COPY_AGAIN)
+        return Problem("keys.invalid-line", f"the line is not {_EXPECTED}", _COPY_AGAIN)
     role, digits = words
     if len(digits) != 2 * KEY_BYTES or not _HEX.fullmatch(digits):
         text = f"the key ({len(digits)} characters) is not {2 * KEY_BYTES} hexadecimal digits"
-        return Problem("keys.invalid_key", text, _COPY_AGAIN)
+        return Problem("keys.invalid-key", text, _COPY_AGAIN)
     secret = bytes.fromhex(digits)
     if len(set(secret)) == 1:
         text = "the key repeats a single byte, so it is an example, not a secret"
@@ -131,7 +131,7 @@ def add_key(text: str, secret: bytes, role: str) -> str:
         return text
     if len(keys) >= KEYS_MAX:
         raise EditError(
-            "keys.too_many", f"it already has the maximum of {KEYS_MAX} keys", "remove an unused key first"
+            "keys.too-many", f"it already has the maximum of {KEYS_MAX} keys", "remove an unused key first"
         )
     return "".join([*lines, f"{added}\n"])
 
@@ -145,7 +145,7 @@ def use_key(text: str, secret: bytes) -> str:
     lines, keys = _parse_file(text)
     at = _line_of(keys, secret)
     if keys[at].role != "member":
-        raise EditError("keys.observe_only", "an observe key cannot be used to send", "choose a member key")
+        raise EditError("keys.observe-only", "an observe key cannot be used to send", "choose a member key")
     first = next(number for number, key in keys.items() if key.role == "member")
     lines.insert(first, lines.pop(at))
     return "".join(lines)
@@ -161,7 +161,7 @@ def drop_key(text: str, secret: bytes) -> str:
     at = _line_of(keys, secret)
     if [number for number, key in keys.items() if key.role == "member"] == [at]:
         raise EditError(
-            "keys.last_member",
+            "keys.last-member",
             "the only member key cannot be dropped, because a factory needs one to communicate with others",
             "add another member key first",
         )
@@ -180,4 +180,4 @@ def _line_of(keys: dict[int, Key], secret: bytes) -> int:
     for number, key in keys.items():
         if key.secret == secret:
             return number
-    raise EditError("keys.not_found", "the key is not in the file")
+    raise EditError("keys.not-found", "the key is not in the file")

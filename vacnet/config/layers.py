@@ -191,7 +191,7 @@ def _find_contradictions(target: Target, *, may_run_processes: bool) -> Iterator
         )
         yield (
             ("machine_model",),
-            Problem("target.runs_as_root", text, "set process_user in [runtimes.process]"),
+            Problem("target.runs-as-root", text, "set process_user in [runtimes.process]"),
         )
 
 
@@ -200,34 +200,34 @@ def _check_ranges(target: Target) -> Iterator[_Found]:
         low, high = getattr(target, least), getattr(target, most)
         if high < low and least == "min_wallclock_seconds":  # the maximum is the one that people mean
             text = f"{least} ({low}) is greater than {most} ({high})"
-            yield (least, most), Problem("target.min_above_max", text, f"lower {least} or raise {most}")
+            yield (least, most), Problem("target.min-above-max", text, f"lower {least} or raise {most}")
         elif high < low:
             text = f"{most} ({high}) is less than {least} ({low})"
-            yield (most, least), Problem("target.max_below_min", text, f"raise {most} or lower {least}")
+            yield (most, least), Problem("target.max-below-min", text, f"raise {most} or lower {least}")
 
 
 def _check_payload(target: Target) -> Iterator[_Found]:
     model = target.machine_model
     if model is not Model.PROCESS and not target.root_image:
         text = f"{model} machines need an image, but root_image is not set"
-        yield ("root_image", "machine_model"), Problem("target.no_image", text, "set root_image")
+        yield ("root_image", "machine_model"), Problem("target.no-image", text, "set root_image")
     if target.root_image.startswith("docker://") and model not in _CONTAINERS:
         text = (
             f"root_image {show_value(target.root_image)} is a container image, but machine_model is {model}"
         )
         other = 'set root_image to ""' if model is Model.PROCESS else "choose another image"
         remedy = f"set machine_model to docker or apptainer, or {other}"
-        yield ("root_image", "machine_model"), Problem("target.container_image", text, remedy)
+        yield ("root_image", "machine_model"), Problem("target.container-image", text, remedy)
     runs_user_data = target.container_command == "/user_data" or model is Model.PROCESS
     if runs_user_data and KIND_OF_MODEL[model] != "VM" and not target.user_data:
         text = f"user_data is not set, so {model} machines have nothing to run"
         other = ", or set container_command to a program in the image" if model in _CONTAINERS else ""
-        problem = Problem("target.no_user_data", text, f"set user_data{other}")
+        problem = Problem("target.no-user-data", text, f"set user_data{other}")
         yield ("user_data", "machine_model", "container_command"), problem
     if target.proof is Proof.HEARTBEAT and not target.heartbeat_file:
         text = "proof is heartbeat, but heartbeat_file is not set"
         remedy = "set heartbeat_file, or choose another proof"
-        yield ("proof", "heartbeat_file"), Problem("target.no_heartbeat_file", text, remedy)
+        yield ("proof", "heartbeat_file"), Problem("target.no-heartbeat-file", text, remedy)
 
 
 def _check_virtual_machine(target: Target) -> Iterator[_Found]:
@@ -239,11 +239,11 @@ def _check_virtual_machine(target: Target) -> Iterator[_Found]:
         if len(name) > _MOUNT_NAME_MAX:
             text = f"the mount path {name} in the virtual machine is longer than {_MOUNT_NAME_MAX} characters"
             remedy = "write SOURCE:PATH with a shorter PATH"
-            yield ("mounts", "machine_model"), Problem("target.mount_too_long", text, remedy)
+            yield ("mounts", "machine_model"), Problem("target.mount-too-long", text, remedy)
     if target.metadata is Metadata.SEED and model not in _CLOUD_IMAGES:
         text = f"metadata is seed, but {model} machines boot from their own CD-ROM and get metadata over HTTP"
         remedy = "set metadata to http, or machine_model to vm or vm-raw"
-        yield ("metadata", "machine_model"), Problem("target.seed_unsupported", text, remedy)
+        yield ("metadata", "machine_model"), Problem("target.seed-unsupported", text, remedy)
 
 
 def _check_network(target: Target) -> Iterator[_Found]:
@@ -252,29 +252,29 @@ def _check_network(target: Target) -> Iterator[_Found]:
     if target.machine_model not in _CLOUD_IMAGES:
         text = "network is none, but only vm and vm-raw machines can run without a network"
         remedy = "set network to nat, or machine_model to vm or vm-raw"
-        yield ("network", "machine_model"), Problem("target.model_needs_network", text, remedy)
+        yield ("network", "machine_model"), Problem("target.model-needs-network", text, remedy)
     if target.heartbeat_file:
         text = (
             "heartbeat_file is set, but network is none: without a network a machine cannot update the file "
             "and would be stopped"
         )
         remedy = 'set network to nat, or heartbeat_file to ""'
-        yield ("heartbeat_file", "network"), Problem("target.heartbeat_needs_network", text, remedy)
+        yield ("heartbeat_file", "network"), Problem("target.heartbeat-needs-network", text, remedy)
     if target.proof is not Proof.FIZZLE:
         text = (
             f"proof is {target.proof}, but network is none: without a network a machine cannot report that "
             "it has found work"
         )
         remedy = "set network to nat, or proof to fizzle"
-        yield ("proof", "network"), Problem("target.proof_needs_network", text, remedy)
+        yield ("proof", "network"), Problem("target.proof-needs-network", text, remedy)
 
 
 def _check_tokens(target: Target) -> Iterator[_Found]:
     if target.token_file and target.token_command:
         text = "token_command and token_file cannot both be set"
-        yield ("token_command", "token_file"), Problem("target.two_tokens", text, "remove one of them")
+        yield ("token_command", "token_file"), Problem("target.two-tokens", text, "remove one of them")
     if target.has_token and target.network is Network.NONE:
         option = "token_file" if target.token_file else "token_command"
         text = f"{option} is set, but network is none: a virtual machine gets its tokens over the network"
         remedy = f'set network to nat, or {option} to ""'
-        yield (option, "network"), Problem("target.token_needs_network", text, remedy)
+        yield (option, "network"), Problem("target.token-needs-network", text, remedy)

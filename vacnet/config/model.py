@@ -7,7 +7,7 @@ Vac's configuration. Sizes such as ``"2 GiB"`` are stored as numbers, in fields 
 import enum
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Annotated, Any, Self
+from typing import Annotated, Self
 
 import msgspec
 
@@ -138,14 +138,6 @@ class FileProblem(problems.Problem, frozen=True, kw_only=True):
     def at(cls, place: Place, key: str, problem: problems.Problem, *, fatal: bool = True) -> Self:
         """Attach a place and a key to a problem."""
         return cls(problem.code, problem.text, problem.remedy, place=place, key=key, fatal=fatal)
-
-
-def _without_code(place: Place, key: str, message: str, fatal: bool = True) -> FileProblem:  # noqa: FBT001, FBT002
-    return FileProblem("settings.problem", message, place=place, key=key, fatal=fatal)
-
-
-Problem: Any = _without_code
-"""Deprecated: use `FileProblem`."""
 
 
 class EditError(problems.ProblemError, ValueError):

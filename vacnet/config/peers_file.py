@@ -70,19 +70,19 @@ def read_peers(file: SourceFile) -> tuple[tuple[Peer, ...], tuple[FileProblem, .
         else:
             text = f"{show_value(entry)} is not {ADDRESS_FORM}"
             problem = Problem(
-                "peers.invalid_address", text, "correct or remove it (the other peers are unaffected)"
+                "peers.invalid-address", text, "correct or remove it (the other peers are unaffected)"
             )
             line = Place(file.name, read.lines["peers", number])
             problems.append(FileProblem.at(line, f"peers[{number}]", problem, fatal=False))
     if len(entries) > PEERS_MAX:
         text = f"the list has {len(entries)} peers, but only the first {PEERS_MAX} are used"
         remedy = "a few peers are enough, because factories find the others automatically"
-        problems.append(FileProblem("peers.too_many", text, remedy, place=place, key="peers", fatal=False))
+        problems.append(FileProblem("peers.too-many", text, remedy, place=place, key="peers", fatal=False))
     return tuple(peers.values()), tuple(problems)
 
 
 def _not_a_list(shown: str) -> Problem:
-    return Problem("peers.not_a_list", f"{shown} is not a list", "write peers = [ ... ]")
+    return Problem("peers.not-a-list", f"{shown} is not a list", "write peers = [ ... ]")
 
 
 def _address(entry: object) -> tuple[str, int] | None:
@@ -141,5 +141,5 @@ def _parse(text: str, peer: str) -> tuple[tuple[str, int], TOMLDocument]:
 
     address = parse_address(peer)
     if address is None:
-        raise EditError("peers.invalid_address", f"{show_value(peer)} is not {ADDRESS_FORM}")
+        raise EditError("peers.invalid-address", f"{show_value(peer)} is not {ADDRESS_FORM}")
     return address, tomlkit.parse(text)

@@ -92,24 +92,24 @@ def read_document(data: bytes, bytes_max: int, name: str) -> dict[str, object] |
     """Parse a document, or explain why it is not a pipe. The message begins with `name`."""
     if len(data) > bytes_max:
         remedy = "check the address, or raise pipe_bytes_max in [fetch]"
-        return Problem("pipe.too_large", f"{name} is larger than {bytes_max} bytes", remedy)
+        return Problem("pipe.too-large", f"{name} is larger than {bytes_max} bytes", remedy)
     remedy = "check the address, or have the pipe corrected"
     json = "".join(_KEPT.findall(decode_text(data, "replace")))
     if not json:
         return Problem("pipe.empty", f"{name} is empty", remedy)
     if json.lstrip()[:1] == "<":
         text = f"{name} is a web page (perhaps a login or error page), not a pipe"
-        return Problem("pipe.web_page", text, "check the address")
+        return Problem("pipe.web-page", text, "check the address")
     try:
         decode_text(data)
         document = msgspec.json.decode(json)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         return Problem(
-            "pipe.not_json", f"{name} is not valid JSON ({_explain_json_error(json, error)})", remedy
+            "pipe.not-json", f"{name} is not valid JSON ({_explain_json_error(json, error)})", remedy
         )
     if not isinstance(document, dict) or not isinstance(document.get("machinetypes"), list):
         text = f'{name} is JSON but not a pipe, because it has no "machinetypes" list'
-        return Problem("pipe.no_machinetypes", text, remedy)
+        return Problem("pipe.no-machinetypes", text, remedy)
     return document
 
 
@@ -187,7 +187,7 @@ class _PipeReader:
             elif not TARGET_NAME.accepts(name):
                 text = f"{show_value(suffix)} makes the target's name longer than 63 characters"
                 remedy = "shorten the suffix, or the site's prefix for this pipe ([pipes.PREFIX])"
-                problem = Problem("suffix.too_long", text, remedy)
+                problem = Problem("suffix.too-long", text, remedy)
             elif name in names:
                 text = (
                     f"{show_value(suffix)} is already used by an earlier entry (suffixes are not "
@@ -202,7 +202,7 @@ class _PipeReader:
         if len(entries) > ENTRIES_MAX:
             text = f"the list has {len(entries)} entries, but only the first {ENTRIES_MAX} are used"
             self.add_problem(
-                "machinetypes", Problem("pipe.too_many_entries", text, "put the rest in a second pipe")
+                "machinetypes", Problem("pipe.too-many-entries", text, "put the rest in a second pipe")
             )
 
     def target(self, name: str, section: ParsedTable, total: float) -> Target | None:
@@ -258,14 +258,14 @@ class _PipeReader:
             models = show_value(sorted({*self.source.allow_machine_models, model}))
             remedy = f"to allow it, set allow_machine_models = {models} in {section}"
             text, key = f"{show_value(model)} is not allowed", f"{target.name}.machine_model"
-            return FileProblem("pipe.model_not_allowed", text, remedy, place=self.place, key=key)
+            return FileProblem("pipe.model-not-allowed", text, remedy, place=self.place, key=key)
         patterns = self.source.allow_images
         spellings = (image, image.removeprefix("docker://"))
         is_allowed = any(fnmatchcase(spelling, pattern) for spelling in spellings for pattern in patterns)
         if model is not Model.PROCESS and patterns and not is_allowed:
             remedy = f"add it to allow_images in {section} to allow it"
             text, key = f"{show_value(image)} is not allowed", f"{target.name}.root_image"
-            return FileProblem("pipe.image_not_allowed", text, remedy, place=self.place, key=key)
+            return FileProblem("pipe.image-not-allowed", text, remedy, place=self.place, key=key)
         return None
 
     def add_faults(self, name: str, section: ParsedTable) -> bool:
@@ -277,7 +277,7 @@ class _PipeReader:
             if fault.code != UNKNOWN_KEY:
                 problem = Problem(fault.code, fault.text, ENTRY_LEFT_OUT if fault in vital else VALUE_IGNORED)
             elif fault.key in OPTIONS:
-                problem = Problem("key.site_only", "only the site can set this", OPTION_IGNORED)
+                problem = Problem("key.site-only", "only the site can set this", OPTION_IGNORED)
             else:
                 problem = unknown_name(self.place, key, "option", PIPE_CHECKS, OPTION_IGNORED)
             self.add_problem(key, problem)
@@ -295,7 +295,7 @@ class _PipeReader:
                 url = show_value(self.source.vacuum_pipe_url)
                 suffix = name.removeprefix(f"{self.source.prefix}-")
                 text = f"the pipe {url} has no target with the suffix {suffix}"
-                problem = Problem("suffix.not_in_pipe", text, "correct the name or remove the section")
+                problem = Problem("suffix.not-in-pipe", text, "correct the name or remove the section")
                 self.add_problem(f"targets.{name}", problem, place)
 
 

@@ -27,8 +27,7 @@ from vacnet.config.options import (
 )
 from vacnet.config.patterns import TARGET_NAME
 from vacnet.config.toml import Merged, Path
-from vacnet.config.values import HIDDEN as HIDDEN  # noqa: PLC0414 - re-exported
-from vacnet.config.values import Check, RefusedError, RefusedPartError
+from vacnet.config.values import HIDDEN, Check, RefusedError, RefusedPartError
 
 Values = dict[str, object]
 
@@ -136,7 +135,6 @@ def unknown_name(
 
 # --- one table --------------------------------------------------------------------------------------
 
-MERGED_TABLES = frozenset(ENTRY_PREFIXES)
 
 UNKNOWN_KEY = "key.unknown"
 INVALID_NAME = "name.invalid"
@@ -189,7 +187,7 @@ def read_section(
             continue
         values[name] = merge_value(name, values.get(name), converted)
         written[name] = key
-        if name in MERGED_TABLES and isinstance(given, Mapping):
+        if name in ENTRY_PREFIXES and isinstance(given, Mapping):
             written |= {f"{name}.{entry}": f"{key}.{entry}" if key == name else key for entry in given}
     return ParsedTable(values, written, tuple(faults))
 
@@ -201,10 +199,10 @@ def _fault(key: str, value: object, check: Check, refused: RefusedError, *, is_e
         return KeyFault(key, INVALID_NAME if refused.part == "name" else "value.invalid", text)
     shown = "the value (not shown here)" if check.mask else show_value(value)
     if type(value) is int and check.accepts(str(value)):
-        return KeyFault(key, "value.needs_quotes", f"{shown} needs quotes")
+        return KeyFault(key, "value.needs-quotes", f"{shown} needs quotes")
     meant = check.from_pipe(value)
     if isinstance(value, str) and isinstance(meant, int | float) and check.accepts(meant):
-        return KeyFault(key, "value.has_quotes", f"{shown} must not have quotes")
+        return KeyFault(key, "value.has-quotes", f"{shown} must not have quotes")
     expected = (check.entry if is_entry and check.entry else check).expected
     return KeyFault(key, "value.invalid", f"{shown} is not {expected}{refused.why}")
 
@@ -218,8 +216,8 @@ def canonical(key: str, value: object = None) -> tuple[str, object]:
 
 
 def merge_value(name: str, below: object, above: object) -> object:
-    """Combine the values of two layers: tables in `MERGED_TABLES` are merged, otherwise `above` counts."""
-    if name in MERGED_TABLES and isinstance(below, Mapping) and isinstance(above, Mapping):
+    """Combine the values of two layers: tables of named entries are merged, otherwise `above` counts."""
+    if name in ENTRY_PREFIXES and isinstance(below, Mapping) and isinstance(above, Mapping):
         return MappingProxyType({**below, **above})
     return above
 
@@ -249,7 +247,7 @@ class Reader(msgspec.Struct):
         if isinstance(value, dict):
             return value
         remedy = f"write a [{dotted(path)}] section instead, or remove this setting"
-        self.add_problem(path, "section.not_a_table", f"{show_value(value)} is not a table", remedy)
+        self.add_problem(path, "section.not-a-table", f"{show_value(value)} is not a table", remedy)
         return {}
 
     def section(self, path: Path, checks: Mapping[str, Check], tables: Sequence[str] = ()) -> Values:
@@ -278,11 +276,9 @@ class Reader(msgspec.Struct):
             return FileProblem("key.misplaced", f"unknown {what}", remedy, place=place, key=key)
         return unknown_name(place, key, what, known)
 
-    def add_problem(self, path: Path, code: str, text: str = "", remedy: str = "") -> None:
+    def add_problem(self, path: Path, code: str, text: str, remedy: str = "") -> None:
         """Report a problem with the value at a path."""
-        self.problems.append(
-            FileProblem(code, text or code, remedy, place=self.place(path), key=dotted(path))
-        )
+        self.problems.append(FileProblem(code, text, remedy, place=self.place(path), key=dotted(path)))
 
     def names(self, path: Path, what: str) -> Iterator[str]:
         """Yield the names of the tables at a path, and report invalid names and other values."""
@@ -291,7 +287,7 @@ class Reader(msgspec.Struct):
             self.places[dotted(inner)] = self.place(inner)
             if isinstance(value, list) and any(isinstance(part, dict) for part in value):
                 remedy = f"write [{dotted(inner)}] instead, with single brackets"
-                self.add_problem(inner, "section.is_a_list", "this is a list of tables", remedy)
+                self.add_problem(inner, "section.is-a-list", "this is a list of tables", remedy)
             elif not isinstance(value, dict):
                 text = f"this key belongs in [{dotted(path)}.NAME]"
                 self.add_problem(inner, "key.misplaced", text, "move it there, or remove it")

@@ -168,10 +168,10 @@ def _pipes(reader: Reader) -> Iterator[PipeSource]:
                 f"targets from pipes {other} and {prefix} could get the same name, because one prefix "
                 "begins with the other"
             )
-            reader.add_problem(path, "pipe.prefix_overlaps", text, "change one of the prefixes")
+            reader.add_problem(path, "pipe.prefix-overlaps", text, "change one of the prefixes")
         elif "vacuum_pipe_url" not in reader.table(path):
             remedy = 'set vacuum_pipe_url to "https://..." or a file path'
-            reader.add_problem(path, "pipe.no_url", "the pipe has no vacuum_pipe_url", remedy)
+            reader.add_problem(path, "pipe.no-url", "the pipe has no vacuum_pipe_url", remedy)
         elif "vacuum_pipe_url" in values:
             yield _pipe(reader, prefix, values)
         prefixes.add(prefix)
@@ -228,18 +228,18 @@ def _check_missing(reader: Reader, settings: Settings) -> None:
     # If a file could not be parsed, the name may be in there.
     if "name" not in reader.table(("space",)) and not reader.merged.problems:
         remedy = "set name in [space] to the same value on all hosts"
-        reader.add_problem(("space", "name"), "space.no_name", "the space name is missing", remedy)
+        reader.add_problem(("space", "name"), "space.no-name", "the space name is missing", remedy)
     if not FACTORY_NAME.accepts(name := settings.factory.name):
         text = f"this host's name, {show_value(name)}, is not {FACTORY_NAME.expected}"
-        reader.add_problem(("factory", "name"), "factory.invalid_host_name", text, "set name in [factory]")
+        reader.add_problem(("factory", "name"), "factory.invalid-host-name", text, "set name in [factory]")
     socket = settings.control.socket
     if "socket" not in reader.table(("control",)) and not CONTROL_SOCKET.accepts(socket):
         text = f"the default socket, {show_value(socket)}, is not {CONTROL_SOCKET.expected}"
         remedy = "set socket in [control], or choose a shorter state_directory"
-        reader.add_problem(("control", "socket"), "control.invalid_default_socket", text, remedy)
+        reader.add_problem(("control", "socket"), "control.invalid-default-socket", text, remedy)
     if settings.downtime.gocdb_url and not settings.downtime.site:
         remedy = "set site in [downtime] or [factory] to the site's name in GOCDB"
-        reader.add_problem(("downtime", "site"), "downtime.no_site", "the site name is missing", remedy)
+        reader.add_problem(("downtime", "site"), "downtime.no-site", "the site name is missing", remedy)
 
 
 def _check_runtimes(reader: Reader) -> None:

@@ -131,16 +131,16 @@ HOST_MAX = 253
 """Maximum length of a host name in bytes (RFC 1035)."""
 
 _NO_ADDRESS = Problem(
-    "dns.no_address", "the name is in DNS, but has no address", "check its A and AAAA records"
+    "dns.no-address", "the name is in DNS, but has no address", "check its A and AAAA records"
 )
 _RESOLVER_ERRORS = {
-    -2: Problem("dns.unknown_name", "the name is not in DNS or /etc/hosts", "check its spelling"),
+    -2: Problem("dns.unknown-name", "the name is not in DNS or /etc/hosts", "check its spelling"),
     -3: Problem(
-        "dns.no_answer",
+        "dns.no-answer",
         "this host's DNS server is not answering or returned an error",
         "check /etc/resolv.conf",
     ),
-    -4: Problem("dns.server_error", "this host's DNS server returned an error", "check /etc/resolv.conf"),
+    -4: Problem("dns.server-error", "this host's DNS server returned an error", "check /etc/resolv.conf"),
     -5: _NO_ADDRESS,
     -9: _NO_ADDRESS,
 }
@@ -198,11 +198,6 @@ def _is_host(text: str) -> bool:
 def resolver_problem(error: OSError | UnicodeError) -> Problem:
     """Explain why a name could not be resolved."""
     if isinstance(error, UnicodeError):
-        return Problem("dns.invalid_name", "this is not a valid host name")
+        return Problem("dns.invalid-name", "this is not a valid host name")
     other = Problem("dns.failed", f"the name cannot be resolved ({error.strerror or error})")
     return _RESOLVER_ERRORS.get(error.errno or 0, other)
-
-
-def explain_resolver_error(error: OSError | UnicodeError) -> str:
-    """Return `resolver_problem` as text. Deprecated."""
-    return str(resolver_problem(error))

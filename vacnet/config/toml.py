@@ -49,7 +49,7 @@ def read_toml(file: SourceFile) -> Toml | FileProblem:
     """Parse a file, or explain why it is not valid TOML."""
     if len(file.data) > FILE_BYTES_MAX:
         text = f"the file has at least {len(file.data)} bytes, but the limit is {FILE_BYTES_MAX}"
-        return FileProblem("file.too_large", text, "shorten it", place=Place(file.name))
+        return FileProblem("file.too-large", text, "shorten it", place=Place(file.name))
     try:
         text = decode_text(file.data)
     except UnicodeDecodeError as error:
@@ -126,32 +126,32 @@ _UNQUOTED = re.compile(
 
 _DEFINED_TWICE = re.compile(r"Cannot (?:declare|mutate immutable namespace|redefine namespace) (\(.*\)).*")
 _CORRECT = "correct the line; the format is described at https://toml.io"
-_NO_QUOTE = Problem("toml.unclosed_string", "a string has no closing quote", "add it")
+_NO_QUOTE = Problem("toml.unclosed-string", "a string has no closing quote", "add it")
 _UNCLOSED = {'Expected "\'"': "'", "Expected \"'''\"": "'''", "Unterminated string": '"'}
 """Errors that the parser reports at the end of the text, with the quote that opens the unclosed string."""
 _OVERWRITTEN, _INVALID_VALUE, _UNCLOSED_ARRAY = "Cannot overwrite a value", "Invalid value", "Unclosed array"
 _EXPLAINED = {
     _OVERWRITTEN: Problem(
-        "toml.duplicate_key", "this key is already set above", "remove one of the two lines"
+        "toml.duplicate-key", "this key is already set above", "remove one of the two lines"
     ),
-    _UNCLOSED_ARRAY: Problem("toml.unclosed_list", "missing comma or closing ] in a list", "add it"),
+    _UNCLOSED_ARRAY: Problem("toml.unclosed-list", "missing comma or closing ] in a list", "add it"),
     r"Illegal character '\n'": _NO_QUOTE,
     "Invalid statement": Problem(
-        "toml.invalid_line", "the line begins with neither a key nor a [section]", _CORRECT
+        "toml.invalid-line", "the line begins with neither a key nor a [section]", _CORRECT
     ),
     "Invalid initial character for a key part": Problem(
-        "toml.invalid_key",
+        "toml.invalid-key",
         "a key is missing, or begins with a character that needs quotes",
         "correct the line; a table in { } must be on one line, with no trailing comma",
     ),
     "Unclosed inline table": Problem(
-        "toml.unclosed_table", "missing comma or closing } in an inline table", "add it"
+        "toml.unclosed-table", "missing comma or closing } in an inline table", "add it"
     ),
     r"Unescaped '\' in a string": Problem(
         "toml.backslash", r'\ has a special meaning in "..."', r"write \\ in its place"
     ),
     "Expected newline or end of document after a statement": Problem(
-        "toml.extra_text", "there is extra text at the end of the line", _CORRECT
+        "toml.extra-text", "there is extra text at the end of the line", _CORRECT
     ),
     **dict.fromkeys(_UNCLOSED, _NO_QUOTE),
 }
@@ -161,7 +161,7 @@ _COMMON_MISTAKES = {
     rf"=[ \t]*(?:True|False|TRUE|FALSE){_VALUE_ENDS}": Problem(
         "toml.boolean", "write true or false in lower case"
     ),
-    r"[=\[,][ \t]*[\u2018-\u201f]": Problem("toml.curly_quotes", 'use straight quotes, "like this"'),
+    r"[=\[,][ \t]*[\u2018-\u201f]": Problem("toml.curly-quotes", 'use straight quotes, "like this"'),
     rf"=[ \t]*[+-]?(?:\.\d+|\d+\.|0\d+|\d+(?:,\d+)+|[\d_]+_){_VALUE_ENDS}": Problem(
         "toml.number", "write numbers like 1000 or 0.5"
     ),
@@ -187,7 +187,7 @@ def _explain(reason: str) -> Problem:
     """Explain a message of the parser."""
     if found := _DEFINED_TWICE.fullmatch(reason):
         text = f"[{'.'.join(ast.literal_eval(found[1]))}] is already defined above"
-        return Problem("toml.duplicate_section", text, "merge the two definitions")
+        return Problem("toml.duplicate-section", text, "merge the two definitions")
     return _EXPLAINED.get(reason, Problem("toml.syntax", reason, _CORRECT))
 
 
@@ -205,11 +205,11 @@ def _syntax_problem(name: str, text: str, error: Exception) -> FileProblem:
         remedy = f"convert it with `mv {old} {moved} && vacnet config import {moved} --to {folder}`"
         if in_conf_d:
             remedy += f", and move what you need from {folder} to {shlex.quote(directory)}"
-        return FileProblem("toml.vac_file", "this is a Vac configuration file", remedy, place=Place(name))
+        return FileProblem("toml.vac-file", "this is a Vac configuration file", remedy, place=Place(name))
     if isinstance(error, RecursionError | TooDeepError):
         line = error.line if isinstance(error, TooDeepError) else 0
         limit = f"keys and values can be nested at most {DEPTH_MAX} levels deep"
-        return FileProblem("toml.too_deep", limit, "use fewer levels", place=Place(name, line))
+        return FileProblem("toml.too-deep", limit, "use fewer levels", place=Place(name, line))
     reason, line = _position(error, text)
     problem = _common_mistake(reason, text, line) or _explain(reason)
     return FileProblem.at(Place(name, line), "", problem.about("this is not valid TOML"))
@@ -221,12 +221,12 @@ def _common_mistake(reason: str, text: str, line: int) -> Problem | None:
     written = "".join(text.split("\n")[line - 1 : line])
     if blank := re.search(f"[{WHITESPACE}]", written):
         invisible = f"the line contains an invisible character (U+{ord(blank[0]):04X})"
-        return Problem("toml.invisible_character", invisible, "type the line again")
+        return Problem("toml.invisible-character", invisible, "type the line again")
     for form, problem in _COMMON_MISTAKES.items():
         if re.search(form, written):
             return problem
     return (
-        Problem("toml.needs_quotes", 'put text in quotes, "like this"') if _needs_quotes(text, line) else None
+        Problem("toml.needs-quotes", 'put text in quotes, "like this"') if _needs_quotes(text, line) else None
     )
 
 

@@ -41,7 +41,7 @@ class ConditionKind(msgspec.Struct, frozen=True):
     meaning: str
 
 
-TROUBLES: Mapping[str, ConditionKind] = {
+CONDITION_KINDS: Mapping[str, ConditionKind] = {
     "restricted": ConditionKind(
         Status.CRITICAL, "the factory started with invalid settings or no key, so no machines will start"
     ),
@@ -165,7 +165,7 @@ TROUBLES: Mapping[str, ConditionKind] = {
 
 
 def default_severities() -> dict[str, Status]:
-    return {name: kind.status for name, kind in TROUBLES.items()}
+    return {name: kind.status for name, kind in CONDITION_KINDS.items()}
 
 
 class Limits(msgspec.Struct, frozen=True):

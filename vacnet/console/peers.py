@@ -44,7 +44,7 @@ class ListedKey(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the running factory has it; None: no factory answers."""
 
 
-class Listed(msgspec.Struct, frozen=True, kw_only=True):
+class KeyList(msgspec.Struct, frozen=True, kw_only=True):
     """What `vacnet key list --json` prints."""
 
     schema: int = 1
@@ -52,7 +52,7 @@ class Listed(msgspec.Struct, frozen=True, kw_only=True):
     keys: tuple[ListedKey, ...]
 
 
-def keys_view(listed: Listed) -> View:
+def keys_view(listed: KeyList) -> View:
     rows = tuple(_key_row(key) for key in listed.keys)
     empty = NO_KEYS.format(file=shlex.quote(model.clean(listed.file)))
     return View(
@@ -80,10 +80,6 @@ def missing_key_warning(key: str, state: Peers) -> Problem | None:
         return None
     text = f"{model.summarize_names(live)} may lack key {key} and be unable to hear this factory"
     return Problem("key.maybe-missing", text, "run `vacnet key list` there to check")
-
-
-def may_lack(key: str, state: Peers) -> str:
-    return str(missing_key_warning(key, state) or "")
 
 
 # --- `vacnet peers list` -----------------------------------------------------------------------------------
@@ -205,7 +201,7 @@ class CheckedPeer(msgspec.Struct, frozen=True, kw_only=True):
     """`words` in parts."""
 
 
-class Checked(msgspec.Struct, frozen=True, kw_only=True):
+class PeerCheck(msgspec.Struct, frozen=True, kw_only=True):
     """What `vacnet peers check --json` prints."""
 
     schema: int = 1
@@ -213,7 +209,7 @@ class Checked(msgspec.Struct, frozen=True, kw_only=True):
     peers: tuple[CheckedPeer, ...]
 
 
-def check_view(checked: Checked) -> View:
+def check_view(checked: PeerCheck) -> View:
     """Return the view of peers that were asked, and the likely causes if one sent nothing back."""
     tables = [Table(columns=CHECK_COLUMNS, rows=tuple(map(_check_row, checked.peers)))]
     if any(peer.mute for peer in checked.peers):

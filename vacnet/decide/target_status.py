@@ -164,12 +164,6 @@ class TargetTotals:
         )
 
 
-def processors_of(report: TargetReport) -> int:
-    """Return the processors of a factory's machines, and of its claim if it is live."""
-    claimed = report.row.processors_claimed if report.live else 0
-    return report.row.processors_running + report.row.processors_starting + claimed
-
-
 def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
     unproven = successors = proven = running = starting = processors = 0
@@ -318,11 +312,6 @@ def status_from_totals(
         gain=gain,
         **totals.sums._asdict(),
     )
-
-
-def after_back_off(status: TargetStatus) -> TargetStatus:
-    """Return the status that a target in back-off will have when it ends: one free ticket, for the probe."""
-    return replace(status, available=1, taken=0, claims=())
 
 
 def _claims(reports: Iterable[TargetReport], target: Target, now: float) -> tuple[Claim, ...]:

@@ -111,14 +111,6 @@ def must_yield(status: TargetStatus, factory: str, ticket: int) -> bool:
     return is_outbid or bool(status.taken >> ticket & 1)
 
 
-def first_claimant(status: TargetStatus) -> str:
-    """Return the factory that is first in line for the lowest free ticket, to show people; empty if none."""
-    ticket = next(free_tickets(status), None)
-    if ticket is None or not status.candidates:
-        return ""
-    return min(status.candidates, key=lambda name: _priority(status, name, ticket))
-
-
 NO_CAP = 1 << 30
 """More machines than any space has."""
 OPEN_CLAIM = 0

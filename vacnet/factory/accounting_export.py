@@ -36,7 +36,7 @@ from vacnet.record.accounting import (
     SpoolState,
     accounted_after,
     count_accounted,
-    keep_spool_state,
+    save_spool_state,
     spool_state,
 )
 from vacnet.record.rows import RecordError
@@ -50,7 +50,7 @@ EXPORT_SECONDS = 3600.0
 RETRY_SECONDS = 60.0
 
 
-def owner_of(settings: Settings) -> AccountingOwner:
+def accounting_owner(settings: Settings) -> AccountingOwner:
     """Return the site that is credited with the work. By default it is the space's domain, as in Vac."""
     space, factory = settings.space.name, settings.factory.name
     site = settings.factory.site or space.partition(".")[2] or space
@@ -95,7 +95,7 @@ class AccountingExport:
             return None
         try:
             file_format = FILE_FORMATS[settings.accounting.format]
-            await _Export(self._record, owner_of(settings), Path(spool), file_format).run()
+            await _Export(self._record, accounting_owner(settings), Path(spool), file_format).run()
         except OSError as error:
             return Problem(
                 "accounting.spool-unwritable",
@@ -176,7 +176,7 @@ class _Export:
         return await self._record.run(step, WritePriority.READ)
 
     async def _save(self, state: SpoolState) -> SpoolState:
-        keep = partial(keep_spool_state, service=self._file_format.service, state=state)
+        keep = partial(save_spool_state, service=self._file_format.service, state=state)
         await self._record.run(keep, WritePriority.NOW)
         return state
 

@@ -34,8 +34,8 @@ from vacnet.factory.api.server import SocketFileError
 from vacnet.factory.factory import Factory, OnStep
 from vacnet.factory.health.checks import check_open_secret
 from vacnet.factory.host import boot_id, boot_seconds, tick
-from vacnet.factory.settings import Options, Places
-from vacnet.factory.systemd import tell_reloading, tell_systemd
+from vacnet.factory.settings import Places, RunOptions
+from vacnet.factory.systemd import notify_reloading, notify_systemd
 from vacnet.factory.udp import ListenError
 from vacnet.problems import ProblemError
 from vacnet.record.disk_full import file_remedy
@@ -58,7 +58,7 @@ class NoStartError(Exception):
     """The factory cannot start. The reasons have already been printed."""
 
 
-def serve(options: Options) -> int:
+def serve(options: RunOptions) -> int:
     """Run a factory in a new event loop and return its exit code."""
     loop = asyncio.new_event_loop()
     code = loop.run_until_complete(run_factory(options))
@@ -70,7 +70,7 @@ def serve(options: Options) -> int:
     return code
 
 
-async def run_factory(options: Options, *, on_step: OnStep = lambda _step: None) -> int:
+async def run_factory(options: RunOptions, *, on_step: OnStep = lambda _step: None) -> int:
     """Run a factory until it is stopped, and return its exit code.
 
     Args:
@@ -182,11 +182,11 @@ class Reloader:
 
     def read_all(self) -> None:
         """Reload all files, changed or not (SIGHUP)."""
-        tell_reloading()
+        notify_reloading()
         for watch, read in self._readers.items():
             watch.edited()
             read()
-        tell_systemd(READY=1)
+        notify_systemd(READY=1)
 
     async def run(self) -> None:
         """Reload changed files every two seconds, for ever."""
@@ -219,7 +219,7 @@ async def _open(places: Places) -> Opened:
         if saved and (problems := files.refuse_emptied(read, saved).problems):
             logs.print_stderr(map(str, problems))
             return Opened(record, saved, problems, watch)
-        record.keep_settings([(file.name, file.data) for file in read.files])
+        record.save_settings([(file.name, file.data) for file in read.files])
         return Opened(record, settings, (), watch)
     logs.print_stderr(map(str, read.problems))
     if not (places.state_directory / DATABASE).exists():
@@ -270,7 +270,7 @@ async def _run(factory: Factory, places: Places, settings_watch: Watch) -> None:
         tasks = [group.create_task(work) for work in (*factory.tasks(), reloader.run())]
         named = group.create_task(_end_when_named(factory, stop))
         await _run_until(stop, factory.failed())
-        tell_systemd(STOPPING=1)
+        notify_systemd(STOPPING=1)
         await factory.stop()
         await cancel_all((*tasks, named))
     if not named.cancelled():

@@ -21,7 +21,7 @@ from vacnet.factory.metadata_server import MetadataServer
 from vacnet.fetch.fetcher import Fetcher
 from vacnet.fetch.images import FetchedImages
 from vacnet.fetch.user_data import local_path
-from vacnet.machines.metadata_pages import Site, read_site
+from vacnet.machines.metadata_pages import SiteMetadata, read_site
 
 AnyDriver = ProcessDriver | DockerDriver | LibvirtDriver
 
@@ -36,7 +36,7 @@ class Drivers:
         initial = settings()
         state = Path(initial.state_directory)
 
-        def site() -> Site:
+        def site() -> SiteMetadata:
             metadata = settings().metadata
             return read_site(metadata.vendor_data_file, metadata.root_public_key)
 

@@ -19,10 +19,12 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Protocol
 
 from vacnet.agent import events
+from vacnet.agent.agent import Agent
 from vacnet.agent.events import DatagramReceived, Effect, Event, GatherAnswer, Notify, PersistHold, Woke
 from vacnet.factory.udp import Endpoint
 from vacnet.machines.manager import MachineManager
 from vacnet.record.store import Record
+from vacnet.view.reasons import explain_decision
 
 TIMER_SECONDS_MIN = 0.001
 """Limits an agent that always asks to be woken at once to a few per cent of a core."""
@@ -160,24 +162,27 @@ class EventLoop:
 
 
 def handlers(
+    agent: Agent,
     record: Record,
     endpoint: Endpoint,
     manager: MachineManager,
     gather: Callable[[GatherAnswer], None],
     notify: Callable[[Notify], None],
-    keep_hold: Callable[[PersistHold], None],
+    save_hold: Callable[[PersistHold], None],
 ) -> Mapping[type[Effect], Handler]:
     """Return the handler for each type of effect."""
     table: dict[type[Effect], Callable[[Any], Any]] = {
         events.Send: lambda effect: endpoint.send(effect.data, effect.address),
         events.StartMachine: manager.start,
-        events.PersistEpoch: lambda effect: record.keep_epoch(effect.epoch),
-        events.PersistWindow: lambda effect: record.keep_window(effect.target, effect.window),
-        events.PersistSuspicion: lambda effect: record.keep_suspicion(effect.target, effect.suspicion),
-        events.PersistHold: keep_hold,
-        events.PersistMembers: lambda effect: record.keep_members(effect.members),
+        events.PersistEpoch: lambda effect: record.save_epoch(effect.epoch),
+        events.PersistWindow: lambda effect: record.save_window(effect.target, effect.window),
+        events.PersistSuspicion: lambda effect: record.save_suspicion(effect.target, effect.suspicion),
+        events.PersistHold: save_hold,
+        events.PersistMembers: lambda effect: record.save_members(effect.members),
         events.Notify: notify,
         events.GatherAnswer: gather,
-        events.Decided: lambda effect: record.add_decision(effect.decision),
+        events.Decided: lambda effect: record.add_decision(
+            explain_decision(agent.scheduler, effect.decision)
+        ),
     }
     return table

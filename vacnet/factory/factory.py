@@ -47,14 +47,14 @@ from vacnet.factory.drivers import Drivers
 from vacnet.factory.event_loop import EventLoop, handlers
 from vacnet.factory.health.crashes import CrashWatch
 from vacnet.factory.health.work import WorkWatch
-from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, identity_of, tick
+from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity, tick
 from vacnet.factory.logs import Warnings, log_event, log_failure
 from vacnet.factory.metrics import RecordCounts, Scrape, TimedAgent, counters, decision_histogram
 from vacnet.factory.metrics_server import MetricsError, MetricsServer, address_of
 from vacnet.factory.peers import OwnAddresses, Resolver
 from vacnet.factory.repositories import Repositories
-from vacnet.factory.settings import NO_KEY, Read, for_agent, overrides_in_force, waits_for_restart
-from vacnet.factory.systemd import feed_watchdog, tell_systemd
+from vacnet.factory.settings import NO_KEY, LoadedSettings, for_agent, overrides_in_force, waits_for_restart
+from vacnet.factory.systemd import feed_watchdog, notify_systemd
 from vacnet.factory.targets import TargetCatalog
 from vacnet.factory.udp import Endpoint, ListenError, watch_losses
 from vacnet.factory.vacquery.server import VacResponder
@@ -158,14 +158,14 @@ class Factory:
             record=self._record,
             drivers=self._drivers.all,
             state_directory=Path(self.settings.state_directory),
-            host=identity_of(self.settings, self._record.owner),
+            host=host_identity(self.settings, self._record.owner),
             sources=self._sources,
             send_to_agent=self._feed,
             notify=self._notify,
             clock=HostClock(),
             on_step=on_step,
             is_model_used=lambda models: not models.isdisjoint(self._targets.models()),
-            is_disk_low=lambda: self._host.lacks_disk(self.settings.factory.disk_free_bytes_min),
+            is_disk_low=lambda: self._host.is_disk_low(self.settings.factory.disk_free_bytes_min),
         )
 
     def _make_orders(self) -> orders.AdminOrders:
@@ -211,12 +211,13 @@ class Factory:
             TimedAgent(self._agent, self._decisions),
             boot_seconds,
             handlers(
+                self._agent,
                 self._record,
                 self._endpoint,
                 self._manager,
                 responder.gather,
                 self._notify,
-                self._orders.keep_space_hold,
+                self._orders.save_space_hold,
             ),
             self._endpoint.drain,
             self._datagram_broke_agent,
@@ -235,7 +236,7 @@ class Factory:
             ends=await self._manager.last_ends(),
             windows=await self._record.windows(now),
             suspicions=await self._record.suspicions(now),
-            holds=self._orders.holds.of_space(time.time(), now),
+            holds=self._orders.holds.for_gossip(time.time(), now),
             members=await self._record.members(),
         )
 
@@ -266,7 +267,7 @@ class Factory:
             "targets": len(self._targets.all()),
         }
         self._notify(Notify("factory.started", fields))
-        tell_systemd(READY=1, STATUS=f"{plural(machines, 'machine')} adopted")
+        notify_systemd(READY=1, STATUS=f"{plural(machines, 'machine')} adopted")
 
     def _answers(self, snapshots: Snapshots) -> FactoryAnswers:
         return FactoryAnswers(
@@ -348,17 +349,17 @@ class Factory:
 
     # --- files that were read ---------------------------------------------------------------------------
 
-    def use_settings(self, read: Read) -> None:
+    def use_settings(self, read: LoadedSettings) -> None:
         """Apply settings that were read again. Bad settings only change the warnings."""
         self._use_settings_problems(read.problems)
         if read.settings is None:
             return
         self._warnings.replace("restart", waits_for_restart(self.settings, read.settings))
-        self._record.keep_settings([(file.name, file.data) for file in read.files])
+        self._record.save_settings([(file.name, file.data) for file in read.files])
         self._restrictions.pop("settings", None)
         self.settings = settings = until_restart(self.settings, read.settings)
         self._drivers.use(settings)
-        self._manager.settings_changed(identity_of(settings, self._record.owner))
+        self._manager.settings_changed(host_identity(settings, self._record.owner))
         task = asyncio.create_task(self._fetcher.set_settings(settings.fetch))
         self._background.add(task)
         task.add_done_callback(self._background.discard)

@@ -57,7 +57,7 @@ class HostClock:
         return time.time()
 
 
-def identity_of(settings: Settings, owner: str) -> HostIdentity:
+def host_identity(settings: Settings, owner: str) -> HostIdentity:
     """Return what machines are told about this host. `owner` labels the factory's objects in engines."""
     factory = settings.factory
     host, dot, domain = factory.name.partition(".")
@@ -134,7 +134,7 @@ class HostMonitor:
         """
         self._update(draining=draining, deadline_at=deadline_at, settings_bad=settings_bad)
 
-    def lacks_disk(self, least: int) -> bool:
+    def is_disk_low(self, least: int) -> bool:
         """Return whether less than the `least` bytes that a start needs are free, or soon will be."""
         free, unusable = _check_disk(self._state_directory, was_unusable=True)
         return free < least * (1 + 2 * MARGIN) or bool(unusable)

@@ -249,7 +249,7 @@ def recent_faults(now: float) -> list[Problem]:
 WARNINGS_MAX = 20
 """How many warnings a topic may have. A broken file can cause a thousand, but the first few are enough."""
 
-CALM: Mapping[str, tuple[str, str]] = MappingProxyType(
+INFO_TOPICS: Mapping[str, tuple[str, str]] = MappingProxyType(
     {
         "restart": ("settings.waiting", "settings.waits-no-more"),
         "override": ("override.in-force", "override.gone"),
@@ -277,12 +277,12 @@ class Warnings:
 
     def replace(self, topic: str, problems: Iterable[Problem]) -> None:
         """Replace all warnings of a topic."""
-        began, ended = CALM.get(topic, (f"{topic}.bad", f"{topic}.good"))
+        began, ended = INFO_TOPICS.get(topic, (f"{topic}.bad", f"{topic}.good"))
         before = self._topics.pop(topic, ())
         now = tuple(dict.fromkeys(map(flatten, problems)))[:WARNINGS_MAX]
         for problem in now:
             if problem not in before:
-                self._notify(Notify(began, {"why": str(problem)}, warning=topic not in CALM))
+                self._notify(Notify(began, {"why": str(problem)}, warning=topic not in INFO_TOPICS))
         if now:
             self._topics[topic] = now
         elif before:

@@ -36,7 +36,7 @@ from vacnet.factory.logs import log_failure
 from vacnet.factory.systemd import KeptSockets
 from vacnet.gossip.core import TokenBucket
 from vacnet.machines.driver import HTTP_PORT, MetadataClient, UnavailableError, loopback_url, secret_path
-from vacnet.machines.metadata_pages import MachineMetadata, Response, Site, seed_disk
+from vacnet.machines.metadata_pages import MachineMetadata, Response, SiteMetadata, seed_disk
 from vacnet.machines.metadata_router import TTL_HEADER, Request, Tokens, Upload, respond
 from vacnet.machines.spec import NEVER_ASKED
 from vacnet.machines.uploads import Outputs, UploadError
@@ -97,7 +97,9 @@ class _Port(msgspec.Struct, frozen=True):
 class MetadataServer:
     """Serves the machines of one factory, as drivers ask (`machines.driver.MetadataService`)."""
 
-    def __init__(self, site: Callable[[], Site] = Site, kept: KeptSockets | None = None) -> None:
+    def __init__(
+        self, site: Callable[[], SiteMetadata] = SiteMetadata, kept: KeptSockets | None = None
+    ) -> None:
         """`site` returns the site's data for machines. No port is opened until a driver asks for one."""
         self._kept = kept or KeptSockets()
         self._site = site

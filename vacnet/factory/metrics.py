@@ -178,7 +178,7 @@ def _target_states(scrape: Scrape) -> Samples:
 
 # --- the table ------------------------------------------------------------------------------------------
 
-ROWS: tuple[MetricSpec, ...] = (
+METRICS: tuple[MetricSpec, ...] = (
     MetricSpec(
         "vacnet_build_info", "Always 1: read its labels.", _build, ("version", "python", "factory", "space")
     ),

@@ -21,7 +21,7 @@ from prometheus_client.registry import Collector
 from vacnet.config.text import OFF, format_address, parse_address, resolver_problem
 from vacnet.factory.connections import Bounds, ConnectionLimit
 from vacnet.factory.logs import log_failure
-from vacnet.factory.metrics import ROWS, Scrape
+from vacnet.factory.metrics import METRICS, Scrape
 from vacnet.problems import ProblemError
 
 BOUNDS = Bounds(
@@ -45,7 +45,7 @@ class FactoryCollector(Collector):
         self._scrape = scrape
 
     def collect(self) -> Iterator[Metric]:
-        for row in ROWS:
+        for row in METRICS:
             family = (CounterMetricFamily if row.kind == "counter" else GaugeMetricFamily)(
                 row.name, row.description, labels=row.labels
             )

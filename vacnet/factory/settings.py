@@ -59,7 +59,7 @@ NO_SETTINGS = Problem(
 _STATE_LINE = re.compile(r"""^[ \t]*state_directory[ \t]*=[ \t]*["']([^"'\n]+)["']""", re.MULTILINE)
 
 
-class Options(msgspec.Struct, frozen=True, kw_only=True):
+class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The command-line options of `vacnet run`."""
 
     config: Path = CONFIG_DIRECTORY
@@ -83,7 +83,7 @@ class Places(msgspec.Struct, frozen=True):
         return (*_config_files(self.config), *((override,) if override.exists() else ()))
 
 
-def find(options: Options) -> Places:
+def find(options: RunOptions) -> Places:
     """Return where the files of a factory with these options are."""
     named = options.state_directory or _state_in_settings(_config_files(options.config))
     if named is not None:
@@ -158,10 +158,10 @@ def _host_name(state_directory: Path) -> str:
     name = os.uname().nodename
     if is_named(name):
         return name
-    from vacnet.record.state import kept_name  # late: no command needs the record on a host with a name
+    from vacnet.record.state import saved_name  # late: no command needs the record on a host with a name
     from vacnet.record.store import DATABASE
 
-    return kept_name(state_directory / DATABASE) or name
+    return saved_name(state_directory / DATABASE) or name
 
 
 def host_was_named(settings: Settings) -> bool:
@@ -214,7 +214,7 @@ def _unreadable(error: OSError) -> Problem:
 # --- settings -------------------------------------------------------------------------------------------
 
 
-class Read(msgspec.Struct, frozen=True):
+class LoadedSettings(msgspec.Struct, frozen=True):
     """The result of reading the settings files, and the files themselves. The record keeps good ones."""
 
     settings: Settings | None
@@ -222,12 +222,12 @@ class Read(msgspec.Struct, frozen=True):
     files: tuple[SourceFile, ...]
 
 
-def read(places: Places) -> Read:
+def read(places: Places) -> LoadedSettings:
     """Read all settings files. If there is any problem, `settings` is None."""
     files, unread = read_files(places.settings_files())
     reading = read_settings(files, host_defaults(places)) if files else ParsedSettings(None, ())
     problems = (*unread, *reading.problems)
-    return Read(None if problems else reading.settings, problems, files)
+    return LoadedSettings(None if problems else reading.settings, problems, files)
 
 
 def empty_files(files: Sequence[SourceFile], *, fatal: bool = False) -> tuple[FileProblem, ...]:
@@ -242,11 +242,11 @@ def empty_files(files: Sequence[SourceFile], *, fatal: bool = False) -> tuple[Fi
     )
 
 
-def refuse_emptied(found: Read, before: Settings) -> Read:
+def refuse_emptied(found: LoadedSettings, before: Settings) -> LoadedSettings:
     """Refuse what was read if a file that contributed to the settings `before` is now empty."""
     used = {place.file for place in before.places.values()}
     problems = empty_files([file for file in found.files if file.name in used], fatal=True)
-    return Read(None, (*found.problems, *problems), found.files) if problems else found
+    return LoadedSettings(None, (*found.problems, *problems), found.files) if problems else found
 
 
 def parse_saved(saved: Sequence[tuple[str, bytes]], places: Places) -> Settings | None:

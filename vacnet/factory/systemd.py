@@ -23,7 +23,7 @@ FIRST_DESCRIPTOR = 3
 """The first descriptor that systemd passes."""
 
 
-def tell_systemd(*descriptors: int, **fields: str | int) -> None:
+def notify_systemd(*descriptors: int, **fields: str | int) -> None:
     """Send fields such as ``READY=1`` or ``STATUS=12 machines``, with the descriptors that they refer to."""
     path = os.environ.get("NOTIFY_SOCKET", "")
     if not path:
@@ -35,9 +35,9 @@ def tell_systemd(*descriptors: int, **fields: str | int) -> None:
         socket.send_fds(sock, [text.encode()], descriptors)
 
 
-def tell_reloading() -> None:
+def notify_reloading() -> None:
     """Report that settings are being reloaded, until the next ``READY=1``."""
-    tell_systemd(RELOADING=1, MONOTONIC_USEC=time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000)
+    notify_systemd(RELOADING=1, MONOTONIC_USEC=time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000)
 
 
 def watchdog_seconds() -> float | None:
@@ -51,7 +51,7 @@ def watchdog_seconds() -> float | None:
 async def feed_watchdog(status: Callable[[], str]) -> None:
     """Tell systemd regularly that the event loop runs. Without systemd, return at once."""
     while os.environ.get("NOTIFY_SOCKET"):
-        tell_systemd(WATCHDOG=1, STATUS=status())
+        notify_systemd(WATCHDOG=1, STATUS=status())
         await asyncio.sleep(watchdog_seconds() or STATUS_SECONDS)
 
 
@@ -78,7 +78,7 @@ class KeptSockets:
         """Let systemd keep a descriptor under a name."""
         if name not in self._kept:
             self._kept.add(name)
-            tell_systemd(listening, FDSTORE=1, FDNAME=name)
+            notify_systemd(listening, FDSTORE=1, FDNAME=name)
 
     def drop(self, name: str) -> None:
         """Make systemd drop the socket with this name, if it keeps one."""
@@ -87,7 +87,7 @@ class KeptSockets:
             left.close()
         if name in self._kept:
             self._kept.remove(name)
-            tell_systemd(FDSTOREREMOVE=1, FDNAME=name)
+            notify_systemd(FDSTOREREMOVE=1, FDNAME=name)
 
 
 def _passed_names() -> list[str]:

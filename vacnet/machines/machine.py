@@ -27,7 +27,7 @@ from vacnet.throttle import Throttle
 
 NOT_CREATED = "heartbeat file not created"
 NOT_UPDATED = "heartbeat file not updated"
-STOP_REASONS = frozenset({NOT_CREATED, NOT_UPDATED})
+HEARTBEAT_REASONS = frozenset({NOT_CREATED, NOT_UPDATED})
 """Stop reasons that mean a missed heartbeat. They are part of the record's format."""
 
 NEVER_STARTED = "factory restarted before the machine started"
@@ -275,7 +275,7 @@ class Machine(msgspec.Struct, kw_only=True):
     def ending(self) -> Ending:
         """Gather the facts about its end from which `outcomes.judge` determines the outcome."""
         status = self.final_status or MachineStatus(machine_id=self.spec.id, running=False)
-        heartbeat = self.stop_reason if self.stop_reason in STOP_REASONS else ""
+        heartbeat = self.stop_reason if self.stop_reason in HEARTBEAT_REASONS else ""
         never_ran = bool(self.start_failure or self.no_program)
         return Ending(
             lived_seconds=self.lived_seconds,

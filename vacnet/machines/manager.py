@@ -135,7 +135,7 @@ class MachineManager:
             (CHECK_SECONDS, self.check),
             (KEEP_USAGE_SECONDS, self.keep_usage),
             (TOKEN_SECONDS, self.refresh_tokens),
-            (EXPIRY_SECONDS, self._context.record.count_past),
+            (EXPIRY_SECONDS, self._context.record.backfill_tallies),
         )
         async with asyncio.TaskGroup() as group:
             self._workers.run_in(group)
@@ -287,7 +287,7 @@ class MachineManager:
         rows = [
             row
             for target in await record.targets()
-            for row in await record.under_window(target, *windows.get(target, untried).identity)
+            for row in await record.machines_in_window(target, *windows.get(target, untried).identity)
         ]
         machines, host = self._context.machines_directory, self._context.host
         return [describe_ended(row, machines / row.id, host, now) for row in rows]

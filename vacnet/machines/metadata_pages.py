@@ -79,7 +79,7 @@ def not_found(why: str = "there is no such page") -> Response:
 # --- where the values come from -------------------------------------------------------------------
 
 
-class Site(msgspec.Struct, frozen=True, kw_only=True):
+class SiteMetadata(msgspec.Struct, frozen=True, kw_only=True):
     """Metadata that the site gives to every machine."""
 
     vendor_data: bytes = b""
@@ -88,11 +88,11 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     """One line as in ``authorized_keys``, if any."""
 
 
-def read_site(vendor_data_file: str, root_public_key: str) -> Site:
+def read_site(vendor_data_file: str, root_public_key: str) -> SiteMetadata:
     """Read the site's files. If one is unreadable, a warning is logged and its content is left empty."""
     key = decode_text(_read_site_file(root_public_key), "replace").strip()
     vendor_data = normalize_user_data(_read_site_file(vendor_data_file))
-    return Site(vendor_data=vendor_data, public_key=key.splitlines()[0] if key else "")
+    return SiteMetadata(vendor_data=vendor_data, public_key=key.splitlines()[0] if key else "")
 
 
 def _read_site_file(name: str) -> bytes:
@@ -120,7 +120,7 @@ class MachineMetadata(msgspec.Struct, frozen=True):
     """Reads the metadata of one machine, each value only when a page needs it."""
 
     client: MetadataClient
-    site: Callable[[], Site] = Site
+    site: Callable[[], SiteMetadata] = SiteMetadata
     base: str = ""
     """The service's URL, ``http://ADDRESS:PORT/UUID``, if the machine has its own port."""
 

@@ -16,7 +16,7 @@ from vacnet.agent.events import PastEnd, RestoredMachine, Ticket
 from vacnet.config.model import KIND_OF_MODEL, Model, Target
 from vacnet.machines.directory import is_silent
 from vacnet.machines.lifecycle import State
-from vacnet.machines.machine import STOP_REASONS, Machine, Meter, Now
+from vacnet.machines.machine import HEARTBEAT_REASONS, Machine, Meter, Now
 from vacnet.machines.spec import HostIdentity, Spec, decode_spec, encode_spec
 from vacnet.outcomes import Blame, Kind, Message, Outcome
 from vacnet.record.rows import Column, Finish, LastEnd, MachineRecord
@@ -144,7 +144,7 @@ def describe_ended(row: MachineRecord, directory: Path, host: HostIdentity, now:
 def describe_past_end(end: LastEnd, now: Now) -> PastEnd:
     """Describe one of a target's last ends to an agent that has just started, which only displays it."""
     outcome = Outcome(Kind(end.outcome_kind), Blame.NOBODY, Message(end.message_code), by_vacnet=False)
-    return PastEnd(target=end.target, code=outcome.told_code, at=min(now.boot, now.at(end.ended_wall)))
+    return PastEnd(target=end.target, code=outcome.wire_code, at=min(now.boot, now.at(end.ended_wall)))
 
 
 def read_outcome(row: MachineRecord) -> Outcome:
@@ -157,7 +157,7 @@ def read_outcome(row: MachineRecord) -> Outcome:
         Blame(row.outcome_blame),
         Message(row.message_code, row.message_text),
         by_vacnet=row.by_vacnet,
-        stopped=stopped_from_outside or (bool(row.stop_reason) and row.stop_reason not in STOP_REASONS),
+        stopped=stopped_from_outside or (bool(row.stop_reason) and row.stop_reason not in HEARTBEAT_REASONS),
     )
 
 

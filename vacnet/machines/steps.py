@@ -94,7 +94,9 @@ class Steps:
 
     def _change_lazily(self, **columns: Column) -> None:
         """Change columns like `_change`, but without waiting for the disk."""
-        self.context.record.note_machine(self.machine.spec.id, **{**time_columns(self.machine), **columns})
+        self.context.record.change_machine_later(
+            self.machine.spec.id, **{**time_columns(self.machine), **columns}
+        )
 
     # --- user_data and the directory ----------------------------------------------------------
 

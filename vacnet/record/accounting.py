@@ -8,7 +8,7 @@ from collections.abc import Mapping
 import msgspec
 
 from vacnet.record.rows import Column, rows_as
-from vacnet.record.state import keep_text, text
+from vacnet.record.state import save_text, text
 from vacnet.view.types import AccountedMachine
 
 ACCOUNTED = (
@@ -85,5 +85,5 @@ def spool_state(connection: sqlite3.Connection, service: str) -> SpoolState:
     return msgspec.json.decode(saved, type=SpoolState) if saved else SpoolState()
 
 
-def keep_spool_state(connection: sqlite3.Connection, service: str, state: SpoolState) -> None:
-    keep_text(connection, f"spool {service}", msgspec.json.encode(state).decode())
+def save_spool_state(connection: sqlite3.Connection, service: str, state: SpoolState) -> None:
+    save_text(connection, f"spool {service}", msgspec.json.encode(state).decode())

@@ -17,7 +17,7 @@ import msgspec
 from vacnet.record.accounting import account
 from vacnet.record.rows import ENDED, Column, Count, Finish, LastEnd, MachineRecord, RecordError, rows_as
 from vacnet.record.schema import TALLIED
-from vacnet.record.state import keep_text, text
+from vacnet.record.state import save_text, text
 from vacnet.view.types import TallyState
 
 FIRST_OF_WINDOW = 128
@@ -147,7 +147,7 @@ def newest_id(connection: sqlite3.Connection) -> str:
     return newest or ""
 
 
-def under_window(
+def machines_in_window(
     connection: sqlite3.Connection, target: str, number: int, opener: str
 ) -> list[MachineRecord]:
     """Return the machines that were started in one window of a target and have ended, oldest first.
@@ -305,12 +305,12 @@ def count_hour(connection: sqlite3.Connection) -> None:
     """Count the ends of the newest hour that is not in `tallies` yet, if there is one."""
     (last,) = connection.execute(_NEWEST_BEFORE, {"hour": uncounted(connection)}).fetchone()
     if last is None:
-        keep_text(connection, TALLIED, "")
+        save_text(connection, TALLIED, "")
         return
     hour = int(last // HOUR_SECONDS) * HOUR_SECONDS
     connection.execute("DELETE FROM tallies WHERE hour = ?", (hour,))
     connection.execute(f"INSERT INTO tallies {_HOURLY_TOTALS}", {"since": hour, "until": hour + HOUR_SECONDS})
-    keep_text(connection, TALLIED, str(hour))
+    save_text(connection, TALLIED, str(hour))
 
 
 def oldest_time(connection: sqlite3.Connection) -> float | None:

@@ -17,7 +17,7 @@ from vacnet.record.database_file import file_identity
 
 BYTES_MAX = 128 << 20
 """For three factories and three targets, a snapshot has 4 kB. One every 10 s for three days makes 104 MB."""
-KEPT_SECONDS = 3 * 86_400.0
+RETENTION_SECONDS = 3 * 86_400.0
 INTERVAL_SECONDS_MIN = 10.0
 BUSY_SECONDS = 5.0
 
@@ -43,7 +43,7 @@ class Snapshot(msgspec.Struct, frozen=True):
 
 def interval_seconds(size_bytes: int) -> float:
     """Return the time between snapshots of this size, so that there is room for three days."""
-    return max(INTERVAL_SECONDS_MIN, size_bytes * KEPT_SECONDS / BYTES_MAX)
+    return max(INTERVAL_SECONDS_MIN, size_bytes * RETENTION_SECONDS / BYTES_MAX)
 
 
 class SnapshotLog:

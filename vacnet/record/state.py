@@ -18,9 +18,10 @@ from urllib.parse import quote
 
 import msgspec
 
-from vacnet.agent.events import Decision, MetMember
+from vacnet.agent.events import Decision
 from vacnet.config.text import is_named
 from vacnet.decide.host_failures import Suspicion
+from vacnet.gossip.membership import MetMember
 from vacnet.gossip.rows import BackoffWindow
 from vacnet.problems import Problem
 from vacnet.view.types import EventState
@@ -36,7 +37,7 @@ def text(connection: sqlite3.Connection, key: str) -> str:
     return row[0] if row else ""
 
 
-def keep_text(connection: sqlite3.Connection, key: str, value: str) -> None:
+def save_text(connection: sqlite3.Connection, key: str, value: str) -> None:
     """Save a text under a key; an empty one deletes it."""
     connection.execute("DELETE FROM facts WHERE key = ?", (key,))
     if value:
@@ -50,16 +51,16 @@ def next_epoch(connection: sqlite3.Connection, wall: float) -> int:
     even if the record is lost.
     """
     epoch = max(int(text(connection, EPOCH) or "0") + 1, int(wall))
-    keep_text(connection, EPOCH, str(epoch))
+    save_text(connection, EPOCH, str(epoch))
     return epoch
 
 
-def keep_epoch(connection: sqlite3.Connection, epoch: int) -> None:
+def save_epoch(connection: sqlite3.Connection, epoch: int) -> None:
     """Save an epoch that was raised while running, unless a higher one is saved already."""
-    keep_text(connection, EPOCH, str(max(int(text(connection, EPOCH) or "0"), epoch)))
+    save_text(connection, EPOCH, str(max(int(text(connection, EPOCH) or "0"), epoch)))
 
 
-def keep_members(connection: sqlite3.Connection, members: Sequence[MetMember]) -> None:
+def save_members(connection: sqlite3.Connection, members: Sequence[MetMember]) -> None:
     """Save the known members in place of the previous ones."""
     connection.execute("DELETE FROM members")
     rows = [(member.name, *member.address) for member in members]
@@ -72,7 +73,7 @@ def members(connection: sqlite3.Connection) -> tuple[MetMember, ...]:
     return tuple(MetMember(name, (host, port)) for name, host, port in rows)
 
 
-def keep_settings(connection: sqlite3.Connection, files: Sequence[tuple[str, bytes]]) -> None:
+def save_settings(connection: sqlite3.Connection, files: Sequence[tuple[str, bytes]]) -> None:
     """Save valid settings files, in order, in place of the previous ones."""
     connection.execute("DELETE FROM settings")
     rows = [(position, name, body) for position, (name, body) in enumerate(files)]
@@ -99,7 +100,7 @@ _WINDOW = "target, number, opener, length_seconds, streak, open, opened_boot, op
 _SUSPICION = "target, count, since_boot, until_boot, failed, tried, rate, kept_boot, kept_wall, boot_id"
 
 
-def keep_window(connection: sqlite3.Connection, target: str, window: BackoffWindow, clocks: Clocks) -> None:
+def save_window(connection: sqlite3.Connection, target: str, window: BackoffWindow, clocks: Clocks) -> None:
     """Save a target's window in place of the previous one."""
     opened_wall = clocks.wall - window.age(clocks.boot)
     row = (
@@ -121,7 +122,7 @@ def windows(connection: sqlite3.Connection, clocks: Clocks) -> dict[str, Backoff
     return kept
 
 
-def keep_suspicion(connection: sqlite3.Connection, target: str, suspicion: Suspicion, clocks: Clocks) -> None:
+def save_suspicion(connection: sqlite3.Connection, target: str, suspicion: Suspicion, clocks: Clocks) -> None:
     """Save a target's suspicion in place of the previous one, or delete it if its count is 0."""
     connection.execute("DELETE FROM suspicions WHERE target = ?", (target,))
     if not suspicion.count:
@@ -236,8 +237,8 @@ def forget_targets(connection: sqlite3.Connection, offered: Collection[str], wal
 def claim_name(connection: sqlite3.Connection, name: str) -> None:
     """Save the factory's name, and keep the first one forever: engines know the factory's machines by it."""
     first = text(connection, FIRST_NAME) or text(connection, NAME) or name
-    keep_text(connection, FIRST_NAME, first)
-    keep_text(connection, NAME, name)
+    save_text(connection, FIRST_NAME, first)
+    save_text(connection, NAME, name)
 
 
 def owner(connection: sqlite3.Connection) -> str:
@@ -245,7 +246,7 @@ def owner(connection: sqlite3.Connection) -> str:
     return text(connection, FIRST_NAME) or text(connection, NAME)
 
 
-def kept_name(path: Path) -> str:
+def saved_name(path: Path) -> str:
     """Return the name of the factory that the database at `path` belongs to; empty if it cannot be read.
 
     The state directory is not changed. A database without a log is opened as immutable, or SQLite would
@@ -278,4 +279,4 @@ def name_problem(kept: str, factory: str, path: Path) -> Problem | None:
 
 def name_mismatch(path: Path, factory: str) -> Problem | None:
     """Check whether `factory` can use the database at `path`, without opening the record."""
-    return name_problem(kept_name(path), factory, path)
+    return name_problem(saved_name(path), factory, path)

@@ -23,8 +23,9 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 import structlog
 
-from vacnet.agent.events import Decision, MetMember
+from vacnet.agent.events import Decision
 from vacnet.decide.host_failures import Suspicion
+from vacnet.gossip.membership import MetMember
 from vacnet.gossip.rows import BackoffWindow
 from vacnet.problems import Problem
 from vacnet.record import machines as machine_rows
@@ -160,7 +161,7 @@ class Record:
     machine = _method(machine_rows.find)
     recent = _method(machine_rows.recent)
     newest_id = _method(machine_rows.newest_id)
-    under_window = _method(machine_rows.under_window)
+    machines_in_window = _method(machine_rows.machines_in_window)
     ended_after = _method(machine_rows.ended_after)
     accounted = _method(machine_rows.accounted)
     counts = _method(machine_rows.counts)
@@ -177,16 +178,16 @@ class Record:
         """
         return await self.run(_change(machine_id, columns), WritePriority.MUST)
 
-    def note_machine(self, machine_id: str, **columns: Column) -> None:
+    def change_machine_later(self, machine_id: str, **columns: Column) -> None:
         """Like `change_machine`, but without waiting for the disk: for values that a restart can recover."""
         self._writer.submit(_change(machine_id, columns), WritePriority.UNAWAITED)
 
     async def tallies(self, since: float) -> list[TallyState]:
         """Return how machines ended at `since` (Unix seconds) or later, counted by hour and target."""
-        await self.count_past(since)
+        await self.backfill_tallies(since)
         return await self.run(partial(machine_rows.tallies, since=since), WritePriority.READ)
 
-    async def count_past(self, since: float = 0.0) -> None:
+    async def backfill_tallies(self, since: float = 0.0) -> None:
         """Count the ends at `since` or later that an older version of vacnet did not count, hour by hour."""
         with suppress(NotWrittenError):  # if the disk is full, older ends are missing for now
             while await self.run(machine_rows.uncounted, WritePriority.READ) > since:
@@ -194,7 +195,7 @@ class Record:
 
     # --- epoch, windows, members, settings, texts ---------------------------------------------
 
-    keep_epoch = _method(state.keep_epoch, WritePriority.NOW)
+    save_epoch = _method(state.save_epoch, WritePriority.NOW)
     members = _method(state.members)
     last_settings = _method(state.last_settings)
 
@@ -206,20 +207,20 @@ class Record:
         """
         return await self.run(partial(state.next_epoch, wall=self._wall()), WritePriority.NOW)
 
-    def keep_window(self, target: str, window: BackoffWindow) -> None:
+    def save_window(self, target: str, window: BackoffWindow) -> None:
         """Save a target's window in place of the previous one."""
         clocks = self._clocks(self._boottime())
         self._replace(
-            f"window {target}", partial(state.keep_window, target=target, window=window, clocks=clocks)
+            f"window {target}", partial(state.save_window, target=target, window=window, clocks=clocks)
         )
 
     async def windows(self, now: float) -> dict[str, BackoffWindow]:
         """Return the saved windows. `now` and their times are on this boot's clock."""
         return await self.run(partial(state.windows, clocks=self._clocks(now)), WritePriority.READ)
 
-    def keep_suspicion(self, target: str, suspicion: Suspicion) -> None:
+    def save_suspicion(self, target: str, suspicion: Suspicion) -> None:
         """Save that this factory suspects itself for a target, or that it no longer does."""
-        step = partial(state.keep_suspicion, target=target, suspicion=suspicion)
+        step = partial(state.save_suspicion, target=target, suspicion=suspicion)
         self._replace(f"suspicion {target}", partial(step, clocks=self._clocks(self._boottime())))
 
     async def suspicions(self, now: float) -> dict[str, Suspicion]:
@@ -230,17 +231,17 @@ class Record:
         """Delete the windows, suspicions and counts of targets that have long been gone."""
         self._replace("targets", partial(state.forget_targets, offered=offered, wall=self._wall()))
 
-    def keep_members(self, members: Sequence[MetMember]) -> None:
+    def save_members(self, members: Sequence[MetMember]) -> None:
         """Save the known members in place of the previous ones."""
-        self._replace("members", partial(state.keep_members, members=tuple(members)))
+        self._replace("members", partial(state.save_members, members=tuple(members)))
 
-    def keep_settings(self, files: Sequence[tuple[str, bytes]]) -> None:
+    def save_settings(self, files: Sequence[tuple[str, bytes]]) -> None:
         """Save valid settings files as `(name, body)`, in order, in place of the previous ones."""
-        self._replace("settings", partial(state.keep_settings, files=tuple(files)))
+        self._replace("settings", partial(state.save_settings, files=tuple(files)))
 
-    def keep_text(self, key: str, value: str) -> None:
+    def save_text(self, key: str, value: str) -> None:
         """Save a short text, such as why the factory is draining; an empty one deletes it."""
-        self._replace(f"text {key}", partial(state.keep_text, key=f"text {key}", value=value))
+        self._replace(f"text {key}", partial(state.save_text, key=f"text {key}", value=value))
 
     async def text(self, key: str) -> str:
         """Return a saved text; empty if there is none."""

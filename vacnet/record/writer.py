@@ -31,7 +31,7 @@ from vacnet.record import disk_full
 from vacnet.record.database_file import file_identity, mark_if_damaged, restore_file
 from vacnet.record.disk_full import NEEDS_SPACE, REMEDIES, ReserveFile, disk_problem, free_bytes, primary_code
 from vacnet.record.rows import NotWrittenError, RecordError
-from vacnet.record.state import keep_text
+from vacnet.record.state import save_text
 
 T = TypeVar("T")
 Step = Callable[[sqlite3.Connection], T]
@@ -344,4 +344,4 @@ class Writer:
 
 
 def _probe(connection: sqlite3.Connection) -> None:
-    keep_text(connection, "probe", str(time.time()))
+    save_text(connection, "probe", str(time.time()))

@@ -132,7 +132,7 @@ PROOF_SECONDS = 60.0
 """When a machine writes `job_started` or its first heartbeat, unless the payload has another time."""
 
 
-class Verdict(msgspec.Struct, frozen=True):
+class Fate(msgspec.Struct, frozen=True):
     """What a machine does after it has asked its queue for work."""
 
     code: int
@@ -154,12 +154,12 @@ class Workload(msgspec.Struct):
     taken: int = 0
     """How many jobs machines have taken."""
 
-    def try_work(self, factory: str, now: float) -> Verdict:  # noqa: ARG002 (all factories are alike)
+    def try_work(self, factory: str, now: float) -> Fate:  # noqa: ARG002 (all factories are alike)
         """Return what a machine does that asks its queue for work now."""
         payload = self.payload
         chance, life = self.rng.random(), self.rng.uniform(0.5, 1.5)
         if chance < payload.error_part:
-            return Verdict(payload.error_code, proves=False, lives_on_seconds=0.0)
+            return Fate(payload.error_code, proves=False, lives_on_seconds=0.0)
         is_odd = chance - payload.error_part < (1.0 - payload.error_part) * payload.odd_300_part
         if is_odd or not self._take_job(now):
             beats = self.target.proof is Proof.HEARTBEAT  # heartbeats are written even without work
@@ -171,8 +171,8 @@ class Workload(msgspec.Struct):
             proves_at = PROOF_SECONDS
         return self._verdict(DONE if life < longest else DEADLINE, min(life, longest), proves_at)
 
-    def _verdict(self, code: int, life: float, proves_at: float | None) -> Verdict:
-        return Verdict(code, proves_at is not None, life, proves_at or 0.0)
+    def _verdict(self, code: int, life: float, proves_at: float | None) -> Fate:
+        return Fate(code, proves_at is not None, life, proves_at or 0.0)
 
     def jobs_left(self, now: float) -> float:
         """Return how many jobs are in the queue; infinite if there is always work."""

@@ -18,22 +18,15 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.agent import Agent
-from vacnet.agent.constraints import ScheduledTarget, cap_of_space, held_words, why_no_share
+from vacnet.agent.constraints import ScheduledTarget
 from vacnet.agent.events import AgentSettings
 from vacnet.agent.readiness import Host
-from vacnet.agent.rule_versions import (
-    NONE_ANNOUNCED,
-    AnnouncedVersions,
-    announced_versions,
-    rule_version_note,
-)
 from vacnet.agent.scheduler import Scheduler
 from vacnet.agent.space_target import members_of
 from vacnet.config.model import Target
 from vacnet.config.text import format_address
 from vacnet.decide.backoff import WindowState
-from vacnet.decide.target_status import TargetReport, after_back_off, status_of
-from vacnet.decide.tickets import first_claimant
+from vacnet.decide.target_status import TargetReport, status_of
 from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.core import RowsChanged
 from vacnet.gossip.observer import Observer
@@ -42,7 +35,10 @@ from vacnet.gossip.table import Liveness, Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration, plural
 from vacnet.view.notices import differences, name_conflict
+from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
+from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
 from vacnet.view.types import FactoryState, OutcomeState, SpaceView, TargetState
+from vacnet.view.why import first_in_line
 
 WHY_THERE = "run `vacnet space` there to see why"
 """Gossip carries only the flags of a factory, not the reasons behind them."""
@@ -53,10 +49,10 @@ FAILING_STREAK = 6
 
 def view_of(agent: Agent, now: float) -> SpaceView:
     """Return the space as this factory sees it now."""
-    return Snapshot(agent.scheduler, agent.activity, now).view()
+    return ViewBuilder(agent.scheduler, agent.activity, now).view()
 
 
-class Snapshot(msgspec.Struct, frozen=True, dict=True):
+class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
     """Builds the view of one moment."""
 
     scheduler: Scheduler
@@ -115,7 +111,7 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
     def _note(self, member: Member, *, differ: bool) -> str:
         """Return what needs attention on a live factory."""
         me = self.scheduler.table.me
-        if member is me and (reasons := self.scheduler.host.conditions()):
+        if member is me and (reasons := host_conditions(self.scheduler.host)):
             return reasons[0].words
         notes = [self._flags_note(member)] if member is not me else []
         notes += list(self._failing(member))[:2]
@@ -152,7 +148,7 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
         outcomes = self._outcomes(name)
         last = outcomes[-1] if outcomes else None
         state, words = self._state(target)
-        reason = target.reason
+        reason = explain_target(self.scheduler, target, self.now)
         here = f"; here: {reason.words}" if reason and _nobody_can_probe(target, state) else ""
         return TargetState(
             name=name,
@@ -227,7 +223,7 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
         model = target.definition.machine_model
         if no_share := why_no_share(target):
             return "no share", no_share
-        if held := held_words(target.local.hold, self.now):
+        if held := describe_hold(target.local.hold, self.now):
             return "held", held
         if self._has_no_engine(target):
             away = f"no live factory has a working engine for machine_model {model}"
@@ -240,12 +236,12 @@ class Snapshot(msgspec.Struct, frozen=True, dict=True):
         status = target.status
         if status.state is WindowState.BACK_OFF:
             left = duration(max(0.0, status.window.ends_at() - self.now))
-            who = first_claimant(after_back_off(status))
+            who = first_in_line(status)
             probes = f", then {who} probes first" if who else ""
             return f"{self._why_back_off(target)}; {left} left{probes}"
         if status.state is WindowState.PROBING:
             return _explain_probing(target)
-        cap = cap_of_space(status)
+        cap = describe_cap(status)
         if status.state is WindowState.GROWING:
             taken = f"{status.taken.bit_count()} of {status.available} tickets taken"
             words = f"{plural(status.proofs, 'machine')} found work, {taken}"
@@ -305,7 +301,7 @@ def _explain_probing(target: ScheduledTarget) -> str:
 
 def _next_prober(target: ScheduledTarget) -> str:
     claimed = next((claim.factory for claim in target.status.claims), "")
-    return claimed or first_claimant(target.status)
+    return claimed or first_in_line(target.status)
 
 
 def _nobody_can_probe(target: ScheduledTarget, state: str) -> bool:
@@ -344,7 +340,7 @@ class ObserverView(msgspec.Struct):
             )
             window = merge_windows(name, [initial_window(now), *(report.row.window for report in reports)])
             target.space.status = status_of(target.definition, window, reports, now)
-        view = Snapshot(scheduler, self.activity, now).view()
+        view = ViewBuilder(scheduler, self.activity, now).view()
         factories = tuple(factory for factory in view.factories if not factory.itself)
         targets = tuple(
             replace(target, model="", origin="", here="", here_rule="") for target in view.targets

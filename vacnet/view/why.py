@@ -12,9 +12,10 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.constraints import ScheduledTarget
 from vacnet.agent.scheduler import Scheduler
 from vacnet.decide.backoff import WindowState
-from vacnet.decide.target_status import TargetReport, TargetStatus, after_back_off, processors_of
+from vacnet.decide.target_status import TargetReport, TargetStatus
 from vacnet.decide.tickets import allowance, chance, free_tickets, looking, priority, proven
 from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TICKETS, Hold
+from vacnet.view.reasons import explain_target, explain_vetoes
 from vacnet.view.types import (
     Candidate,
     FactoryCounts,
@@ -54,8 +55,8 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         candidates=_candidates(name, status, counts),
         growth=_growth(scheduler, target) if status.state is WindowState.OPEN else None,
         kept=_room(scheduler, target, now) if name in scheduler.large else None,
-        reason=target.reason,
-        vetoes=agent.host.reasons,
+        reason=explain_target(scheduler, target, now),
+        vetoes=explain_vetoes(agent.host),
         choice=scheduler.choice,
         choice_ago=None if scheduler.choice is None else now - scheduler.chosen_at,
         holders=_holders(scheduler, name, now) if lacks_room else (),
@@ -72,7 +73,9 @@ def _counts(report: TargetReport, status: TargetStatus, now: float) -> FactoryCo
         weight=report.weight,
         machines_running=row.machines_running,
         machines_starting=row.machines_starting,
-        processors=processors_of(report),
+        processors=row.processors_running
+        + row.processors_starting
+        + (row.processors_claimed if report.live else 0),
         can=row.can_start,
         proven=row.proven_running,
         unproven=row.unproven,
@@ -122,8 +125,14 @@ def _window(target: ScheduledTarget, now: float) -> WindowFacts:
 
 def _next_ticket(status: TargetStatus) -> int:
     """Return the lowest free ticket; during back-off, the ticket of the coming probe."""
-    coming = after_back_off(status) if status.state is WindowState.BACK_OFF else status
-    return next(free_tickets(coming), -1)
+    return 0 if status.state is WindowState.BACK_OFF else next(free_tickets(status), -1)
+
+
+def first_in_line(status: TargetStatus) -> str:
+    """Return the factory whose turn it is to claim the next ticket; empty if there is none."""
+    name, ticket = status.target.name, _next_ticket(status)
+    candidates = status.candidates if ticket >= 0 else ()
+    return min(candidates, key=lambda factory: priority(name, status.window, factory, ticket), default="")
 
 
 def _candidates(name: str, status: TargetStatus, counts: Sequence[FactoryCounts]) -> tuple[Candidate, ...]:

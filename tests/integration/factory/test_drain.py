@@ -16,7 +16,7 @@ import pytest
 from tools.space import settings
 from tools.space.space import CHECKOUT, Member, Space, until
 from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.orders import DRAIN_KEPT_AS, Drain, encode
+from vacnet.factory.api.orders import DRAIN_KEY, Drain, encode
 from vacnet.factory.api.types import DrainOrder, DrainState
 from vacnet.machines.lifecycle import GRACE_SECONDS
 from vacnet.view.types import MachineState
@@ -323,7 +323,7 @@ def _keep(factory: Member, text: str) -> None:
     import sqlite3  # the record's own API would need a loop, and a lock that is not the test's matter
 
     with sqlite3.connect(factory.state / "vacnet.db") as connection:
-        connection.execute("DELETE FROM facts WHERE key = ?", (f"text {DRAIN_KEPT_AS}",))
-        connection.execute("INSERT INTO facts (key, value) VALUES (?, ?)", (f"text {DRAIN_KEPT_AS}", text))
+        connection.execute("DELETE FROM facts WHERE key = ?", (f"text {DRAIN_KEY}",))
+        connection.execute("INSERT INTO facts (key, value) VALUES (?, ?)", (f"text {DRAIN_KEY}", text))
     connection.close()
     msgspec.json.decode(text, type=Drain)

@@ -21,7 +21,7 @@ from tools.pages.markdown import ROOT
 from tools.pages.monitoring import RULES, alerts, metrics_page
 from tools.space import settings as of_space
 from tools.space.space import Member, Space, until
-from vacnet.factory.metrics import DECISIONS, ROWS
+from vacnet.factory.metrics import DECISIONS, METRICS
 
 BOARD: dict[str, Any] = json.loads((ROOT / "conf/alerts/grafana.json").read_text())
 TARGET = """
@@ -133,7 +133,7 @@ def test_the_page_lists_all_that_is_told_and_no_more(factory: Member) -> None:
     told = {f"{name}_total" if one.type == "counter" else name: one for name, one in families.items()}
     listed = set(re.findall(r"`((?:vacnet|process)_[a-z_]+)`", metrics_page())) - {"vacnet_space_"}
     assert set(told) == listed
-    for row in ROWS:
+    for row in METRICS:
         labels = {frozenset(sample.labels) for sample in told[row.name].samples}
         assert labels <= {frozenset(row.labels)}, row.name
         assert labels or row.name == "vacnet_deadline_timestamp_seconds"

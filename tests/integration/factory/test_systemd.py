@@ -207,7 +207,7 @@ def test_a_line_end_in_a_status_begins_no_field(
     told: socket.socket, directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("NOTIFY_SOCKET", str(directory / "notify"))
-    systemd.tell_systemd(STATUS="a\nSTOPPING=1", WATCHDOG=1)
+    systemd.notify_systemd(STATUS="a\nSTOPPING=1", WATCHDOG=1)
     assert told.recv(4096) == b"STATUS=a STOPPING=1\nWATCHDOG=1"
 
 

@@ -29,7 +29,7 @@ from vacnet.agent.events import RestoredMachine
 from vacnet.factory import drivers, factory
 from vacnet.factory.daemon import run_factory
 from vacnet.factory.host import boot_seconds
-from vacnet.factory.settings import Options
+from vacnet.factory.settings import RunOptions
 from vacnet.machines import manager, reconcile
 from vacnet.machines import worker as workers
 from vacnet.machines.manager import MachineManager
@@ -98,7 +98,7 @@ def main() -> int:
     setattr(drivers, FATE.driver, troubled)
     if FATE.mutant:
         swap_in(MUTANTS[FATE.mutant])
-    return asyncio.run(run_factory(Options(config=Path(sys.argv[-1]))))
+    return asyncio.run(run_factory(RunOptions(config=Path(sys.argv[-1]))))
 
 
 if __name__ == "__main__":

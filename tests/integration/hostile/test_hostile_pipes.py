@@ -64,7 +64,7 @@ def test_a_web_page_in_place_of_a_pipe_is_told_as_one(make_space: MakeSpace, ser
     server.body, server.kind = b"<!DOCTYPE html><html><body>Please log in</body></html>", "text/html"
     factory = _factory(make_space, server)
     _tells(factory, "the web page", "[pipes.vo]", server.url)
-    assert _pipe_codes(factory) == ["pipe.web_page"]
+    assert _pipe_codes(factory) == ["pipe.web-page"]
     assert _targets(factory) == {"worker"}
     goes_on(factory)
 
@@ -90,7 +90,7 @@ def test_a_pipe_that_becomes_bad_leaves_the_targets_of_the_last_good_one(
     until(lambda: "vo-good" in _targets(factory), PATIENCE_SECONDS, "the pipe is read")
     server.body = b"<html>maintenance</html>"
     _tells(factory, "the web page", "[pipes.vo]", server.url)
-    assert _pipe_codes(factory) == ["pipe.web_page"]
+    assert _pipe_codes(factory) == ["pipe.web-page"]
     assert _targets(factory) == {"worker", "vo-good"}
     server.serve(GOOD)
     goes_on(factory)

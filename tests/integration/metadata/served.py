@@ -12,14 +12,16 @@ from pathlib import Path
 
 from tests.unit.machines.metadata_samples import resident
 from vacnet.factory.metadata_server import MetadataServer
-from vacnet.machines.metadata_pages import Site
+from vacnet.machines.metadata_pages import SiteMetadata
 
 MACHINE = "169.254.169.3"
 VENDOR_DATA = b"#cloud-config\nwrite_files: [{path: /run/site, content: of the site}]\n"
 
 
 async def serve(home: Path, addresses: list[str]) -> None:
-    server = MetadataServer(lambda: Site(vendor_data=VENDOR_DATA, public_key="ssh-ed25519 AAAA root@site"))
+    server = MetadataServer(
+        lambda: SiteMetadata(vendor_data=VENDOR_DATA, public_key="ssh-ed25519 AAAA root@site")
+    )
     server.add_client(resident(home, address=MACHINE, user_data=(home / "user_data").read_bytes()))
     for address in addresses:
         await server.listen(address)

@@ -6,7 +6,6 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from tests import wording
 from vacnet.agent.claims import OwnClaim, OwnReservation, RoomDemand, Step
 from vacnet.config.model import Target
 from vacnet.decide.placement import (
@@ -65,7 +64,6 @@ def test_the_reason_tells_the_place_in_line_and_then_the_claim():
     claim.claim(status(2.0), 2, 1, 2.0, alone=False)
     claimed = claim.reason(status(2.0), 2.0)
     assert claimed.rule == "ticket.claimed"
-    wording.check([waiting.words, claimed.words])
 
 
 def test_a_factory_that_is_alone_starts_at_once():

@@ -6,6 +6,7 @@ import pytest
 
 from tests import wording
 from vacnet.agent.agent import Agent
+from vacnet.agent.constraints import CONSTRAINTS
 from vacnet.agent.events import (
     AgentSettings,
     HostChanged,
@@ -18,6 +19,7 @@ from vacnet.agent.events import (
 )
 from vacnet.config.model import Model, Target
 from vacnet.decide.placement import Resources, fits
+from vacnet.view.reasons import EXPLANATIONS
 from vacnet.view.why import why_of
 
 GIB = 1 << 30
@@ -88,8 +90,7 @@ def test_a_group_that_no_target_can_join_keeps_no_processors():
 
 def test_a_limit_of_processors_is_told_with_what_one_more_machine_needs():
     words = _beside_a_machine(Target(name="t", target_share=1.0, min_processors=2, max_processors_running=3))
-    needs = "the target's machines use 2 processors in the space and another machine would need 2"
-    assert words == f"{needs}, but max_processors_running is 3"
+    wording.check(words)
 
 
 def test_a_deadline_is_told_with_how_far_it_is_away():
@@ -174,3 +175,7 @@ def test_a_claim_on_several_machines_takes_the_gpus_of_all():
     target = scheduler.targets["t"]
     target.claim.claim(target.status, 1, 3, 0.0, alone=False)
     assert scheduler.capacity.free(0.0).gpus == 1
+
+
+def test_each_constraint_has_an_explanation():
+    assert CONSTRAINTS.keys() <= EXPLANATIONS.keys()

@@ -12,10 +12,8 @@ from vacnet.agent.events import (
     HostChanged,
     HostFacts,
     KeysChanged,
-    MetMember,
     PeersChanged,
     PersistMembers,
-    Reason,
     Restored,
     Send,
     SettingsChanged,
@@ -24,9 +22,10 @@ from vacnet.agent.events import (
 )
 from vacnet.agent.readiness import SETTLE_SECONDS, Host
 from vacnet.gossip import constants
-from vacnet.gossip.membership import PeerContact
+from vacnet.gossip.membership import MetMember, PeerContact
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import Flags
+from vacnet.view.reasons import explain_vetoes
 
 NOW = 1000.0
 PEER = ("192.0.2.1", 8885)
@@ -45,7 +44,7 @@ def _agent(peers, members=()):
 
 
 def _rules(agent):
-    return [reason.rule for reason in agent.host.reasons]
+    return [reason.rule for reason in explain_vetoes(agent.host)]
 
 
 @pytest.mark.parametrize(
@@ -179,9 +178,9 @@ def _host(facts, **settings):
 
 
 def _vetoes(host, before=()):
-    host.reasons = tuple(Reason("", rule, "") for rule in before)
+    host.vetoes = tuple(before)
     host.update(PeerContact(0, None), NOW)
-    return [reason.rule for reason in host.reasons]
+    return [reason.rule for reason in explain_vetoes(host)]
 
 
 def test_a_healthy_host_has_no_veto():
@@ -212,7 +211,7 @@ def test_overload_ends_only_a_tenth_below_its_limit(load, stays):
 def test_within_the_margin_the_words_tell_when_machines_start_again():
     host = _host({"load": 9.9, "memory_free_bytes": 105}, memory_free_bytes_min=100)
     _vetoes(host, before=["host.overload", "host.memory"])
-    wording.check([reason.words for reason in host.reasons])
+    wording.check([reason.words for reason in explain_vetoes(host)])
 
 
 def test_memory_and_disk_have_the_same_margin():
@@ -225,23 +224,23 @@ def test_memory_and_disk_have_the_same_margin():
 def test_room_is_of_no_use_on_a_disk_that_takes_no_files():
     host = _host({"disk_unusable": "no files"})
     assert _vetoes(host) == ["host.disk"]
-    assert host.reasons[0].words == "no files"
+    assert explain_vetoes(host)[0].words == "no files"
 
 
 def test_every_veto_has_words_and_they_come_in_an_order():
     facts = {"settings_bad": "bad", "deadline_at": NOW, "load": 99.0}
     lacking = {"memory_free_bytes": 0, "disk_free_bytes": 0}
     host = _host({**facts, **lacking}, memory_free_bytes_min=1, disk_free_bytes_min=1)
-    host.in_conflict("twin", NOW)
+    host.note_conflict("twin", NOW)
     host.update(PeerContact(1, None), NOW)
     rules = ["settings", "conflict", "deadline", "settling", "overload", "memory", "disk"]
-    assert [reason.rule for reason in host.reasons] == [f"host.{rule}" for rule in rules]
-    assert all(reason.words for reason in host.reasons)
+    assert [reason.rule for reason in explain_vetoes(host)] == [f"host.{rule}" for rule in rules]
+    assert all(reason.words for reason in explain_vetoes(host))
 
 
 def test_a_drain_that_has_a_deadline_is_one_reason():
     host = _host({"draining": "new disks", "deadline_at": NOW})
     host.update(PeerContact(1, None), NOW)
-    rules = [reason.rule for reason in host.reasons]
+    rules = [reason.rule for reason in explain_vetoes(host)]
     assert rules[0] == "host.draining"
     assert "host.deadline" not in rules

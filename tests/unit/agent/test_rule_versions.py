@@ -11,12 +11,12 @@ from tests.simulation.world import Scenario, World
 from tests.unit.gossip.net import space
 from vacnet.agent.events import AgentSettings
 from vacnet.agent.readiness import Host
-from vacnet.agent.rule_versions import rule_version_trouble
 from vacnet.agent.scheduler import Scheduler
 from vacnet.agent.space_target import RULE_VERSION
 from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.rows import FactoryRow
-from vacnet.view.space import Snapshot
+from vacnet.view.rule_versions import rule_version_trouble
+from vacnet.view.space import ViewBuilder
 
 SETTINGS = AgentSettings(space="s", factory="f0", processors=4)
 
@@ -45,7 +45,7 @@ def followed(net):
 
 
 def view(net):
-    return Snapshot(scheduler_of(net), RecentActivity(), net.now).view()
+    return ViewBuilder(scheduler_of(net), RecentActivity(), net.now).view()
 
 
 def test_one_factory_that_was_not_updated_holds_the_space_to_its_version_until_it_is(net):

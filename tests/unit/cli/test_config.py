@@ -19,7 +19,7 @@ from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
 from vacnet.factory.daemon import run_factory
 from vacnet.factory.host import boot_id, boot_seconds
-from vacnet.factory.settings import Options
+from vacnet.factory.settings import RunOptions
 from vacnet.record.store import Record
 
 FILES = ("vacnet.toml", "peers.toml", "space.key")
@@ -313,7 +313,7 @@ def test_a_new_name_that_a_restart_refuses_is_not_said_to_wait_for_one(vacnet, h
 
 def _start(home, output):
     """Return how a start ends that has to end by itself, and what it says."""
-    code = asyncio.run(asyncio.wait_for(run_factory(Options(config=home)), 60))
+    code = asyncio.run(asyncio.wait_for(run_factory(RunOptions(config=home)), 60))
     return code, output()[1]
 
 

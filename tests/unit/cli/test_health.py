@@ -9,11 +9,12 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.unit.cli.canned import answering, answers
-from vacnet.cli import health, peers
+from vacnet.cli import peers
 from vacnet.cli.app import LOCAL, FactoryOptions
+from vacnet.cli.checks import health
 from vacnet.cli.files import load_config
 from vacnet.console.health import Status
-from vacnet.console.peers import Checked, CheckedPeer
+from vacnet.console.peers import CheckedPeer, PeerCheck
 from vacnet.factory.api.types import SCHEMA
 from vacnet.problems import Problem
 
@@ -114,7 +115,7 @@ def test_the_doctor_suggests_a_check_only_if_no_cause_is_known(monkeypatch, code
         words="x",
         problem=Problem(code, "x"),
     )
-    monkeypatch.setattr(peers, "check_peers", lambda *_: Checked(space="s", peers=(peer,)))
+    monkeypatch.setattr(peers, "check_peers", lambda *_: PeerCheck(space="s", peers=(peer,)))
     (found,) = health.check_known_peers(SimpleNamespace(peers=(peer,)), LOCAL)
     assert (found.status, found.problem.code) == (Status.CRITICAL, code)
     assert ("`vacnet peers check`" in str(found.problem)) == suggests_check

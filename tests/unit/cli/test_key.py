@@ -101,10 +101,10 @@ def test_edits_that_are_done_already_change_nothing(vacnet, ring, tmp_path):
 @pytest.mark.parametrize(
     ("command", "key", "options", "code"),
     [
-        (commands.use, _id(OBSERVE), {}, "keys.observe_only"),
+        (commands.use, _id(OBSERVE), {}, "keys.observe-only"),
         (commands.use, "ffffffff", {}, "keys.unknown-id"),
-        (commands.drop, _id(OLD), {}, "keys.last_member"),
-        (commands.drop, _id(OLD), {"force": True}, "keys.last_member"),
+        (commands.drop, _id(OLD), {}, "keys.last-member"),
+        (commands.drop, _id(OLD), {"force": True}, "keys.last-member"),
         (commands.drop, "", {}, "keys.unknown-id"),
     ],
 )

@@ -17,7 +17,7 @@ from tests.unit.cli.conftest import PROGRAM, ROOT
 from tests.unit.console import scenes
 from vacnet.cli.app import LOCAL, RemoteOptions
 from vacnet.cli.peers import DISCOVERED, Prober, check_peers
-from vacnet.console.peers import Checked
+from vacnet.console.peers import PeerCheck
 from vacnet.exits import Exit
 from vacnet.gossip import messages
 from vacnet.gossip.security import Header, KeyRing, open_body, read_header, seal
@@ -194,7 +194,7 @@ def test_a_silent_peer_is_reported_with_when_it_was_last_heard(vacnet, short_pat
 
 
 def _checked_peer(done):
-    (peer,) = msgspec.json.decode(done.stdout, type=Checked).peers
+    (peer,) = msgspec.json.decode(done.stdout, type=PeerCheck).peers
     assert peer.words == str(peer.problem)
     return peer
 

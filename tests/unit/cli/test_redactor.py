@@ -2,7 +2,7 @@
 
 import pytest
 
-from vacnet.cli.support import HIDDEN, Redactor
+from vacnet.cli.checks.support import HIDDEN, Redactor
 
 
 @pytest.mark.parametrize(

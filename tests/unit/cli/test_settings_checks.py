@@ -156,7 +156,7 @@ def test_a_proxy_that_cannot_be_made(check, script, tmp_path):
     ("pipe", "key", "code"),
     [
         (None, "pipes.vo", "file.unreadable"),
-        ("<html>", "pipes.vo", "pipe.web_page"),
+        ("<html>", "pipes.vo", "pipe.web-page"),
         ('{"machinetypes": [{"suffix": "a b"}]}', "machinetypes[0].suffix", "suffix.invalid"),
     ],
 )

@@ -9,8 +9,9 @@ from tests.unit.cli import states
 from tests.unit.cli.canned import answering
 from tests.unit.console import past, scenes
 from tests.unit.console.builders import drawn
-from vacnet.cli import files, health
+from vacnet.cli import files
 from vacnet.cli.app import FactoryOptions, build
+from vacnet.cli.checks import health
 from vacnet.cli.completion import pages
 from vacnet.console.health import Diagnosis, doctor_view
 

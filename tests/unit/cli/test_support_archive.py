@@ -4,7 +4,7 @@ import tarfile
 
 import pytest
 
-from vacnet.cli.support import _write_archive
+from vacnet.cli.checks.support import _write_archive
 
 
 @pytest.mark.parametrize("name", ["report.tar.gz", "report.tgz", "report"])

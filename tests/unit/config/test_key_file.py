@@ -20,14 +20,14 @@ def test_keys_are_read_in_order_and_written_as_they_are_read():
 
 
 BAD_KEYS = [
-    ("members " + TWO.hex(), "keys.invalid_line"),
-    (TWO.hex(), "keys.invalid_line"),
-    ("member " + TWO.hex()[:-1], "keys.invalid_key"),
-    ("member " + TWO.hex()[:-1] + "g", "keys.invalid_key"),
-    ("member " + TWO.hex() + " x", "keys.invalid_line"),
+    ("members " + TWO.hex(), "keys.invalid-line"),
+    (TWO.hex(), "keys.invalid-line"),
+    ("member " + TWO.hex()[:-1], "keys.invalid-key"),
+    ("member " + TWO.hex()[:-1] + "g", "keys.invalid-key"),
+    ("member " + TWO.hex() + " x", "keys.invalid-line"),
     ("member " + "00" * 32, "keys.example"),
     ("observe " + ONE.hex(), "keys.duplicate"),
-    ("member " + "é" * 64, "keys.invalid_key"),
+    ("member " + "é" * 64, "keys.invalid-key"),
 ]
 
 
@@ -70,7 +70,7 @@ def test_only_the_first_line_of_another_kind_of_file_is_reported():
 
 def test_a_file_without_a_member_key_is_fatal():
     _, problems = read_keys(SourceFile("/a b/k", f"observe {ONE.hex()}\n".encode()))
-    assert [(problem.code, problem.fatal) for problem in problems] == [("keys.no_member", True)]
+    assert [(problem.code, problem.fatal) for problem in problems] == [("keys.no-member", True)]
     assert "--file '/a b/k'" in problems[0].remedy
     wording.check(problems)
 
@@ -80,7 +80,7 @@ def test_the_number_of_keys_and_the_file_size_are_limited():
     keys, problems = read_keys(SourceFile("k", text.encode()))
     assert len(keys) == KEYS_MAX
     problems += read_keys(SourceFile("k", b"x" * 70_000))[1]
-    assert [problem.code for problem in problems] == ["keys.too_many", "file.too_large"]
+    assert [problem.code for problem in problems] == ["keys.too-many", "file.too-large"]
     wording.check(problems)
 
 
@@ -92,14 +92,14 @@ def test_any_bytes_are_keys_or_problems(data):
 
 def test_edits_that_would_break_the_file_are_refused():
     text = f"{format_key(ONE)}\n{format_key(TWO, 'observe')}\n"
-    with wording.raises(EditError, "keys.observe_only"):
+    with wording.raises(EditError, "keys.observe-only"):
         use_key(text, TWO)
-    with wording.raises(EditError, "keys.last_member"):
+    with wording.raises(EditError, "keys.last-member"):
         drop_key(text, ONE)
-    with wording.raises(EditError, "keys.not_found"):
+    with wording.raises(EditError, "keys.not-found"):
         drop_key("", ONE)
     full = "\n".join(format_key(bytes([number]) + ONE[1:]) for number in range(KEYS_MAX))
-    with wording.raises(EditError, "keys.too_many"):
+    with wording.raises(EditError, "keys.too-many"):
         add_key(full, TWO, "member")
 
 

@@ -45,8 +45,8 @@ def test_an_invalid_line_is_reported_and_the_others_are_used():
 
 def test_a_file_without_a_list_of_peers_is_reported():
     for text, code in (
-        ("peers = [", "toml.unclosed_list"),
-        ("peers = 3", "peers.not_a_list"),
+        ("peers = [", "toml.unclosed-list"),
+        ("peers = 3", "peers.not-a-list"),
         ("\npeer = []", "key.unknown"),
     ):
         _, problems = read_peers(SourceFile("p", text.encode()))
@@ -81,9 +81,9 @@ def test_a_peer_is_the_same_however_its_name_is_written(one, other):
 
 
 def test_an_invalid_peer_is_not_written():
-    with wording.raises(EditError, "peers.invalid_address"):
+    with wording.raises(EditError, "peers.invalid-address"):
         add_peer(PEERS, "a b")
-    with wording.raises(EditError, "peers.not_a_list"):
+    with wording.raises(EditError, "peers.not-a-list"):
         add_peer("peers = 3\n", "a")
 
 

@@ -58,7 +58,7 @@ def check(problems, code, key):
 
 def test_why_an_entry_is_left_out_is_reported_before_what_is_only_ignored():
     problems = refusal(machine_model="process", fizzle_seconds="soon")
-    assert [problem.code for problem in problems] == ["target.container_image", "value.invalid"]
+    assert [problem.code for problem in problems] == ["target.container-image", "value.invalid"]
     wording.check(problems)
 
 
@@ -96,7 +96,7 @@ def test_a_pipe_asks_for_a_proxy_and_the_site_may_give_its_own_or_none():
 def test_a_pipe_cannot_choose_the_sites_signing_key():
     parsed = read({**ENTRY, "user_data_proxy_key": "/etc/grid-security/hostkey.pem"})
     assert [target.user_data_proxy_key for target in parsed.targets] == [""]
-    check(parsed.quarantined, "key.site_only", "vo-a.user_data_proxy_key")
+    check(parsed.quarantined, "key.site-only", "vo-a.user_data_proxy_key")
 
 
 def test_memory_and_disk_set_by_a_pipe_do_not_come_from_the_host():
@@ -146,7 +146,7 @@ def test_the_site_sets_the_share_of_one_target_outright():
 
 def test_a_pipes_minimum_does_not_raise_the_sites_maximum():
     problems = refusal(settings("[targets.vo-a]\nmax_processors = 4"), min_processors=8)
-    check(problems, "target.max_below_min", "vo-a.max_processors")
+    check(problems, "target.max-below-min", "vo-a.max_processors")
     assert one(settings("[defaults]\nmax_processors = 4"), min_processors=8).max_processors == 8
 
 
@@ -158,7 +158,7 @@ def test_entries_of_one_fqan_are_a_group_unless_the_site_says_otherwise():
     assert one(settings('[targets.vo-a]\naccounting_fqan = "/a"'), accounting_fqan="/vo").group == "/a"
     parsed = read({**ENTRY, "group": "atlas"})
     assert parsed.targets[0].group == ""
-    assert [problem.code for problem in parsed.quarantined] == ["key.site_only"]
+    assert [problem.code for problem in parsed.quarantined] == ["key.site-only"]
 
 
 DISKS = [(0, 50, 50, False), (20, 10, 10, False), (20, 50, 20, True), (20, 0, 20, True), (20, None, 20, True)]
@@ -340,7 +340,7 @@ def test_a_bad_value_leaves_out_its_own_entry_with_the_reason(key, value):
     assert [target.name for target in parsed.targets] == ["vo-good"]
     (problem,) = parsed.quarantined
     assert problem.key.endswith(key)
-    assert problem.code in {"value.invalid", "suffix.invalid", "suffix.too_long"}
+    assert problem.code in {"value.invalid", "suffix.invalid", "suffix.too-long"}
     assert str(problem).isprintable()
     assert len(str(problem)) < 600
 
@@ -421,14 +421,14 @@ def test_processes_need_to_be_named_by_the_site():
     entry = {key: ENTRY[key] for key in ENTRY if key != "root_image"} | {"machine_model": "process"}
     parsed = read(entry)
     assert parsed.targets == ()
-    check(parsed.quarantined, "pipe.model_not_allowed", "vo-a.machine_model")
+    check(parsed.quarantined, "pipe.model-not-allowed", "vo-a.machine_model")
     assert read(entry, site=settings(ALLOWED)).targets[0].machine_model is Model.PROCESS
 
 
 def test_processes_also_need_a_user_if_the_factory_is_root():
     entry = {key: ENTRY[key] for key in ENTRY if key != "root_image"} | {"machine_model": "process"}
     parsed = read(entry, site=settings(ALLOWED, runs_as_root=True))
-    assert parsed.quarantined[0].code == "target.runs_as_root"
+    assert parsed.quarantined[0].code == "target.runs-as-root"
     assert not parsed.quarantined[0].fatal
     assert read(entry, site=settings(ALLOWED + USER, runs_as_root=True)).targets != ()
 
@@ -438,28 +438,28 @@ def test_an_entry_with_a_heartbeat_is_left_out_without_a_network():
     vm = {"machine_model": "vm", "root_image": "https://images.example.org/disk"}
     assert one(site, **vm).seeded
     beating = read({**ENTRY, **vm, "heartbeat_file": "beat"}, site=site)
-    assert beating.quarantined[0].code == "target.heartbeat_needs_network"
+    assert beating.quarantined[0].code == "target.heartbeat-needs-network"
     assert beating.left_out == ("vo-a",)
 
 
 def test_images_are_taken_from_where_the_site_allows():
     site = settings('allow_images = ["registry.example.org/vo/*"]')
     assert one(site).root_image.endswith("worker:1")
-    check(refusal(site, root_image="docker://elsewhere/worker"), "pipe.image_not_allowed", "vo-a.root_image")
+    check(refusal(site, root_image="docker://elsewhere/worker"), "pipe.image-not-allowed", "vo-a.root_image")
 
 
 NO_PIPES = [
-    (b"<!DOCTYPE html><html>login</html>", "pipe.web_page"),
-    (b"  \n<html>", "pipe.web_page"),
-    (b"x" * (1 << 20) + b"x", "pipe.too_large"),
+    (b"<!DOCTYPE html><html>login</html>", "pipe.web-page"),
+    (b"  \n<html>", "pipe.web-page"),
+    (b"x" * (1 << 20) + b"x", "pipe.too-large"),
     (b"", "pipe.empty"),
-    (b'{"machinetypes": [', "pipe.not_json"),
-    (b"[" * 200_000, "pipe.not_json"),
+    (b'{"machinetypes": [', "pipe.not-json"),
+    (b"[" * 200_000, "pipe.not-json"),
     (b"\xff\xfe", "pipe.empty"),
-    (b"[]", "pipe.no_machinetypes"),
-    (b'{"machinetypes": {}}', "pipe.no_machinetypes"),
-    (b"null", "pipe.no_machinetypes"),
-    (b'{"machinetypes": [{"suffix": "\\ud800"}]}', "pipe.not_json"),
+    (b"[]", "pipe.no-machinetypes"),
+    (b'{"machinetypes": {}}', "pipe.no-machinetypes"),
+    (b"null", "pipe.no-machinetypes"),
+    (b'{"machinetypes": [{"suffix": "\\ud800"}]}', "pipe.not-json"),
 ]
 
 
@@ -469,7 +469,7 @@ def test_a_document_that_is_not_a_pipe_is_explained(data, code):
     parsed = read_pipe(held.pipes[0], data, held)
     assert parsed.error.code == code
     assert URL in parsed.error.text
-    if code != "pipe.not_json":  # the reason depends on the version of the parser
+    if code != "pipe.not-json":  # the reason depends on the version of the parser
         wording.check_named(f"test_pipe: {code}", str(parsed.error))
     assert (parsed.targets, parsed.quarantined) == ((), ())
 
@@ -499,12 +499,12 @@ def test_a_suffix_in_capitals_is_the_same():
 def test_no_more_entries_are_read_than_any_site_could_want():
     parsed = read(*({**ENTRY, "suffix": f"s{number}"} for number in range(ENTRIES_MAX + 1)))
     assert len(parsed.targets) == ENTRIES_MAX
-    check(parsed.quarantined, "pipe.too_many_entries", "machinetypes")
+    check(parsed.quarantined, "pipe.too-many-entries", "machinetypes")
 
 
 def test_a_section_for_a_suffix_that_the_pipe_lacks_is_reported():
     parsed = read(ENTRY, site=settings("[targets.vo-typo]\ngain = 2"))
-    check(parsed.quarantined, "suffix.not_in_pipe", "targets.vo-typo")
+    check(parsed.quarantined, "suffix.not-in-pipe", "targets.vo-typo")
 
 
 JSON = st.recursive(

@@ -82,7 +82,7 @@ def test_a_name_of_a_space_is_all_that_a_factory_needs():
 
 
 def test_a_missing_space_name_says_what_to_add_and_where():
-    refused("space.no_name", "")
+    refused("space.no-name", "")
 
 
 def test_later_files_add_to_tables_and_replace_values_with_their_places():
@@ -93,7 +93,7 @@ def test_later_files_add_to_tables_and_replace_values_with_their_places():
 
 
 def test_a_missing_key_is_reported_at_the_value_that_replaced_its_table():
-    assert problem_of("space.no_name", SPACE, "space = 3\n").place == Place("1.toml", 1)
+    assert problem_of("space.no-name", SPACE, "space = 3\n").place == Place("1.toml", 1)
 
 
 def test_the_override_file_is_known_by_its_name():
@@ -118,7 +118,7 @@ REFUSED = [
     ("[factory]\nlisten = '[::]:1'", "key.misplaced"),
     ("[factory]\nfizzle_seconds = 3", "key.misplaced"),
     ("[machinetype.x]\na = 1", "key.unknown"),
-    ("[factory]\nprocessors = '8'", "value.has_quotes"),
+    ("[factory]\nprocessors = '8'", "value.has-quotes"),
     ("[factory]\nprocessors = true", "value.invalid"),
     ("[factory]\nprocessors = 0", "value.invalid"),
     ("[factory]\noverload_per_processor = inf", "value.invalid"),
@@ -138,16 +138,16 @@ REFUSED = [
     ("[control]\nsocket = '/run/'", "value.invalid"),
     ("[fetch]\nca_file = '/etc/../x'", "value.invalid"),
     ("[defaults]\nroot_image = 'a b'", "value.invalid"),
-    ("factory = 3", "section.not_a_table"),
-    ("pipes = 3", "section.not_a_table"),
-    ("[[pipes.vo]]\nx = 3", "section.is_a_list"),
+    ("factory = 3", "section.not-a-table"),
+    ("pipes = 3", "section.not-a-table"),
+    ("[[pipes.vo]]\nx = 3", "section.is-a-list"),
     ("[pipes]\nx = 3", "key.misplaced"),
     ("[targets.Own]\n", "name.invalid"),
-    ("[pipes.vo]\ntarget_share = 1", "pipe.no_url"),
+    ("[pipes.vo]\ntarget_share = 1", "pipe.no-url"),
     ("[pipes.vo]\nvacuum_pipe_url = 'ftp://x'", "value.invalid"),
     ("[pipes.vo]\nvacuum_pipe_url = '/x'\ntarget_share = -1", "value.invalid"),
     ("[pipes.vo]\nvacuum_pipe_url = '/x'\nallow_machine_models = ['qemu']", "value.invalid"),
-    ("[pipes.a]\nvacuum_pipe_url = '/x'\n[pipes.a-b]\nvacuum_pipe_url = '/y'", "pipe.prefix_overlaps"),
+    ("[pipes.a]\nvacuum_pipe_url = '/x'\n[pipes.a-b]\nvacuum_pipe_url = '/y'", "pipe.prefix-overlaps"),
 ]
 
 
@@ -171,7 +171,7 @@ def test_a_mistake_is_refused_with_its_line_its_value_and_what_was_expected(text
 )
 def test_missing_quotes_are_suggested(line):
     (problem,) = read(f"{SPACE}[factory]\n{line}\n").problems
-    assert (problem.code, problem.place.line) == ("toml.needs_quotes", 4)
+    assert (problem.code, problem.place.line) == ("toml.needs-quotes", 4)
     assert line.rsplit(maxsplit=1)[-1] not in str(problem)
     wording.check_named("test_settings: a value without quotes", str(problem))
 
@@ -182,17 +182,17 @@ def test_missing_quotes_are_suggested(line):
 def test_quotes_are_not_suggested_if_they_would_not_help(line):
     (code,) = codes(f"[factory]\n{line}\n{SPACE}")
     assert code.startswith("toml.")
-    assert code != "toml.needs_quotes"
+    assert code != "toml.needs-quotes"
 
 
 @pytest.mark.parametrize(
     ("text", "line", "code"),
     [
         ("draining = True", 4, "toml.boolean"),
-        ("name = 'vac\nprocessors = 1", 4, "toml.unclosed_string"),
-        ('name = """vac\nprocessors = 1', 4, "toml.unclosed_string"),
-        ('x = ["a"\n"b"]', 5, "toml.unclosed_list"),
-        ('x = [\n"a",', 6, "toml.unclosed_list"),
+        ("name = 'vac\nprocessors = 1", 4, "toml.unclosed-string"),
+        ('name = """vac\nprocessors = 1', 4, "toml.unclosed-string"),
+        ('x = ["a"\n"b"]', 5, "toml.unclosed-list"),
+        ('x = [\n"a",', 6, "toml.unclosed-list"),
     ],
 )
 def test_unclosed_strings_and_lists_are_reported_with_their_line(text, line, code):
@@ -205,9 +205,9 @@ def test_unclosed_strings_and_lists_are_reported_with_their_line(text, line, cod
         ("overload_per_processor = .5", "toml.number"),
         ("processors = 1_000_ # many", "toml.number"),
         ("shutdown_time = 2026-13-01", "toml.date"),
-        ("site = \u201cA\u201d", "toml.curly_quotes"),
+        ("site = \u201cA\u201d", "toml.curly-quotes"),
         (r'site = "A\B"', "toml.backslash"),
-        ('site = "A" B', "toml.extra_text"),
+        ('site = "A" B', "toml.extra-text"),
     ],
 )
 def test_common_toml_mistakes_are_explained(line, code):
@@ -216,7 +216,7 @@ def test_common_toml_mistakes_are_explained(line, code):
 
 def test_a_repeated_date_is_reported_as_a_duplicate():
     line = "shutdown_time = 2026-12-24T18:00:00Z\n"
-    assert codes(f"{SPACE}[factory]\n{line}{line}") == ["toml.duplicate_key"]
+    assert codes(f"{SPACE}[factory]\n{line}{line}") == ["toml.duplicate-key"]
 
 
 def test_a_misplaced_key_suggests_longer_keys_of_this_section():
@@ -241,20 +241,20 @@ def test_an_invalid_pipe_causes_no_errors_in_its_targets():
 
 
 def test_duplicate_sections_and_keys_are_explained():
-    refused("toml.duplicate_section", f"{SPACE}[space]\nlisten = '0.0.0.0:1'\n")
-    refused("toml.duplicate_key", f"{SPACE}name = 'b'\n")
+    refused("toml.duplicate-section", f"{SPACE}[space]\nlisten = '0.0.0.0:1'\n")
+    refused("toml.duplicate-key", f"{SPACE}name = 'b'\n")
 
 
 @pytest.mark.parametrize(
     ("line", "sign"), [('name =\u00a0"vac"', "U+00A0"), ('\u200bname = "vac"', "U+200B")]
 )
 def test_an_invisible_character_is_named(line, sign):
-    assert sign in refused("toml.invisible_character", f"{SPACE}[factory]\n{line}\n").text
+    assert sign in refused("toml.invisible-character", f"{SPACE}[factory]\n{line}\n").text
 
 
 def test_a_vac_configuration_is_recognised():
     vac = "[settings]\nvac_space = vac01.example.org\nfactories = wn01 wn02\n[vacuum_pipe atlas]\n"
-    assert read("[machinetype hello]\nuser_data = x\n").problems == (refused("toml.vac_file", vac),)
+    assert read("[machinetype hello]\nuser_data = x\n").problems == (refused("toml.vac-file", vac),)
     wording.check(read_toml(SourceFile("/etc/vacnet/conf.d/vac.toml", vac.encode())))
 
 
@@ -288,9 +288,9 @@ def test_an_invalid_name_of_an_entry_is_reported(line):
 @pytest.mark.parametrize(
     ("line", "code"),
     [
-        ('processors = "8"', "value.has_quotes"),
-        ('draining = "true"', "value.has_quotes"),
-        ("site = 3", "value.needs_quotes"),
+        ('processors = "8"', "value.has-quotes"),
+        ('draining = "true"', "value.has-quotes"),
+        ("site = 3", "value.needs-quotes"),
         ('processors = "0"', "value.invalid"),
         ("name = -1", "value.invalid"),
     ],
@@ -318,7 +318,7 @@ def test_invalid_utf_8_is_reported_with_its_line():
 
 
 def test_a_file_too_large_is_refused_unread():
-    refused("file.too_large", "#" * (1 << 20) + "\n")
+    refused("file.too-large", "#" * (1 << 20) + "\n")
 
 
 def test_a_byte_order_mark_and_windows_line_ends_are_no_mistake():
@@ -403,18 +403,18 @@ def test_the_group_is_the_fqan_unless_named():
 
 ALONE = "machine_model = 'vm'\nnetwork = 'none'\n"
 CONTRADICTIONS = [
-    ("min_processors = 4\nmax_processors = 2", "target.max_below_min"),
-    ("min_wallclock_seconds = 90\nmax_wallclock_seconds = 60", "target.min_above_max"),
-    ("backoff_seconds = 9\nbackoff_max_seconds = 5", "target.max_below_min"),
-    ("machine_model = 'vm'", "target.container_image"),
-    ("machine_model = 'process'", "target.container_image"),
-    ("machine_model = 'vm'\nmounts = ['/srv/a-directory-with-a-long-name/queue']", "target.mount_too_long"),
-    ("proof = 'heartbeat'", "target.no_heartbeat_file"),
-    ("machine_model = 'cernvm4'\nmetadata = 'seed'", "target.seed_unsupported"),
-    ("machine_model = 'cernvm3'\nnetwork = 'none'", "target.model_needs_network"),
-    ("network = 'none'", "target.model_needs_network"),
-    (ALONE + "heartbeat_file = 'beat'", "target.heartbeat_needs_network"),
-    (ALONE + "proof = 'job_started'", "target.proof_needs_network"),
+    ("min_processors = 4\nmax_processors = 2", "target.max-below-min"),
+    ("min_wallclock_seconds = 90\nmax_wallclock_seconds = 60", "target.min-above-max"),
+    ("backoff_seconds = 9\nbackoff_max_seconds = 5", "target.max-below-min"),
+    ("machine_model = 'vm'", "target.container-image"),
+    ("machine_model = 'process'", "target.container-image"),
+    ("machine_model = 'vm'\nmounts = ['/srv/a-directory-with-a-long-name/queue']", "target.mount-too-long"),
+    ("proof = 'heartbeat'", "target.no-heartbeat-file"),
+    ("machine_model = 'cernvm4'\nmetadata = 'seed'", "target.seed-unsupported"),
+    ("machine_model = 'cernvm3'\nnetwork = 'none'", "target.model-needs-network"),
+    ("network = 'none'", "target.model-needs-network"),
+    (ALONE + "heartbeat_file = 'beat'", "target.heartbeat-needs-network"),
+    (ALONE + "proof = 'job_started'", "target.proof-needs-network"),
 ]
 
 
@@ -432,13 +432,13 @@ def test_only_cloud_images_get_a_seed_disk():
 
 
 def test_a_target_without_image_or_anything_to_run_is_refused():
-    refused("target.no_image", SPACE + "[targets.own]\n")
-    refused("target.no_user_data", SPACE + "[targets.own]\nroot_image = 'debian'\n")
+    refused("target.no-image", SPACE + "[targets.own]\n")
+    refused("target.no-user-data", SPACE + "[targets.own]\nroot_image = 'debian'\n")
 
 
 def test_processes_never_run_as_root():
     text = f"{SPACE}[targets.own]\nmachine_model = 'process'\nuser_data = 'run.sh'\n"
-    refused("target.runs_as_root", text, host=ROOT)
+    refused("target.runs-as-root", text, host=ROOT)
     user = "[runtimes.process]\nprocess_user = 'vacwork'\n"
     assert good(text + user, host=ROOT).targets[0].machine_model is Model.PROCESS
     assert good(text).targets[0].machine_model is Model.PROCESS
@@ -608,18 +608,18 @@ def test_any_value_under_any_key_gives_settings_or_problems(name, key, value):
 def test_invalid_values_and_contradictions_are_reported_together():
     found = codes(f'{SPACE}[targets.own]\nmax_processors = "two"\nnonsense = 1\nproof = "heartbeat"\n')
     assert found == [
-        "target.no_image",
-        "target.no_user_data",
+        "target.no-image",
+        "target.no-user-data",
         "value.invalid",
         "key.unknown",
-        "target.no_heartbeat_file",
+        "target.no-heartbeat-file",
     ]
 
 
 def test_consequences_of_an_invalid_value_are_not_reported():
     invalid = "root_image = 3\nuser_data = 4\n"
-    assert codes(f"{SPACE}[targets.own]\n{invalid}") == ["value.needs_quotes"] * 2
-    assert codes(f"{SPACE}[defaults]\n{invalid}[targets.own]\n") == ["value.needs_quotes"] * 2
+    assert codes(f"{SPACE}[targets.own]\n{invalid}") == ["value.needs-quotes"] * 2
+    assert codes(f"{SPACE}[defaults]\n{invalid}[targets.own]\n") == ["value.needs-quotes"] * 2
     own = '[targets.own]\nmachine_model = "process"\nuser_data = "x"\n'
     assert codes(f'{SPACE}[runtimes.process]\nprocess_user = "root"\n{own}', host=ROOT) == ["value.invalid"]
 
@@ -674,7 +674,7 @@ def test_networks_are_kept_as_they_are_usually_written():
         ('[vacquery]\nallow = ["everybody"]', "value.invalid"),
         ("[vacquery]\nallow = [3]", "value.invalid"),
         ('[downtime]\ngocdb_url = "https://a/?b"', "value.invalid"),
-        ('[downtime]\ngocdb_url = "https://a/"', "downtime.no_site"),
+        ('[downtime]\ngocdb_url = "https://a/"', "downtime.no-site"),
     ],
 )
 def test_sections_for_other_systems_are_checked(lines, code):
@@ -699,10 +699,10 @@ def test_a_target_has_its_token_from_a_file_or_a_command_and_the_closer_one_coun
 @pytest.mark.parametrize(
     ("text", "code"),
     [
-        ("token_file = '/a'\ntoken_command = '/b'", "target.two_tokens"),
+        ("token_file = '/a'\ntoken_command = '/b'", "target.two-tokens"),
         ("token_command = 'oidc-token'", "value.invalid"),
         ('token_command = "/bin/x \'"', "value.invalid"),
-        (f"{ALONE}token_file = '/a'", "target.token_needs_network"),
+        (f"{ALONE}token_file = '/a'", "target.token-needs-network"),
     ],
 )
 def test_a_token_that_could_not_be_given_is_refused(text, code):
@@ -749,8 +749,8 @@ def test_an_option_may_have_any_letter_or_emoji(text):
 
 
 def test_defaults_that_do_not_suit_the_host_are_reported():
-    refused("factory.invalid_host_name", SPACE, host=replace(HOST, node_name="(none)"))
-    refused("control.invalid_default_socket", SPACE, host=replace(HOST, runtime_directory="/" + "x" * 99))
+    refused("factory.invalid-host-name", SPACE, host=replace(HOST, node_name="(none)"))
+    refused("control.invalid-default-socket", SPACE, host=replace(HOST, runtime_directory="/" + "x" * 99))
 
 
 def test_a_character_that_is_refused_is_named():

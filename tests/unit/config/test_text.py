@@ -95,7 +95,7 @@ WRONG_JSON = {
 @pytest.mark.parametrize("data", WRONG_JSON)
 def test_invalid_json_is_reported_with_its_line_and_character(data):
     problem, (found, line) = read_document(data, 1 << 20, "it"), WRONG_JSON[data]
-    assert problem.code == "pipe.not_json"
+    assert problem.code == "pipe.not-json"
     assert found in problem.text
     assert re.search(rf"\b{line}\b", problem.text)
 

@@ -197,5 +197,5 @@ def test_keys_of_an_array_of_tables_are_found_under_their_number():
 @pytest.mark.parametrize("text", ["a." * 40 + "b = 1", "a = " + "[" * 40 + "]" * 40, "[" + "a." * 40 + "b]"])
 def test_what_is_nested_too_deeply_is_refused_with_its_line(text):
     problem = read_toml(SourceFile("a.toml", f"# first\n{text}\n".encode()))
-    assert (problem.code, problem.place.line) == ("toml.too_deep", 2)
+    assert (problem.code, problem.place.line) == ("toml.too-deep", 2)
     assert str(DEPTH_MAX) in problem.text

@@ -101,7 +101,7 @@ def test_all_factories_except_this_host_become_peers():
         '"wn02.example.org",',
         '"wn03.example.net",',
     ]
-    assert [problem.code for problem in got.problems] == ["vac.invalid_factory"]
+    assert [problem.code for problem in got.problems] == ["vac.invalid-factory"]
     wording.check(got.problems)
     assert made("[settings]\nvac_space = s").peers == ""
 
@@ -118,16 +118,16 @@ LOST = [
     ("[machinetype a_b]\nuser_data = x", "name.invalid", True),
     (
         "[settings]\n[machinetype a]\ndisk_gb_per_processor = 50\n[settings]\nscratch_gb = 20",
-        "vac.disk_too_large",
+        "vac.disk-too-large",
         False,
     ),
     (
         "[machinetype vo-test]\nuser_data = x\n[vacuum_pipe vo]\nvacuum_pipe_url = /p",
-        "vac.pipe_override",
+        "vac.pipe-override",
         False,
     ),
-    ("[targetshares]\na = 1", "vac.rejected_section", False),
-    ("[virtualmachine a]\nb = 1", "vac.unknown_section", False),
+    ("[targetshares]\na = 1", "vac.rejected-section", False),
+    ("[virtualmachine a]\nb = 1", "vac.unknown-section", False),
 ]
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tests.unit.console.builders import GIB, NOW
-from vacnet.agent.readiness import ISOLATED
 from vacnet.factory.api.types import Condition, Events, Health, HealthNumbers, History
+from vacnet.view.reasons import ISOLATED
 from vacnet.view.types import EventState, TallyState
 
 HOUR = 3600.0

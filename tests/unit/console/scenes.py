@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 
 from tests.unit.console.builders import NOW, VERSION, make_factory, make_machine, make_target, make_view
-from vacnet.agent.readiness import ISOLATED
 from vacnet.factory.api.types import Machines, Peers, PeerState
+from vacnet.view.reasons import ISOLATED
 from vacnet.view.types import OutcomeState
 
 machine = make_machine

@@ -9,9 +9,9 @@ import pytest
 from tests import wording
 from tests.unit.console import past
 from vacnet.console.health import (
+    CONDITION_KINDS,
     LINE_BYTES_MAX,
     MORE,
-    TROUBLES,
     Limits,
     Status,
     Thresholds,
@@ -106,7 +106,7 @@ def test_a_factory_of_an_older_version_sends_no_numbers():
 @pytest.mark.parametrize("encoding", ["utf-8", "ascii", "latin-1"])
 @pytest.mark.parametrize("length", [10, 300, 5000])
 def test_whatever_is_wrong_the_line_fits_and_has_its_performance_data(encoding, length):
-    wrong = tuple((name, f"{name}: " + "é€" * length) for name in TROUBLES)
+    wrong = tuple((name, f"{name}: " + "é€" * length) for name in CONDITION_KINDS)
     verdict = judge(past.health(*wrong, counted=past.numbers(disk_total_bytes=1 << 60)), PLAIN)
     text = line(verdict, encoding)
     assert len(text.encode(encoding)) <= LINE_BYTES_MAX

@@ -8,9 +8,9 @@ from tests.unit.console import scenes
 from tests.unit.console.builders import drawn
 from vacnet.console.peers import (
     LIKELY_CAUSES,
-    Checked,
     CheckedPeer,
-    Listed,
+    KeyList,
+    PeerCheck,
     check_view,
     keys_view,
     missing_key_warning,
@@ -45,7 +45,7 @@ PEERS = {"healthy": (GOOD,), "one-silent": (GOOD, MUTE), "one-down": (GOOD, REFU
 
 @pytest.mark.parametrize(("scene", "width"), [*((scene, 80) for scene in PEERS), ("one-silent", 160)])
 def test_recorded_check(scene, width):
-    text = drawn(check_view(Checked(space="vac.example.org", peers=PEERS[scene])), width)
+    text = drawn(check_view(PeerCheck(space="vac.example.org", peers=PEERS[scene])), width)
     wording.check_named(f"peers-check-{scene}-{width}", text)
     assert (LIKELY_CAUSES[0][0] in text) == any(peer.mute for peer in PEERS[scene])
 
@@ -57,5 +57,5 @@ def test_peers_that_have_not_used_a_key_may_lack_it():
 
 
 def test_the_command_for_a_first_key_can_be_pasted_whatever_the_path():
-    text = drawn(keys_view(Listed(file="/srv/my keys/space.key", keys=())), 200)
+    text = drawn(keys_view(KeyList(file="/srv/my keys/space.key", keys=())), 200)
     assert "vacnet key add - --file '/srv/my keys/space.key'`" in text

@@ -15,7 +15,6 @@ from vacnet.decide.tickets import (
     chance,
     choice_seconds,
     claims_before,
-    first_claimant,
     free_tickets,
     is_capped,
     isolated_probe_delay,
@@ -27,6 +26,7 @@ from vacnet.decide.tickets import (
     wait_seconds,
 )
 from vacnet.gossip.rows import NO_CLAIM, BackoffWindow, TargetRow
+from vacnet.view.why import first_in_line
 
 TARGET = Target(name="t", target_share=1.0)
 WINDOW = BackoffWindow(number=1, opener="f0", opened_at=0.0, length_seconds=0.0, streak=1)
@@ -115,9 +115,9 @@ def test_a_factory_with_a_claim_holds_up_nobody_behind_it():
     assert turn_of(here, "f2") == turn_of(other, "f1") == Turn(2, 0)
 
 
-def test_the_first_claimant_is_the_one_whose_turn_it_is():
+def test_the_first_in_line_is_the_one_whose_turn_it_is():
     here = status(*(peer(f"f{number}") for number in range(50)))
-    assert turn_of(here, first_claimant(here)) == Turn(0, 0)
+    assert turn_of(here, first_in_line(here)) == Turn(0, 0)
 
 
 def test_waits_are_two_seconds_apart_up_to_rank_eight_and_grow_slowly_beyond():

@@ -103,10 +103,10 @@ def test_stored_holds_are_restored():
 
 def test_a_hold_of_the_space_is_as_old_after_a_boot_as_before():
     holds = Holds().with_space("b", SAID, wall=1000.0, now=100.0)
-    assert holds.of_space(wall=1500.0, now=5.0) == {
+    assert holds.for_gossip(wall=1500.0, now=5.0) == {
         "b": Hold(3, "f2", -505.0, held=True, reason="ticket 4711")
     }
-    assert holds.of_space(wall=10.0, now=5.0)["b"].at == 5.0
+    assert holds.for_gossip(wall=10.0, now=5.0)["b"].at == 5.0
 
 
 def test_a_hold_of_this_host_is_replaced_and_ended():

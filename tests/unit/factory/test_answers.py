@@ -11,7 +11,7 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, HostChanged, HostFacts, KeysChanged, Restored, Ticket
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.config.model import Model, Target
-from vacnet.console.health import TROUBLES
+from vacnet.console.health import CONDITION_KINDS
 from vacnet.decide.host_failures import Suspicion
 from vacnet.factory.api import answers
 from vacnet.factory.api.answers import CONDITIONS, conditions, numbers
@@ -95,7 +95,7 @@ def test_the_report_ends_when_a_machine_runs_or_there_was_no_attempt_for_long():
 
 
 def test_every_condition_has_its_place_in_the_table_of_monitors():
-    assert set(TROUBLES) == {*CONDITIONS, "restricted", "record"}
+    assert set(CONDITION_KINDS) == {*CONDITIONS, "restricted", "record"}
 
 
 def _view(name, state, *, itself=False):

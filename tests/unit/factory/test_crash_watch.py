@@ -86,7 +86,7 @@ async def test_a_factory_that_is_killed_again_and_again_says_so_until_it_has_run
 @pytest.mark.parametrize("note", ["", "rubbish", '{"boot_id": 3}'])
 async def test_a_note_that_nobody_can_read_is_none(tmp_path, note):
     record = await Clocks().open(tmp_path / "vacnet.db")
-    record.keep_text(NOTE, note)
+    record.save_text(NOTE, note)
     warnings = Warnings(lambda _event: None)
     await CrashWatch(record, SimpleNamespace(set_crashes=str), warnings).begin("boot 1", 20.0)
     assert "boot 1" in await record.text(NOTE)
@@ -97,7 +97,7 @@ async def test_the_note_is_written_each_time_so_that_a_sick_disk_is_noticed(tmp_
     record = await Clocks().open(tmp_path / "vacnet.db")
     watch = CrashWatch(record, SimpleNamespace(set_crashes=str), Warnings(lambda _event: None))
     await watch.begin("boot 1", 20.0)
-    record.keep_text(NOTE, "")
+    record.save_text(NOTE, "")
     watch.update(50.0)
     assert await record.text(NOTE)
     watch.end()

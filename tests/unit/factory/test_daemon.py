@@ -14,7 +14,7 @@ from tools.space.space import free_ports
 from vacnet.factory import daemon, factory
 from vacnet.factory.daemon import EXIT_CONFLICT, EXIT_FAULT, run_factory
 from vacnet.factory.host import HostMonitor
-from vacnet.factory.settings import NO_KEY, Options, find
+from vacnet.factory.settings import NO_KEY, RunOptions, find
 
 SETTINGS = """
 state_directory = "{home}/state"
@@ -32,7 +32,7 @@ uri = "qemu+unix:///session?socket={home}/libvirt.sock"
 def _configure(home, more=""):
     (port,) = free_ports(1)
     (home / "vacnet.toml").write_text(SETTINGS.format(home=home, port=port) + more)
-    return Options(config=home)
+    return RunOptions(config=home)
 
 
 async def test_a_factory_of_which_a_part_fails_ends_and_leaves_no_task_behind(tmp_path, monkeypatch):
@@ -54,7 +54,7 @@ async def test_an_edit_while_the_settings_are_read_at_a_start_is_noticed(tmp_pat
         return found
 
     monkeypatch.setattr(daemon.files, "read", edited_meanwhile)
-    opened = await daemon._open(find(Options(config=tmp_path / "vacnet.toml")))
+    opened = await daemon._open(find(RunOptions(config=tmp_path / "vacnet.toml")))
     await opened.record.close()
     assert opened.watch.edited()
 

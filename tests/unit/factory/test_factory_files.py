@@ -11,7 +11,7 @@ from tests.builders import make_settings
 from vacnet.config.toml import FILE_BYTES_MAX
 from vacnet.factory.daemon import usable_keys, usable_peers
 from vacnet.factory.settings import (
-    Options,
+    RunOptions,
     find,
     host_defaults,
     read,
@@ -32,24 +32,24 @@ def test_the_option_stands_above_the_settings_and_both_above_the_environment(tmp
     monkeypatch.setenv("STATE_DIRECTORY", "/of/systemd:/second")
     monkeypatch.setenv("RUNTIME_DIRECTORY", "/run/of/systemd")
     (tmp_path / "vacnet.toml").write_text("")
-    found = find(Options(config=tmp_path))
+    found = find(RunOptions(config=tmp_path))
     assert (found.state_directory, found.runtime_directory) == (Path("/of/systemd"), Path("/run/of/systemd"))
     (tmp_path / "vacnet.toml").write_text('state_directory = "/of/settings"')
-    found = find(Options(config=tmp_path))
+    found = find(RunOptions(config=tmp_path))
     assert (found.state_directory, found.runtime_directory) == (Path("/of/settings"), Path("/of/settings"))
-    assert find(Options(config=tmp_path, state_directory=Path("/named"))).state_directory == Path("/named")
+    assert find(RunOptions(config=tmp_path, state_directory=Path("/named"))).state_directory == Path("/named")
 
 
 def test_a_state_directory_is_found_in_settings_that_windows_saved(tmp_path):
     (tmp_path / "vacnet.toml").write_text('state_directory = "/of/settings"', encoding="utf-8-sig")
-    assert find(Options(config=tmp_path)).state_directory == Path("/of/settings")
+    assert find(RunOptions(config=tmp_path)).state_directory == Path("/of/settings")
 
 
 def test_a_state_directory_is_found_though_another_file_is_broken(tmp_path):
     (tmp_path / "vacnet.toml").write_text('state_directory = "/of/settings"')
     (tmp_path / "conf.d").mkdir()
     (tmp_path / "conf.d" / "broken.toml").write_text("[[[")
-    assert find(Options(config=tmp_path)).state_directory == Path("/of/settings")
+    assert find(RunOptions(config=tmp_path)).state_directory == Path("/of/settings")
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ def test_a_state_directory_is_found_though_another_file_is_broken(tmp_path):
 def test_a_state_directory_is_found_above_a_line_that_breaks_its_file(tmp_path, monkeypatch, text, state):
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     (tmp_path / "vacnet.toml").write_text(text)
-    assert find(Options(config=tmp_path)).state_directory == Path(state)
+    assert find(RunOptions(config=tmp_path)).state_directory == Path(state)
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_root_and_users_have_their_usual_places(tmp_path, monkeypatch, user, sta
     monkeypatch.setattr(os, "geteuid", lambda: user)
     monkeypatch.setattr(os, "getuid", lambda: 987_654_321)
     monkeypatch.setenv("XDG_STATE_HOME", "/home/u/state")
-    found = find(Options(config=tmp_path))
+    found = find(RunOptions(config=tmp_path))
     assert (str(found.state_directory), str(found.runtime_directory)) == (state, runtime)
 
 
@@ -81,7 +81,7 @@ def test_files_come_in_the_order_of_precedence_and_the_override_last(tmp_path):
     (tmp_path / "conf.d").mkdir()
     for name in ("20-b.toml", "10-a.toml", "README"):
         (tmp_path / "conf.d" / name).touch()
-    found = find(Options(config=tmp_path, state_directory=tmp_path))
+    found = find(RunOptions(config=tmp_path, state_directory=tmp_path))
     assert [path.name for path in found.settings_files()] == ["vacnet.toml", "10-a.toml", "20-b.toml"]
     (tmp_path / "override.toml").touch()
     assert [path.name for path in found.settings_files()][-1] == "override.toml"
@@ -92,7 +92,7 @@ def test_a_file_that_is_named_stands_alone(tmp_path):
     (tmp_path / "conf.d" / "a.toml").touch()
     one = tmp_path / "one.toml"
     one.touch()
-    assert find(Options(config=one, state_directory=tmp_path)).settings_files() == (one,)
+    assert find(RunOptions(config=one, state_directory=tmp_path)).settings_files() == (one,)
 
 
 def test_a_file_that_cannot_be_read_is_a_problem_with_its_name_and_what_to_do(tmp_path):
@@ -111,7 +111,7 @@ def test_a_named_pipe_among_the_settings_is_a_problem_and_stops_nothing(tmp_path
     (tmp_path / "conf.d").mkdir()
     (tmp_path / "vacnet.toml").write_text('[space]\nname = "a.example"\n')
     os.mkfifo(tmp_path / "conf.d/a.toml")
-    found = read(find(Options(config=tmp_path)))
+    found = read(find(RunOptions(config=tmp_path)))
     (problem,) = found.problems
     assert (problem.place.file, problem.code) == (f"{tmp_path}/conf.d/a.toml", "file.not-regular")
 
@@ -120,7 +120,7 @@ def test_a_file_that_links_to_dev_null_is_an_empty_one(tmp_path):
     (tmp_path / "conf.d").mkdir()
     (tmp_path / "vacnet.toml").write_text('[space]\nname = "a.example"\n')
     (tmp_path / "conf.d/a.toml").symlink_to(os.devnull)
-    found = read(find(Options(config=tmp_path)))
+    found = read(find(RunOptions(config=tmp_path)))
     assert found.settings is not None
     assert [file.data for file in found.files][1:] == [b""]
 
@@ -128,7 +128,7 @@ def test_a_file_that_links_to_dev_null_is_an_empty_one(tmp_path):
 def test_of_a_file_without_end_no_more_is_read_than_settings_may_have(tmp_path):
     with (tmp_path / "vacnet.toml").open("wb") as file:
         file.truncate(1 << 40)
-    found = read(find(Options(config=tmp_path)))
+    found = read(find(RunOptions(config=tmp_path)))
     assert str(FILE_BYTES_MAX) in str(found.problems[0])
     assert len(found.files[0].data) == FILE_BYTES_MAX + 1
 
@@ -148,7 +148,7 @@ def test_a_settings_file_that_was_emptied_is_a_mistake_and_one_that_was_always_e
     placeholder.parent.mkdir()
     placeholder.touch()
     more.write_text("[factory]\nprocessors = 2\n")
-    places = find(Options(config=tmp_path))
+    places = find(RunOptions(config=tmp_path))
     before = read(places)
     assert before.settings
     assert refuse_emptied(before, before.settings) == before
@@ -228,7 +228,7 @@ def test_a_peers_file_that_is_no_toml_gives_none(tmp_path):
     (tmp_path / "peers.toml").write_text("peers = [")
     peers, problems = usable_peers(_settings(tmp_path))
     assert peers is None
-    assert [problem.code for problem in problems] == ["toml.unclosed_list"]
+    assert [problem.code for problem in problems] == ["toml.unclosed-list"]
 
 
 @pytest.mark.parametrize(
@@ -242,7 +242,7 @@ def test_a_peers_file_that_is_no_toml_gives_none(tmp_path):
 async def test_a_host_that_has_no_name_yet_keeps_the_one_of_its_factory(tmp_path, monkeypatch, host, factory):
     real = os.uname()
     monkeypatch.setattr(os, "uname", lambda: os.uname_result((real.sysname, host, *real[2:])))
-    options = Options(config=tmp_path, state_directory=tmp_path)
+    options = RunOptions(config=tmp_path, state_directory=tmp_path)
     assert host_defaults(find(options)).node_name == host
     record = await Record.open(
         tmp_path / DATABASE, factory="vac01.example.org", wall=time.time, boottime=time.monotonic, boot_id=""

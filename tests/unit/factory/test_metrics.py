@@ -197,7 +197,7 @@ async def test_a_record_that_cannot_be_read_takes_no_count_back():
 
 
 def test_problems_are_told_by_the_conditions_of_health():
-    (row,) = [row for row in metrics.ROWS if row.name == "vacnet_problems"]
+    (row,) = [row for row in metrics.METRICS if row.name == "vacnet_problems"]
     told = dict(row.read(_seen()))
     assert told["engine",] == 1.0
     assert told["settings",] == 0.0

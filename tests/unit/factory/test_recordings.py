@@ -13,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.unit.console import scenes
+from tests.unit.console.builders import make_machine
 from vacnet.drivers.process.supervisor import Console as ProcessConsole
 from vacnet.factory.api import recordings
 from vacnet.factory.api.recordings import FILE, SnapshotContent, Snapshots, console_pieces, packed, unpacked
@@ -113,7 +114,7 @@ async def test_snapshots_are_stored_regularly_and_can_be_found(tmp_path, waits, 
 
 async def test_a_large_space_is_kept_less_often(tmp_path, waits, until):
     album, seen = Snapshots(tmp_path), Present()
-    many = (scenes.machine(1, f"{n * 7919}", "running", id=f"{n * 104729:x}") for n in range(5_000))
+    many = (make_machine(1, f"{n * 7919}", "running", id=f"{n * 104729:x}") for n in range(5_000))
     seen.machines_now = msgspec.structs.replace(seen.machines_now, machines=tuple(many))
     album.begin(seen)
     await until(lambda: seen.looks >= 2)

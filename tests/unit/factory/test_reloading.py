@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from vacnet.factory.daemon import Reloader, Watch
-from vacnet.factory.systemd import tell_systemd, watchdog_seconds
+from vacnet.factory.systemd import notify_systemd, watchdog_seconds
 
 
 def _write(path):
@@ -69,15 +69,15 @@ def test_systemd_is_told_over_its_socket(tmp_path, monkeypatch):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-        tell_systemd(READY=1, STATUS="3 machines")
+        notify_systemd(READY=1, STATUS="3 machines")
         assert systemd.recv(100) == b"READY=1\nSTATUS=3 machines"
 
 
 def test_without_systemd_nothing_happens(monkeypatch):
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
-    tell_systemd(READY=1)
+    notify_systemd(READY=1)
     monkeypatch.setenv("NOTIFY_SOCKET", "/nowhere/notify")
-    tell_systemd(READY=1)
+    notify_systemd(READY=1)
 
 
 @pytest.mark.parametrize(

@@ -134,7 +134,7 @@ class Stage:
         clock.boot, clock.wall_ahead = 7.0, clock.wall() + down_seconds - 7.0
         self.harness.engine.wall = clock.wall()
         self.harness.host = replace(self.harness.host, boot_id=f"{before} and another")
-        self.keep_window()
+        self.save_window()
 
     async def lose_record(self):
         """Lose the record, and with it what only it knew; what was told before is another agent's past."""
@@ -144,12 +144,12 @@ class Stage:
         self.harness.events.clear()
         self.harness.engine.starts = list(self.harness.engine.objects)
         await self.harness.lose_record()
-        self.keep_window()
+        self.save_window()
 
-    def keep_window(self):
+    def save_window(self):
         """Let all machines be under the newest window, so that what ended untold is restored."""
         window = BackoffWindow(7, "wn02.example.org", self.harness.clock.boot, 60.0, 1)
-        self.harness.record.keep_window("grid-prod", window)
+        self.harness.record.save_window("grid-prod", window)
 
     # --- playing ------------------------------------------------------------------------------
 
@@ -197,7 +197,7 @@ async def play(harness, story, point, seed, patience_seconds=10.0):
     """Play a story with a kill at a point and return the stage after everything has come to its end."""
     points = [story.killed_at, point] if story.killed_at else [point]
     stage = Stage(harness, harness.new_manager(), points, patience_seconds=patience_seconds)
-    stage.keep_window()
+    stage.save_window()
     alone, crowded = story.first, _with_bystanders(story.then or story.first, seed)
     if story.then is not None:
         await stage.perform(alone, settle=bool(story.killed_at))

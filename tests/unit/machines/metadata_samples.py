@@ -6,10 +6,10 @@ from tests.unit.machines.samples import HOST, spec
 from vacnet.config.model import Model
 from vacnet.machines.directory import prepare
 from vacnet.machines.driver import MetadataClient
-from vacnet.machines.metadata_pages import Site
+from vacnet.machines.metadata_pages import SiteMetadata
 
 USER_DATA = b"#cloud-config\nruncmd: [[poweroff]]\n\xff\x00"
-SITE = Site(vendor_data=b"#cloud-config\ntimezone: UTC\n", public_key="ssh-ed25519 AAAA root@wn01")
+SITE = SiteMetadata(vendor_data=b"#cloud-config\ntimezone: UTC\n", public_key="ssh-ed25519 AAAA root@wn01")
 MAC = "56:4d:a9:fe:a9:03"
 
 

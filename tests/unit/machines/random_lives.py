@@ -22,7 +22,7 @@ async def play_at_random(harness, seed, kills=6):
     """Let machines come and go, kill manager after manager somewhere, and return the stage after the end."""
     lot = random.Random(seed)
     stage = Stage(harness, harness.new_manager())
-    stage.keep_window()
+    stage.save_window()
     for round_ in range(kills):
         stage.steps_left = lot.randrange(1, 60)
         await stage.perform(_some_lives(lot, round_), settle=False)

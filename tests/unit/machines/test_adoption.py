@@ -346,7 +346,7 @@ async def test_machines_that_ended_under_the_newest_window_are_restored_with_the
         await until(lambda: "MachineStarted" in harness.events_of("uuid-3"))
         harness.engine.end(harness.engine.running[0], message="200 done")
         await harness.ended("uuid-3")
-    harness.record.keep_window(PROCESS.name, BackoffWindow(7, "wn02.example.org", 400.0, 60.0, 1))
+    harness.record.save_window(PROCESS.name, BackoffWindow(7, "wn02.example.org", 400.0, 60.0, 1))
     await harness.new_manager().adopt()
     async with harness.running():
         restored = {machine.uuid: machine for machine in harness.restored}
@@ -365,7 +365,7 @@ async def test_whether_an_end_was_our_doing_outlives_a_restart(harness):
         vanishing = [machine_id for machine_id in harness.engine.running if machine_id.endswith("_01")]
         harness.engine.vanish(vanishing[0])
         told = {uuid: (await harness.ended(uuid)).outcome for uuid in ("uuid-1", "uuid-2")}
-    harness.record.keep_window(PROCESS.name, BackoffWindow(7, "wn02.example.org", 400.0, 60.0, 1))
+    harness.record.save_window(PROCESS.name, BackoffWindow(7, "wn02.example.org", 400.0, 60.0, 1))
     async with harness.running():
         restored = {machine.uuid: machine.outcome for machine in harness.restored}
     assert restored == told
@@ -415,6 +415,6 @@ async def _end_one_under(harness, window):
 async def test_an_end_is_restored_while_its_window_is_the_newest(harness, made_under, newest, outcomes):
     await _end_one_under(harness, made_under)
     if newest is not None:
-        harness.record.keep_window(PROCESS.name, newest)
+        harness.record.save_window(PROCESS.name, newest)
     restored = await harness.new_manager().adopt()
     assert [str(one.outcome.message) for one in restored if one.outcome] == outcomes

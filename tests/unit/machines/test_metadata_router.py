@@ -16,7 +16,7 @@ from tests.unit.machines.samples import HOST, spec
 from vacnet.config.model import Model, Network
 from vacnet.machines.directory import write_deadline
 from vacnet.machines.driver import MetadataClient
-from vacnet.machines.metadata_pages import MachineMetadata, Response, Site, read_site
+from vacnet.machines.metadata_pages import MachineMetadata, Response, SiteMetadata, read_site
 from vacnet.machines.metadata_router import TTL_HEADER, Request, Tokens, Upload, respond
 
 TOKENS = Tokens(b"secret of a test")
@@ -129,7 +129,7 @@ def test_a_machine_without_a_network_is_told_its_features_and_to_set_none_up(tmp
 
 def test_a_machine_without_user_data_key_or_known_card_gets_the_rest(tmp_path):
     bare = replace(resident(tmp_path, user_data=None), mac="", address="")
-    told = MachineMetadata(bare, Site)
+    told = MachineMetadata(bare, SiteMetadata)
     assert ask(told, "/latest/user-data").status == 404
     assert ask(told, "/openstack/latest/user_data").status == 404
     assert ask(told, "/openstack/latest/network_data.json").status == 404
@@ -141,7 +141,7 @@ def test_a_machine_without_user_data_key_or_known_card_gets_the_rest(tmp_path):
 
 def test_where_the_service_has_a_port_user_data_and_metadata_tell_it(tmp_path):
     script = b"curl -T x http://169.254.169.253/joboutputs/ # and http://169.254.169.253/machinefeatures\n"
-    told = MachineMetadata(resident(tmp_path, user_data=script), Site, "http://169.254.169.254:18080")
+    told = MachineMetadata(resident(tmp_path, user_data=script), SiteMetadata, "http://169.254.169.254:18080")
     moved = b"curl -T x http://169.254.169.254:18080/joboutputs/ # and http://169.254.169.254:18080/machinefeatures\n"
     assert ask(told, "/user-data").body == ask(told, "/latest/user-data").body == moved
     places = json.loads(ask(told, "/meta-data").body)["vacnet"]
@@ -240,19 +240,19 @@ def test_the_site_s_files_are_read_and_missing_ones_tell_nothing(tmp_path):
     vendor, key = tmp_path / "vendor", tmp_path / "key.pub"
     vendor.write_bytes(b"#cloud-config\n")
     key.write_text("ssh-ed25519 AAAA one\nssh-ed25519 BBBB two\n")
-    assert read_site(str(vendor), str(key)) == Site(
+    assert read_site(str(vendor), str(key)) == SiteMetadata(
         vendor_data=b"#cloud-config\n", public_key="ssh-ed25519 AAAA one"
     )
     with structlog.testing.capture_logs() as told:
         for _ in range(3):
-            assert read_site("", f"{key}.gone") == Site()
+            assert read_site("", f"{key}.gone") == SiteMetadata()
     assert [(line["event"], line["file"]) for line in told] == [("metadata.site-unreadable", f"{key}.gone")]
 
 
 def test_a_pipe_in_the_place_of_a_site_s_file_holds_up_nobody(tmp_path):
     os.mkfifo(tmp_path / "vendor")
     with structlog.testing.capture_logs() as told:
-        assert read_site(str(tmp_path / "vendor"), "") == Site()
+        assert read_site(str(tmp_path / "vendor"), "") == SiteMetadata()
     (line,) = told
     wording.check(line["why"])
 

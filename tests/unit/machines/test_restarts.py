@@ -46,7 +46,7 @@ async def _cut_off(harness):
 
 async def _restored(harness):
     """Return the machine as an agent is told of it by a factory that starts now."""
-    harness.record.keep_window("grid-prod", WINDOW)
+    harness.record.save_window("grid-prod", WINDOW)
     (restored,) = await harness.new_manager().adopt()
     return restored
 

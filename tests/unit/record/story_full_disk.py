@@ -86,8 +86,8 @@ async def _larger_than_all_room(record, directory):
     """Write more than ballast and reserve have room for; it waits, and reads and ends go on."""
     _fill(directory)
     for number in range(10):
-        record.keep_window("mandelbrot", BackoffWindow(number, "node2", 4_000.0, 60.0, 1))
-        record.keep_text("big", str(number) * BIG_BYTES)
+        record.save_window("mandelbrot", BackoffWindow(number, "node2", 4_000.0, 60.0, 1))
+        record.save_text("big", str(number) * BIG_BYTES)
     waiting = asyncio.create_task(record.finish_machine(machine(21).id, finish=finish()))
     assert len(await record.machines(unfinished=True)) > 0
     record.add_event("dropped", {})

@@ -22,7 +22,7 @@ STEPS = {
     "whether it was accounted": lambda c: machines.accounted(c, KEY),
     "the newest id": machines.newest_id,
     "the unfinished": lambda c: machines.select(c, unfinished=True),
-    "under a window": lambda c: machines.under_window(c, "mandelbrot", 3, "node2.example.org"),
+    "under a window": lambda c: machines.machines_in_window(c, "mandelbrot", 3, "node2.example.org"),
     "the next to expire": lambda c: machines.ended_after(c, 0.0, 0, 9),
     "those that ended last": lambda c: machines.recent(c, 9),
     "the last ends of targets": lambda c: machines.last_ends(c, 9),

@@ -57,7 +57,7 @@ async def test_a_write_that_is_wrong_fails_alone_in_its_transaction(record):
 
 async def test_what_is_noted_is_there_for_whoever_asks_next(record):
     await record.create_machine(machine(1))
-    record.note_machine(machine(1).id, state="running", reference="77:1")
+    record.change_machine_later(machine(1).id, state="running", reference="77:1")
     assert (await record.machine(machine(1).id)).reference == "77:1"
 
 
@@ -207,7 +207,7 @@ async def test_machines_of_a_window_are_found_by_the_whole_of_its_identity(recor
     await record.create_machine(machine(5))
     await record.finish_machine(machine(5).id, finish=finish())
     await record.create_machine(machine(6))
-    found = await record.under_window("mandelbrot", 3, "node2.example.org")
+    found = await record.machines_in_window("mandelbrot", 3, "node2.example.org")
     assert [row.number for row in found] == [1, 5]
 
 

@@ -50,7 +50,7 @@ async def test_a_failed_restore_is_reported_and_retried(clocks, tmp_path):
     record = await clocks.open(path)
     path.parent.rename(tmp_path / "hidden")
     path.parent.touch()  # a file where the directory was
-    record.keep_text("drain", "new disk")
+    record.save_text("drain", "new disk")
     await record.flush()
     wording.check(without_free_space(record.problem))
     path.parent.unlink()

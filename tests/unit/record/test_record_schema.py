@@ -19,7 +19,7 @@ from vacnet.record.database_file import open_database
 from vacnet.record.disk_full import ReserveFile
 from vacnet.record.rows import NameMismatchError, RecordError
 from vacnet.record.schema import MIGRATIONS, migrate
-from vacnet.record.state import kept_name, name_mismatch
+from vacnet.record.state import name_mismatch, saved_name
 from vacnet.record.store import LOCK, is_locked
 
 ROOT = Path(__file__).parents[3]
@@ -134,7 +134,7 @@ async def test_a_factory_that_was_begun_without_a_name_takes_its_first_real_one(
         owners.append(record.owner)
         await record.close()
     assert owners == ["localhost"] * 5  # it is on the labels of machines that run
-    assert (kept_name(path), name_mismatch(path, "new.example.org")) == ("new.example.org", None)
+    assert (saved_name(path), name_mismatch(path, "new.example.org")) == ("new.example.org", None)
     with pytest.raises(NameMismatchError):
         await clocks.open(path, factory="other.example.org")
 

@@ -7,11 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests.unit.record.record_samples import finish, machine
-from vacnet.agent.events import MetMember
 from vacnet.decide.host_failures import NOT_SUSPECTED, Suspicion
+from vacnet.gossip.membership import MetMember
 from vacnet.gossip.rows import BackoffWindow
 from vacnet.record.schema import migrate
-from vacnet.record.state import Clocks, keep_suspicion, suspicions
+from vacnet.record.state import Clocks, save_suspicion, suspicions
 
 WINDOW = BackoffWindow(number=7, opener="node2", opened_at=4_900.0, length_seconds=600.0, streak=2)
 
@@ -28,8 +28,8 @@ async def test_epochs_rise_with_every_start_and_are_not_under_wall_time(clocks, 
 
 async def test_an_epoch_raised_while_running_is_kept_and_a_lower_one_is_not(clocks, path):
     record = await clocks.open(path)
-    await record.keep_epoch(1_900_000_000)
-    await record.keep_epoch(5)
+    await record.save_epoch(1_900_000_000)
+    await record.save_epoch(5)
     await record.close()
     record = await clocks.open(path)
     assert await record.next_epoch() == 1_900_000_001
@@ -38,7 +38,7 @@ async def test_an_epoch_raised_while_running_is_kept_and_a_lower_one_is_not(cloc
 
 async def _after(clocks, path, *, boot_id, wall_later, boot):
     record = await clocks.open(path)
-    record.keep_window("mandelbrot", WINDOW)
+    record.save_window("mandelbrot", WINDOW)
     await record.close()
     clocks.boot_id, clocks.boot = boot_id, boot
     clocks.wall += wall_later
@@ -69,9 +69,9 @@ async def test_after_a_reboot_a_windows_age_is_taken_from_wall_time_and_clamped(
 
 
 async def test_the_newest_window_of_a_target_replaces_the_one_before(record):
-    record.keep_window("mandelbrot", WINDOW)
-    record.keep_window("mandelbrot", BackoffWindow(8, "node3", 4_950.0, 60.0, 1, open=True))
-    record.keep_window("idle", WINDOW)
+    record.save_window("mandelbrot", WINDOW)
+    record.save_window("mandelbrot", BackoffWindow(8, "node3", 4_950.0, 60.0, 1, open=True))
+    record.save_window("idle", WINDOW)
     assert await record.windows(5_000.0) == {
         "mandelbrot": BackoffWindow(8, "node3", 4_950.0, 60.0, 1, open=True),
         "idle": WINDOW,
@@ -85,24 +85,24 @@ async def test_members_settings_and_small_facts_survive_a_restart(clocks, path):
     )
     files = (("vacnet.toml", b"[factory]\n"), ("conf.d/10-site.toml", b"\xff\x00"))
     record = await clocks.open(path)
-    record.keep_members([MetMember("gone", ("192.0.2.9", 1))])
-    record.keep_members(members)
-    record.keep_settings([("old.toml", b"")])
-    record.keep_settings(files)
-    record.keep_text("drain", "new disks")
+    record.save_members([MetMember("gone", ("192.0.2.9", 1))])
+    record.save_members(members)
+    record.save_settings([("old.toml", b"")])
+    record.save_settings(files)
+    record.save_text("drain", "new disks")
     await record.close()
     record = await clocks.open(path)
     assert await record.members() == members
     assert await record.last_settings() == files
     assert await record.text("drain") == "new disks"
-    record.keep_text("drain", "")
+    record.save_text("drain", "")
     assert await record.text("drain") == ""
     await record.close()
 
 
 async def test_a_small_fact_cannot_overwrite_what_the_record_keeps_for_itself(record):
     epoch = await record.next_epoch()
-    record.keep_text("epoch", "0")
+    record.save_text("epoch", "0")
     assert await record.next_epoch() == epoch + 1
 
 
@@ -122,7 +122,7 @@ KEPT = Clocks("boot1", boot=400.0, wall=1_000_000.0)
 def connection():
     made = sqlite3.connect(":memory:", isolation_level=None)
     migrate(made)
-    keep_suspicion(made, "work", ONE, KEPT)
+    save_suspicion(made, "work", ONE, KEPT)
     yield made
     made.close()
 
@@ -140,7 +140,7 @@ def test_after_a_reboot_as_much_is_left_as_wall_time_says(connection, passed, le
 
 
 def test_a_suspicion_that_has_ended_is_forgotten(connection):
-    keep_suspicion(connection, "work", NOT_SUSPECTED, KEPT)
+    save_suspicion(connection, "work", NOT_SUSPECTED, KEPT)
     assert suspicions(connection, KEPT) == {}
 
 
@@ -157,14 +157,14 @@ async def test_targets_that_are_gone_for_long_are_forgotten(clocks, path):
     """Each release of a pipe may name its targets anew."""
     record = await clocks.open(path)
     for name in ("gone", "offered", "lately", "running"):
-        record.keep_window(name, WINDOW)
-        record.keep_suspicion(name, Suspicion(1, 0.0, 9.0, 1.0, 1.0, 1.0))
+        record.save_window(name, WINDOW)
+        record.save_suspicion(name, Suspicion(1, 0.0, 9.0, 1.0, 1.0, 1.0))
     await record.create_machine(machine(1, target="gone"))
     await record.change_machine(machine(1).id, started_wall=clocks.wall)
     await record.finish_machine(machine(1).id, finish())
     await record.create_machine(machine(2, target="running"))
     clocks.wall += 31 * 86_400
-    record.keep_window("lately", replace(WINDOW, opened_at=clocks.boot))
+    record.save_window("lately", replace(WINDOW, opened_at=clocks.boot))
     record.forget_targets({"offered"})
     assert (await record.windows(clocks.boot)).keys() == {"offered", "lately", "running"}
     assert (await record.suspicions(clocks.boot)).keys() == {"offered", "lately", "running"}

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from vacnet.record.snapshots import (
     BYTES_MAX,
     INTERVAL_SECONDS_MIN,
-    KEPT_SECONDS,
+    RETENTION_SECONDS,
     Snapshot,
     SnapshotLog,
     interval_seconds,
@@ -201,7 +201,7 @@ def test_the_interval_grows_with_the_size_of_a_snapshot():
     for size in (1, 700, 7_000, 70_000, 7_000_000):
         interval = interval_seconds(size)
         assert interval >= INTERVAL_SECONDS_MIN
-        assert size * KEPT_SECONDS / interval <= BYTES_MAX * (1 + 1e-9)
+        assert size * RETENTION_SECONDS / interval <= BYTES_MAX * (1 + 1e-9)
     assert interval_seconds(0) == INTERVAL_SECONDS_MIN
 
 

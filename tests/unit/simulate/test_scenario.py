@@ -58,8 +58,8 @@ def problem_after(was, becomes):
     [
         ("count = 3", "count = 0", 4, "factories.node.count", "value.invalid"),
         ("count = 3", "cuont = 3", 4, "factories.node.cuont", "key.unknown"),
-        ("target_share = 2", 'target_share = "2"', 9, "targets.one.target_share", "value.has_quotes"),
-        ("proof =", "max_processors = 2\nproof =", 11, "targets.one.max_processors", "target.max_below_min"),
+        ("target_share = 2", 'target_share = "2"', 9, "targets.one.target_share", "value.has-quotes"),
+        ("proof =", "max_processors = 2\nproof =", 11, "targets.one.max_processors", "target.max-below-min"),
         ("one = [[1.5", "on = [[1.5", 18, "target_shares.on", "key.unknown"),
         ("[payloads.one]", "[payloads.on]", 14, "payloads.on", "key.unknown"),
         ("loss = 0.05", "loss = 5", 20, "network.loss", "value.invalid"),

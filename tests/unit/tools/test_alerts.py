@@ -8,7 +8,7 @@ import pytest
 
 from tools.pages.monitoring import PLACEHOLDERS, RULES, Alert, alerts
 from vacnet.cli.app import build
-from vacnet.factory.metrics import ROWS
+from vacnet.factory.metrics import METRICS
 
 OTHERS = {"systemctl", "journalctl", "df", "dmesg", "uptime", "free"}
 OUTSIDE = {
@@ -54,7 +54,7 @@ def test_a_text_asks_prometheus_for_labels_that_its_query_leaves(alert: Alert) -
 @pytest.mark.parametrize("alert", ALERTS, ids=lambda alert: alert.name)
 def test_a_query_groups_by_labels_that_its_metrics_have(alert: Alert) -> None:
     """Else Prometheus takes the label for empty and puts together what is apart, such as two spaces."""
-    named = {row.name: row.labels for row in ROWS if row.name in alert.expression}
+    named = {row.name: row.labels for row in METRICS if row.name in alert.expression}
     there = {"job", "instance", "le", *(label for labels in named.values() for label in labels)}
     for labels in re.findall(r"\bby \(([^)]*)\)", alert.expression):
         assert set(labels.split(", ")) <= there

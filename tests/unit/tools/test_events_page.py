@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tools.pages.events import TROUBLES, WORDS
 from vacnet.agent.inbox import MEMBER_NEWS
-from vacnet.factory.logs import CALM
+from vacnet.factory.logs import INFO_TOPICS
 
 ROOT = Path(__file__).parents[3]
 ROOMS = ("agent", "drivers", "factory", "fetch", "machines")
@@ -51,7 +51,7 @@ def names_in_source() -> set[str]:
         f"{engine}.{what}" for engine in ENGINES for what in ("abandoned", "abandoned-removed", "stuck")
     }
     members = {name for name, _ in MEMBER_NEWS.values()}
-    return found | engines | members | told.union(*CALM.values())
+    return found | engines | members | told.union(*INFO_TOPICS.values())
 
 
 def _constants(tree: ast.Module) -> Iterator[tuple[str, ast.expr]]:

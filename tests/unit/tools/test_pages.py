@@ -8,7 +8,7 @@ from tools.pages.markdown import ROOT, table, with_blocks
 from tools.pages.settings import meaning_of
 from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.toml import SourceFile
-from vacnet.record.snapshots import BYTES_MAX, KEPT_SECONDS
+from vacnet.record.snapshots import BYTES_MAX, RETENTION_SECONDS
 
 HOST = HostDefaults(
     node_name="a.example.org",
@@ -32,7 +32,7 @@ def test_a_table_without_a_place_in_its_document_is_an_error():
 def test_the_numbers_in_the_text_about_the_dashboard_are_those_of_the_code():
     text = " ".join((ROOT / "docs/dashboard.md").read_text().split())
     assert f"about {BYTES_MAX >> 20} MiB" in text
-    assert ("three days" in text, KEPT_SECONDS) == (True, 3 * 86_400)
+    assert ("three days" in text, RETENTION_SECONDS) == (True, 3 * 86_400)
 
 
 def test_every_key_of_the_settings_has_a_meaning_of_its_own() -> None:

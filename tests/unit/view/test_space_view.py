@@ -30,7 +30,7 @@ from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.constants import CONFLICT_SECONDS
 from vacnet.gossip.core import NameConflict
 from vacnet.gossip.rows import BackoffWindow, FactoryRow, Flags, TargetRow
-from vacnet.view.space import WHY_THERE, Snapshot, view_of
+from vacnet.view.space import WHY_THERE, ViewBuilder, view_of
 
 NOW = 1000.0
 OPEN = BackoffWindow(number=1, opened_at=NOW - 60.0, length_seconds=10.0, streak=1, opener="f1", open=True)
@@ -54,7 +54,7 @@ def _view(table, now, *targets, facts=CALM, window=OPEN):
     for name, target in scheduler.targets.items():
         peers = members_of(table, now).reports(name)
         target.space.status = status_of(target.definition, window, peers, now)
-    return Snapshot(scheduler, RecentActivity(), now).view()
+    return ViewBuilder(scheduler, RecentActivity(), now).view()
 
 
 @pytest.mark.parametrize(

@@ -16,14 +16,14 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from vacnet.accounting.spool import check_benchmark
-from vacnet.agent.constraints import why_too_large
 from vacnet.cli.files import LoadedConfig
 from vacnet.cli.remote import resolve_peer
 from vacnet.config.model import FileProblem, Model, PipeSource, Place, Settings, Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
-from vacnet.config.reader import HIDDEN, SECRET_FORMS
+from vacnet.config.reader import SECRET_FORMS
 from vacnet.config.show import SECRET_NAME, effective
 from vacnet.config.text import is_loopback, parse_address, parse_ip
+from vacnet.config.values import HIDDEN
 from vacnet.decide.placement import factory_resources
 from vacnet.drivers.apptainer.driver import find_program
 from vacnet.drivers.base import HangSafeReader
@@ -46,6 +46,7 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.machines.metadata_pages import SITE_BYTES_MAX
 from vacnet.machines.spec import OWN_USER_MODELS, BadNameError, machine_name, machine_paths, split_node_name
 from vacnet.problems import Problem
+from vacnet.view.reasons import why_too_large
 
 T = TypeVar("T")
 

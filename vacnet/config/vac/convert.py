@@ -26,7 +26,7 @@ MACHINETYPES = "/var/lib/vac/machinetypes"
 """Vac's directory for the files of each machinetype, and of each pipe under its prefix."""
 
 _DISK = "disk_gb_per_processor"
-_UNKNOWN_SECTION = Problem("vac.unknown_section", "Vac ignored this unknown section, so it was not imported")
+_UNKNOWN_SECTION = Problem("vac.unknown-section", "Vac ignored this unknown section, so it was not imported")
 
 
 class Converted(msgspec.Struct, frozen=True):
@@ -178,12 +178,12 @@ class _Converter:
         given = self.renamed(title, section, OPTIONS, DROPPED_OPTIONS, checks)
         if self.disk and _number(given.values.get(_DISK)) > self.disk:
             text = f"Vac ignored this value, because [settings] allows only {self.disk} GB per processor"
-            self.report(title, _DISK, Problem("vac.disk_too_large", text, "the value was not imported"))
+            self.report(title, _DISK, Problem("vac.disk-too-large", text, "the value was not imported"))
             del given.values[_DISK]
         owner = next((prefix for prefix in self.pipes if name.startswith(f"{prefix}-")), "")
         if owner and "user_data" in section:
             text = f"this section takes effect only if the pipe {owner} has a target named {name}"
-            self.report(title, "", Problem("vac.pipe_override", text, "if it does not, rename the section"))
+            self.report(title, "", Problem("vac.pipe-override", text, "if it does not, rename the section"))
         if not owner:
             if checks is SITE_CHECKS:
                 given.values.setdefault("machine_model", Model.CERNVM3)
@@ -202,7 +202,7 @@ class _Converter:
         for name in names:
             if parse_address(name) is None:
                 text = f"{name!a} is not a host name, so it was not imported"
-                self.report("settings", "factories", Problem("vac.invalid_factory", text))
+                self.report("settings", "factories", Problem("vac.invalid-factory", text))
         return [name for name in names if parse_address(name) and name != self.node_name.lower()]
 
 

@@ -60,7 +60,7 @@ def read_vac_files(files: Iterable[SourceFile]) -> VacFiles:
         if len(file.data) > FILE_BYTES_MAX:
             text = f"the file is {len(file.data)} bytes, but the limit is {FILE_BYTES_MAX}"
             read.problems.append(
-                FileProblem("file.too_large", text, "split the file", place=Place(file.name))
+                FileProblem("file.too-large", text, "split the file", place=Place(file.name))
             )
         else:
             _VacReader(read, file.name).read(_decode(file, read.problems))
@@ -132,7 +132,7 @@ class _VacReader:
             wrong = "is not an option" if found is None else "is above the first [section]"
             text = f"this line {wrong}, so it was not imported"
             remedy = "if you need it, add the setting to vacnet.toml"
-            self.into.problems.append(FileProblem("vac.invalid_line", text, remedy, place=place))
+            self.into.problems.append(FileProblem("vac.invalid-line", text, remedy, place=place))
             return
         self.option = found[1].lower()
         text = strip_whitespace(_COMMENT_BEHIND.sub(r"\1", found[2]))

@@ -49,7 +49,7 @@ def _ignored(remedy: str = "no action is needed") -> Problem:
 
 
 def _rejected(remedy: str) -> Problem:
-    return Problem("vac.rejected_section", "Vac rejected this section", remedy)
+    return Problem("vac.rejected-section", "Vac rejected this section", remedy)
 
 
 _GOCDB = _unsupported("vacnet does not update GOCDB", "keep your site's entry up to date by hand")

@@ -154,7 +154,7 @@ def _pane_trouble(name: str, snapshot: Snapshot) -> Problem | None:
 # --- the screen --------------------------------------------------------------------------------------------
 
 
-class Options(msgspec.Struct, frozen=True, kw_only=True):
+class DashboardOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options of the dashboard, from the command line."""
 
     write: bool = False
@@ -211,7 +211,7 @@ class SpaceScreen(App[None]):
     AUTO_FOCUS: ClassVar[str] = ""
     TITLE = "vacnet space"
 
-    def __init__(self, source: Source, first: SpaceState, options: Options) -> None:
+    def __init__(self, source: Source, first: SpaceState, options: DashboardOptions) -> None:
         """Show `first`, then the later answers of `source`."""
         super().__init__(ansi_color=True)
         self.source, self.options = source, options

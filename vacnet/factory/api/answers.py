@@ -19,12 +19,11 @@ import msgspec
 
 from vacnet import __version__
 from vacnet.agent.agent import Agent
-from vacnet.agent.rule_versions import rule_version_trouble
 from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
 from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
-from vacnet.factory.accounting_export import owner_of
+from vacnet.factory.accounting_export import accounting_owner
 from vacnet.factory.api.orders import unknown_machine
 from vacnet.factory.api.recordings import Recorder, Snapshots, console_pieces
 from vacnet.factory.api.remote import RemoteFactories
@@ -61,6 +60,8 @@ from vacnet.view.notices import (
     why_unheard,
     wrong_key_warnings,
 )
+from vacnet.view.reasons import host_conditions
+from vacnet.view.rule_versions import rule_version_trouble
 from vacnet.view.space import view_of
 from vacnet.view.types import FactoryState
 from vacnet.view.why import why_of
@@ -89,7 +90,7 @@ def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Conditi
 
 
 def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[str, Problem]]:
-    for reason in agent.host.conditions():
+    for reason in host_conditions(agent.host):
         if reason.rule not in {"host.settings", "host.crashes"}:  # reported as `restricted` and as a topic
             yield reason.rule.removeprefix("host."), Problem(reason.rule, reason.words)
     yield from ((topic, problem) for topic in TOPICS for problem in warnings.about(topic))
@@ -243,7 +244,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         return Accounting(
             factory=settings.factory.name,
             time=time.time(),
-            owner=owner_of(settings),
+            owner=accounting_owner(settings),
             machines=tuple(machines),
         )
 

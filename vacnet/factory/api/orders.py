@@ -39,7 +39,7 @@ from vacnet.fetch.gocdb import Outage
 from vacnet.gossip.constants import TEXT_BYTES_MAX
 from vacnet.gossip.rows import Hold
 from vacnet.machines.lifecycle import GRACE_SECONDS
-from vacnet.machines.machine import STOP_REASONS
+from vacnet.machines.machine import HEARTBEAT_REASONS
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.spec import machine_name
 from vacnet.quantities import plural
@@ -47,8 +47,8 @@ from vacnet.record.rows import MachineRecord
 from vacnet.record.store import Record
 from vacnet.view.types import MachineState
 
-DRAIN_KEPT_AS = "drain"
-HOLDS_KEPT_AS = "holds"
+DRAIN_KEY = "drain"
+HOLDS_KEY = "holds"
 """The keys of drains and holds in the record."""
 
 IN_SETTINGS = "[factory] draining = true"
@@ -183,7 +183,7 @@ class Holds(msgspec.Struct, frozen=True, kw_only=True):
         """Return the targets that are held on this host, each with a description of the hold."""
         return {target: hold.words() for target, hold in self.here.items()}
 
-    def of_space(self, wall: float, now: float) -> dict[str, Hold]:
+    def for_gossip(self, wall: float, now: float) -> dict[str, Hold]:
         """Return the holds of the space for gossip; `wall` and `now` are the same moment on two clocks."""
         return {
             target: Hold(one.number, one.author, now - max(0.0, wall - one.at), one.held, one.reason)
@@ -234,17 +234,17 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     async def load(self) -> None:
         """Load drain and holds from the record."""
         try:
-            self.holds = decode_holds(await self.record.text(HOLDS_KEPT_AS))
+            self.holds = decode_holds(await self.record.text(HOLDS_KEY))
         except ValueError as error:
             self.notify(Notify("factory.holds-unreadable", {"why": str(error)}, warning=True))
-        stored = await self.record.text(DRAIN_KEPT_AS)
+        stored = await self.record.text(DRAIN_KEY)
         try:
             self.ordered_drain = decode_drain(stored, boot_id())
         except ValueError as error:
             self.notify(Notify("factory.drain-unreadable", {"why": str(error)}, warning=True))
             return
         if stored and self.ordered_drain is None:
-            self.record.keep_text(DRAIN_KEPT_AS, "")
+            self.record.save_text(DRAIN_KEY, "")
             self.notify(Notify("factory.undrained", {"why": "the host was rebooted"}))
 
     async def drain(self, order: DrainOrder, who: str) -> DrainState:
@@ -270,7 +270,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     async def _replace_drain(self, drain: Drain | None, event: str, who: str) -> DrainState:
         replaced, self.ordered_drain = self.ordered_drain, drain
         before = replaced.in_full() if replaced else ""
-        self.record.keep_text(DRAIN_KEPT_AS, encode(drain))
+        self.record.save_text(DRAIN_KEY, encode(drain))
         self.changed()
         await self.record.flush()
         fields = {"who": who, "drain": drain.in_full() if drain else "", "before": before}
@@ -357,7 +357,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         fields = {"target": target, "who": who, "reason": reason}
         self.notify(Notify("target.held" if order.held else "target.released", fields))
 
-    def keep_space_hold(self, effect: PersistHold) -> None:
+    def save_space_hold(self, effect: PersistHold) -> None:
         """Store a hold or release for the whole space, on whichever host it was ordered."""
         target, hold = effect.target, effect.hold
         self._store_holds(self.holds.with_space(target, hold, time.time(), boot_seconds()))
@@ -371,7 +371,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
     def _store_holds(self, holds: Holds) -> None:
         self.holds = holds
-        self.record.keep_text(HOLDS_KEPT_AS, encode(holds))
+        self.record.save_text(HOLDS_KEY, encode(holds))
 
     async def stop(self, machine: str, order: StopOrder, who: str) -> Stopped:
         """Stop one machine, given by id, uuid or name. If several had that name, the newest is stopped."""
@@ -430,7 +430,7 @@ def _checked_reason(given: str) -> str:
     if not reason or not reason.isprintable() or len(reason) > REASON_CHARACTERS_MAX:
         text = f"reason {given[:40]!r}: expected 1 to {REASON_CHARACTERS_MAX} printable characters"
         raise RefusedError(HTTPStatus.BAD_REQUEST, "reason.invalid", text)
-    if reason in STOP_REASONS:
+    if reason in HEARTBEAT_REASONS:
         text = f"reason {reason!r}: vacnet uses this text for missed heartbeats"
         raise RefusedError(HTTPStatus.BAD_REQUEST, "reason.reserved", text, "give a different reason")
     return reason

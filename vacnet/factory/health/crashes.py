@@ -85,7 +85,7 @@ class CrashWatch:
         if now >= self._started_at + FACTORY_STABLE_SECONDS:
             self._run = replace(self._run, failures=0)
         if not self._ended:  # this still runs while the factory stops
-            self._record.keep_text(NOTE, msgspec.json.encode(self._run).decode())
+            self._record.save_text(NOTE, msgspec.json.encode(self._run).decode())
         crashed = Problem(
             "host.crashes",
             f"this host has crashed or lost power {self._run.crashes} times in a row, and its machines "
@@ -110,4 +110,4 @@ class CrashWatch:
     def end(self) -> None:
         """Remove the note, because the factory stops as planned."""
         self._ended = True
-        self._record.keep_text(NOTE, "")
+        self._record.save_text(NOTE, "")

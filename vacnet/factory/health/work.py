@@ -12,7 +12,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from vacnet.agent.agent import Agent
-from vacnet.agent.constraints import why_too_large
 from vacnet.agent.local_target import LocalTarget
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.factory.logs import Warnings, recent_faults
@@ -24,6 +23,7 @@ from vacnet.problems import Problem
 from vacnet.quantities import plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
+from vacnet.view.reasons import why_too_large
 from vacnet.view.space import FAILING_STREAK, view_of
 from vacnet.view.types import MachineState
 
@@ -120,7 +120,7 @@ class WorkWatch:
         """Return the targets whose machines neither find work nor report that there is none."""
         before, self._useful, useless = self._useful, {}, []
         for name, target in agent.scheduler.targets.items():
-            local, running = target.local, target.local.counts(now)
+            local, running = target.local, target.local.counts(now).row
             started = local.self_check.starts
             ended = started - running.machines_running
             at, started_then = before.get(name, (now, started))
@@ -230,7 +230,7 @@ def _failing_targets(agent: Agent, now: float) -> list[str]:
         for name, one in agent.scheduler.targets.items()
         if one.status.window.streak >= FAILING_STREAK
         and means(one.local.message_code, Kind.ERROR)
-        and not one.local.counts(now).proven_running
+        and not one.local.counts(now).row.proven_running
     ]
     return (
         [one.name for one in view_of(agent, now).targets if one.failing and one.name in here] if here else []

@@ -14,7 +14,7 @@ from tests.unit.console.dashboard.sources import FakeSource
 from tests.unit.console.scenes import NOW
 from vacnet.cli.output import parse_time
 from vacnet.console.dashboard.app import Dashboard
-from vacnet.console.dashboard.screen import Options
+from vacnet.console.dashboard.screen import DashboardOptions
 
 DEADLINE_SECONDS = 120.0
 SMALL, LARGE = (80, 24), (160, 50)
@@ -100,7 +100,7 @@ def options(**changes):
         "who": "ada",
         "past_moment": lambda text: parse_time(text, datetime.fromtimestamp(NOW, UTC), past=True),
     }
-    return Options(**{**values, **changes})
+    return DashboardOptions(**{**values, **changes})
 
 
 @asynccontextmanager

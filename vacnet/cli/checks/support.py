@@ -24,15 +24,17 @@ import msgspec
 
 from vacnet import __version__
 from vacnet.cli.app import LOCAL, FactoryOptions
+from vacnet.cli.checks.health import diagnose
 from vacnet.cli.files import LoadedConfig, load_config, shell_path
-from vacnet.cli.health import diagnose
 from vacnet.cli.logs import EventFilter, select_events
 from vacnet.cli.output import Waiting, client_for, print_result
 from vacnet.config.key_file import Key
 from vacnet.config.model import Settings
-from vacnet.config.reader import HIDDEN, KEY_FORM, MERGED_TABLES, SECRET_FORMS
+from vacnet.config.options import ENTRY_PREFIXES
+from vacnet.config.reader import KEY_FORM, SECRET_FORMS
 from vacnet.config.show import effective
 from vacnet.config.text import decode_text
+from vacnet.config.values import HIDDEN
 from vacnet.console.health import Diagnosis
 from vacnet.factory.api.client import ClientError
 
@@ -144,7 +146,7 @@ def _versions() -> dict[str, object]:
 def _settings(loaded: LoadedConfig) -> str:
     lines = [str(problem) for problem in loaded.problems]
     for row in effective(loaded.draft, loaded.draft.targets) if loaded.draft else ():
-        value = row.value if MERGED_TABLES.isdisjoint(row.key.split(".")) else HIDDEN
+        value = row.value if ENTRY_PREFIXES.keys().isdisjoint(row.key.split(".")) else HIDDEN
         lines.append(f"{row.key} = {value}    # {row.place}")
     return "\n".join(lines) + "\n"
 

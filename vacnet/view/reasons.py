@@ -1,0 +1,309 @@
+"""The explanation that people get for each rule by which the scheduler chose a target or passed it over.
+
+The scheduler only names the rule, because most decisions are never looked at. An explanation is written from
+the scheduler's current state, so ask for it before the agent handles another event.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from vacnet.agent.constraints import ScheduledTarget, StartCheck
+from vacnet.agent.events import Decision, Reason
+from vacnet.agent.readiness import MARGIN, Host
+from vacnet.agent.scheduler import Scheduler
+from vacnet.config.model import Target
+from vacnet.decide.placement import GB, Resources
+from vacnet.decide.target_status import Claim, TargetStatus
+from vacnet.decide.tickets import claimed_machines, processors_left
+from vacnet.gossip.rows import Hold
+from vacnet.quantities import duration, plural, size
+
+
+def explain_decision(scheduler: Scheduler, decision: Decision) -> Decision:
+    """Return the scheduler's last decision with an explanation for each target."""
+    targets = (explain_target(scheduler, target, decision.at) for target in scheduler.targets.values())
+    return replace(decision, reasons=(*explain_vetoes(scheduler.host), *filter(None, targets)))
+
+
+def explain_target(scheduler: Scheduler, target: ScheduledTarget, now: float) -> Reason | None:
+    """Return what the last decision said about a target, with its explanation."""
+    if (reason := target.reason) is None:
+        return None
+    explain = EXPLANATIONS[reason.rule]
+    words = explain if isinstance(explain, str) else explain(StartCheck(target, scheduler.capacity, now))
+    return replace(reason, words=words)
+
+
+ISOLATED = Reason(
+    "",
+    "host.isolated",
+    "isolated: no contact with other factories, carrying on alone; run `vacnet peers check`",
+)
+"""Shown together with the vetoes, but stops nothing."""
+
+
+def host_conditions(host: Host) -> tuple[Reason, ...]:
+    """Return what an admin should know about this host: its vetoes, and whether it is isolated."""
+    return (*explain_vetoes(host), ISOLATED) if host.is_isolated else explain_vetoes(host)
+
+
+def explain_vetoes(host: Host) -> tuple[Reason, ...]:
+    return tuple(Reason("", veto, VETOES[veto](host)) for veto in host.vetoes)
+
+
+def _overload(host: Host) -> str:
+    load, limit = host.facts.load, host.load_limit
+    setting = f"overload_per_processor = {host.settings.overload_per_processor:g} in [factory]"
+    if load > limit:
+        return f"the load of {load:.1f} exceeds the limit of {limit:.1f} ({setting})"
+    return (
+        f"the load is {load:.1f}, back below the limit of {limit:.1f}, but no machines will start until "
+        f"it falls to {limit * (1 - MARGIN):.1f} ({setting})"
+    )
+
+
+def _shortage(what: str, free: int, least: int) -> str:
+    setting = f"{what}_free_min in [factory]"
+    if free < least:
+        return f"only {size(free)} of {what} is free, but {setting} is {size(least)}"
+    wanted = f"{size(round(least * (1 + MARGIN)))} is free, {MARGIN:.0%} more than {setting}"
+    return f"{size(free)} of {what} is free, but no machines will start until {wanted}"
+
+
+def _settling(host: Host) -> str:
+    if host.contact.live:
+        return "settling: waiting for a full sync with a live peer"
+    return "settling: waiting to hear from another factory"
+
+
+VETOES: Mapping[str, Callable[[Host], str]] = {
+    "host.draining": lambda host: host.facts.draining,
+    "host.settings": lambda host: host.facts.settings_bad,
+    "host.conflict": lambda host: host.conflict,
+    "host.deadline": lambda _: "the host's deadline has passed; change or remove shutdown_time in [factory]",
+    "host.crashes": lambda host: host.facts.crashes,
+    "host.settling": _settling,
+    "host.overload": _overload,
+    "host.memory": lambda host: _shortage(
+        "memory", host.facts.memory_free_bytes, host.settings.memory_free_bytes_min
+    ),
+    "host.disk": lambda host: (
+        host.facts.disk_unusable
+        or _shortage("disk", host.facts.disk_free_bytes, host.settings.disk_free_bytes_min)
+    ),
+}
+
+
+def why_no_share(target: ScheduledTarget) -> str:
+    """Return why a target gets no machines anywhere; empty if it has a share."""
+    if not target.offered:
+        return "the target's definition is missing or invalid, so no more machines will start"
+    return "" if target.has_share else "target_share is 0, so no machines will start"
+
+
+def describe_hold(hold: Hold, now: float) -> str:
+    """Return who holds a target across the space, since when and why; empty if nobody does."""
+    ago = duration(max(0.0, now - hold.at))
+    return f"held across the space for the last {ago} by {hold.author}: {hold.reason}" if hold.held else ""
+
+
+def describe_cap(status: TargetStatus, claims: Sequence[Claim] = (), claimed: int = 0) -> str:
+    """Return which of its own limits a target has reached across the space; empty if none.
+
+    Args:
+        status: The target's machines and claims across the space.
+        claims: Claims of other factories that go first.
+        claimed: Processors of a machine that this factory has claimed.
+    """
+    target, machines = status.target, status.machines_running + status.machines_starting
+    most, planned = target.max_machines_running, claimed_machines(target, claims)
+    if most and machines + planned >= most:
+        has = plural(machines, "machine") + (f" and {planned} more planned" if planned else "")
+        return f"the target has {has} in the space, and max_machines_running is {most}"
+    most, left = target.max_processors_running, processors_left(status, claims)
+    needed = max(target.min_processors, claimed)
+    if most and left < needed:
+        return (
+            f"the target's machines use {plural(most - left, 'processor')} in the space and another machine "
+            f"would need {needed}, but max_processors_running is {most}"
+        )
+    return ""
+
+
+def why_too_large(target: Target, whole: Resources) -> str:
+    """Return what the smallest machine of a target needs and this host never has; empty if it fits."""
+    needs = ", ".join(f"{need} (this factory offers {has})" for need, has in _unmet_needs(target, whole))
+    return f"too large for this host: needs {needs}" if needs else ""
+
+
+def _unmet_needs(target: Target, room: Resources) -> list[tuple[str, str]]:
+    """Return what the smallest machine of a target needs and does not get, and what there is instead."""
+    least = target.min_processors
+    memory, disk = target.memory_bytes_per_processor * least, target.disk_gb_per_processor * GB * least
+    needs = (
+        (plural(least, "processor"), str(max(0, room.processors)), room.processors >= least),
+        (f"{size(memory)} of memory", size(max(0, room.memory_bytes)), room.memory_bytes >= memory),
+        (f"{size(disk)} of disk", size(max(0, room.disk_bytes)), room.disk_bytes >= disk),
+        (plural(target.gpus, "GPU"), str(max(0, room.gpus)), room.gpus >= target.gpus),
+    )
+    return [(need, has) for need, has, is_enough in needs if not is_enough]
+
+
+def _until(check: StartCheck, at: float | None) -> str:
+    return duration(max(0.0, (at or 0.0) - check.now))
+
+
+def _repository(check: StartCheck) -> str:
+    name = check.unreadable_repository
+    return (check.host.facts.repositories or {}).get(
+        name, f"the CernVM-FS repository {name} has not answered yet"
+    )
+
+
+def _not_made(check: StartCheck) -> str:
+    return f"{check.local.not_made}; next attempt in {_until(check, check.local.not_made_until)}"
+
+
+def _suspect(check: StartCheck) -> str:
+    suspicion = check.local.self_check.suspicion
+    if suspicion.no_work:
+        often = f"{suspicion.tried:.0f} times in a row"
+        why = f"machines found no work here {often}, while later machines on other hosts found work"
+    else:
+        part = suspicion.failed / max(suspicion.tried, suspicion.failed)
+        here = f"{part:.0%} of the target's recent machines here failed"
+        why = f"{here}, but at most {suspicion.rate:.0%} elsewhere"
+    if check.now < suspicion.until:
+        return (
+            f"this host is suspect: {why}; one machine will be tried here in {_until(check, suspicion.until)}"
+        )
+    return f"this host is suspect: {why}; one machine is being tried here now"
+
+
+def _failed_here(check: StartCheck) -> str:
+    back_off = check.local.back_off
+    machines = "a machine" if back_off.count == 1 else f"{back_off.count} machines in a row"
+    why = f"{machines} failed here (last code {check.local.back_off_code})"
+    if back_off.no_work:
+        why = "machines find work on other hosts, but not here"
+    if check.now < back_off.until:
+        return f"{why}; next attempt in {_until(check, back_off.until)}"
+    return f"{why}; one machine must succeed before more can start"
+
+
+def _cap_factory(check: StartCheck) -> str:
+    machines, most = check.local.counts(check.now).unfinished, check.definition.max_machines_per_factory
+    return (
+        f"the target has {plural(machines, 'machine')} on this host, and max_machines_per_factory is {most}"
+    )
+
+
+def _time(check: StartCheck) -> str:
+    left, needed = _until(check, check.room.until), duration(check.definition.min_wallclock_seconds)
+    return (
+        f"this host's deadline (shutdown_time in [factory], or a downtime) is in {left}, but a machine needs "
+        f"at least {needed}"
+    )
+
+
+def _filling(check: StartCheck) -> str:
+    reservation = check.target.reservation
+    left, free = _until(check, reservation.until), max(0, check.room.processors)
+    kept = plural(reservation.processors, "processor")
+    return f"this host is keeping room for this target for up to {left}: {kept} needed, {free} free so far"
+
+
+def _superslot(check: StartCheck) -> str:
+    slots = check.capacity.superslots()
+    first = f"; the first group ends in {_until(check, slots[0].deadline_at)}" if slots else ""
+    return (
+        "the free processors belong to groups of machines that end together (see processors_per_superslot in "
+        f"[factory]), and no group has both room and a suitable deadline for this target{first}"
+    )
+
+
+def _no_room(check: StartCheck) -> str:
+    needs = ", ".join(f"{need} ({free} free)" for need, free in _unmet_needs(check.definition, check.room))
+    return f"no room: needs {needs}"
+
+
+def _back_off(check: StartCheck) -> str:
+    window = check.target.status.window
+    return (
+        f"back-off ends in {_until(check, window.ends_at())}; {window.opener} opened window {window.number}"
+    )
+
+
+def _in_line(check: StartCheck) -> str:
+    claim = check.target.claim
+    place = f"number {claim.turn.rank + 1} of {claim.candidates}"
+    words = f"this factory is {place} in line for ticket {claim.turn.ticket}"
+    if check.host.contact.met and claim.due > check.now:
+        words += f"; waiting {_until(check, claim.due)} so that isolated hosts do not all probe at once"
+    return words
+
+
+def _claimed(check: StartCheck) -> str:
+    return (
+        f"this factory has claimed ticket {check.target.claim.ticket} and will start a machine shortly "
+        "unless another factory gets there first"
+    )
+
+
+def _not_drawn(check: StartCheck) -> str:
+    return f"each second, this factory's chance of starting a machine is {_numbers(check)['chance']:.3g}"
+
+
+def _chosen(check: StartCheck) -> str:
+    claim = check.target.claim
+    if claim.claimed_at is None:
+        ticket = int(_numbers(check)["ticket"])
+        return "this factory starts a machine" + (f" with ticket {ticket}" if ticket >= 0 else "")
+    right = f"the right to start {plural(claim.machines, 'machine')}"
+    what = right if claim.open else f"ticket {claim.ticket} for a machine"
+    return f"this factory has claimed {what} with {plural(claim.processors, 'processor')}"
+
+
+def _numbers(check: StartCheck) -> Mapping[str, float | int | str]:
+    return check.target.reason.numbers if check.target.reason else {}
+
+
+EXPLANATIONS: Mapping[str, str | Callable[[StartCheck], str]] = {
+    "share.none": lambda check: why_no_share(check.target),
+    "hold.space": lambda check: describe_hold(check.local.hold, check.now),
+    "hold.here": lambda check: check.host.facts.holds[check.target.name],
+    "host.veto": lambda check: VETOES[check.host.vetoes[0]](check.host),
+    "engine.away": lambda check: check.host.facts.engines_away[check.definition.machine_model],
+    "cvmfs.away": _repository,
+    "credentials.away": lambda check: check.host.facts.credentials[check.target.name],
+    "target.not-made": _not_made,
+    "local.suspect": _suspect,
+    "local.back-off": _failed_here,
+    "cap.factory": _cap_factory,
+    "cap.space": lambda check: describe_cap(
+        check.target.space.status, check.claims_before, check.target.claim.size
+    ),
+    "fit.never": lambda check: why_too_large(check.definition, check.capacity.whole()),
+    "time.short": _time,
+    "room.filling": _filling,
+    "room.superslot": _superslot,
+    "room.kept": lambda check: (
+        f"the free room is being kept for larger machines ({', '.join(check.kept_for)})"
+    ),
+    "fit.none": _no_room,
+    "window.back-off": _back_off,
+    "cap.claimed": "this factory will start a machine in a moment, unless other factories reach the target's "
+    "limit first",
+    "ticket.none-free": "no free tickets; each machine that finds work adds more",
+    "ticket.waiting": _in_line,
+    "ticket.ready-to-claim": _in_line,
+    "ticket.claimed": _claimed,
+    "open.not-drawn": _not_drawn,
+    "choice.pause": "this factory could start a machine, but it waits a moment between two choices",
+    "choice.kept": "this factory could start a machine, but the target it is keeping room for comes first",
+    "share.other": "another target was chosen this time; this factory will choose again in a moment",
+    "chosen": _chosen,
+}
