@@ -49,7 +49,7 @@ testbed: ## five hypervisors on this machine, each with its own engine; TESTBED=
 test: ## the tests (make check has those of style); ENGINES=install brings missing engines
 	@tools/bootstrap dev
 	@[ -d tests/unit/gossip/__pycache__ ] || $(PYTHON_BIN) -m pytest --collect-only -q tests >/dev/null 2>&1 & \
-	$(PYTHON_BIN) -m tests.engines run -- $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup -m "not slow" --durations=20 --ignore=tests/test_tidy.py $(TESTS)
+	$(PYTHON_BIN) -m tests.engines run -- $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup -m "not slow" --durations=20 --ignore=tests/test_tidy.py --ignore=tests/test_words.py $(TESTS)
 
 test-part: ## one of the sixty parts of the slow tests: PART=3, or the one of this commit
 	@tools/bootstrap dev
@@ -66,7 +66,7 @@ test-clock: ## tests without engines, run a year from now, in another time zone 
 wording: ## record what vacnet says in tests/wording/ again; read the difference before you commit it
 	@tools/bootstrap dev
 	rm -f tests/wording/*.txt
-	RECORD_WORDING=1 $(PYTHON_BIN) -m pytest -q -n 2 tests/unit
+	RECORD_WORDING=1 $(PYTHON_BIN) -m pytest -q -n 2 -m "not slow" tests/unit
 
 fuzz: ## feed a factory what nobody should send: 200,000 inputs, or FUZZ="--inputs N --seconds S --seed X"
 	@tools/bootstrap dev
@@ -80,7 +80,7 @@ check: ## style, types, layers and sizes
 	.venv/bin/ruff check .
 	.venv/bin/ruff format --check .
 	.venv/bin/lint-imports
-	$(PYTHON_BIN) -m pytest -q -p no:cacheprovider tests/test_tidy.py
+	$(PYTHON_BIN) -m pytest -q -p no:cacheprovider tests/test_tidy.py tests/test_words.py
 	.venv/bin/mypy
 
 bench: ## measure; BENCH="start-up decide": only these, BASE=COMMIT: as ratios to an older commit

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from vacnet.agent import readiness
 from vacnet.agent.claims import OwnClaim, OwnReservation
-from vacnet.agent.constraints import Capacity, ScheduledTarget, StartCheck, first_unmet_constraint
+from vacnet.agent.constraints import Capacity, ScheduledTarget, StartCheck
 from vacnet.agent.events import AgentSettings, Ticket
 from vacnet.agent.local_target import LocalTarget, new_local_target
 from vacnet.agent.own_machine import EndKind, OwnMachine
@@ -117,7 +117,7 @@ class Hosts:
         if len(local.unfinished()) >= self.places:
             return
         local.pass_time(self.now)
-        if first_unmet_constraint(replace(host.check, now=self.now)) is None:
+        if replace(host.check, now=self.now).first_unmet() is None:
             self._start(host)
             self._choose_at(host, self.now + CHOICE_SECONDS)
         elif (later := local.next_change(self.now)) < math.inf:

@@ -144,6 +144,10 @@ class StartCheck(msgspec.Struct, frozen=True, dict=True):
     capacity: Capacity
     now: float
 
+    def first_unmet(self) -> str | None:
+        """Return the constraint that keeps the target from starting a machine here, or None if it can."""
+        return next((name for name, blocks in CONSTRAINTS.items() if blocks(self)), None)
+
     @property
     def host(self) -> Host:
         return self.capacity.host
@@ -250,8 +254,3 @@ CONSTRAINTS: Mapping[str, Callable[[StartCheck], object]] = {
 
 ROOM_CONSTRAINTS = frozenset({"room.filling", "room.superslot", "room.kept", "fit.none", "fit.never"})
 """Constraints that mean that only room is missing. This factory may then keep room for a large target."""
-
-
-def first_unmet_constraint(check: StartCheck) -> str | None:
-    """Return the constraint that keeps the target from starting a machine here, or None if it can."""
-    return next((name for name, blocks in CONSTRAINTS.items() if blocks(check)), None)

@@ -37,8 +37,6 @@ PROOF_AGE_FACTOR = 1.5
 NOWORK_LIFE_FACTOR = 2.0
 LIFE_SECONDS_MIN = 1e-3
 """A machine that never ran proves nothing by its age, even if `fizzle_seconds` is 0."""
-NOT_MADE_SECONDS = 60.0
-"""Retries wait this long only after more than a minute of failures, which an admin should know about."""
 NOWORKS_KEPT = 256
 """Enough for the next window of any open target."""
 PAST_SECONDS = 30 * 86_400.0
@@ -52,7 +50,7 @@ class LocalTarget(msgspec.Struct):
 
     target: Target
     window: BackoffWindow
-    digest: bytes = b""
+    digest: bytes
     """Digest of the target's definition; cached because every row has it."""
     hold: Hold = NO_HOLD
     machines: dict[str, OwnMachine] = msgspec.field(default_factory=dict)
@@ -88,7 +86,7 @@ class LocalTarget(msgspec.Struct):
 
     def define(self, target: Target) -> None:
         """Set the target's definition."""
-        if target is not self.target or not self.digest:
+        if target is not self.target:
             self.target, self.digest = target, target.digest()
             self._invalidate_counts()
 
@@ -173,10 +171,6 @@ class LocalTarget(msgspec.Struct):
         """Record that a silent machine has asked for its user_data."""
         machine.silent = False
         self._invalidate_counts()
-
-    def cannot_be_made(self, now: float) -> bool:
-        """Return whether creating machines keeps failing, and none has started since."""
-        return self.not_made_seconds >= NOT_MADE_SECONDS and now < self.not_made_until + self.not_made_seconds
 
     def prove(self, machine: OwnMachine, now: float, *, by_age: bool = False) -> None:
         """Record that a machine found work. A second proof of the same machine changes nothing."""
@@ -385,14 +379,7 @@ class LocalTarget(msgspec.Struct):
 
 def new_local_target(target: Target, now: float) -> LocalTarget:
     """Return the state of a target that this factory has never tried."""
-    local = LocalTarget(target=target, window=initial_window(now), self_check=SelfCheck(now))
-    local.define(target)
-    return local
-
-
-def without_share(target: Target) -> Target:
-    """Return the target with a share of 0: it gets no new machines, but keeps its back-off settings."""
-    return structs.replace(target, target_share=0.0)
+    return LocalTarget(target, initial_window(now), target.digest(), self_check=SelfCheck(now))
 
 
 class SavedTarget(msgspec.Struct, frozen=True, kw_only=True):

@@ -23,15 +23,9 @@ from uuid import UUID
 from msgspec.structs import replace
 
 from vacnet.agent.claims import OwnClaim, OwnReservation, RoomDemand, Step
-from vacnet.agent.constraints import (
-    ROOM_CONSTRAINTS,
-    Capacity,
-    ScheduledTarget,
-    StartCheck,
-    first_unmet_constraint,
-)
+from vacnet.agent.constraints import ROOM_CONSTRAINTS, Capacity, ScheduledTarget, StartCheck
 from vacnet.agent.events import AgentSettings, Decision, Effect, Reason, StartMachine, Ticket
-from vacnet.agent.local_target import LocalTarget, SavedTarget, new_local_target, without_share
+from vacnet.agent.local_target import LocalTarget, SavedTarget, new_local_target
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import CountedMembers, members_of, new_space_target, rule_version_of
@@ -100,7 +94,7 @@ class Scheduler:
         offered = {definition.name for definition in settings.targets}
         for name in self.targets.keys() - offered:
             self.targets[name].offered = False
-            self.targets[name].local.define(without_share(self.targets[name].definition))
+            self.targets[name].local.define(replace(self.targets[name].definition, target_share=0.0))
         self._forget_ended(now)
         self.large = tuple(one.name for one in settings.targets if placement.is_large(one, settings.targets))
         for name in self.targets.keys() - {*self.large}:
@@ -125,7 +119,7 @@ class Scheduler:
     def target_of_machine(self, definition: Target, now: float) -> LocalTarget:
         """Return the target of a machine found at start-up, and add the target if it is not offered."""
         if definition.name not in self.targets:
-            self._add(without_share(definition), now).offered = False
+            self._add(replace(definition, target_share=0.0), now).offered = False
         return self.targets[definition.name].local
 
     def _forget_ended(self, now: float) -> None:
@@ -223,7 +217,7 @@ class Scheduler:
     def _review_reservation(self, target: ScheduledTarget, members: CountedMembers, now: float) -> None:
         """Decide whether to keep room for a large target, before others claim what is left."""
         check = StartCheck(target, self.capacity, now)
-        unmet = first_unmet_constraint(check)
+        unmet = check.first_unmet()
         if unmet is None or unmet in ROOM_CONSTRAINTS:
             demand = self._room_demand(target, members, check, able_here=unmet is None)
             target.reservation.review(demand, partial(self._room_in, target, now), now, self.rng)
@@ -246,18 +240,16 @@ class Scheduler:
         if status.state is WindowState.PROBING:
             kept = (reservation for other in others for reservation in other.space.status.reservations)
             others_first |= any(placement.can_reuse(target.definition, one, check.now) for one in kept)
-        quota = self.quota(target, members)
+        is_idle = not able_here and check.free.processors > 0
         return RoomDemand(
             target=target.definition,
             window=status.window,
-            allowed=quota.allowed,
-            patience_seconds=placement.patience_seconds(
-                status, has_free=not able_here and check.free.processors > 0
-            ),
+            allowed=self.quota(target, members).allowed,
+            patience_seconds=placement.patience_seconds(status, has_free=is_idle),
             holders=tuple(reservation.factory for reservation in status.reservations),
             able=able_here or bool(status.candidates),
             able_here=able_here,
-            idle_here=not able_here and check.free.processors > 0,
+            idle_here=is_idle,
             others_first=others_first,
             factories=members.live + 1,
         )
@@ -271,22 +263,21 @@ class Scheduler:
             or not (other.local.hold.held or other.space.status.state is WindowState.BACK_OFF)
         )
         status, settings = target.space.status, self.settings
-        processors = self.space_processors
         return Quota(
             target=target.name,
             contenders=tuple(c for c in map(_contender, with_work) if c.share > 0),
             capacity=members.capacity() + settings.processors * settings.weight,
             size=target.definition.min_processors * settings.weight,
-            startable=placement.startable(status, processors, settings.factory),
+            startable=placement.startable(status, self.space_processors, settings.factory),
             left=placement.allowed_by_limits(status),
         )
 
     def _advance_claim(self, target: ScheduledTarget, now: float) -> bool:
         """Update a target's claim; return whether a machine could be claimed or started now."""
-        unmet = first_unmet_constraint(StartCheck(target, self.capacity, now))
+        unmet = StartCheck(target, self.capacity, now).first_unmet()
         target.is_candidate = unmet is None
         claim, status = target.claim, target.status
-        lacks_room = unmet is not None and unmet in ROOM_CONSTRAINTS
+        lacks_room = unmet in ROOM_CONSTRAINTS
         unreachable = self.host.contact.met
         claim.review(status, now, able=target.is_candidate, lacks_room=lacks_room, unreachable=unreachable)
         if claim.due > now:  # otherwise the claim is waiting for this factory's next choice, not for a timer
@@ -326,15 +317,12 @@ class Scheduler:
 
     def _draws(self, target: ScheduledTarget, now: float) -> bool:
         """Return whether a target takes part in this choice: always with a ticket, at random if open."""
-        if target.status.state is not WindowState.OPEN:
-            return True
-        if self.by_size and target.local.open_vacancies(now):
+        if target.status.state is not WindowState.OPEN or (self.by_size and target.local.open_vacancies(now)):
             return True
         status, processors = target.status, self.space_processors
         seconds, target.drawn_at = min(tickets.DRAW_SECONDS, now - target.drawn_at), now
-        target.reason = Reason(
-            target.name, "open.not-drawn", numbers={"chance": tickets.chance(status, processors)}
-        )
+        numbers = {"chance": tickets.chance(status, processors)}
+        target.reason = Reason(target.name, "open.not-drawn", numbers=numbers)
         return self.rng.random() < tickets.chance(status, processors, seconds)
 
     def _seconds_to_start(self, target: ScheduledTarget) -> float:
@@ -386,9 +374,9 @@ class Scheduler:
             replace(definition, min_processors=processors), self.capacity.free(now)
         )
         pace = math.ceil(definition.claim_wait_seconds / self.pause)
-        if most := definition.max_machines_per_factory:
-            room = min(room, most - target.local.counts(now).unfinished)
-        return max(1, min(pace, room, math.ceil(left / max(1, len(status.candidates)))))
+        return max(
+            1, min(pace, room, self._can_start(target, now), math.ceil(left / max(1, len(status.candidates))))
+        )
 
     def _start_claimed(self, target: ScheduledTarget, now: float) -> None:
         """Start the claimed machines, or as many of them as the cap allows after better claims."""
@@ -411,32 +399,28 @@ class Scheduler:
         machine = OwnMachine(uuid, processors, ticket, now, deadline_at=deadline_at)
         machine.is_successor = self.by_size and number == OPEN_TICKET and local.fill_vacancy(now)
         local.add(machine, now)
-        self.effects.append(
-            StartMachine(
-                uuid=uuid,
-                target=target.definition,
-                processors=processors,
-                deadline_at=deadline_at,
-                ticket=ticket,
-            )
+        order = StartMachine(
+            uuid=uuid, target=local.target, processors=processors, deadline_at=deadline_at, ticket=ticket
         )
+        self.effects.append(order)
         target.reason = Reason(target.name, "chosen", numbers={"ticket": number, "processors": processors})
         self.target_changed(target.name, now)
+
+    def _can_start(self, target: ScheduledTarget, now: float) -> int:
+        """Return how many more machines of a target this host has room for and is allowed."""
+        room = placement.machines_that_fit(target.definition, self.capacity.place(target, now).free)
+        most = target.definition.max_machines_per_factory
+        return min(room, most - target.local.counts(now).unfinished) if most else room
 
     # --- what others are told ---------------------------------------------------------------------------
 
     def row(self, target: ScheduledTarget, now: float) -> TargetRow:
         """Return this factory's row of a target."""
-        definition, claim, reservation = target.definition, target.claim, target.reservation
-        can = 0
-        if target.is_candidate:
-            can = placement.machines_that_fit(definition, self.capacity.place(target, now).free)
-            if most := definition.max_machines_per_factory:
-                can = min(can, most - target.local.counts(now).unfinished)
+        claim, reservation = target.claim, target.reservation
         unclaimed = NO_CLAIM if reservation.kept_at is None else RESERVATION
         return replace(
             target.local.row(now),
-            can_start=can,
+            can_start=self._can_start(target, now) if target.is_candidate else 0,
             claim=unclaimed if claim.claimed_at is None else claim.ticket,
             claim_at=reservation.kept_at if claim.claimed_at is None else claim.claimed_at,
             processors_claimed=target.processors_claimed,
@@ -446,7 +430,7 @@ class Scheduler:
 def _contender(target: ScheduledTarget) -> Contender:
     """Return a target with its share and use. Room that is kept for a machine does not count as used."""
     definition, status = target.definition, target.status
-    work = status.work - sum(reservation.work for reservation in status.reservations)
+    work = status.work - sum(kept.processors * kept.weight for kept in status.reservations)
     return Contender(definition.name, definition.group or definition.name, definition.target_share, work)
 
 

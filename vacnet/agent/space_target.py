@@ -24,6 +24,7 @@ from vacnet.decide.backoff import Scale, WindowState
 from vacnet.decide.host_failures import fails_on_most_hosts
 from vacnet.decide.shares import free_soon
 from vacnet.decide.target_status import (
+    RESERVATION_SECONDS_MAX,
     TICKET_KEEP_SECONDS,
     TargetReport,
     TargetStatus,
@@ -196,7 +197,7 @@ class SpaceTarget(msgspec.Struct):
         self.status = status
         self.status_with_us = replace(status, candidates=(*status.candidates, settings.factory))
         ends = [claim.expires_at for claim in status.claims]
-        ends += [reservation.expires_at for reservation in status.reservations]
+        ends += [kept.kept_at + RESERVATION_SECONDS_MAX for kept in status.reservations]
         self.due = min((members.changes_at, local.next_change(now), *ends))
         if _has_changed(window, local.window):
             yield PersistWindow(local.target.name, local.window)

@@ -25,7 +25,6 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.config.model import Target
-from vacnet.config.sections import FactorySettings
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import RESERVATION_SECONDS_MAX, Reservation, TargetStatus
 from vacnet.decide.tickets import allowance, free_tickets, looking, machines_left, priority
@@ -34,7 +33,6 @@ from vacnet.gossip.rows import TICKETS, BackoffWindow
 CAN_MAX = 255
 """A row has one byte for it."""
 GB = 10**9
-UNLIMITED = 1 << 62
 
 
 class Resources(msgspec.Struct, frozen=True):
@@ -46,16 +44,6 @@ class Resources(msgspec.Struct, frozen=True):
     gpus: int
     until: float | None = None
     """When all machines must have ended, in monotonic seconds; None without a deadline."""
-
-
-def factory_resources(factory: FactorySettings) -> Resources:
-    """Return what a factory with these settings offers to machines."""
-    return Resources(
-        processors=factory.processors,
-        memory_bytes=factory.processors * factory.memory_bytes_per_processor,
-        disk_bytes=factory.processors * factory.disk_gb_per_processor * GB or UNLIMITED,
-        gpus=factory.gpus,
-    )
 
 
 class Allocation(msgspec.Struct, frozen=True):
@@ -228,8 +216,9 @@ def patience_seconds(status: TargetStatus, *, has_free: bool = False) -> float:
 
 def can_reuse(target: Target, reservation: Reservation, now: float) -> bool:
     """Return whether a probe of this target can soon use the room that is reserved for another."""
-    kept_at = reservation.expires_at - RESERVATION_SECONDS_MAX
-    return reservation.processors >= target.min_processors and now < kept_at + PATIENCE_SECONDS_MAX
+    return (
+        reservation.processors >= target.min_processors and now < reservation.kept_at + PATIENCE_SECONDS_MAX
+    )
 
 
 def startable(status: TargetStatus, processors: int, factory: str) -> int:

@@ -139,11 +139,8 @@ class TargetTotals:
 
     def _add_claim(self, report: TargetReport) -> None:
         row = report.row
-        if (
-            (row.tickets or row.claim > NO_CLAIM)
-            and report.keeps_tickets
-            and row.window.identity == self.identity
-        ):
+        is_counted = report.keeps_tickets and row.window.identity == self.identity
+        if is_counted and (row.tickets or row.claim > NO_CLAIM):
             self.bits[report.factory] = row.tickets
             if report.live and row.claim > NO_CLAIM and row.claim_at is not None:
                 self.claims[report.factory] = report
@@ -159,9 +156,8 @@ class TargetTotals:
 
     def tickets_taken(self, *, except_factories: Container[str] = ()) -> int:
         """Return the tickets that are held or used, as bits, except those of `except_factories`."""
-        return reduce(
-            operator.or_, (bits for name, bits in self.bits.items() if name not in except_factories), 0
-        )
+        held = (bits for name, bits in self.bits.items() if name not in except_factories)
+        return reduce(operator.or_, held, 0)
 
 
 def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
@@ -239,9 +235,8 @@ class Reservation(msgspec.Struct, frozen=True):
 
     factory: str
     processors: int
-    work: float
-    """Processors x weight of the factory."""
-    expires_at: float
+    weight: float
+    kept_at: float
 
 
 class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -325,12 +320,7 @@ def _claims(reports: Iterable[TargetReport], target: Target, now: float) -> tupl
 
 def _reservations(reports: Iterable[TargetReport], now: float) -> tuple[Reservation, ...]:
     return tuple(
-        Reservation(
-            report.factory,
-            report.row.processors_claimed,
-            report.row.processors_claimed * report.weight,
-            report.row.claim_at + RESERVATION_SECONDS_MAX,
-        )
+        Reservation(report.factory, report.row.processors_claimed, report.weight, report.row.claim_at)
         for report in sorted(reports, key=lambda report: report.factory)
         if report.row.claim_at is not None and now < report.row.claim_at + RESERVATION_SECONDS_MAX
     )

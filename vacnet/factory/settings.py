@@ -32,11 +32,12 @@ from vacnet.agent.events import AgentSettings
 from vacnet.config.key_file import Key, read_keys
 from vacnet.config.model import FileProblem, Place, Settings, Target
 from vacnet.config.peers_file import Peer, read_peers
+from vacnet.config.sections import FactorySettings
 from vacnet.config.settings import HostDefaults, ParsedSettings, read_settings
 from vacnet.config.show import bracketed, waiting_for_restart
 from vacnet.config.text import decode_text, is_named
 from vacnet.config.toml import FILE_BYTES_MAX, SourceFile
-from vacnet.decide.placement import factory_resources
+from vacnet.decide.placement import GB, Resources
 from vacnet.fetch.files import NOT_REGULAR, open_regular
 from vacnet.problems import Problem
 
@@ -347,3 +348,13 @@ def load_peers(settings: Settings) -> tuple[tuple[Peer, ...], tuple[FileProblem,
     )
     files, problems = read_files([path], missing)
     return read_peers(files[0]) if files else ((), problems)
+
+
+def factory_resources(factory: FactorySettings) -> Resources:
+    """Return what a factory with these settings offers to machines."""
+    return Resources(
+        processors=factory.processors,
+        memory_bytes=factory.processors * factory.memory_bytes_per_processor,
+        disk_bytes=factory.processors * factory.disk_gb_per_processor * GB or 1 << 62,  # 0: no limit
+        gpus=factory.gpus,
+    )

@@ -9,8 +9,6 @@ from vacnet.factory.api.types import Machines, Peers, PeerState
 from vacnet.view.reasons import ISOLATED
 from vacnet.view.types import OutcomeState
 
-machine = make_machine
-
 KINDS = {"o": ("ok", 200), "n": ("nowork", 300), "e": ("error", 500), ".": ("neutral", 200)}
 
 

@@ -313,7 +313,7 @@ def _status(*peers: TargetReport, now: float = 10.0) -> TargetStatus:
 def test_reservations_count_for_as_long_as_their_factory_is_live_whatever_its_window() -> None:
     other = BackoffWindow(7, "x", 0.0, 0.0, 1)
     found = _status(_peer("f2"), _peer("f1", window=other), _peer("f3", live=False)).reservations
-    assert [(one.factory, one.processors, one.work) for one in found] == [("f1", 8, 16.0), ("f2", 8, 16.0)]
+    assert [(one.factory, one.processors, one.weight) for one in found] == [("f1", 8, 2.0), ("f2", 8, 2.0)]
     assert _status(_peer("f1"), now=RESERVATION_SECONDS_MAX).reservations == ()
 
 
@@ -371,5 +371,5 @@ def test_the_more_probes_found_no_work_the_later_room_is_kept_for_the_next(strea
 def test_a_probe_waits_for_room_that_others_keep_only_if_it_is_large_enough_and_new(
     processors, minutes, serves
 ):
-    kept = Reservation("f1", processors, 8.0, RESERVATION_SECONDS_MAX)
+    kept = Reservation("f1", processors, 1.0, 0.0)
     assert can_reuse(EIGHT, kept, 60.0 * minutes) == serves

@@ -14,7 +14,7 @@ from vacnet.config.model import Model, Target
 from vacnet.console.health import CONDITION_KINDS
 from vacnet.decide.host_failures import Suspicion
 from vacnet.factory.api import answers
-from vacnet.factory.api.answers import CONDITIONS, conditions, numbers
+from vacnet.factory.api.answers import CONDITIONS, conditions, keeps_failing_to_start, numbers
 from vacnet.factory.logs import Warnings
 from vacnet.problems import Problem
 from vacnet.view.types import FactoryState
@@ -72,9 +72,9 @@ def test_a_host_that_suspects_itself_is_reported_as_a_black_hole():
 
 def _tried(agent, *, waits):
     """Try to make machines of target `a` that cannot be had, one after the other."""
-    ledger = agent.scheduler.targets["a"].local
+    local = agent.scheduler.targets["a"].local
     for number, seconds in enumerate(waits):
-        ledger.drop(f"u{number}", "https://example.org/i.img: HTTP 404", seconds, NOW)
+        local.drop(f"u{number}", "https://example.org/i.img: HTTP 404", seconds, NOW)
     return _told(agent)
 
 
@@ -87,10 +87,10 @@ def test_a_target_that_cannot_start_is_reported_only_if_that_persists():
 def test_the_report_ends_when_a_machine_runs_or_there_was_no_attempt_for_long():
     agent = _agent(HostFacts())
     _tried(agent, waits=[80.0])
-    ledger = agent.scheduler.targets["a"].local
-    assert ledger.cannot_be_made(NOW + 100.0)
-    assert not ledger.cannot_be_made(NOW + 200.0)
-    ledger.begin(OwnMachine("u9", 1, Ticket(0, "", 0), created_at=NOW), NOW)
+    local = agent.scheduler.targets["a"].local
+    assert keeps_failing_to_start(local, NOW + 100.0)
+    assert not keeps_failing_to_start(local, NOW + 200.0)
+    local.begin(OwnMachine("u9", 1, Ticket(0, "", 0), created_at=NOW), NOW)
     assert _told(agent) == {}
 
 

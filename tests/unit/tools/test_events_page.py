@@ -13,10 +13,11 @@ from vacnet.factory.logs import INFO_TOPICS
 
 ROOT = Path(__file__).parents[3]
 ROOMS = ("agent", "drivers", "factory", "fetch", "machines")
-TELLERS = frozenset(
+LOGGERS = frozenset(
     {
         "Notify",
         "note",
+        "_report",
         "warn_throttled",
         "log_event",
         "log_failure",
@@ -63,7 +64,7 @@ def _constants(tree: ast.Module) -> Iterator[tuple[str, ast.expr]]:
 
 def _names_given(tree: ast.Module) -> Iterator[ast.expr]:
     for node in ast.walk(tree):
-        if isinstance(node, ast.Call) and _called(node.func) in TELLERS:
+        if isinstance(node, ast.Call) and _called(node.func) in LOGGERS:
             yield from node.args[:2]
 
 

@@ -22,7 +22,6 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Model, Settings
 from vacnet.console.health import Finding, Status, bad, good, warning
-from vacnet.decide.placement import factory_resources
 from vacnet.drivers.host import (
     CVMFS,
     KVM,
@@ -37,7 +36,7 @@ from vacnet.drivers.host import (
 )
 from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.process import prepare
-from vacnet.factory.settings import nearest_existing
+from vacnet.factory.settings import factory_resources, nearest_existing
 from vacnet.factory.udp import ENLARGE_BUFFER, RECEIVE_BUFFER_BYTES, Endpoint
 from vacnet.machines import directory, selinux
 from vacnet.machines.driver import UnavailableError

@@ -24,7 +24,6 @@ from vacnet.config.reader import SECRET_FORMS
 from vacnet.config.show import SECRET_NAME, effective
 from vacnet.config.text import is_loopback, parse_address, parse_ip
 from vacnet.config.values import HIDDEN
-from vacnet.decide.placement import factory_resources
 from vacnet.drivers.apptainer.driver import find_program
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.docker import driver as docker_driver
@@ -36,6 +35,7 @@ from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import check_mounts
 from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles
+from vacnet.factory.settings import factory_resources
 from vacnet.fetch import http, image_checks, x509_proxy
 from vacnet.fetch.credentials import CredentialSource
 from vacnet.fetch.http import read_file

@@ -19,6 +19,7 @@ import msgspec
 
 from vacnet import __version__
 from vacnet.agent.agent import Agent
+from vacnet.agent.local_target import LocalTarget
 from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
 from vacnet.config.text import format_address
@@ -82,6 +83,9 @@ ACCOUNTED_MAX = 5000
 DROPPED_SECONDS = 3600.0
 """Longer than the few minutes between two checks of a monitor, so that it misses no loss."""
 
+LASTING_SECONDS = 60.0
+"""Retries wait this long only after more than a minute of failures, which an admin should know about."""
+
 
 def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Condition]:
     """Yield the current problems of a factory; `now` is in seconds of CLOCK_BOOTTIME."""
@@ -104,7 +108,7 @@ def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[st
             text = f"{name} machines {what}, so this host seems to be at fault"
             remedy = "`vacnet machines --ended 20` shows how they ended"
             yield "black-hole", Problem("host.black-hole", text, remedy)
-        if target.local.cannot_be_made(now):
+        if keeps_failing_to_start(target.local, now):
             text = f"{name} machines cannot start here: {target.local.not_made}"
             yield "not-made", Problem("host.cannot-start", text)
 
@@ -333,3 +337,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         links = ((one.name, one.link) for one in self.agent.gossip.table.factories.values())
         answered = {address: name for name, link in links if link for address in link.sources}
         return factory_peers.pair(self.resolver.peers(), factories, self.own_addresses(), answered)
+
+
+def keeps_failing_to_start(local: LocalTarget, now: float) -> bool:
+    """Return whether creating machines has failed for over a minute, and none has started since."""
+    return local.not_made_seconds >= LASTING_SECONDS and now < local.not_made_until + local.not_made_seconds
