@@ -19,8 +19,9 @@ from vacnet.config.model import Proof
 from vacnet.gossip.rows import RESERVATION
 from vacnet.outcomes import Kind
 from vacnet.simulate.agents import GB, UNLIMITED, AgentSpace
+from vacnet.simulate.payloads import LOOK_SECONDS, PROOF_SECONDS
 from vacnet.simulate.result import RunLog
-from vacnet.simulate.scenario import LOOK_SECONDS, PROOF_SECONDS, Payload
+from vacnet.simulate.scenario import Payload
 
 LOOKS = 600
 """So often a run is looked at, after equal times."""

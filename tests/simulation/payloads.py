@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from random import Random
 
-from vacnet.simulate.scenario import DONE, EMPTY, Fate
+from vacnet.simulate.payloads import DONE, EMPTY, Fate
 
 
 @dataclass(slots=True)

@@ -11,7 +11,8 @@ import msgspec
 import tomlkit
 
 from vacnet.config.toml import SourceFile
-from vacnet.simulate.scenario import LOOK_SECONDS, read_site
+from vacnet.simulate.payloads import LOOK_SECONDS
+from vacnet.simulate.scenario import read_site
 
 TABLE = Path(__file__).with_suffix(".toml")
 

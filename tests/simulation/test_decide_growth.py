@@ -12,7 +12,7 @@ from tests.simulation.hosts import Hosts
 from tests.simulation.payloads import Queue, Scripted, says, works
 from vacnet.decide.tickets import TURNOVER_SECONDS
 from vacnet.outcomes import Kind
-from vacnet.simulate.scenario import Fate
+from vacnet.simulate.payloads import Fate
 
 slow = (pytest.mark.slow, pytest.mark.timeout(3600))
 

@@ -48,7 +48,9 @@ def check_named(name, text):
     if os.environ.get("RECORD_WORDING"):
         _record(path, name, text)
     else:
-        assert text == _recorded(path).get(name), f"{path.name} differs at `{name}`; see `make wording`"
+        assert text == _recorded(path).get(name), (
+            f"{path.name} differs at `{name}`; RECORD_WORDING=1 records it"
+        )
 
 
 @contextmanager

@@ -69,7 +69,7 @@ class GossipInbox(msgspec.Struct):
                     self.scheduler.wake(now + delay)
             case core.FactoryChanged():
                 member = self.scheduler.table.factories.get(event.factory)
-                return member is not None and self.scheduler.factory_changed(member, now)
+                return member is not None and self.scheduler.factory_changed(member)
             case core.FactoryLive() | core.FactorySilent() | core.FactoryDeparted():
                 name, is_warning = MEMBER_NEWS[type(event)]
                 self.effects.append(Notify(name, {"factory": event.factory}, is_warning))

@@ -155,10 +155,10 @@ class Scheduler:
         for target in self.targets.values():
             target.space.mark_changed()
 
-    def factory_changed(self, member: Member, now: float) -> bool:
+    def factory_changed(self, member: Member) -> bool:
         """Take note of a new weight or version of the rules of a factory; return whether to decide again."""
         factory, changed = member.name, False
-        known = self.members(now).by_name.get(factory)
+        known = self._members.by_name.get(factory) if self._members else None
         if known is not None and known.rule_version != rule_version_of(member):
             self.members_changed()
             changed = True

@@ -436,6 +436,8 @@ def _explain_silence(probe: Probe, state: PeerState | None, known: Peers | None)
     """Return why a peer does not answer, with what this host's factory knows about it."""
     if known and (why := known.refused.get(format_address(*probe.address))):
         return Problem("peer.refused", why)
+    if known and known.other_warnings is None and state and state.note:  # from an older daemon
+        return Problem("peer.noted", state.note)
     if state is not None and state.state == DEPARTED:
         remedy = "if it should be running, run `systemctl start vacnet` on its host"
         return Problem("peer.stopped", f"the factory was stopped {age(state.heard_seconds)} ago", remedy)

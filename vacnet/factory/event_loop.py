@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Protocol
@@ -161,8 +162,36 @@ class EventLoop:
         self.feed(Woke(late))
 
 
+class ObservedAgent:
+    """Wraps an agent: measures how long its decisions take, and explains them before it moves on."""
+
+    def __init__(self, agent: Agent, observe_seconds: Callable[[float], None]) -> None:
+        self._agent = agent
+        self._observe_seconds = observe_seconds
+        self.next_timer = agent.next_timer
+        self._effects = explained_effects(agent)
+
+    def handle(self, event: Event, now: float) -> None:
+        before, began = self._agent.decision, time.perf_counter()
+        self._agent.handle(event, now)
+        if self._agent.decision is not before:
+            self._observe_seconds(time.perf_counter() - began)
+
+    def effects(self) -> list[Effect]:
+        first, self._effects = self._effects, []
+        return first + explained_effects(self._agent)
+
+
+def explained_effects(agent: Agent) -> list[Effect]:
+    return [
+        events.Decided(explain_decision(agent.scheduler, effect.decision))
+        if isinstance(effect, events.Decided)
+        else effect
+        for effect in agent.effects()
+    ]
+
+
 def handlers(
-    agent: Agent,
     record: Record,
     endpoint: Endpoint,
     manager: MachineManager,
@@ -181,8 +210,6 @@ def handlers(
         events.PersistMembers: lambda effect: record.save_members(effect.members),
         events.Notify: notify,
         events.GatherAnswer: gather,
-        events.Decided: lambda effect: record.add_decision(
-            explain_decision(agent.scheduler, effect.decision)
-        ),
+        events.Decided: lambda effect: record.add_decision(effect.decision),
     }
     return table

@@ -44,12 +44,12 @@ from vacnet.factory.api.remote import QueryResponder, RemoteFactories
 from vacnet.factory.api.server import ControlServer
 from vacnet.factory.credentials import CredentialWatch
 from vacnet.factory.drivers import Drivers
-from vacnet.factory.event_loop import EventLoop, handlers
+from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers
 from vacnet.factory.health.crashes import CrashWatch
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity, tick
 from vacnet.factory.logs import Warnings, log_event, log_failure
-from vacnet.factory.metrics import RecordCounts, Scrape, TimedAgent, counters, decision_histogram
+from vacnet.factory.metrics import RecordCounts, Scrape, counters, decision_histogram
 from vacnet.factory.metrics_server import MetricsError, MetricsServer, address_of
 from vacnet.factory.peers import OwnAddresses, Resolver
 from vacnet.factory.repositories import Repositories
@@ -208,10 +208,9 @@ class Factory:
             started_at=self._started_at,
         )
         self._loop = EventLoop(
-            TimedAgent(self._agent, self._decisions),
+            ObservedAgent(self._agent, self._decisions.observe),
             boot_seconds,
             handlers(
-                self._agent,
                 self._record,
                 self._endpoint,
                 self._manager,

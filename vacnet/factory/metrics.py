@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import platform
-import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -20,8 +19,6 @@ from operator import attrgetter
 import msgspec
 from prometheus_client import Histogram
 
-from vacnet.agent.agent import Agent
-from vacnet.agent.events import Event
 from vacnet.decide.backoff import WindowState
 from vacnet.factory.api.answers import CONDITIONS, TOPICS
 from vacnet.factory.api.types import SpaceState
@@ -376,22 +373,6 @@ def counters(gossip: security.Counters, endpoint: Endpoint, loop: Mapping[str, i
         "gossip_datagrams_received": gossip.datagrams_received,
         "gossip_datagrams_dropped": gossip.datagrams_dropped,
     }
-
-
-class TimedAgent:
-    """Wraps an agent and measures how long its decisions take."""
-
-    def __init__(self, agent: Agent, decisions: Histogram) -> None:
-        self._agent = agent
-        self._decisions = decisions
-        self.next_timer = agent.next_timer
-        self.effects = agent.effects
-
-    def handle(self, event: Event, now: float) -> None:
-        before, began = self._agent.decision, time.perf_counter()
-        self._agent.handle(event, now)
-        if self._agent.decision is not before:
-            self._decisions.observe(time.perf_counter() - began)
 
 
 class RecordCounts:

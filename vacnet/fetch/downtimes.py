@@ -154,7 +154,8 @@ class Downtimes:
             seconds = await self._fetch_outages() if self._settings.gocdb_url else None
             self._report_changes()
             with suppress(TimeoutError):
-                await asyncio.wait_for(self._settings_changed.wait(), seconds)
+                async with asyncio.timeout(seconds):  # `wait_for` can swallow a cancellation
+                    await self._settings_changed.wait()
 
     async def _fetch_outages(self) -> float:
         """Poll GOCDB once, and return how many seconds to wait before the next time."""

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from vacnet.agent.events import AgentSettings, KeysChanged, SettingsChanged
 from vacnet.gossip.messages import Address
 from vacnet.simulate.node import Clock, Network, Node
+from vacnet.simulate.payloads import workloads
 from vacnet.simulate.result import RunLog
-from vacnet.simulate.scenario import Site, workloads
+from vacnet.simulate.scenario import Site
 
 SPACE = "sim.example.org"
 PORT = 8884

@@ -40,7 +40,8 @@ from vacnet.gossip.core import Datagram
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import Detail, QueryResult
 from vacnet.outcomes import Ending, Outcome, Policy, judge
-from vacnet.simulate.scenario import NetworkConditions, Workload
+from vacnet.simulate.payloads import Workload
+from vacnet.simulate.scenario import NetworkConditions
 
 START_SECONDS = 0.2
 """How long a machine takes to start."""

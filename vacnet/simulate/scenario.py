@@ -1,4 +1,4 @@
-"""The site to simulate: its factories, targets, network and duration, and how its machines behave.
+"""The site to simulate: its factories, targets, network and duration.
 
 A scenario file is TOML. Its options for targets and factories have the same names and limits as in
 `vacnet.toml`, so that sections can be copied from there.
@@ -6,15 +6,13 @@ A scenario file is TOML. Its options for targets and factories have the same nam
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterator, Mapping, Sequence
-from random import Random
 
 import msgspec
 from msgspec.structs import replace
 
 from vacnet.config.layers import build_target, layer_at
-from vacnet.config.model import FileProblem, Model, Proof, Target
+from vacnet.config.model import FileProblem, Model, Target
 from vacnet.config.options import SECTIONS, SITE_CHECKS, field_of
 from vacnet.config.reader import Reader, unknown_name
 from vacnet.config.sections import GIB
@@ -121,84 +119,6 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
         grown = replace(most, count=most.count + count)
         return replace(self, hosts=tuple(grown if kind is most else kind for kind in self.hosts))
 
-
-# --- how machines behave -----------------------------------------------------------------------------------
-
-DONE, EMPTY, DEADLINE = 200, 300, 100
-"""The codes with which machines end: the work is done, there was no work, the deadline came first."""
-LOOK_SECONDS = 5.0
-"""How long a machine takes from its start until it has asked its queue for work."""
-PROOF_SECONDS = 60.0
-"""When a machine writes `job_started` or its first heartbeat, unless the payload has another time."""
-
-
-class Fate(msgspec.Struct, frozen=True):
-    """What a machine does after it has asked its queue for work."""
-
-    code: int
-    """The code of its shutdown message."""
-    proves: bool
-    lives_on_seconds: float
-    proves_after_seconds: float = 0.0
-    """If the machine ends earlier, it proves nothing."""
-
-
-class Workload(msgspec.Struct):
-    """The queue and the machines of one target."""
-
-    target: Target
-    payload: Payload
-    rng: Random
-    """Each target has its own generator, so that its results do not depend on other targets' machines."""
-    trial_seconds: float = LOOK_SECONDS
-    taken: int = 0
-    """How many jobs machines have taken."""
-
-    def try_work(self, factory: str, now: float) -> Fate:  # noqa: ARG002 (all factories are alike)
-        """Return what a machine does that asks its queue for work now."""
-        payload = self.payload
-        chance, life = self.rng.random(), self.rng.uniform(0.5, 1.5)
-        if chance < payload.error_part:
-            return Fate(payload.error_code, proves=False, lives_on_seconds=0.0)
-        is_odd = chance - payload.error_part < (1.0 - payload.error_part) * payload.odd_300_part
-        if is_odd or not self._take_job(now):
-            beats = self.target.proof is Proof.HEARTBEAT  # heartbeats are written even without work
-            return self._verdict(EMPTY, payload.empty_seconds, PROOF_SECONDS if beats else None)
-        longest = self.target.max_wallclock_seconds - LOOK_SECONDS
-        life *= payload.work_seconds
-        proves_at = payload.job_started_seconds
-        if proves_at is None and self.target.proof is not Proof.FIZZLE:
-            proves_at = PROOF_SECONDS
-        return self._verdict(DONE if life < longest else DEADLINE, min(life, longest), proves_at)
-
-    def _verdict(self, code: int, life: float, proves_at: float | None) -> Fate:
-        return Fate(code, proves_at is not None, life, proves_at or 0.0)
-
-    def jobs_left(self, now: float) -> float:
-        """Return how many jobs are in the queue; infinite if there is always work."""
-        payload, hour = self.payload, now / HOUR_SECONDS
-        if any(since <= hour < until for since, until in payload.empty_hours):
-            return 0.0
-        return sum(jobs for at, jobs in payload.jobs if at <= hour) - self.taken if payload.jobs else math.inf
-
-    def _take_job(self, now: float) -> bool:
-        if self.jobs_left(now) <= 0:
-            return False
-        self.taken += 1
-        return True
-
-
-def workloads(site: Site, seed: int) -> dict[str, Workload]:
-    """Return the workloads of all targets at the start of a run."""
-    return {
-        target.name: Workload(
-            target, site.payloads.get(target.name, Payload()), Random(f"{seed} {target.name}")
-        )
-        for target in site.targets
-    }
-
-
-# --- the file ----------------------------------------------------------------------------------------------
 
 HOURS_MAX = 14 * 24.0
 FACTORIES_MAX = 2000

@@ -35,8 +35,9 @@ import msgspec
 from vacnet.config.model import Target
 from vacnet.simulate.agents import OnProgress, pass_time, run_agents
 from vacnet.simulate.node import START_SECONDS, Clock, outcome_of
+from vacnet.simulate.payloads import DEADLINE, workloads
 from vacnet.simulate.result import NO_WINDOW, RunLog, Span
-from vacnet.simulate.scenario import DEADLINE, Hosts, Site, workloads
+from vacnet.simulate.scenario import Hosts, Site
 
 ABORTS_FROM = 300
 """All codes from here on are aborts."""

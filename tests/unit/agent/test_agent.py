@@ -5,6 +5,8 @@ import random
 import pytest
 from msgspec.structs import replace
 
+from tests.simulation.world import Scenario, World
+from vacnet.agent import scheduler
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
@@ -135,3 +137,19 @@ def test_the_age_of_a_machine_that_never_asked_what_to_do_is_no_proof_before_it_
     assert not proofs((0, silent), seconds=900)
     assert not proofs((0, silent), (900, MachineEnded("u-1", end, 900.0)), seconds=901)
     assert proofs((0, silent), (30, heard), seconds=900)
+
+
+def test_joining_a_space_does_not_list_its_members_once_for_each_of_them(monkeypatch):
+    world = World(Scenario(factories=30), 1, ())
+    for node in world.nodes[:-1]:
+        node.boot()
+    world.clock.run_until(20.0)
+    lists, members_of = [], scheduler.members_of
+    monkeypatch.setattr(
+        scheduler, "members_of", lambda table, now: lists.append(table) or members_of(table, now)
+    )
+    world.nodes[-1].boot()
+    world.clock.run_until(40.0)
+    table = world.nodes[-1].agent.gossip.table
+    assert len(table.factories) == 30
+    assert sum(one is table for one in lists) < 10

@@ -3,6 +3,7 @@
 import re
 
 import pytest
+from msgspec.structs import replace
 
 from tests import wording
 from tests.unit.cli import states
@@ -89,6 +90,15 @@ def test_the_doctor_says_what_the_factory_suffers_from_in_every_state(short_path
             found = tuple(health.check_factory(settings, FactoryOptions(socket=socket)))
         told.append(f"== {state}\n{drawn(doctor_view(Diagnosis.from_findings(found)), 80)}")
     wording.check_named("states-doctor-factory", "\n".join(told))
+
+
+def test_the_doctor_lists_a_drain_once(short_path):
+    settings = files.default_settings(files.load_config(short_path).places)
+    given = states.answers("draining")
+    given["/v1/space"] = replace(given["/v1/space"], warnings=("DRAIN", "OTHER"), drain="DRAIN")
+    with answering(short_path / "control.sock", given) as socket:
+        found = list(health.check_factory(settings, FactoryOptions(socket=socket)))
+    assert [one.problem.text for one in found if one.problem.code == "factory.warning"] == ["OTHER"]
 
 
 def test_the_doctor_does_not_advise_to_run_the_doctor(short_path):

@@ -2,11 +2,15 @@
 
 import asyncio
 import math
+from random import Random
 
 import pytest
 
+from vacnet.agent import events
+from vacnet.agent.agent import Agent
 from vacnet.agent.events import DatagramReceived, Notify, PersistEpoch, Send, Stopping, Woke
-from vacnet.factory.event_loop import EventLoop
+from vacnet.config.model import Target
+from vacnet.factory.event_loop import EventLoop, ObservedAgent
 from vacnet.factory.host import boot_seconds
 
 THERE = ("127.0.0.1", 1)
@@ -133,3 +137,20 @@ async def test_a_tap_hears_each_event_with_what_came_of_it_before_it_is_carried_
         driver.feed(event)
     assert heard == [(Stopping(), (Notify("n"),)), (poison, ())]
     assert done == [1]
+
+
+def test_a_decision_keeps_its_own_reasons_when_the_agent_moves_on():
+    settings = events.AgentSettings(
+        space="s", factory="f", processors=1, targets=(Target(name="t", target_share=1),)
+    )
+    agent = Agent(
+        settings, events.Restored(epoch=1, instance=bytes(8)), events.KeysChanged(()), Random(1), 0.0
+    )
+    observed = ObservedAgent(agent, lambda _seconds: None)
+    observed.handle(events.HostChanged(events.HostFacts(draining="new disks")), 0.0)
+    first, second = (one.decision.reasons for one in observed.effects() if isinstance(one, events.Decided))
+    assert [reason.rule for reason in first] == ["chosen"]
+    assert [(reason.rule, reason.words) for reason in second] == [
+        ("host.draining", "new disks"),
+        ("host.veto", "new disks"),
+    ]

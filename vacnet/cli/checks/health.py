@@ -279,8 +279,9 @@ def check_factory(settings: Settings, options: FactoryOptions) -> Iterator[Findi
             "if vacnet was upgraded, restart the factory (machines keep running); otherwise use the `vacnet` "
             "command that was installed with the factory",
         )
-    shown = {str(finding.problem) for finding in findings}
-    yield from (warning("factory.warning", line, "") for line in client.space().warnings if line not in shown)
+    space = client.space()
+    shown = {space.drain, *(str(finding.problem) for finding in findings)}
+    yield from (warning("factory.warning", line, "") for line in space.warnings if line not in shown)
 
 
 def check_ports(addresses: Sequence[str]) -> Iterator[Finding]:

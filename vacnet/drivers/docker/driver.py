@@ -221,7 +221,7 @@ class DockerDriver(EngineDriver[Container]):
     async def _describe(self, containers: Sequence[Container]) -> Mapping[str, MachineStatus]:
         if any(container.running for container in containers):
             self._run("copy logs", self._copy_logs)
-            self._run("enforce disk limits", self._enforce_disk_limits)
+            self._run("hold disks", self._enforce_disk_limits)
         await asyncio.to_thread(self._monitor.read_reasons, containers)
         boot_wall = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
         statuses = {}

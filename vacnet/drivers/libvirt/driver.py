@@ -158,7 +158,7 @@ class LibvirtDriver(EngineDriver[Domain]):
         return spec.uuid
 
     def _expect_request(self, machine_id: str) -> None:
-        self._run(f"wait for the first request of {machine_id}", partial(self._end_if_silent, machine_id))
+        self._run(f"hear {machine_id}", partial(self._end_if_silent, machine_id))
 
     async def _end_if_silent(self, machine_id: str) -> None:
         """End a machine that never requests its user_data, because it would idle but seem to be working."""

@@ -178,6 +178,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
                 *map(str, wrong_key_warnings(gossip, now, brief=True).values()),
                 *filter(None, (rule_version_trouble(view.rule_version),)),
             ),
+            drain=self.drained(),
             refused=self.targets.refused(),
             bad_pipes=self.targets.bad_pipes(),
             flawed=self.targets.flawed(),

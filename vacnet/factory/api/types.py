@@ -262,6 +262,8 @@ class SpaceState(msgspec.Struct, frozen=True, kw_only=True):
     """Version of the space's decision rules: the lowest of all live factories; 0: unknown."""
     warnings: tuple[str, ...]
     """Problems with settings, pipes, keys and peers, and an override in force."""
+    drain: str = ""
+    """The one of `warnings` that describes this host's drain; empty if there is none."""
     refused: tuple[Flaw, ...] = ()
     """Targets that are defined for this factory, but refused."""
     bad_pipes: tuple[Flaw, ...] = ()
