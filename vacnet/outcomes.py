@@ -194,7 +194,7 @@ CODE_CLASSES: tuple[CodeClass, ...] = (
 _FIRST_CODE: Mapping[Kind, int] = {found.kind: found.low for found in reversed(CODE_CLASSES)}
 
 
-def _class_of(code: int) -> CodeClass | None:
+def _code_class(code: int) -> CodeClass | None:
     return next((found for found in CODE_CLASSES if code in found), None)
 
 
@@ -207,10 +207,10 @@ def judge(ending: Ending, policy: Policy) -> Outcome:
     """Return the outcome of an end. Never raises."""
     own, stopped = parse_message(ending.message), bool(ending.stopped)
     never_ran = ending.start_failure or ending.no_program
-    if own and not never_ran and (found := _class_of(own.code)) and found.kind in ending.accepted_kinds:
+    if own and not never_ran and (found := _code_class(own.code)) and found.kind in ending.accepted_kinds:
         return Outcome(found.kind, found.blame, own, by_vacnet=False, stopped=stopped)
     cause = _cause(ending, policy)
-    found = _class_of(cause.code) if cause else None
+    found = _code_class(cause.code) if cause else None
     kind, blame = (found.kind, found.blame) if found else (Kind.NEUTRAL, Blame.NOBODY)
     cause = cause or Message(200, _describe_silent_end("ended", ending))
     text = _printable(cause.text[:MESSAGE_BYTES_MAX]) + _quote(ending.message)
@@ -231,7 +231,7 @@ def _cause(ending: Ending, policy: Policy) -> Message | None:
         (ending.over_disk, 500 if policy.host_gives_disk else 600, "exceeded its disk limit"),
         (ending.failed, 700, ending.failed),
         (ending.heartbeat, 700, ending.heartbeat),
-        (_class_of(exit_means), exit_means, _describe_exit(ending.exit_code or 0)),
+        (_code_class(exit_means), exit_means, _describe_exit(ending.exit_code or 0)),
         (ending.lived_seconds < policy.fizzle_seconds, 700, _describe_silent_end("fizzled", ending)),
     )
     return next((Message(code, text) for applies, code, text in causes if applies), None)

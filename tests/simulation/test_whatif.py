@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from vacnet.config.toml import SourceFile
-from vacnet.simulate.result import STEPS, RunLog, Span, course, result_of
+from vacnet.simulate.result import STEPS, RunLog, Span, build_result, course
 from vacnet.simulate.scenario import read_site
 from vacnet.simulate.vac3 import RULES
 
@@ -52,7 +52,7 @@ def site(text, *changes):
 
 
 def found(of, rule="vacnet", seed=0):
-    return result_of(of, RULES[rule](of, seed, lambda _part: None), rule, seed, changes=(), assumed=())
+    return build_result(of, RULES[rule](of, seed, lambda _part: None), rule, seed, changes=(), assumed=())
 
 
 @pytest.mark.slow

@@ -36,8 +36,8 @@ def _record(machine: AccountedMachine, owner: AccountingOwner) -> dict[str, obje
             {"name": "TotalCPU", "amount": round(machine.cpu_seconds), "scores": []},
             {"name": "Memory", "amount": machine.memory_bytes // MIB, "scores": []},
         ],
-        "start_time": _time(end - seconds),
-        "stop_time": _time(end),
+        "start_time": _format_time(end - seconds),
+        "stop_time": _format_time(end),
         "runtime": seconds,
     }
 
@@ -47,5 +47,5 @@ def _scores(machine: AccountedMachine, owner: AccountingOwner) -> list[dict[str,
     return [{"name": name, "value": score} for name, score in benchmarks(machine, owner).items()]
 
 
-def _time(wall: int) -> str:
+def _format_time(wall: int) -> str:
     return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

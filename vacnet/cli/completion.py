@@ -133,7 +133,7 @@ class ManualPage(msgspec.Struct, frozen=True):
             *_table(
                 "OPTIONS",
                 [
-                    *((_term(one), _meaning(one)) for one in arguments(self.app)),
+                    *((_argument_usage(one), _argument_help(one)) for one in arguments(self.app)),
                     ("--help, -h", "Show the help."),
                 ],
             ),
@@ -191,7 +191,7 @@ def arguments(app: App) -> list[Argument]:
     return [one for one in found if one.show]
 
 
-def _term(argument: Argument) -> str:
+def _argument_usage(argument: Argument) -> str:
     """Return an argument as it is typed: its names, and the placeholder for an option's value."""
     names = ", ".join(argument.names)
     if not names.startswith("-") or not argument.token_count()[0]:
@@ -202,7 +202,7 @@ def _term(argument: Argument) -> str:
     return f"{names} {next((VALUES[kind] for kind in kinds if kind in VALUES), 'STR')}"
 
 
-def _meaning(argument: Argument) -> str:
+def _argument_help(argument: Argument) -> str:
     choices = argument.get_choices()
     text = argument.parameter.help or ""
     return f"{text} One of {', '.join(choices)}." if choices else text

@@ -34,7 +34,7 @@ def find_socket(socket: Path | None, config: Path | None) -> Path | None:
 TIMEOUT_SECONDS = 0.3
 """The user has pressed Tab and is waiting."""
 ENDED_MACHINES = 20
-"""How many ended machines are completed by their ids, for `vacnet logs ID`."""
+"""How many ids of ended machines the shell offers as completions for `vacnet logs ID`."""
 
 
 def live_names(kind: NameKind, socket: Path | None, config: Path | None) -> tuple[str, ...]:

@@ -215,7 +215,7 @@ MODE_SECRET = 0o600
 KEEP_BYTES = "surrogateescape"
 """An error handler that keeps bytes that are not UTF-8, for example in comments, unchanged in an edit."""
 ATTEMPTS = 10
-"""How often an edit is tried. Nobody saves a file so often in this time, so a program must be changing it."""
+"""How many times to try an edit. No person saves a file that quickly, so a program must be changing it."""
 
 
 def write_new(path: Path, text: str, mode: int = MODE_READABLE) -> None:
@@ -362,7 +362,7 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
         name: Print this file, such as `vacnet.service` or `examples/batch/worker`.
         directory: Write the file, or without NAME all files, into this directory; existing ones are kept.
     """
-    known = _names()
+    known = _list_files()
     chosen = [_find(name, known)] if name else known
     if directory is not None:
         for each in chosen:
@@ -375,7 +375,7 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
             print("".join(f"  {each}\n" for each in known if each.startswith(f"{part}/")), end="")
 
 
-def _names() -> list[str]:
+def _list_files() -> list[str]:
     """Return the paths of all files below `FOLDER`, in the order of `PARTS`."""
     paths = (path for part in PARTS for path in [FOLDER / part, *sorted((FOLDER / part).rglob("*"))])
     return [str(path.relative_to(FOLDER)) for path in paths if path.is_file()]

@@ -266,7 +266,7 @@ def parse_time(text: str, now: datetime, *, past: bool) -> float:
         times: tuple[datetime, ...] = (now - duration if past else now + duration,)
     else:
         times = _day(text, now) or _times_of_day(text, now, -_DAY if past else _DAY) or _date(text)
-    moments = [moment for at in times for moment in _moments(at)]
+    moments = [moment for at in times for moment in _unix_times(at)]
     if not moments:
         remedy = "use a form such as 18:00, 2h, 2026-11-24 or 2026-11-24T18:00"
         raise TimeError("time.invalid", f"{text!r} is not a valid time", remedy)
@@ -324,7 +324,7 @@ def _date(text: str) -> tuple[datetime, ...]:
         return ()
 
 
-def _moments(at: datetime) -> tuple[float, ...]:
+def _unix_times(at: datetime) -> tuple[float, ...]:
     """Return the Unix times at which this host's clock shows a time: two when summer time ends."""
     try:
         first, second = at.timestamp(), at.replace(fold=1).timestamp()

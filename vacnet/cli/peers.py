@@ -33,7 +33,7 @@ from vacnet.cli.app import (
     group,
 )
 from vacnet.cli.errors import CommandError, UsageError, suggest
-from vacnet.cli.remote import DATAGRAM_BYTES_MAX, access_for, family_of, resolve_peer
+from vacnet.cli.remote import DATAGRAM_BYTES_MAX, access_for, address_family, resolve_peer
 from vacnet.config.model import EditError
 from vacnet.config.show import example_peers
 from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
@@ -306,7 +306,7 @@ class Prober:
         """Check all addresses, and return the results after at most `TIMEOUT_SECONDS`."""
         began = time.monotonic()
         plan = sorted([(at, True) for at in FULL_AT_SECONDS] + [(at, False) for at in SHORT_AT_SECONDS])
-        while (passed := time.monotonic() - began) < TIMEOUT_SECONDS and self._waiting():
+        while (passed := time.monotonic() - began) < TIMEOUT_SECONDS and self._pending_probes():
             while plan and plan[0][0] <= passed:
                 self._send(full=plan.pop(0)[1])
             self._receive(max(0.0, (plan[0][0] if plan else TIMEOUT_SECONDS) - passed))
@@ -314,11 +314,11 @@ class Prober:
             probe.socket.close()
         return {probe.address: probe for probe in self._probes}
 
-    def _waiting(self) -> list[Probe]:
+    def _pending_probes(self) -> list[Probe]:
         return [probe for probe in self._probes if not probe.full]
 
     def _send(self, *, full: bool) -> None:
-        for probe in self._waiting():
+        for probe in self._pending_probes():
             nonce = self._rng.getrandbits(64) or 1
             probe.sent[nonce] = time.monotonic(), full
             hello = Hello(nonce, version_min=messages.VERSION_MIN, version_max=messages.VERSION_MAX)
@@ -327,7 +327,7 @@ class Prober:
                 probe.socket.send(data)
 
     def _receive(self, seconds: float) -> None:
-        probes = {probe.socket: probe for probe in self._waiting()}
+        probes = {probe.socket: probe for probe in self._pending_probes()}
         for ready in select.select(list(probes), [], [], seconds)[0]:
             probe = probes[ready]
             with _noting_errors(probe), suppress(Rejected):
@@ -339,7 +339,7 @@ class Prober:
 
 
 def _open(address: Address) -> Probe:
-    probe = Probe(address, socket.socket(family_of(address), socket.SOCK_DGRAM))
+    probe = Probe(address, socket.socket(address_family(address), socket.SOCK_DGRAM))
     probe.socket.settimeout(0)
     with _noting_errors(probe):
         probe.socket.connect(address)
@@ -403,7 +403,7 @@ def check_peers(remote: RemoteOptions, options: FactoryOptions) -> PeerCheck:
             problem = best.problem or _name_conflict(best, best.welcome, probes.values())
         elif best:
             problem = _explain_silence(best, states.get(name), known)
-        peers.append(_checked(name, best, problem))
+        peers.append(_peer_result(name, best, problem))
     return PeerCheck(space=access.space, peers=tuple(peers))
 
 
@@ -419,7 +419,7 @@ def _names(config: Path | None, discovered: Iterable[PeerState]) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def _checked(name: str, probe: Probe | None, problem: Problem | None) -> CheckedPeer:
+def _peer_result(name: str, probe: Probe | None, problem: Problem | None) -> CheckedPeer:
     return CheckedPeer(
         name=name,
         answers=probe is not None and not probe.problem,

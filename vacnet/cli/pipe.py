@@ -89,7 +89,7 @@ def check(pipe: str, /, *, as_json: Annotated[bool, Parameter(name="--json")] = 
     parsed = read_pipe(source, _fetch(pipe, settings), settings, shown_prefix="PREFIX")
     if parsed.error:
         raise CommandError(parsed.error, exit_code=Exit.BAD_SETTINGS)
-    checked = _checked(parsed, settings)
+    checked = _check_entries(parsed, settings)
     if as_json:
         print_json(checked)
     else:
@@ -155,7 +155,7 @@ def _fetch(pipe: str, settings: Settings) -> bytes:
 # --- what was found ---------------------------------------------------------------------------------
 
 
-def _checked(parsed: ParsedPipe, settings: Settings) -> PipeChecked:
+def _check_entries(parsed: ParsedPipe, settings: Settings) -> PipeChecked:
     """Return the entries of a pipe with their problems. A problem names its entry by the target's name."""
     names = [target.name for target in parsed.targets]
     problems: dict[str, list[str]] = {name: [] for name in (*names, *parsed.left_out, "")}

@@ -119,7 +119,7 @@ def _addresses(peer: str) -> tuple[Address, ...]:
 DATAGRAM_BYTES_MAX = 2048
 
 
-def family_of(address: Address) -> socket.AddressFamily:
+def address_family(address: Address) -> socket.AddressFamily:
     """Return the address family: IPv6 addresses contain a colon."""
     return socket.AF_INET6 if ":" in address[0] else socket.AF_INET
 
@@ -129,7 +129,7 @@ class Sockets:
 
     def __init__(self, addresses: Sequence[Address]) -> None:
         """Open the sockets, on ports that the kernel chooses."""
-        families = {family_of(address) for address in addresses}
+        families = {address_family(address) for address in addresses}
         self.by_family = {family: socket.socket(family, socket.SOCK_DGRAM) for family in families}
         for each in self.by_family.values():
             each.settimeout(0)
@@ -141,7 +141,7 @@ class Sockets:
     def send(self, data: bytes, address: Address) -> None:
         """Send a datagram. Errors are ignored: it may get lost anyway."""
         with suppress(OSError):
-            self.by_family[family_of(address)].sendto(data, address)
+            self.by_family[address_family(address)].sendto(data, address)
 
     def receive(self, seconds: float, handle: Callable[[bytes], object]) -> None:
         """Wait for datagrams, at most this long, and pass each to `handle`."""
@@ -190,7 +190,7 @@ class SpaceReader:
         observer.sync_now(began)
         self._run(began + self._timeout_seconds, lambda: observer.responder is not None)
         if observer.responder is None:
-            raise _unanswered(self._access)
+            raise _no_answer_error(self._access)
         wait = FIRST_READING_SECONDS if observer.synced_at is None else self._timeout_seconds
         self._run(began + wait, lambda: (observer.synced_at or 0.0) >= began)
         if (observer.synced_at or 0.0) < began:
@@ -211,7 +211,7 @@ class SpaceReader:
         self._view.take_events(time.monotonic())
 
 
-def _unanswered(access: Access) -> ClientError:
+def _no_answer_error(access: Access) -> ClientError:
     asked = ", ".join(f"{host} port {port}" for host, port in access.addresses)
     text = f"no factory in space {access.space!r} answered at {asked}"
     remedy = "to find out why, run `vacnet peers check` with the same --peer, --key and --name"
@@ -241,7 +241,7 @@ def read_machines(access: Access, ended: int) -> Machines:
         for address in access.addresses:
             with suppress(TimeoutError):
                 return await sender.read_machines(access.key, address, ended, SILENCE_SECONDS)
-        raise _unanswered(access)
+        raise _no_answer_error(access)
 
     with closing(Sockets(access.addresses)) as sockets:
         return asyncio.run(ask(sockets))

@@ -29,7 +29,7 @@ from vacnet.exits import Exit
 from vacnet.factory.api.client import Client
 from vacnet.factory.api.types import SpaceState
 from vacnet.quantities import duration, plural
-from vacnet.simulate.result import result_of
+from vacnet.simulate.result import build_result
 from vacnet.simulate.scenario import FACTORIES_MAX, Site, read_site
 from vacnet.simulate.vac3 import RULES
 from vacnet.view.types import MachineState, TargetState
@@ -81,7 +81,7 @@ def simulate(
         runs.append((replace(build_site([file]), seconds=site.seconds), ()))
     with SimulationProgress(len(runs)) as progress:
         result, *before = (
-            result_of(one, RULES[rule](one, seed, progress), rule, seed, changes=made, assumed=assumed)
+            build_result(one, RULES[rule](one, seed, progress), rule, seed, changes=made, assumed=assumed)
             for one, made in runs
         )
     answer = replace(result, before=before[0] if before else None)
@@ -147,7 +147,7 @@ SIMULATED_OPTIONS = (
 )
 """The options of a target that affect a simulation."""
 DOUBLINGS_MAX = 3
-"""How often the back-off doubles by default: up to 8 times its first length."""
+"""How many times the back-off doubles by default, which makes it up to 8 times as long."""
 
 Tables = dict[str, dict[str, object]]
 

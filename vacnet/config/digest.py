@@ -25,7 +25,7 @@ def _built_in(kind: type[msgspec.Struct]) -> Mapping[str, object]:
     return {field.name: field.default for field in msgspec.structs.fields(kind)}
 
 
-def digest_of(kind: bytes, content: object) -> bytes:
+def content_digest(kind: bytes, content: object) -> bytes:
     """Return an 8-byte digest that is the same on all factories if the content is.
 
     It is a BLAKE2b hash (RFC 7693) of JSON with sorted keys, so the order of a table does not matter. 64 bits
@@ -35,18 +35,18 @@ def digest_of(kind: bytes, content: object) -> bytes:
         kind: What is digested, at most 16 bytes. Equal contents of different kinds have different digests.
         content: Structs, mappings, sequences, sets, strings and numbers.
     """
-    encoded = msgspec.json.encode(_plain(content), order="sorted")
+    encoded = msgspec.json.encode(_to_json_value(content), order="sorted")
     return hashlib.blake2b(encoded, digest_size=8, person=kind).digest()
 
 
-def _plain(value: object) -> object:
+def _to_json_value(value: object) -> object:
     """Convert a value for JSON: keys of mappings become strings, and sets become sorted lists."""
     if isinstance(value, msgspec.Struct):
-        return {name: _plain(getattr(value, name)) for name in value.__struct_fields__}
+        return {name: _to_json_value(getattr(value, name)) for name in value.__struct_fields__}
     if isinstance(value, Mapping):
-        return {str(key): _plain(inner) for key, inner in value.items()}
+        return {str(key): _to_json_value(inner) for key, inner in value.items()}
     if isinstance(value, frozenset | set):
-        return sorted((_plain(inner) for inner in value), key=str)
+        return sorted((_to_json_value(inner) for inner in value), key=str)
     if isinstance(value, list | tuple):
-        return [_plain(inner) for inner in value]
+        return [_to_json_value(inner) for inner in value]
     return value

@@ -143,7 +143,7 @@ def use_key(text: str, secret: bytes) -> str:
         EditError: the key is not in the file, or not a member key.
     """
     lines, keys = _parse_file(text)
-    at = _line_of(keys, secret)
+    at = _line_number(keys, secret)
     if keys[at].role != "member":
         raise EditError("keys.observe-only", "an observe key cannot be used to send", "choose a member key")
     first = next(number for number, key in keys.items() if key.role == "member")
@@ -158,7 +158,7 @@ def drop_key(text: str, secret: bytes) -> str:
         EditError: the key is not in the file, or is the only member key.
     """
     lines, keys = _parse_file(text)
-    at = _line_of(keys, secret)
+    at = _line_number(keys, secret)
     if [number for number, key in keys.items() if key.role == "member"] == [at]:
         raise EditError(
             "keys.last-member",
@@ -176,7 +176,7 @@ def _parse_file(text: str) -> tuple[list[str], dict[int, Key]]:
     return lines, {number: key for number, key in parsed if isinstance(key, Key)}
 
 
-def _line_of(keys: dict[int, Key], secret: bytes) -> int:
+def _line_number(keys: dict[int, Key], secret: bytes) -> int:
     for number, key in keys.items():
         if key.secret == secret:
             return number

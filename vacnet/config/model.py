@@ -13,7 +13,7 @@ import msgspec
 
 from vacnet import problems
 from vacnet.config import patterns, values
-from vacnet.config.digest import changed_fields, digest_of
+from vacnet.config.digest import changed_fields, content_digest
 from vacnet.config.patterns import OPTIONAL_PATH
 from vacnet.config.sections import (
     DISK_GB,
@@ -205,7 +205,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     scratch_device: Annotated[str, Setting(patterns.DEVICE, pipe=True)] = "vdb"
     """Device name of a virtual machine's scratch disk."""
     metadata: Annotated[Metadata, Setting(choice(Metadata), pipe=True)] = Metadata.HTTP
-    """How a virtual machine gets its metadata: `http`, or `seed`: a CD-ROM."""
+    """How a virtual machine gets its metadata: `http` (over the network) or `seed` (on a CD-ROM)."""
     network: Annotated[Network, Setting(choice(Network))] = Network.NAT
     """`nat`: a virtual machine reaches the network through its host; `none`: it has no network card."""
     min_processors: Annotated[int, Setting(PROCESSORS, pipe=True)] = 1
@@ -342,7 +342,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         Values that come from the host are ignored. So is `target_share`, which is sent together with the
         digest. Options with their built-in value are left out; see `changed_fields`.
         """
-        return digest_of(b"vacnet-target", changed_fields(self, _NOT_IN_DIGEST | self.host_gives))
+        return content_digest(b"vacnet-target", changed_fields(self, _NOT_IN_DIGEST | self.host_gives))
 
 
 _NOT_IN_DIGEST = {"origin", "places", "host_gives"} | {
@@ -434,4 +434,4 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
             "defaults": self.defaults,
             "user_data_options": self.user_data_options,
         }
-        return digest_of(b"vacnet-settings", common)
+        return content_digest(b"vacnet-settings", common)

@@ -73,6 +73,6 @@ SIZES = frozenset(setting.key for setting in _ALL if setting.check.is_size)
 _FIELDS = {setting.key: setting.field for setting in _ALL}
 
 
-def field_of(key: str) -> str:
+def field_for_key(key: str) -> str:
     """Return the name of the struct field for a key."""
     return _FIELDS.get(key, key)

@@ -56,15 +56,15 @@ _CREDENTIALS = re.compile(r"//[^/@\s\"]*@")
 def _without_secrets(value: object, *, in_table: bool) -> object:
     """Mask secrets in a value. In a misplaced table, any string could be a secret, so all are hidden."""
     if isinstance(value, Mapping):
-        return {_masked(str(name)): _without_secrets(inner, in_table=True) for name, inner in value.items()}
+        return {_mask(str(name)): _without_secrets(inner, in_table=True) for name, inner in value.items()}
     if isinstance(value, list):
         return [_without_secrets(inner, in_table=in_table) for inner in value]
     if not isinstance(value, str):
         return value
-    return "…" if in_table else _masked(value)
+    return "…" if in_table else _mask(value)
 
 
-def _masked(text: str) -> str:
+def _mask(text: str) -> str:
     for form in (*SECRET_FORMS, KEY_FORM):
         text = form.sub(HIDDEN, text)
     return _CREDENTIALS.sub("//***@", text)
@@ -183,7 +183,7 @@ def read_section(
         try:
             converted = check(given, lenient=lenient)
         except RefusedError as refused:
-            faults.append(_fault(key, value, check, refused, is_entry=given is not value))
+            faults.append(_key_fault(key, value, check, refused, is_entry=given is not value))
             continue
         values[name] = merge_value(name, values.get(name), converted)
         written[name] = key
@@ -192,7 +192,7 @@ def read_section(
     return ParsedTable(values, written, tuple(faults))
 
 
-def _fault(key: str, value: object, check: Check, refused: RefusedError, *, is_entry: bool) -> KeyFault:
+def _key_fault(key: str, value: object, check: Check, refused: RefusedError, *, is_entry: bool) -> KeyFault:
     """Describe why a value was refused. With `is_entry`, the key sets a single entry of a table."""
     if isinstance(refused, RefusedPartError) and not (is_entry and refused.part == "value"):
         text = f"{_PARTS[refused.part]}{show_value(refused.shown)} is not {refused.expected}"

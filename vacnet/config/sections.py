@@ -174,8 +174,8 @@ class ProcessSettings(RuntimeSettings, frozen=True, kw_only=True):
     process_user: Annotated[str, Setting(or_empty(patterns.USER_NAME), vac=("singularity_user",))] = ""
     """User that processes and Apptainer containers run as when the factory is root; never root."""
     sandbox: Annotated[str, Setting(choice(("auto", "bwrap", "none")))] = "auto"
-    """For processes of all targets: `bwrap`: they see the host's files read-only, except for their `mounts`;
-    `none`: no sandbox; `auto`: `bwrap` where it works."""
+    """Applies to all targets. With `bwrap`, processes see the host's files read-only, except for their
+    `mounts`; `none` means no sandbox; `auto` uses `bwrap` where it works."""
 
 
 class ApptainerSettings(RuntimeSettings, frozen=True, kw_only=True):

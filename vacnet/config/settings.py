@@ -58,13 +58,13 @@ def read_settings(files: Sequence[SourceFile], host: HostDefaults) -> ParsedSett
     reader = Reader(merge_files(files), main_file=f"{host.config_directory}/{MAIN_NAME}")
     settings = _settings(reader, host, files)
     order = {file.name: number for number, file in enumerate(files)}
-    hidden = [problem for file in files for problem in _problems_of(file)] if len(files) > 1 else []
+    hidden = [problem for file in files for problem in _file_problems(file)] if len(files) > 1 else []
     found = dict.fromkeys(reader.merged.problems + reader.problems + hidden)
     problems = sorted(found, key=lambda problem: (order.get(problem.place.file, 0), problem.place.line))
     return ParsedSettings(settings if not problems else None, tuple(problems), settings)
 
 
-def _problems_of(file: SourceFile) -> list[FileProblem]:
+def _file_problems(file: SourceFile) -> list[FileProblem]:
     """Find invalid keys and values in one file, including those that a later file overrides."""
     reader = Reader(merge_files((file,)), main_file=file.name)
     reader.section((), SECTIONS[""], TABLES)
@@ -87,7 +87,9 @@ def _settings(reader: Reader, host: HostDefaults, files: Sequence[SourceFile]) -
         name: _options_at(reader, ("targets", name)) for name in reader.names(("targets",), "a target's name")
     }
     prefixes = reader.table(("pipes",))  # including invalid pipes, whose targets should not cause more errors
-    from_pipes = {name for name in named if any(beginning in prefixes for beginning in _beginnings(name))}
+    from_pipes = {
+        name for name in named if any(beginning in prefixes for beginning in _possible_prefixes(name))
+    }
     _check_runtimes(reader)
     settings = Settings(
         **_sections(reader, host),
@@ -148,7 +150,7 @@ def _target(
     return None if "machine_model" in refused else target
 
 
-def _beginnings(name: str) -> Iterator[str]:
+def _possible_prefixes(name: str) -> Iterator[str]:
     """Yield the part before each hyphen of a name, because one of them may be the prefix of its pipe."""
     return (name[:at] for at, character in enumerate(name) if character == "-")
 
@@ -162,7 +164,7 @@ def _pipes(reader: Reader) -> Iterator[PipeSource]:
         path = ("pipes", prefix)
         values = reader.section(path, PIPE_SECTION)
         # Pipe `a` with suffix `b-c` and pipe `a-b` with suffix `c` would have a target of the same name.
-        beginnings = tuple(_beginnings(prefix))
+        beginnings = tuple(_possible_prefixes(prefix))
         if other := next((old for old in beginnings if old in prefixes), owners.get(prefix)):
             text = (
                 f"targets from pipes {other} and {prefix} could get the same name, because one prefix "

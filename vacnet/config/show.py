@@ -45,20 +45,20 @@ def effective(settings: Settings, targets: Iterable[Target]) -> tuple[EffectiveV
 
 def _rows(settings: Settings, targets: Iterable[Target]) -> Iterator[EffectiveValue]:
     for key, setting in HOST_SETTINGS.items():
-        yield from _rows_of("", key, setting, _value(settings, key), settings.places)
+        yield from _key_rows("", key, setting, _effective_value(settings, key), settings.places)
     for pipe in settings.pipes:
         own = dict.fromkeys(("vacuum_pipe_url", "target_share", *PIPE_SETTINGS))
         for key, value in ({key: getattr(pipe, key) for key in own} | dict(pipe.options)).items():
             setting = PIPE_SETTINGS.get(key) or OPTIONS[key]
-            yield from _rows_of(f"pipes.{pipe.prefix}", key, setting, value, pipe.places)
+            yield from _key_rows(f"pipes.{pipe.prefix}", key, setting, value, pipe.places)
     for target in targets:
         for key, option in OPTIONS.items():
             is_derived = key not in target.places and option.follows in target.places
             places = {key: f"follows from {option.follows}"} if is_derived else target.places
-            yield from _rows_of(f"targets.{target.name}", key, option, getattr(target, option.field), places)
+            yield from _key_rows(f"targets.{target.name}", key, option, getattr(target, option.field), places)
 
 
-def _rows_of(
+def _key_rows(
     section: str, key: str, setting: Setting, value: object, places: Mapping[str, Place | str]
 ) -> Iterator[EffectiveValue]:
     """Yield one row for a key, or for each entry if it is a table with free names."""
@@ -83,7 +83,7 @@ def _without_secrets(setting: Setting, value: object) -> object:
     return _QUERY_VALUE.sub(r"\1***", value) if value.startswith(("http://", "https://")) else value
 
 
-def _value(settings: Settings, key: str) -> object:
+def _effective_value(settings: Settings, key: str) -> object:
     """Return the effective value of a dotted key."""
     if key == "factory.benchmark":
         name = settings.factory.benchmark_name
@@ -124,19 +124,23 @@ def bracketed(key: str) -> str:
 
 def restart_values(settings: Settings) -> dict[str, str]:
     """Return the values of all keys that need a restart, formatted as TOML."""
-    return {key: toml_text(key, _value(settings, key)) for key in NEEDS_RESTART}
+    return {key: toml_text(key, _effective_value(settings, key)) for key in NEEDS_RESTART}
 
 
 def waiting_for_restart(running: Settings, edited: Settings) -> tuple[str, ...]:
     """List the changed keys that need a restart."""
-    return tuple(key for key in NEEDS_RESTART if _value(running, key) != _value(edited, key))
+    return tuple(
+        key for key in NEEDS_RESTART if _effective_value(running, key) != _effective_value(edited, key)
+    )
 
 
 def until_restart(running: Settings, edited: Settings) -> Settings:
     """Return the edited settings, but keep the running values of keys that need a restart."""
     for key in NEEDS_RESTART:
         section = FILE_SECTIONS[key.rpartition(".")[0]]
-        kept = replace(section.values_in(edited), **{HOST_SETTINGS[key].field: _value(running, key)})
+        kept = replace(
+            section.values_in(edited), **{HOST_SETTINGS[key].field: _effective_value(running, key)}
+        )
         edited = kept if isinstance(kept, Settings) else replace(edited, **{section.field: kept})
     return edited
 

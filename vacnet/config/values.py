@@ -36,12 +36,12 @@ HIDDEN = "(not shown)"
 _NUMBER = re.compile(r"[+-]?[0-9]{1,15}(?:\.[0-9]{0,15})?(?:[eE][+-]?[0-9]{1,2})?", re.ASCII)
 
 
-def _anchored(*forms: str) -> str:
+def _anchored_pattern(*forms: str) -> str:
     """Build a regular expression for JSON Schema that must match the whole string."""
     return f"^(?:{'|'.join(forms)})$"
 
 
-_NUMBER_FORM = _anchored(_NUMBER.pattern)
+_NUMBER_FORM = _anchored_pattern(_NUMBER.pattern)
 _TRUTH = "[Tt][Rr][Uu][Ee]|[Ff][Aa][Ll][Ss][Ee]"
 _TRUTHS: Mapping[str, bool] = MappingProxyType({"true": True, "false": False})
 
@@ -239,7 +239,7 @@ def boolean() -> Check:
         "true or false",
         lambda value: isinstance(value, bool),
         lambda value: _TRUTHS.get(str(as_text(value)).lower(), value),
-        {"type": ["boolean", "string"], "pattern": _anchored(_TRUTH)},
+        {"type": ["boolean", "string"], "pattern": _anchored_pattern(_TRUTH)},
     )
 
 
@@ -253,7 +253,7 @@ def size(low: int, high: int) -> Check:
         return count
 
     limits = f"from {format_size(low)} to {format_size(high)}"
-    form = {"type": "string", "pattern": _anchored(SIZE_FORM)}
+    form = {"type": "string", "pattern": _anchored_pattern(SIZE_FORM)}
     return Check(f'a valid size with a unit, such as "2 GiB" ({limits})', convert, form=form, is_size=True)
 
 
@@ -274,7 +274,7 @@ def pattern(expected: str, *forms: str, longest: int = TEXT_MAX) -> Check:
         return compiled().fullmatch(value) is not None
 
     return accept(
-        expected, is_good, form={"type": "string", "pattern": _anchored(*forms), "maxLength": longest}
+        expected, is_good, form={"type": "string", "pattern": _anchored_pattern(*forms), "maxLength": longest}
     )
 
 
@@ -375,7 +375,7 @@ def table(names: str, names_expected: str, each: Check, most: int) -> Check:
     expected = f"a table of at most {most} entries (name: {names_expected}; value: {each.expected})"
     form = {
         "type": "object",
-        "propertyNames": {"pattern": _anchored(names)},
+        "propertyNames": {"pattern": _anchored_pattern(names)},
         "additionalProperties": each.form,
         "maxProperties": most,
     }

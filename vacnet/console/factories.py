@@ -95,7 +95,7 @@ def status_of(factory: FactoryState) -> FactoryStatus:
     return next((status for status in STATUSES if status.flag in flags), LIVE)
 
 
-def rank_of(factory: FactoryState) -> int:
+def status_rank(factory: FactoryState) -> int:
     """Return the rank of a factory's status; 0 is the worst."""
     return RANKS[status_of(factory).name]
 

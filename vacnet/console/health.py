@@ -326,7 +326,9 @@ MORE = "`vacnet health --json` shows everything"
 
 def line(assessment: Assessment, encoding: str = "utf-8") -> str:
     """Return the line for the monitoring system; characters that the encoding lacks are escaped."""
-    parts = [_plain(part, encoding) for part in (*_describe(assessment.findings), assessment.summary) if part]
+    parts = [
+        _sanitize(part, encoding) for part in (*_describe(assessment.findings), assessment.summary) if part
+    ]
     prefix = f"VACNET {assessment.status.name}: "
     suffix = f" | {assessment.performance}" if assessment.performance else ""
     return prefix + _fit(parts, LINE_BYTES_MAX - len(prefix + suffix), encoding) + suffix
@@ -342,7 +344,7 @@ def _describe(findings: Iterable[Finding]) -> Iterator[str]:
         yield text if finding.name in text else f"{finding.name}: {text}"
 
 
-def _plain(text: str, encoding: str) -> str:
+def _sanitize(text: str, encoding: str) -> str:
     """Replace `|`, which would start the performance data, and characters that the encoding lacks."""
     return model.clean(text).replace("|", "/").encode(encoding, "backslashreplace").decode(encoding)
 

@@ -75,14 +75,16 @@ def _code(tally: TallyState) -> str:
     return str(tally.code) if means(tally.code, tally.outcome) else f"{tally.code} {_outcome(tally)}"
 
 
-def _time(format_: str) -> Callable[[TallyState], str]:
+def _time_formatter(format_: str) -> Callable[[TallyState], str]:
     return lambda tally: time.strftime(format_, time.localtime(tally.hour))
 
 
 DIMENSIONS: Mapping[str, Dimension] = {
     "target": Dimension("TARGET", lambda tally: tally.target, _BY_ORIGIN),
-    "hour": Dimension("HOUR", _time(_HOUR_FORMAT), (_ENDED, _BAR, *_COUNTS, _LIFE), _HOUR_FORMAT),
-    "day": Dimension("DAY", _time(_DAY_FORMAT), (_ENDED, _RATE, _BAR, *_COUNTS, _LIFE), _DAY_FORMAT),
+    "hour": Dimension("HOUR", _time_formatter(_HOUR_FORMAT), (_ENDED, _BAR, *_COUNTS, _LIFE), _HOUR_FORMAT),
+    "day": Dimension(
+        "DAY", _time_formatter(_DAY_FORMAT), (_ENDED, _RATE, _BAR, *_COUNTS, _LIFE), _DAY_FORMAT
+    ),
     "outcome": Dimension("OUTCOME", _outcome, _BY_ENDING),
     "code": Dimension("CODE", _code, _BY_ENDING),
     "kind": Dimension("KIND", lambda tally: tally.kind or model.UNKNOWN, _BY_ORIGIN),
@@ -131,7 +133,7 @@ def _rows(state: History, dimension: Dimension, now: float, end: float) -> Itera
     if dimension.time_format:
         slots = list(_slots(state.since, end, dimension.time_format))
     else:
-        slots = [Slot(name, state.since, end) for name in _ordered(groups)]
+        slots = [Slot(name, state.since, end) for name in _sort_names(groups)]
     total = sum(tally.ended for tally in state.tallies)
     most = max(sum(tally.ended for tally in group) for group in groups.values())
     for slot in slots:
@@ -152,7 +154,7 @@ def _slots(since: float, until: float, format_: str) -> Iterator[Slot]:
     yield Slot(name, begin, until)
 
 
-def _ordered(names: Iterable[str]) -> list[str]:
+def _sort_names(names: Iterable[str]) -> list[str]:
     """Sort names alphabetically, but outcomes in the same order as in all tables."""
     known = [sign.name for sign in OUTCOMES.values()]
     return sorted(names, key=lambda name: (known.index(name) if name in known else len(known), name))

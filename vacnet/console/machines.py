@@ -139,9 +139,9 @@ def event_line(event: EventState) -> Cell:
 
 def event_fields(event: EventState) -> str:
     """Return the fields of an event as `key=value`; a value with spaces is quoted as in JSON."""
-    return " ".join(f"{model.clean(key)}={_value(value)}" for key, value in event.fields.items())
+    return " ".join(f"{model.clean(key)}={_format_value(value)}" for key, value in event.fields.items())
 
 
-def _value(value: object) -> str:
+def _format_value(value: object) -> str:
     bare = isinstance(value, str) and value.isprintable() and not set(value) & set(' "=')
     return str(value) if bare and value else model.clean(json.dumps(value, ensure_ascii=False))

@@ -39,7 +39,7 @@ def left(state: DrainState) -> str:
     if state.left:
         names = f" ({', '.join(state.left)})" if len(state.left) <= model.NAMES_SHOWN else ""
         last = state.last_deadline
-        until = "" if last is None else f", which must end by {_time(last, state.time)}"
+        until = "" if last is None else f", which must end by {_format_time(last, state.time)}"
         parts.append(f"{quantities.plural(len(state.left), 'machine')} left{names}{until}")
     if state.unknown:
         what = "anything else" if state.left else "anything"
@@ -47,7 +47,7 @@ def left(state: DrainState) -> str:
     return "; ".join(parts) or "nothing is running"
 
 
-def _time(at: float, now: float) -> str:
+def _format_time(at: float, now: float) -> str:
     """Return a time of day, with seconds if it is near and with the date if it is on another day."""
     if abs(at - now) < NEAR_SECONDS:
         format_ = "%H:%M:%S"
@@ -136,7 +136,7 @@ def progress(state: SpaceState, goal: Goal) -> GoalProgress:
         done = f"{clean(state.space)} is idle: {where}, no machines"
     else:
         factories = [factory for factory in state.factories if "draining" in factory.flags]
-        done = f"no machines are left on {_names(factories)}"
+        done = f"no machines are left on {_format_names(factories)}"
     if not factories and goal == "drained":
         remedy = "run `vacnet drain --reason TEXT` on a host"
         problem = Problem("wait.none-draining", "no factory in the space is draining", remedy)
@@ -153,9 +153,9 @@ def _left_on(busy: list[FactoryState]) -> str:
     machines = quantities.plural(sum(map(_machines, busy)), "machine")
     silent = [factory for factory in busy if factory.state == "silent"]
     verb = "is" if len(silent) == 1 else "are"
-    unknown = f"; {_names(silent)} {verb} silent, so the count may be out of date" if silent else ""
-    return f"{machines} left on {_names(busy)}{unknown}"
+    unknown = f"; {_format_names(silent)} {verb} silent, so the count may be out of date" if silent else ""
+    return f"{machines} left on {_format_names(busy)}{unknown}"
 
 
-def _names(factories: Iterable[FactoryState]) -> str:
+def _format_names(factories: Iterable[FactoryState]) -> str:
     return model.summarize_names(sorted(factory.name for factory in factories))

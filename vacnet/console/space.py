@@ -11,7 +11,7 @@ from vacnet import quantities
 from vacnet.console import model
 from vacnet.console.factories import factories_table, factory_legend, status_counts
 from vacnet.console.model import Cell, Column, Span, Table, Tone, View, cell
-from vacnet.console.targets import by_share, own_note, scale_of, target_legend, target_row, why_no_targets
+from vacnet.console.targets import bar_scale, by_share, own_note, target_legend, target_row, why_no_targets
 from vacnet.factory.api.types import SpaceState
 from vacnet.problems import Problem
 
@@ -39,7 +39,7 @@ FACTORY_COLUMNS = (
 
 def space_view(state: SpaceState, now: float, *, trouble: Problem | None = None) -> View:
     """Return the view of a space; `now` is in Unix seconds, and `trouble` says why the data is old."""
-    late, scale = model.late_by(state.time, now), scale_of(state.targets)
+    late, scale = model.late_by(state.time, now), bar_scale(state.targets)
     note = own_note(state)  # shown in this factory's row, so the targets need not repeat it
     targets = (
         msgspec.structs.replace(one, words=one.detail) if one.detail and one.here == note else one

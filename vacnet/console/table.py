@@ -84,7 +84,7 @@ def fit(text: Text, width: int, column: Column) -> Text:
 
 def wrap(text: Text, width: int, lines_max: int = 0) -> list[Text]:
     """Break a line between words, and cut it after `lines_max` lines (0: no limit)."""
-    lines = list(text.wrap(_rich(), width))
+    lines = list(text.wrap(_rich_console(), width))
     if 0 < lines_max < len(lines):
         last = lines[lines_max - 1]
         last.rstrip()
@@ -101,7 +101,7 @@ def wrap_cell(cell: Cell, width: int, indent: str = "", lines_max: int = 0) -> I
 
 
 @functools.cache
-def _rich() -> Console:
+def _rich_console() -> Console:
     """Return the console that rich needs to wrap and render text; nothing is printed on it."""
     return Console(file=io.StringIO())
 
@@ -111,7 +111,7 @@ def finish(line: Text, *, ascii_signs: bool) -> Text:
     line.rstrip()
     if not ascii_signs or line.plain.isascii():
         return line
-    parts = Text.assemble(line).render(_rich())
+    parts = Text.assemble(line).render(_rich_console())
     return Text.assemble(*((model.ascii_only(part.text), part.style or "") for part in parts))
 
 
@@ -203,7 +203,7 @@ def row_line(row: Row, layout: ColumnLayout) -> Text:
 
 def below_line(row: Row, layout: ColumnLayout) -> Text:
     """Return the columns below a row as one line."""
-    texts = (text_of(_named(row, column)) for column in layout.below)
+    texts = (text_of(_with_title(row, column)) for column in layout.below)
     return _dim_if_stale(Text(INDENT) + Text("   ").join(text for text in texts if text), row)
 
 
@@ -218,7 +218,7 @@ def _row_lines(row: Row, layout: ColumnLayout, width: int) -> Iterator[Text]:
         cells = (fit(text, room, column) for text, (column, room) in zip(texts, layout.columns, strict=True))
         yield _dim_if_stale(_join(cells), row)
     for column in layout.below:
-        for line in wrap_cell(_named(row, column), width, 2 * INDENT, column.lines_max):
+        for line in wrap_cell(_with_title(row, column), width, 2 * INDENT, column.lines_max):
             yield _dim_if_stale(line, row)
 
 
@@ -226,7 +226,7 @@ def _text(cell: Cell, width: int) -> Text:
     return text_of(cell) if cell.bar is None else _bar_text(cell.bar, width)
 
 
-def _named(row: Row, column: Column) -> Cell:
+def _with_title(row: Row, column: Column) -> Cell:
     """Return a cell that is printed below its row, after the title of its column if that is wanted."""
     cell = _cell(row, column)
     return Cell((Span(f"{column.title}: "), *cell.spans)) if cell and column.named_below else cell

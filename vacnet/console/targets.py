@@ -64,7 +64,7 @@ def target_legend() -> tuple[Cell, ...]:
     return (*signs, model.with_sign(model.MARK, Tone.PLAIN, "share"))
 
 
-def scale_of(targets: Iterable[TargetState]) -> float:
+def bar_scale(targets: Iterable[TargetState]) -> float:
     """Return the share that fills a bar. It is the same for all targets, so that bars can be compared."""
     most = max((max(target.share, target.got) for target in targets), default=1.0)
     return next((scale for scale in (0.25, 0.5) if most <= scale), 1.0)

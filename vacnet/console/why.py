@@ -43,12 +43,12 @@ def _page(head: str, steps: Sequence[tuple[str, Sequence[str]]], width: int) -> 
     room = max(20, width - INDENT)
     page = [head]
     for title, lines in steps:
-        parts = [part for line in lines if line for part in _wrapped(line, room)]
+        parts = [part for line in lines if line for part in _wrap(line, room)]
         page += [f"{'' if number else title:<{INDENT}}{part}" for number, part in enumerate(parts)]
     return "\n".join(page)
 
 
-def _wrapped(line: str, room: int) -> list[str]:
+def _wrap(line: str, room: int) -> list[str]:
     if GAP in line or len(line) <= room:
         return [line]
     # Paths and commands are not broken, so that they can be copied.

@@ -100,7 +100,7 @@ def start_failure(
     return StartFailedError("engine.start-failed", refusal.message)
 
 
-def machine_of(labels: Mapping[str, str] | None, factory: str) -> str:
+def machine_id_from_labels(labels: Mapping[str, str] | None, factory: str) -> str:
     """Return the machine id in an object's labels, or an empty string if the object is not this factory's.
 
     Anybody can set labels, and the id becomes part of a path. So an object whose label is not a valid machine
@@ -118,10 +118,10 @@ def name_taken_error(spec: Spec, found: str, labels: Mapping[str, str], rename: 
     Args:
         spec: the machine.
         found: the object that has the name, like `container 0123456789ab`.
-        labels: that object's labels. `machine_of` decides whether they make it ours.
+        labels: that object's labels. `machine_id_from_labels` decides whether they make it ours.
         rename: how to rename an object that does not belong to vacnet.
     """
-    if machine_of(labels, spec.owner):
+    if machine_id_from_labels(labels, spec.owner):
         text = f"the name {spec.name} is still in use by an earlier machine's {found}, which is being removed"
         return NameTakenError("name.earlier-machine", text)
     taken = f"the name {spec.name} is already in use by {found}, which"
@@ -197,12 +197,12 @@ class ThreadPool:
         self._threads.append(thread)
 
     def _work(self) -> None:
-        while (item := self._next()) is not None:
+        while (item := self._next_job()) is not None:
             resolve(*item)
             del item  # so that an idle thread keeps no objects alive
         self._at_end()
 
-    def _next(self) -> tuple[Future[Any], Callable[[], Any]] | None:
+    def _next_job(self) -> tuple[Future[Any], Callable[[], Any]] | None:
         try:
             return self._jobs.get_nowait()
         except queue.Empty:

@@ -385,7 +385,7 @@ class Virtualization(msgspec.Struct, frozen=True, kw_only=True):
 
 def inspect_virtualization(connection: Connection) -> Virtualization:
     """Find out from libvirt and the host how virtual machines can run here. This call blocks."""
-    uid, gid = owner_of(connection.getCapabilities()) or (None, None)
+    uid, gid = parse_qemu_owner(connection.getCapabilities()) or (None, None)
     user = ""
     if uid is not None:
         user = str(uid)
@@ -396,7 +396,7 @@ def inspect_virtualization(connection: Connection) -> Virtualization:
     return inspect_kvm(uid, _groups(user, gid), user, version=version)
 
 
-def owner_of(capabilities: str) -> tuple[int, int] | None:
+def parse_qemu_owner(capabilities: str) -> tuple[int, int] | None:
     """Return the uid and gid of QEMU from libvirt's capabilities, or None if they are not there."""
     for model in ET.fromstring(capabilities).iter("secmodel"):  # noqa: S314 (libvirt's own)
         if model.findtext("model") == "dac":
@@ -445,6 +445,6 @@ FILES_FREE_MIN = 0.01
 """The share of a disk's inodes that has to be free. Unpacking a job can take thousands of them."""
 
 
-def lacks_files(disk: os.statvfs_result, margin: float = 0.0) -> bool:
+def is_low_on_inodes(disk: os.statvfs_result, margin: float = 0.0) -> bool:
     """Return True if a file system has hardly any free inodes. Some file systems have no such limit."""
     return disk.f_favail < disk.f_files * FILES_FREE_MIN * (1 + margin)

@@ -160,15 +160,15 @@ class _Export:
     async def _write(self, text: str) -> str:
         """Write a file to the staging directory and return its name."""
         name = new_name()
-        await asyncio.to_thread(write, self._staging(self._spool), name, text)
+        await asyncio.to_thread(write, self._staging_directory(self._spool), name, text)
         return name
 
     async def _publish(self, spool: Path, name: str) -> None:
         """Move a file to the spool, unless that was done before a kill."""
         place = spool / self._file_format.path(name)
-        await asyncio.to_thread(publish, self._staging(spool) / name, place)
+        await asyncio.to_thread(publish, self._staging_directory(spool) / name, place)
 
-    def _staging(self, spool: Path) -> Path:
+    def _staging_directory(self, spool: Path) -> Path:
         """Return the staging directory. Each factory has its own, as several may use the same spool."""
         return spool / f".vacnet-{self._owner.factory}"
 

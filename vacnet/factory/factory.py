@@ -281,7 +281,7 @@ class Factory:
             recorder=Recorder(self._agent, self._loop, boot_seconds),
             snapshots=snapshots,
             settings=lambda: self.settings,
-            restricted=self._restricted,
+            restricted=self._restriction_reason,
             drained=self._orders.drained,
             counters=self._counters,
             started_at=self._started_at,
@@ -390,7 +390,7 @@ class Factory:
 
     # --- what is in force -------------------------------------------------------------------------------
 
-    def _restricted(self) -> str:
+    def _restriction_reason(self) -> str:
         """Return why no machine may start, or an empty string if machines may start."""
         return "; ".join(filter(None, self._restrictions.values()))
 
@@ -399,8 +399,8 @@ class Factory:
         drain, deadline_at = self._orders.ordered_drain, self._deadline_at()
         self._manager.lower_deadline(math.inf if deadline_at is None else deadline_at)
         self._manager.end_all(drain.reason if drain and drain.now else "")
-        self._host.set_holds(self._orders.holds.words())
-        self._host.set_limits(self._orders.draining(), deadline_at, self._restricted())
+        self._host.set_holds(self._orders.holds.summaries())
+        self._host.set_limits(self._orders.draining(), deadline_at, self._restriction_reason())
 
     def _deadline_at(self) -> float | None:
         """Return when all machines must have ended, in seconds of CLOCK_BOOTTIME, or None for no deadline."""
@@ -467,7 +467,7 @@ class Factory:
     def _status(self) -> str:
         machines, targets = len(self._manager.live()), len(self._targets.all())
         counted = f"{plural(machines, 'machine')} of {plural(targets, 'target')}"
-        return "; ".join(filter(None, (self._restricted(), self._orders.drained(), counted)))
+        return "; ".join(filter(None, (self._restriction_reason(), self._orders.drained(), counted)))
 
     def _all_warnings(self) -> Iterable[str]:
         wrong_keys = wrong_key_warnings(self._agent.gossip, boot_seconds(), brief=True)
@@ -481,7 +481,7 @@ class Factory:
         return Scrape(
             space=await answers.space(),
             machines=(await answers.machines(0)).machines,
-            restricted=bool(self._restricted()),
+            restricted=bool(self._restriction_reason()),
             record_trouble=bool(self._record.problem),
             problems=Counter(one.name for one in conditions(self._agent, self._warnings, boot_seconds())),
             gossip=self._agent.gossip.counters,

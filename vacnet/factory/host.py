@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from vacnet.agent.events import HostFacts
 from vacnet.agent.readiness import MARGIN
 from vacnet.config.model import Model, Settings
-from vacnet.drivers.host import lacks_files
+from vacnet.drivers.host import is_low_on_inodes
 from vacnet.machines.driver import Driver
 from vacnet.machines.spec import HostIdentity
 from vacnet.problems import Problem
@@ -213,5 +213,5 @@ def _check_disk(directory: Path, *, was_unusable: bool) -> tuple[int, Problem | 
     except OSError as error:
         text = f"the state directory {directory} is not available ({error.strerror})"
         return 0, Problem("disk.unavailable", text, "check this path and the host's disk")
-    unusable = lacks_files(disk, MARGIN if was_unusable else 0.0)
+    unusable = is_low_on_inodes(disk, MARGIN if was_unusable else 0.0)
     return disk.f_bavail * disk.f_frsize, NO_INODES if unusable else None

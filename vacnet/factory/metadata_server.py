@@ -147,12 +147,12 @@ class MetadataServer:
         machine_id = client.spec.id
         if machine_id not in self._own_ports:
             self._own_ports[machine_id] = await self._open(LOOPBACK, port, machine_id)
-            self._served[machine_id] = self._serve(client, self._base(client))
+            self._served[machine_id] = self._serve(client, self._base_url(client))
         return self._own_ports[machine_id].number
 
     def seed(self, client: MetadataClient) -> bytes:
         """Return a CD-ROM image with a machine's current metadata (see `MetadataService`)."""
-        return seed_disk(MachineMetadata(client, self._site, self._base(client)))
+        return seed_disk(MachineMetadata(client, self._site, self._base_url(client)))
 
     async def remove_client(self, machine_id: str) -> None:
         self._forget(machine_id)
@@ -171,7 +171,7 @@ class MetadataServer:
         limit = TokenBucket(PER_SECOND, BURST, boot_seconds())
         return _Served(client, Outputs(client.spec), limit, base)
 
-    def _base(self, client: MetadataClient) -> str:
+    def _base_url(self, client: MetadataClient) -> str:
         port = self._own_ports.get(client.spec.id)
         return loopback_url(port.number, client.spec) if port else ""
 

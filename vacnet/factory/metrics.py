@@ -57,7 +57,7 @@ class Scrape(msgspec.Struct, frozen=True, kw_only=True):
     counts: Sequence[Count] | None
     """From the record, or None if it could not be read since the start."""
     events: Counter[str]
-    """How often each event was logged since the start."""
+    """How many times each event was logged since the start."""
     decisions: Histogram
 
     @property
@@ -97,7 +97,7 @@ class MetricSpec(msgspec.Struct, frozen=True):
         return "counter" if self.name.endswith("_total") else "gauge"
 
 
-def _single(name: str, description: str, attribute: str) -> MetricSpec:
+def _attribute_metric(name: str, description: str, attribute: str) -> MetricSpec:
     """Return a metric that is one attribute of a `Scrape`."""
     value = attrgetter(attribute)
     return MetricSpec(name, description, lambda scrape: [((), float(value(scrape)))])
@@ -180,7 +180,7 @@ METRICS: tuple[MetricSpec, ...] = (
         "vacnet_build_info", "Always 1: read its labels.", _build, ("version", "python", "factory", "space")
     ),
     # --- this factory
-    _single(
+    _attribute_metric(
         "vacnet_restricted",
         "1 while problems with the settings or keys prevent new machines from starting.",
         "restricted",
@@ -200,10 +200,10 @@ METRICS: tuple[MetricSpec, ...] = (
         "Unix time by which all of this factory's machines must end; absent if there is no deadline.",
         _deadline,
     ),
-    _single(
+    _attribute_metric(
         "vacnet_processors", "Processors that this factory's machines may use.", "itself.processors_total"
     ),
-    _single("vacnet_processors_free", "This factory's free processors.", "itself.processors_free"),
+    _attribute_metric("vacnet_processors_free", "This factory's free processors.", "itself.processors_free"),
     MetricSpec(
         "vacnet_processors_used",
         "Processors in use by this factory's machines.",
@@ -234,7 +234,7 @@ METRICS: tuple[MetricSpec, ...] = (
         lambda scrape: [((topic,), float(scrape.events[f"{topic}.bad"])) for topic in TOPICS],
         ("about",),
     ),
-    _single(
+    _attribute_metric(
         "vacnet_record_trouble",
         "1 while the record (vacnet.db) cannot be written, for example because the disk is full.",
         "record_trouble",
@@ -245,14 +245,16 @@ METRICS: tuple[MetricSpec, ...] = (
         lambda scrape: [((), float(scrape.events["loop.stalled"]))],
     ),
     # --- gossip
-    _single("vacnet_gossip_sent_datagrams_total", "Gossip datagrams sent.", "gossip.datagrams_sent"),
-    _single("vacnet_gossip_sent_bytes_total", "Gossip bytes sent.", "gossip.bytes_sent"),
-    _single(
+    _attribute_metric(
+        "vacnet_gossip_sent_datagrams_total", "Gossip datagrams sent.", "gossip.datagrams_sent"
+    ),
+    _attribute_metric("vacnet_gossip_sent_bytes_total", "Gossip bytes sent.", "gossip.bytes_sent"),
+    _attribute_metric(
         "vacnet_gossip_received_datagrams_total",
         "Gossip datagrams received, valid or not.",
         "gossip.datagrams_received",
     ),
-    _single(
+    _attribute_metric(
         "vacnet_gossip_received_bytes_total", "Gossip bytes received, valid or not.", "gossip.bytes_received"
     ),
     MetricSpec(
@@ -261,32 +263,32 @@ METRICS: tuple[MetricSpec, ...] = (
         lambda scrape: [((why.value,), float(scrape.gossip.rejects[why])) for why in security.Reject],
         ("reason",),
     ),
-    _single(
+    _attribute_metric(
         "vacnet_gossip_dropped_datagrams_total",
         "Gossip datagrams dropped because too many were waiting to be sent; their data arrives later.",
         "gossip.datagrams_dropped",
     ),
-    _single(
+    _attribute_metric(
         "vacnet_gossip_kernel_dropped_datagrams_total",
         "Gossip datagrams that the kernel dropped before vacnet could read them; their data arrives later.",
         "kernel_dropped",
     ),
-    _single(
+    _attribute_metric(
         "vacnet_gossip_broken_datagrams_total",
         "Datagrams that caused an internal error, which is always a bug in vacnet.",
         "broken_datagrams",
     ),
-    _single(
+    _attribute_metric(
         "vacnet_gossip_socket_errors_total", "Errors while sending or receiving datagrams.", "udp_errors"
     ),
-    _single(
+    _attribute_metric(
         "vacnet_gossip_receive_buffer_bytes",
         "Receive buffer size granted by the kernel; 4 MiB was requested.",
         "receive_buffer_bytes",
     ),
     # --- the space as this factory sees it
     MetricSpec("vacnet_space_factories", "Factories in the space.", _factories, ("state",)),
-    _single(
+    _attribute_metric(
         "vacnet_space_rule_version",
         "Version of the space's scheduling rules; 0 if unknown.",
         "space.rule_version",

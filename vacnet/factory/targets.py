@@ -62,7 +62,7 @@ class TargetCatalog:
 
     def bad_pipes(self) -> tuple[Flaw, ...]:
         """Return the pipes that cannot be read at present."""
-        return tuple(_flaw(name, problem) for name, problem in self._pipes.problems.items())
+        return tuple(_summarize_problems(name, problem) for name, problem in self._pipes.problems.items())
 
     def why_missing(self, name: str) -> Problem:
         return why_missing(name, self.refused(), self.bad_settings, self._pipes.problems)
@@ -79,12 +79,12 @@ class TargetCatalog:
 
 def all_targets(settings: Settings, pipes: Pipes) -> tuple[Target, ...]:
     """Return the site's own targets, then those of its pipes, up to the limit of the gossip protocol."""
-    return _defined(settings, pipes)[:TARGETS_MAX]
+    return _all_targets(settings, pipes)[:TARGETS_MAX]
 
 
 def too_many(settings: Settings, pipes: Pipes) -> tuple[Problem, ...]:
     """Return a warning if there are more targets than a factory can offer."""
-    targets = _defined(settings, pipes)
+    targets = _all_targets(settings, pipes)
     if len(targets) <= TARGETS_MAX:
         return ()
     text = f"{len(targets)} targets are defined, but a factory can offer only {TARGETS_MAX}"
@@ -92,7 +92,7 @@ def too_many(settings: Settings, pipes: Pipes) -> tuple[Problem, ...]:
     return (Problem("targets.too-many", text, remedy),)
 
 
-def _defined(settings: Settings, pipes: Pipes) -> tuple[Target, ...]:
+def _all_targets(settings: Settings, pipes: Pipes) -> tuple[Target, ...]:
     """Return all targets. If two have the same name, the first one counts."""
     targets: dict[str, Target] = {}
     for target in chain(settings.targets, *(pipe.targets for pipe in pipes.values())):
@@ -105,7 +105,7 @@ def flawed_targets(
 ) -> tuple[Flaw, ...]:
     """Return the errors in targets that are offered nevertheless; see `refused_targets` for the arguments."""
     in_settings = (
-        _flaw(name, problem)
+        _summarize_problems(name, problem)
         for problem in problems
         if problem.key.startswith("targets.") and (name := problem.key.split(".")[1]) in offered
     )
@@ -118,7 +118,7 @@ def _flawed_in_pipes(pipes: Pipes) -> Iterator[Flaw]:
         for problem in pipe.quarantined:
             name = problem.key.partition(".")[0]
             if name in offered:
-                yield _flaw(name, problem)
+                yield _summarize_problems(name, problem)
 
 
 def refused_targets(
@@ -139,14 +139,14 @@ def refused_targets(
     for name in {problem.key.split(".")[1] for problem in in_settings}:
         wrong[name] = [problem for problem in in_settings if _is_about(problem.key, f"targets.{name}")]
     names = sorted(wrong.keys() - set(offered))[:REFUSED_MAX]
-    return tuple(_flaw(name, *wrong[name]) for name in names)
+    return tuple(_summarize_problems(name, *wrong[name]) for name in names)
 
 
 def _is_about(key: str, name: str) -> bool:
     return key == name or key.startswith(f"{name}.")
 
 
-def _flaw(name: str, first: Problem, *others: Problem) -> Flaw:
+def _summarize_problems(name: str, first: Problem, *others: Problem) -> Flaw:
     """Describe the first problem, which should be fixed first, and count the others."""
     problem = flatten(first)
     if others:

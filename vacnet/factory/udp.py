@@ -155,7 +155,7 @@ class Endpoint:
 
     def dropped_by_kernel(self) -> int:
         """Return how many datagrams the kernel dropped because its buffer was full."""
-        return sum(_dropped(each) for each in self._sockets)
+        return sum(_drop_count(each) for each in self._sockets)
 
     def receive_buffer_bytes(self) -> int:
         """Return the size of the smallest receive buffer. The kernel reports twice that size (socket(7))."""
@@ -196,7 +196,7 @@ class Endpoint:
                 self._count("receive", error)
                 continue
             self.counters["received"] += 1
-            sender = sender_of(address)
+            sender = reply_address(address)
             if self._has_choice:
                 self._remember(sender, source)
             self._receive(data, sender)
@@ -213,7 +213,7 @@ class Endpoint:
         self.counters[f"{what}_{errno.errorcode.get(error.errno or 0, 'unknown').lower()}"] += 1
 
 
-def sender_of(address: tuple[Any, ...]) -> Address:
+def reply_address(address: tuple[Any, ...]) -> Address:
     """Return the address to which an answer must be sent.
 
     A link-local IPv6 address needs its interface, which the kernel reports separately (RFC 4007). Without it,
@@ -282,7 +282,7 @@ def _prepare(sock: socket.socket) -> None:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
 
 
-def _dropped(source: socket.socket) -> int:
+def _drop_count(source: socket.socket) -> int:
     try:
         meminfo = source.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, 4 * MEMINFO_FIELDS)
     except OSError:  # a kernel before 4.12

@@ -141,7 +141,7 @@ def _site_wide_outages(
 
 
 def _outage(fields: Mapping[str, str]) -> Outage:
-    start, end = _time(fields, "FORMATED_START_DATE"), _time(fields, "FORMATED_END_DATE")
+    start, end = _parse_time(fields, "FORMATED_START_DATE"), _parse_time(fields, "FORMATED_END_DATE")
     if not 0 < end - start <= SECONDS_MAX:
         times = f"from {fields['FORMATED_START_DATE']} to {fields['FORMATED_END_DATE']}"
         flaw = "more than a year" if end > start else "but must end after it begins"
@@ -151,7 +151,7 @@ def _outage(fields: Mapping[str, str]) -> Outage:
     return Outage(start, end, _text(fields, "DESCRIPTION"), announced)
 
 
-def _time(fields: Mapping[str, str], key: str) -> float:
+def _parse_time(fields: Mapping[str, str], key: str) -> float:
     text = fields.get(key, "")
     try:
         return datetime.strptime(text, TIME_FORMAT).replace(tzinfo=UTC).timestamp()

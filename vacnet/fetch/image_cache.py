@@ -217,7 +217,7 @@ class ImageCache:
         """
         removed: list[str] = []
         with self._lock:
-            unused = sorted(self._unused(), key=lambda file: file.used)
+            unused = sorted(self._unused_files(), key=lambda file: file.used)
             excess_bytes = self._excess(need_bytes, budget_bytes, sum(file.size_bytes for file in unused))
             for file in unused:
                 if excess_bytes <= 0:
@@ -255,7 +255,7 @@ class ImageCache:
     def _files(self) -> list[Path]:
         return [*self.directory.glob(f"*{IMAGE}"), *self.directory.glob(f"*{PART}")]
 
-    def _unused(self) -> Iterator[_UnusedFile]:
+    def _unused_files(self) -> Iterator[_UnusedFile]:
         """Yield all files that no machine and no download is using."""
         for path in self._files():
             try:

@@ -305,7 +305,7 @@ def _check_chain(signer: Certificate, authorities: Path) -> None:
             if certificate is not signer:
                 remedy = f"replace that certificate in {authorities}"
             raise UnavailableError("signature.expired", f"{text} has expired", remedy)
-        issuer = next((other for other in trusted if _issued(certificate, other)), None)
+        issuer = next((other for other in trusted if _is_issued_by(certificate, other)), None)
         if issuer is None:
             break
         if issuer.subject == issuer.issuer:
@@ -325,7 +325,7 @@ def _is_valid_now(certificate: Certificate) -> bool:
     return certificate.not_valid_before_utc <= datetime.now(UTC) <= certificate.not_valid_after_utc
 
 
-def _issued(certificate: Certificate, issuer: Certificate) -> bool:
+def _is_issued_by(certificate: Certificate, issuer: Certificate) -> bool:
     """Whether `issuer` is a CA certificate and signed this one."""
     from cryptography.exceptions import InvalidSignature
     from cryptography.x509 import BasicConstraints, ExtensionNotFound

@@ -162,7 +162,7 @@ class PipePoller:
             self._fail(source, error.problem)
         except Exception as error:  # noqa: BLE001 (a bug that one pipe triggers must not affect the others)
             _log.exception("a pipe could not be fetched", prefix=source.prefix)
-            self._fail(source, _bug("fetched", error))
+            self._fail(source, _bug_problem("fetched", error))
         else:
             consequence = f"Using the copy from {format_utc(fetched.fetched_wall)}"
             self._update(source, fetched.body, fetched.stale and with_consequence(fetched.stale, consequence))
@@ -212,10 +212,10 @@ def _parse(source: PipeSource, document: bytes, settings: Settings) -> ParsedPip
         error = pipe.error and read_document(document, settings.fetch.pipe_bytes_max, "it")
     except Exception as bug:  # noqa: BLE001 (the document may be hostile)
         _log.exception("a pipe could not be read", prefix=source.prefix)
-        return ParsedPipe(error=_bug("read", bug))
+        return ParsedPipe(error=_bug_problem("read", bug))
     return ParsedPipe(error=error) if isinstance(error, Problem) else pipe
 
 
-def _bug(action: str, error: Exception) -> Problem:
+def _bug_problem(action: str, error: Exception) -> Problem:
     text = f"the pipe could not be {action} because of a bug in vacnet ({type(error).__name__})"
     return Problem("pipe.bug", text, "please report it")

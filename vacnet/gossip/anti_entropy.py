@@ -117,7 +117,7 @@ def compare(table: Table, digest: Digest, excluded: frozenset[bytes]) -> tuple[l
     return missing, to_send
 
 
-def pull_of(table: Table, missing: Iterable[Entry]) -> Pull:
+def build_pull(table: Table, missing: Iterable[Entry]) -> Pull:
     """Return a PULL for the missing rows, after those that this table has."""
     wants = []
     for entry in missing:
@@ -265,7 +265,7 @@ class AntiEntropy:
         self._missing = {entry.factory_id: entry for entry in missing}
         self._pulled = len(missing)
         if missing:
-            core.send(Type.PULL, pull_of(core.table, missing), [datagram.address])
+            core.send(Type.PULL, build_pull(core.table, missing), [datagram.address])
         self._check_done(datagram.member, answered=False)
 
     def on_pull(self, datagram: ReceivedDatagram, message: Pull) -> None:

@@ -98,7 +98,7 @@ class Handshake:
         """Ask a sender that is not linked to validate its address, and tell it about its rival, if any."""
         core = self._core
         if core.validation.may_challenge(datagram.address, core.now) and self._limit.take(core.now):
-            self.greet(datagram.address, datagram.reply_room, self._rival(datagram, instance))
+            self.greet(datagram.address, datagram.reply_room, self._find_rival(datagram, instance))
 
     def on_hello(self, datagram: ReceivedDatagram, hello: Hello) -> None:
         """Answer, with a nonce to echo if the sender is not linked yet."""
@@ -108,7 +108,7 @@ class Handshake:
             self._on_own_hello(hello.nonce)
         if datagram.link is None and not self._limit.take(core.now):
             raise Rejected(Reject.RATE)
-        rival = self._rival(datagram, hello.instance)
+        rival = self._find_rival(datagram, hello.instance)
         if datagram.link is not None:
             self._greet_rival(hello.rival)
         is_asked = not (datagram.link or rival) and self._has_common_version(datagram, hello)
@@ -127,7 +127,7 @@ class Handshake:
             raise Rejected(Reject.ECHO)
         if not self._has_common_version(datagram, welcome):
             raise Rejected(Reject.VERSION)
-        rival = self._rival(datagram, welcome.instance)
+        rival = self._find_rival(datagram, welcome.instance)
         if welcome.nonce:
             room = constants.BODY_BYTES_MAX if sent.address == datagram.address else datagram.reply_room
             self._welcome(datagram.address, welcome.nonce, 0, rival, room)
@@ -218,7 +218,7 @@ class Handshake:
             self._name_conflict.note_own_address(sent.address)
         raise Rejected(Reject.ITSELF)
 
-    def _rival(self, datagram: ReceivedDatagram, instance: bytes) -> Rival | None:
+    def _find_rival(self, datagram: ReceivedDatagram, instance: bytes) -> Rival | None:
         """Return another known incarnation with the sender's name, unless its epoch is lower."""
         member, header = datagram.member, datagram.header
         if member is None or member.itself or header.epoch > member.epoch:

@@ -172,7 +172,7 @@ class TableReader:
             return False
         self._pulls.append(_SentPull(now, wanted))
         entries = [self._missing[one] for one in wanted]
-        self._ask(Type.PULL, anti_entropy.pull_of(self._core.table, entries))
+        self._ask(Type.PULL, anti_entropy.build_pull(self._core.table, entries))
         return True
 
 

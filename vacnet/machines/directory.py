@@ -54,18 +54,18 @@ def prepare(spec: Spec, host: HostIdentity, user_data: bytes | None, token: byte
     Raises:
         OSError: the disk is full or failing.
     """
-    _make_folder(spec.directory.parent, _TRAVERSABLE)
-    _make_folder(spec.directory, _PRIVATE)
+    _make_directory(spec.directory.parent, _TRAVERSABLE)
+    _make_directory(spec.directory, _PRIVATE)
     selinux.relabel_for_engine(spec.directory, spec.target.machine_model)
     write_atomically(spec.directory / SPEC, encode_spec(spec), _SECRET, durable=True)
     for name, values in features(spec, host).items():
-        _make_folder(spec.directory / name, _LISTABLE)
+        _make_directory(spec.directory / name, _LISTABLE)
         _write_features(spec.directory / name, values, values)
-    _make_folder(spec.directory / JOBOUTPUTS, _LISTABLE)
+    _make_directory(spec.directory / JOBOUTPUTS, _LISTABLE)
     if user_data is not None:
         write_atomically(spec.directory / USER_DATA, user_data, _SECRET)
     if token is not None:
-        _make_folder(spec.directory / CREDENTIALS, _LISTABLE)
+        _make_directory(spec.directory / CREDENTIALS, _LISTABLE)
         write_token(spec, token)
 
 
@@ -132,7 +132,7 @@ def remove(directory: Path) -> None:
         OSError: something in it cannot be removed.
     """
     if directory.is_dir():
-        with _open_folder(str(directory)) as top:
+        with _open_directory(str(directory)) as top:
             _empty(top, top)
         directory.rmdir()
 
@@ -150,13 +150,13 @@ def _empty(folder: int, top: int, nested: int = 0) -> None:
                 elif nested == NESTED_MAX:
                     os.rename(entry.name, secrets.token_hex(), src_dir_fd=folder, dst_dir_fd=top)
                 else:
-                    with _open_folder(entry.name, folder) as inside:
+                    with _open_directory(entry.name, folder) as inside:
                         _empty(inside, top, nested + 1)
                     os.rmdir(entry.name, dir_fd=folder)
 
 
 @contextmanager
-def _open_folder(name: str, parent: int | None = None) -> Iterator[int]:
+def _open_directory(name: str, parent: int | None = None) -> Iterator[int]:
     """Open a folder, after making sure that its owner can remove files in it."""
     flags = os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
     place = os.open(name, flags | os.O_PATH, dir_fd=parent)
@@ -210,7 +210,7 @@ def write_atomically(
         raise
 
 
-def _make_folder(directory: Path, mode: int) -> None:
+def _make_directory(directory: Path, mode: int) -> None:
     """Create a directory with this mode, regardless of the umask."""
     directory.mkdir(parents=True, exist_ok=True)
     directory.chmod(mode)

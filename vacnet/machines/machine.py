@@ -282,7 +282,7 @@ class Machine(msgspec.Struct, kw_only=True):
             message=self.message,
             start_failure=self.start_failure,
             no_program=self.no_program,
-            stopped="" if heartbeat or never_ran else self.stop_reason or self._lost(),
+            stopped="" if heartbeat or never_ran else self.stop_reason or self._lost_reason(),
             memory_used_bytes=status.memory_used_bytes,
             memory_limit_bytes=(status.memory_limit_bytes or self.spec.memory_bytes) * status.out_of_memory,
             over_disk=status.over_disk,
@@ -302,7 +302,7 @@ class Machine(msgspec.Struct, kw_only=True):
             host_gives_disk="disk_gb_per_processor" in target.host_gives,
         )
 
-    def _lost(self) -> str:
+    def _lost_reason(self) -> str:
         """Explain an end that neither the machine nor the factory caused; empty if there is no such cause."""
         rebooted = REBOOTED if self.earlier_boot else ""
         if self.final_status is not None:

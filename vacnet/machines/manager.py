@@ -194,7 +194,7 @@ class MachineManager:
         unfinished = {
             worker.machine.spec.id for worker in self._workers if worker.machine.state is not State.ENDED
         }
-        drivers = [reconciler.driver for reconciler in self._needed()]
+        drivers = [reconciler.driver for reconciler in self._needed_engines()]
         return await find_remaining(drivers, self._context.host.owner, unfinished)
 
     def models(self) -> set[Model]:
@@ -247,7 +247,7 @@ class MachineManager:
         await asyncio.gather(*(worker.steps.refresh_token() for worker in with_token))
 
     async def _expire(self) -> None:
-        may_miss_machines = any(reconciler.may_miss_machines for reconciler in self._needed())
+        may_miss_machines = any(reconciler.may_miss_machines for reconciler in self._needed_engines())
         await self._expiry.run_once(self._unfinished_ids, may_miss_machines=may_miss_machines)
 
     async def _make_room(self) -> None:
@@ -261,11 +261,11 @@ class MachineManager:
     def _reconciler(self, driver: Driver) -> Reconciler:
         return Reconciler(driver, self._workers, self._context, self._add)
 
-    def _needed(self) -> list[Reconciler]:
+    def _needed_engines(self) -> list[Reconciler]:
         """The configured engines, and those no longer configured that still respond."""
         return [one for one in self._reconcilers if not (one.driver.leftovers and one.may_miss_machines)]
 
-    def _engine_of(self, machine: Machine) -> Reconciler:
+    def _find_engine(self, machine: Machine) -> Reconciler:
         """Find the engine that has a machine, or otherwise one that supports its model."""
         model = machine.spec.target.machine_model
         engines = [one for one in self._reconcilers if model in one.driver.models]
@@ -275,7 +275,7 @@ class MachineManager:
 
     def _add(self, machine: Machine, engine: Reconciler | None = None) -> MachineWorker:
         """Create the worker of a machine; `engine` is given if the machine was found on it."""
-        engine = engine or self._engine_of(machine)
+        engine = engine or self._find_engine(machine)
         worker = MachineWorker(Steps(machine, engine.driver, self._context, engine.poll_soon))
         self._workers.add(worker)
         return worker

@@ -417,14 +417,14 @@ def iso_image(label: str, bodies: Mapping[str, bytes]) -> bytes:
     sector = _FIRST_FILE
     for name in sorted(bodies):
         files.append((name, sector, len(bodies[name])))
-        sector += len(_padded(bodies[name])) // SECTOR_BYTES
+        sector += len(_pad(bodies[name])) // SECTOR_BYTES
     parts = (
         bytes(_FIRST_DESCRIPTOR * SECTOR_BYTES),
         *(_descriptor(volume, label.encode(volume.encoding), sector) for volume in _VOLUMES),
-        _padded(b"\xffCD001\x01"),
+        _pad(b"\xffCD001\x01"),
         *(_path_table(volume, order) for volume in _VOLUMES for order in "<>"),
         *(_directory(volume, files) for volume in _VOLUMES),
-        *(_padded(bodies[name]) for name, _, _ in files),
+        *(_pad(bodies[name]) for name, _, _ in files),
     )
     return b"".join(parts)
 
@@ -445,18 +445,18 @@ def _descriptor(volume: _Volume, label: bytes, sectors: int) -> bytes:
         _record(b"\0", volume.root, SECTOR_BYTES, _DIRECTORY),
         text(128) * 4 + text(37) * 3 + _NO_DATE * 4 + b"\x01",
     ]
-    return _padded(b"".join(parts))
+    return _pad(b"".join(parts))
 
 
 def _path_table(volume: _Volume, order: str) -> bytes:
     """Build a path table, which contains only the root directory, in one byte order."""
-    return _padded(struct.pack(order + "BBIHBB", 1, 0, volume.root, 1, 0, 0))
+    return _pad(struct.pack(order + "BBIHBB", 1, 0, volume.root, 1, 0, 0))
 
 
 def _directory(volume: _Volume, files: Sequence[_File]) -> bytes:
     named = sorted((volume.file_name(name), sector, length) for name, sector, length in files)
     records = [_record(name, volume.root, SECTOR_BYTES, _DIRECTORY) for name in (b"\0", b"\x01")]
-    return _padded(b"".join((*records, *(_record(*file, 0) for file in named))))
+    return _pad(b"".join((*records, *(_record(*file, 0) for file in named))))
 
 
 def _record(name: bytes, sector: int, length: int, flags: int) -> bytes:
@@ -475,5 +475,5 @@ def _both_endian32(number: int) -> bytes:
     return struct.pack("<I", number) + struct.pack(">I", number)
 
 
-def _padded(part: bytes) -> bytes:
+def _pad(part: bytes) -> bytes:
     return part + bytes(-len(part) % SECTOR_BYTES)

@@ -94,7 +94,7 @@ _FOLDER = f"({MACHINEFEATURES}|{JOBFEATURES})"
 Page = Callable[[MachineMetadata, re.Match[str]], Response]
 
 
-def _fixed(response: Response) -> Page:
+def _fixed_page(response: Response) -> Page:
     return lambda _machine, _path: response
 
 
@@ -103,23 +103,23 @@ def _page(make: Callable[[MachineMetadata], Response]) -> Page:
 
 
 PAGES: tuple[tuple[str, Page], ...] = (
-    (r"/", _fixed(text("\n".join(pages.EC2_VERSIONS)))),
-    (rf"/{_VERSION}/?", _fixed(text("dynamic\nmeta-data\nuser-data"))),
+    (r"/", _fixed_page(text("\n".join(pages.EC2_VERSIONS)))),
+    (rf"/{_VERSION}/?", _fixed_page(text("dynamic\nmeta-data\nuser-data"))),
     (rf"(?:/openstack)?/{_VERSION}/user-data", _page(pages.ec2_user_data)),
     (rf"(?:/openstack)?/{_VERSION}/meta-data\.json", _page(pages.openstack_meta_data)),
     (
         rf"(?:/openstack)?/{_VERSION}/meta-data(?:/([a-z0-9/-]*))?",
         lambda machine, path: pages.ec2_meta_data(machine, path[1] or ""),
     ),
-    (rf"/{_VERSION}/dynamic/?", _fixed(text("instance-identity/"))),
-    (rf"/{_VERSION}/dynamic/instance-identity/?", _fixed(text("document"))),
+    (rf"/{_VERSION}/dynamic/?", _fixed_page(text("instance-identity/"))),
+    (rf"/{_VERSION}/dynamic/instance-identity/?", _fixed_page(text("document"))),
     (rf"/{_VERSION}/dynamic/instance-identity/document", _page(pages.ec2_identity)),
-    (r"/openstack/?", _fixed(text("\n".join(pages.OPENSTACK_VERSIONS)))),
-    (rf"/openstack/{_VERSION}/?", _fixed(text("\n".join(pages.OPENSTACK_FILES)))),
+    (r"/openstack/?", _fixed_page(text("\n".join(pages.OPENSTACK_VERSIONS)))),
+    (rf"/openstack/{_VERSION}/?", _fixed_page(text("\n".join(pages.OPENSTACK_FILES)))),
     (rf"/openstack/{_VERSION}/meta_data\.json", _page(pages.openstack_meta_data)),
     (rf"/openstack/{_VERSION}/user_data", _page(pages.ec2_user_data)),
     (rf"/openstack/{_VERSION}/vendor_data\.json", _page(pages.openstack_vendor_data)),
-    (rf"/openstack/{_VERSION}/vendor_data2\.json", _fixed(pages.as_json({}))),
+    (rf"/openstack/{_VERSION}/vendor_data2\.json", _fixed_page(pages.as_json({}))),
     (rf"/openstack/{_VERSION}/network_data\.json", _page(pages.openstack_network_data)),
     (rf"/({'|'.join(pages.NOCLOUD_FILES)})", lambda machine, path: pages.NOCLOUD_FILES[path[1]](machine)),
     (f"/{CREDENTIALS}/{TOKEN}", _page(pages.bearer_token)),

@@ -53,10 +53,10 @@ def time_columns(machine: Machine) -> dict[str, Column]:
     taken for missing or outdated.
     """
     return {
-        "started_boot": _recorded(machine, machine.started_at),
+        "started_boot": _to_recorded_clock(machine, machine.started_at),
         "started_wall": machine.started_wall,
-        "proved_boot": _recorded(machine, machine.proved_at),
-        "deadline_boot": _recorded(machine, machine.spec.deadline_at),
+        "proved_boot": _to_recorded_clock(machine, machine.proved_at),
+        "deadline_boot": _to_recorded_clock(machine, machine.spec.deadline_at),
         "deadline_wall": float(machine.spec.deadline_wall),
     }
 
@@ -74,8 +74,8 @@ def build_finish(machine: Machine, outcome: Outcome, now: Now) -> Finish:
         memory_peak_bytes=machine.meter.memory_peak_bytes,
         exit_code=machine.final_status.exit_code if machine.final_status else None,
         started_wall=machine.started_wall,
-        started_boot=_recorded(machine, machine.started_at),
-        ended_boot=_recorded(machine, machine.ended_at),
+        started_boot=_to_recorded_clock(machine, machine.started_at),
+        ended_boot=_to_recorded_clock(machine, machine.ended_at),
         wall_seconds=machine.lived_seconds,
         made=not machine.not_made,
     )
@@ -184,7 +184,7 @@ def _subtract(at: float | None, offset: float) -> float | None:
     return None if at is None else at - offset
 
 
-def _recorded(machine: Machine, at: float | None) -> float | None:
+def _to_recorded_clock(machine: Machine, at: float | None) -> float | None:
     """Convert a time to the clock of the boot in which the machine was created."""
     return _subtract(at, -machine.clock_offset)
 

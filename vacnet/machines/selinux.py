@@ -46,7 +46,7 @@ def set_type(path: Path, wanted: str) -> None:
 
 def find_mislabelled(specs: Iterable[Spec]) -> Iterator[Problem]:
     """Yield a problem for each machine that SELinux prevents from writing to its directory."""
-    return filter(None, (_mislabelled(spec, "chcon --recursive", spec.directory) for spec in specs))
+    return filter(None, (_label_problem(spec, "chcon --recursive", spec.directory) for spec in specs))
 
 
 def remedies(spec: Spec) -> dict[str, str]:
@@ -54,7 +54,7 @@ def remedies(spec: Spec) -> dict[str, str]:
 
     The directory to relabel is the parent: the machine's own is removed, and the next one inherits its type.
     """
-    problem = _mislabelled(spec, "chcon", spec.directory.parent)
+    problem = _label_problem(spec, "chcon", spec.directory.parent)
     return {"permission denied": str(problem)} if problem else {}
 
 
@@ -63,7 +63,7 @@ def _type_for(model: Model) -> str:
     return _TYPES.get(KIND_OF_MODEL[model], "")
 
 
-def _mislabelled(spec: Spec, command: str, to_relabel: Path) -> Problem | None:
+def _label_problem(spec: Spec, command: str, to_relabel: Path) -> Problem | None:
     wanted, context = _type_for(spec.target.machine_model), _context(spec.directory)
     if not wanted or not context or context[_TYPE] == wanted:
         return None

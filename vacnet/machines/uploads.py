@@ -54,7 +54,7 @@ def _too_large(actual: str) -> UploadError:
 
 
 @contextmanager
-def _refusing() -> Iterator[None]:
+def _as_upload_error() -> Iterator[None]:
     """Convert disk errors to `UploadError`."""
     try:
         yield
@@ -110,7 +110,7 @@ class Outputs:
             return self._begin(name, length)
 
     def _begin(self, name: str, length: int) -> Incoming:
-        with _refusing():
+        with _as_upload_error():
             self._check_room(name, length)
             incoming = Incoming(self, name)
         self._in_progress += 1
@@ -156,7 +156,7 @@ class Outputs:
             UploadError: a limit has been reached meanwhile, or there is a directory of this name.
         """
         outputs = self.home / JOBOUTPUTS
-        with self._lock, _refusing():
+        with self._lock, _as_upload_error():
             self._check_room(name, incoming.stat().st_size)
             incoming.replace(outputs / name)
             descriptor = os.open(outputs, os.O_RDONLY | os.O_DIRECTORY)
@@ -196,7 +196,7 @@ class Incoming:
         self._bytes += len(piece)
         if self._bytes > FILE_BYTES_MAX:
             raise _too_large("larger")
-        with _refusing():
+        with _as_upload_error():
             # Checked again for each piece: others write too, and the length need not have been announced.
             self._outputs.check_disk(self._name, self._bytes)
             self._file.write(piece)
@@ -207,7 +207,7 @@ class Incoming:
         Raises:
             UploadError: the file is refused or cannot be stored.
         """
-        with _refusing():
+        with _as_upload_error():
             os.fchmod(self._file.fileno(), 0o644)
             self._file.flush()
             os.fsync(self._file.fileno())

@@ -126,7 +126,7 @@ def why_no_program(name: str, start: bytes) -> Problem | None:
 
     The bytes themselves are not quoted, because they may be secret.
     """
-    if start.startswith(_ELF) or interpreter_of(start):
+    if start.startswith(_ELF) or parse_interpreter(start):
         return None
     if not start.strip():
         text = f"{name} is empty, but must be a program, such as a script whose first line is #!/bin/sh"
@@ -163,7 +163,7 @@ def why_ignored_by_cloud_init(name: str, start: bytes) -> Problem | None:
     )
 
 
-def interpreter_of(start: bytes) -> bytes:
+def parse_interpreter(start: bytes) -> bytes:
     """Return the interpreter's path from the first line of a script; empty if there is none."""
     line = start.partition(b"\n")[0]
     words = line.removeprefix(b"#!").split()

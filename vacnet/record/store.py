@@ -49,7 +49,7 @@ LOCK = "vacnet.lock"
 _log = structlog.get_logger("vacnet.record")
 
 
-def _method(
+def _writer_method(
     step: Callable[Concatenate[Connection, P], T], priority: WritePriority = WritePriority.READ
 ) -> Callable[Concatenate[Record, P], Coroutine[Any, Any, T]]:
     """Turn a function of a connection into a method of `Record`, which runs it in the writer's thread."""
@@ -154,21 +154,21 @@ class Record:
 
     # --- machines -----------------------------------------------------------------------------
 
-    create_machine = _method(machine_rows.create, WritePriority.CREATE)
-    finish_machine = _method(machine_rows.finish, WritePriority.MUST)
-    forget_machine = _method(machine_rows.forget, WritePriority.MUST)
-    machines = _method(machine_rows.select)
-    machine = _method(machine_rows.find)
-    recent = _method(machine_rows.recent)
-    newest_id = _method(machine_rows.newest_id)
-    machines_in_window = _method(machine_rows.machines_in_window)
-    ended_after = _method(machine_rows.ended_after)
-    accounted = _method(machine_rows.accounted)
-    counts = _method(machine_rows.counts)
-    targets = _method(machine_rows.targets)
-    last_ends = _method(machine_rows.last_ends)
-    oldest_time = _method(machine_rows.oldest_time)
-    accounted_after = _method(accounted_after)
+    create_machine = _writer_method(machine_rows.create, WritePriority.CREATE)
+    finish_machine = _writer_method(machine_rows.finish, WritePriority.MUST)
+    forget_machine = _writer_method(machine_rows.forget, WritePriority.MUST)
+    machines = _writer_method(machine_rows.select)
+    machine = _writer_method(machine_rows.find)
+    recent = _writer_method(machine_rows.recent)
+    newest_id = _writer_method(machine_rows.newest_id)
+    machines_in_window = _writer_method(machine_rows.machines_in_window)
+    ended_after = _writer_method(machine_rows.ended_after)
+    accounted = _writer_method(machine_rows.accounted)
+    counts = _writer_method(machine_rows.counts)
+    targets = _writer_method(machine_rows.targets)
+    last_ends = _writer_method(machine_rows.last_ends)
+    oldest_time = _writer_method(machine_rows.oldest_time)
+    accounted_after = _writer_method(accounted_after)
 
     async def change_machine(self, machine_id: str, **columns: Column) -> bool:
         """Set columns of a machine that has not ended; return False if there is none with this id.
@@ -195,9 +195,9 @@ class Record:
 
     # --- epoch, windows, members, settings, texts ---------------------------------------------
 
-    save_epoch = _method(state.save_epoch, WritePriority.NOW)
-    members = _method(state.members)
-    last_settings = _method(state.last_settings)
+    save_epoch = _writer_method(state.save_epoch, WritePriority.NOW)
+    members = _writer_method(state.members)
+    last_settings = _writer_method(state.last_settings)
 
     async def next_epoch(self) -> int:
         """Save and return the epoch of this start, which is higher than all earlier ones.
@@ -256,9 +256,9 @@ class Record:
 
     # --- events and decisions -----------------------------------------------------------------
 
-    events = _method(state.events)
-    dropped = _method(state.dropped)
-    decision_at = _method(state.decision_at)
+    events = _writer_method(state.events)
+    dropped = _writer_method(state.dropped)
+    decision_at = _writer_method(state.decision_at)
 
     def add_event(self, name: str, fields: Mapping[str, object], *, warning: bool = False) -> None:
         """Add an event that happened now. Its fields must not contain secrets."""

@@ -125,7 +125,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     """The same without the changes, if requested."""
 
 
-def result_of(
+def build_result(
     site: Site, log: RunLog, rule: str, seed: int, *, changes: Iterable[str], assumed: Iterable[str]
 ) -> Result:
     """Return the result of a finished run."""

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from vacnet.config.layers import build_target, layer_at
 from vacnet.config.model import FileProblem, Model, Target
-from vacnet.config.options import SECTIONS, SITE_CHECKS, field_of
+from vacnet.config.options import SECTIONS, SITE_CHECKS, field_for_key
 from vacnet.config.reader import Reader, unknown_name
 from vacnet.config.sections import GIB
 from vacnet.config.toml import SourceFile, merge_files
@@ -228,7 +228,7 @@ def _hosts(reader: Reader) -> Iterator[Hosts]:
         benchmark = values.pop("benchmark", None)
         if isinstance(benchmark, tuple):
             values["benchmark_per_processor"] = benchmark[1]
-        fields = {field_of(key): value for key, value in values.items()}
+        fields = {field_for_key(key): value for key, value in values.items()}
         written = reader.table(("factories",))[name]
         if isinstance(written, dict) and "processors" not in written:
             text, remedy = "the number of processors is missing", "add, for example, processors = 16"

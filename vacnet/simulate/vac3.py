@@ -267,7 +267,7 @@ class Vac3Space:
         machine = Vac3Machine(placed.target, uuid, placed.processors, benchmark, now, placed.deadline_at)
         factory.machines.append(machine)
         self.reports[name].add(machine)
-        self.log.spans[uuid] = Span(name, placed.processors, now, self._probe_of(placed.target, now))
+        self.log.spans[uuid] = Span(name, placed.processors, now, self._probe_window(placed.target, now))
         self.clock.after(START_SECONDS + self.workloads[name].trial_seconds, self._try_work, factory, machine)
 
     def _try_work(self, factory: Vac3Factory, machine: Vac3Machine) -> None:
@@ -287,7 +287,7 @@ class Vac3Space:
         if code >= ABORTS_FROM:
             race.over_at = now + target.backoff_seconds
 
-    def _probe_of(self, target: Target, now: float) -> int:
+    def _probe_window(self, target: Target, now: float) -> int:
         """Return the window for which a machine that starts now is a probe."""
         race = self.races[target.name]
         if now >= race.over_at:

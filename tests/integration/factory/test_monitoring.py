@@ -147,12 +147,14 @@ def _queries() -> Iterator[str]:
 @pytest.mark.slow
 def test_every_query_asks_for_what_there_is(factory: Member) -> None:
     told = _told(factory)
-    labels_of = {name: {label for found, _ in samples for label in found} for name, samples in told.items()}
+    build_labels = {
+        name: {label for found, _ in samples for label in found} for name, samples in told.items()
+    }
     asked: set[str] = set()
     for query in _queries():
         names = set(re.findall(r"\b(?:vacnet|process)_[a-z_]+|\bup\b", query))
         assert names - OF_PROMETHEUS <= set(told), query
-        known = GIVEN_BY_PROMETHEUS.union(*(labels_of.get(name, set()) for name in names))
+        known = GIVEN_BY_PROMETHEUS.union(*(build_labels.get(name, set()) for name in names))
         assert _labels(query) <= known, query
         for name, label, values in _selected(query):
             if name not in OF_PROMETHEUS and label not in GIVEN_BY_PROMETHEUS:

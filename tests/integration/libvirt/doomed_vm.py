@@ -37,7 +37,10 @@ def remove(directory):
     connection = importlib.import_module("libvirt").open(uri)
     for domain in connection.listAllDomains(0):
         # A machine's id is its factory's alone.
-        if libvirt_domain.machine_of(fetch_labels(domain), factory, domain.UUIDString()) == directory.name:
+        if (
+            libvirt_domain.machine_id_from_labels(fetch_labels(domain), factory, domain.UUIDString())
+            == directory.name
+        ):
             domain.undefine()  # first: so that it is gone, and not ended, when it is destroyed
             domain.destroy()
     connection.close()

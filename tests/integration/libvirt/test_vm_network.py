@@ -12,7 +12,7 @@ from tests import codes
 from vacnet.drivers.libvirt import domain
 from vacnet.drivers.libvirt.client import LibvirtClient
 from vacnet.drivers.libvirt.driver import NO_NETWORK
-from vacnet.drivers.libvirt.network import OwnNetwork, names_of
+from vacnet.drivers.libvirt.network import OwnNetwork, network_names
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import NEVER_ASKED
 
@@ -43,7 +43,7 @@ async def start_and_end(site, factory="f1", **settings):
 
 async def test_our_network_is_created_once_and_repaired_and_others_are_left_alone(site):
     stranger = site.connection.networkCreateXML(STRANGER)
-    names = names_of("f1", str(site.root))
+    names = network_names("f1", str(site.root))
     own = OwnNetwork(LibvirtClient(site.libvirt.uri), names, 250)
     both = {"169.254.169.254", "169.254.169.253"}
 
@@ -69,13 +69,13 @@ async def test_our_network_is_created_once_and_repaired_and_others_are_left_alon
 
 async def test_a_network_gets_more_addresses_while_machines_are_on_it_and_gives_way_when_it_was_left(site):
     client = LibvirtClient(site.libvirt.uri)
-    old = OwnNetwork(client, names_of("old-name", str(site.root)), 250)
+    old = OwnNetwork(client, network_names("old-name", str(site.root)), 250)
     await old.ensure(in_use=False)
     old.grow(252)
     await old.ensure(in_use=True)
     network = site.connection.networkLookupByName(old.names.network)
     assert "169.254.170.1'" in network.XMLDesc(0)
-    new = OwnNetwork(client, names_of("new-name", str(site.root)), 250)
+    new = OwnNetwork(client, network_names("new-name", str(site.root)), 250)
     with (
         socket.create_server(("169.254.169.254", 80)),
         codes.raises(UnavailableError, "network.address-taken"),
@@ -119,7 +119,7 @@ async def test_a_machine_with_a_spoofed_address_is_blocked(site):
 
 
 def dnsmasq_of(site):
-    network = names_of("f1", str(site.root)).network
+    network = network_names("f1", str(site.root)).network
     return [one for one in psutil.process_iter(["cmdline"]) if f"{network}.conf" in str(one.info["cmdline"])]
 
 
@@ -184,7 +184,7 @@ def ports_of(bridge):
 
 @pytest.mark.parametrize("also_started", [True, False])
 async def test_machines_are_connected_again_when_their_network_was_restarted(site, *, also_started):
-    driver, names = site.driver(network="own"), names_of("f1", str(site.root))
+    driver, names = site.driver(network="own"), network_names("f1", str(site.root))
     await driver.start(site.spec(site.sector()))
     assert await driver.list_machines()
     before = ports_of(names.bridge)

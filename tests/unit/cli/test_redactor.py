@@ -23,7 +23,7 @@ from vacnet.cli.checks.support import HIDDEN, Redactor
 )
 def test_a_secret_goes_and_is_said_to(text):
     known = ["xyzzy-1"] if "known" in text else []
-    scrubbed = Redactor(known).text(text)
+    scrubbed = Redactor(known).redact_text(text)
     assert "xyzzy-1" not in scrubbed
     assert HIDDEN in scrubbed
 
@@ -39,17 +39,17 @@ def test_a_secret_goes_and_is_said_to(text):
     ],
 )
 def test_what_is_none_stays(text):
-    assert Redactor(["no", ""]).text(text) == text
+    assert Redactor(["no", ""]).redact_text(text) == text
 
 
 def test_a_secret_within_another_does_not_save_the_rest_of_it():
-    assert Redactor(["abcd", "abcd-efgh"]).text("abcd-efgh") == HIDDEN
+    assert Redactor(["abcd", "abcd-efgh"]).redact_text("abcd-efgh") == HIDDEN
 
 
 def test_a_key_of_a_space_goes_whoever_wrote_it():
-    assert Redactor(()).text("member " + "0aF1" * 16) == f"member {HIDDEN}"
+    assert Redactor(()).redact_text("member " + "0aF1" * 16) == f"member {HIDDEN}"
 
 
 def test_values_are_searched_to_the_bottom_names_too():
     value = {"a": [{"xyzzy": ("xyzzy", 1, None)}], "b": 2.5}
-    assert Redactor(["xyzzy"]).value(value) == {"a": [{HIDDEN: [HIDDEN, 1, None]}], "b": 2.5}
+    assert Redactor(["xyzzy"]).redact_value(value) == {"a": [{HIDDEN: [HIDDEN, 1, None]}], "b": 2.5}

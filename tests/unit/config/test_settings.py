@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.builders import HOST
-from vacnet.config.digest import digest_of
+from vacnet.config.digest import content_digest
 from vacnet.config.model import Model, Place
 from vacnet.config.peers_file import read_peers
 from vacnet.config.reader import CORRECT_VALUE
@@ -488,7 +488,7 @@ def test_digests_stay_the_same_between_releases():
 
 def test_digests_do_not_see_the_order_of_a_table():
     one, other = ({"x": 1, "y": frozenset({"b", "a"})}, {"y": frozenset({"a", "b"}), "x": 1})
-    assert digest_of(b"test", one) == digest_of(b"test", other) != digest_of(b"other", one)
+    assert content_digest(b"test", one) == content_digest(b"test", other) != content_digest(b"other", one)
 
 
 def test_a_mistake_in_the_defaults_is_reported_once():

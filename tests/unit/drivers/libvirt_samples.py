@@ -6,9 +6,9 @@ from xml.etree import ElementTree as ET
 from tests.unit.drivers.spec_samples import sample_spec
 from vacnet.config.model import Target
 from vacnet.drivers.libvirt import domain
-from vacnet.drivers.libvirt.disks import disks_of
+from vacnet.drivers.libvirt.disks import machine_disks
 from vacnet.drivers.libvirt.domain import DomainPlan
-from vacnet.drivers.libvirt.network import card_of
+from vacnet.drivers.libvirt.network import network_card
 from vacnet.drivers.libvirt.status import Domain, Off, State
 from vacnet.machines.driver import DiskImage, ImageFormat
 from vacnet.machines.metadata_pages import nocloud_serial
@@ -40,8 +40,8 @@ def plan_of(
     return DomainPlan(
         spec=made,
         domain_type=domain_type,
-        disks=disks_of(made, DiskImage(IMAGE, kind, image_bytes), image_bytes, seed),
-        card=card_of(made.number),
+        disks=machine_disks(made, DiskImage(IMAGE, kind, image_bytes), image_bytes, seed),
+        card=network_card(made.number),
         network=network,
         boot_id=BOOT,
         port=port,

@@ -20,7 +20,7 @@ from vacnet.machines.driver import UnavailableError
 def test_only_a_container_with_gpus_gets_their_options_and_label(tmp_path, monkeypatch, gpus):
     monkeypatch.setattr(driver, "gpu_options", lambda: ("--nv", "CUDA_VISIBLE_DEVICES", 4))
     spec = sample_spec(Target(name="t", machine_model=Model.APPTAINER), tmp_path)
-    command = driver.command_of(spec, "apptainer", Path("/image.sif"), gpus)
+    command = driver.build_command(spec, "apptainer", Path("/image.sif"), gpus)
     options = command.arguments[: command.arguments.index("/image.sif")]
     assert ("--nv" in options, f"CUDA_VISIBLE_DEVICES={gpus}" in options) == (bool(gpus), bool(gpus))
     assert [*command.labels.values()] == [gpus] * bool(gpus)
@@ -48,7 +48,7 @@ async def test_a_failed_pull_has_a_remedy_for_apptainer(tmp_path, stderr):
     images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
     with wording.raises(UnavailableError, "image.pull-failed"):
-        await images.path_of(target, str(program), HangSafeReader())
+        await images.ensure_image(target, str(program), HangSafeReader())
 
 
 @pytest.mark.parametrize("program", ["apptainer", "singularity"])
@@ -59,10 +59,10 @@ async def test_each_program_gets_its_directories_in_its_own_variables(tmp_path, 
     script.chmod(0o755)
     images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
-    made = await images.path_of(target, str(script), HangSafeReader())
+    made = await images.ensure_image(target, str(script), HangSafeReader())
     part = made.with_suffix(".part")
     assert made.read_text().split() == [str(part), f"{part}/cache"]
-    command = driver.command_of(sample_spec(target, tmp_path), str(script), made)
+    command = driver.build_command(sample_spec(target, tmp_path), str(script), made)
     assert command.environment[f"{name}_TMPDIR"] == str(tmp_path / "unpacked")
     assert tmp_path / "unpacked" in command.folders
 
@@ -71,7 +71,7 @@ async def test_a_program_that_is_gone_is_no_full_disk(tmp_path):
     images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image="docker://r.example.org/x:1")
     with wording.raises(UnavailableError, "image.pull-file-error"):
-        await images.path_of(target, "/none/apptainer", HangSafeReader())
+        await images.ensure_image(target, "/none/apptainer", HangSafeReader())
 
 
 async def test_an_image_in_an_unavailable_repository_gets_the_cvmfs_remedy(tmp_path, monkeypatch):
@@ -79,7 +79,7 @@ async def test_an_image_in_an_unavailable_repository_gets_the_cvmfs_remedy(tmp_p
     images = ApptainerImages(tmp_path / "images", ApptainerSettings(), lambda _target, name: Path(name))
     target = Target(name="t", machine_model=Model.APPTAINER, root_image=f"{tmp_path}/a.example.org/x.sif")
     with wording.raises(UnavailableError, "cvmfs.unavailable"):
-        await images.path_of(target, "apptainer", HangSafeReader())
+        await images.ensure_image(target, "apptainer", HangSafeReader())
 
 
 NO_ROOM = """WARNING: whatever

@@ -78,7 +78,7 @@ def test_every_limit_is_hard_and_follows_from_the_machine(tmp_path):
 
 def test_what_of_the_host_is_seen_and_how(tmp_path):
     spec = spec_in(tmp_path, cvmfs_repositories=("a.cern.ch",), tmp_binds=("/scratch", "/var/scratch/x"))
-    found = {bind.inside: bind for bind in create.binds_of(spec, CVMFS)}
+    found = {bind.inside: bind for bind in create.machine_binds(spec, CVMFS)}
     assert {inside: bind.read_only for inside, bind in found.items()} == {
         "/user_data": True,
         "/etc/machinefeatures": True,
@@ -88,7 +88,7 @@ def test_what_of_the_host_is_seen_and_how(tmp_path):
         "/scratch": False,
         "/var/scratch/x": False,
     }
-    shown = create.binds_of(spec_in(tmp_path, mounts=("/srv/queue", "/srv/data:/data:ro")), CVMFS)
+    shown = create.machine_binds(spec_in(tmp_path, mounts=("/srv/queue", "/srv/data:/data:ro")), CVMFS)
     assert [(str(bind.source), bind.inside, bind.read_only) for bind in shown][-2:] == [
         ("/srv/queue", "/srv/queue", False),
         ("/srv/data", "/data", True),
@@ -96,12 +96,14 @@ def test_what_of_the_host_is_seen_and_how(tmp_path):
     outside = {inside for inside, bind in found.items() if not bind.source.is_relative_to(tmp_path)}
     assert outside == {"/cvmfs"}
     assert found["/cvmfs"].propagation == "rslave"
-    assert "/cvmfs" not in {bind.inside for bind in create.binds_of(spec_in(tmp_path), CVMFS)}
+    assert "/cvmfs" not in {bind.inside for bind in create.machine_binds(spec_in(tmp_path), CVMFS)}
 
 
 def test_two_temporary_binds_never_share_a_directory(tmp_path):
     spec = spec_in(tmp_path, tmp_binds=("/a/b", "/a_b", "/a__b", "/a_/b"))
-    sources = [bind.source for bind in create.binds_of(spec, CVMFS) if bind.inside in spec.target.tmp_binds]
+    sources = [
+        bind.source for bind in create.machine_binds(spec, CVMFS) if bind.inside in spec.target.tmp_binds
+    ]
     assert len(set(sources)) == 4
 
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vacnet.drivers.docker.api import frames_of
+from vacnet.drivers.docker.api import split_frames
 from vacnet.drivers.docker.logs import ALL, NOTE, Position, format_since, new_output, split_entry
 
 BASE = 1_769_860_800 * 10**9
@@ -82,4 +82,4 @@ def test_a_time_is_asked_for_with_all_its_digits():
 def test_frames_are_found_however_the_stream_is_cut(frames, size):
     stream = b"".join(struct.pack(">BxxxL", 1, len(frame)) + frame for frame in frames)
     pieces = [stream[at : at + size] for at in range(0, len(stream), size)]
-    assert list(frames_of(pieces)) == frames
+    assert list(split_frames(pieces)) == frames

@@ -21,10 +21,10 @@ from vacnet.drivers.docker.pull import (
     Pulls,
     credentials_for,
     find_missing_images,
+    image_reference,
+    image_registry,
     is_digest,
     pull_failure,
-    reference_of,
-    registry_of,
 )
 from vacnet.machines.driver import UnavailableError
 
@@ -288,6 +288,6 @@ IMAGES = [
 
 @pytest.mark.parametrize(("said", "reference", "registry", "digest"), IMAGES)
 def test_images_are_named_as_pipes_and_engines_do(said, reference, registry, digest):
-    assert reference_of(said) == reference
-    assert registry_of(reference) == registry
+    assert image_reference(said) == reference
+    assert image_registry(reference) == registry
     assert is_digest(reference) is digest

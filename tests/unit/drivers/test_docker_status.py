@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.unit.drivers.docker_samples import MIB, ended
-from vacnet.drivers.base import machine_of
+from vacnet.drivers.base import machine_id_from_labels
 from vacnet.drivers.docker.client import parse_event
 from vacnet.drivers.docker.status import (
     ENGINE_RESTARTED,
@@ -110,7 +110,7 @@ LABELS: list[tuple[dict[str, str] | None, str]] = [
 
 @pytest.mark.parametrize(("labels", "machine"), LABELS)
 def test_only_both_labels_make_a_container_ours(labels, machine):
-    assert machine_of(labels, "f") == machine
+    assert machine_id_from_labels(labels, "f") == machine
 
 
 def test_events_of_foreign_containers_are_ignored():

@@ -10,7 +10,7 @@ import pytest
 from tests import codes, wording
 from vacnet.drivers import host
 from vacnet.drivers.host import find_mount, parse_mounts
-from vacnet.drivers.process.limits import mounts_of
+from vacnet.drivers.process.limits import parse_cgroup_mounts
 from vacnet.machines.driver import UnavailableError
 
 LINES = """\
@@ -44,7 +44,7 @@ def test_the_innermost_mount_counts_and_a_slave_hands_on(path, point, kind, prop
 
 
 def test_a_name_with_any_sign_hides_no_cgroup():
-    found = mounts_of(LINES)
+    found = parse_cgroup_mounts(LINES)
     assert found["memory"] == ("/sys/fs/cgroup/memory", "/docker/x")
 
 
@@ -177,8 +177,8 @@ def test_qemus_user_is_what_libvirt_gives_files_to():
         "<baselabel type='kvm'>+64055:+109</baselabel></secmodel>"
         "</host></capabilities>"
     )
-    assert host.owner_of(told) == (64055, 109)
-    assert host.owner_of("<capabilities/>") is None
+    assert host.parse_qemu_owner(told) == (64055, 109)
+    assert host.parse_qemu_owner("<capabilities/>") is None
 
 
 async def test_a_repository_that_hangs_holds_up_no_other(tmp_path, monkeypatch):

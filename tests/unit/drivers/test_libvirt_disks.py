@@ -14,14 +14,14 @@ from tests import wording
 from tests.unit.drivers.libvirt_samples import spec_of
 from vacnet.config.model import Model
 from vacnet.drivers.libvirt import disks
-from vacnet.drivers.libvirt.disks import CLUSTER, GB, SIZE_MAX, disks_of, overlay, qcow2_bytes
+from vacnet.drivers.libvirt.disks import CLUSTER, GB, SIZE_MAX, machine_disks, overlay, qcow2_bytes
 from vacnet.machines.driver import DiskImage, ImageFormat, UnavailableError
 
 IMAGE = DiskImage(Path("/images/i"), ImageFormat.QCOW2, 1 << 20)
 
 
 def sizes(model, disk_bytes, image_bytes=3 * GB):
-    found = disks_of(spec_of(model, disk_bytes=disk_bytes), IMAGE, image_bytes)
+    found = machine_disks(spec_of(model, disk_bytes=disk_bytes), IMAGE, image_bytes)
     return {disk.device: disk.size_bytes for disk in found}
 
 
@@ -38,7 +38,7 @@ def test_vm_raw_has_a_scratch_disk_where_a_size_is_set():
 
 @pytest.mark.parametrize("model", [Model.CERNVM3, Model.CERNVM4])
 def test_a_cernvm_has_an_empty_root_and_boots_from_its_cd(model):
-    root, disc = disks_of(spec_of(model), IMAGE, 20 << 20)
+    root, disc = machine_disks(spec_of(model), IMAGE, 20 << 20)
     assert (root.device, root.size_bytes, root.boots) == ("vda", 80 * GB, False)
     assert (disc.device, disc.cd, disc.boots, disc.path) == ("hdc", True, True, IMAGE.path)
     assert sizes(model, 20 * GB)["vda"] == 20 * GB
@@ -49,13 +49,13 @@ def test_a_cernvm_has_an_empty_root_and_boots_from_its_cd(model):
 )
 def test_a_seed_disk_is_in_a_drive_that_no_other_disk_has(root, scratch, drive):
     spec = spec_of(Model.VM_RAW, disk_bytes=GB, root_device=root, scratch_device=scratch)
-    found = disks_of(spec, IMAGE, GB, b"cidata")
+    found = machine_disks(spec, IMAGE, GB, b"cidata")
     assert [disk.device for disk in found] == [root, scratch, drive]
     assert (found[-1].bus, found[-1].cd, found[-1].own, found[-1].boots) == ("ide", True, True, False)
 
 
 def test_a_seed_disk_is_for_nobody_else_and_goes_with_the_machine(tmp_path):
-    (seed,) = disks_of(spec_of(Model.VM, directory=tmp_path), IMAGE, GB, b"secret of the site")[1:]
+    (seed,) = machine_disks(spec_of(Model.VM, directory=tmp_path), IMAGE, GB, b"secret of the site")[1:]
     seed.path.write_bytes(b"of a start that was cut off, and longer than what is now")
     disks.make_disks(tmp_path, [seed])
     assert seed.path.read_bytes() == b"secret of the site"
@@ -66,7 +66,7 @@ def test_a_seed_disk_is_for_nobody_else_and_goes_with_the_machine(tmp_path):
 
 
 def test_disks_are_made_sparse_and_go_with_the_machine(tmp_path):
-    made = disks_of(spec_of(Model.VM_RAW, disk_bytes=20 * GB, directory=tmp_path), IMAGE, GB)
+    made = machine_disks(spec_of(Model.VM_RAW, disk_bytes=20 * GB, directory=tmp_path), IMAGE, GB)
     disks.make_disks(tmp_path, made)
     disks.make_disks(tmp_path, made)
     assert {path.name for path in tmp_path.iterdir()} == {"root.qcow2", "scratch.raw"}
@@ -79,7 +79,7 @@ def test_disks_are_made_sparse_and_go_with_the_machine(tmp_path):
 
 
 def test_a_full_disk_is_reported_and_leaves_nothing(tmp_path):
-    made = disks_of(spec_of(Model.VM_RAW, disk_bytes=GB, directory=tmp_path), IMAGE, GB)
+    made = machine_disks(spec_of(Model.VM_RAW, disk_bytes=GB, directory=tmp_path), IMAGE, GB)
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
     ignored = signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     resource.setrlimit(resource.RLIMIT_FSIZE, (4096, limits[1]))

@@ -12,7 +12,7 @@ from tests import wording
 from tests.unit.drivers.libvirt_samples import parsed, plan_of
 from vacnet.config.model import Model
 from vacnet.drivers.libvirt import domain
-from vacnet.drivers.libvirt.domain import domain_xml, labels_of
+from vacnet.drivers.libvirt.domain import build_labels, domain_xml
 from vacnet.machines.driver import ImageFormat
 
 GB = 10**9
@@ -36,7 +36,7 @@ def test_a_machine_without_a_network_has_no_card_and_says_nothing_of_one():
     found = parsed(domain_xml(alone))
     assert found.find("devices/interface") is None
     assert "netdev" not in domain_xml(alone)
-    assert labels_of(alone).keys() & {domain.MAC, domain.ADDRESS, domain.PORT} == set()
+    assert build_labels(alone).keys() & {domain.MAC, domain.ADDRESS, domain.PORT} == set()
 
 
 def test_directories_of_the_host_are_offered_by_their_paths_inside_and_take_shared_memory():
@@ -70,7 +70,7 @@ def test_what_a_domain_carries_is_read_back():
     plan = plan_of(Model.VM)
     found = parsed(domain_xml(plan)).find(f"metadata/{domain.ELEMENT}")
     assert found is not None
-    assert domain.read_labels(ET.tostring(found, encoding="unicode")) == labels_of(plan)
+    assert domain.read_labels(ET.tostring(found, encoding="unicode")) == build_labels(plan)
 
 
 @given(
@@ -108,7 +108,7 @@ def test_a_document_type_is_not_even_parsed():
 )
 def test_only_a_domain_with_our_factorys_name_and_its_own_uuid_is_ours(carried, machine):
     named = {f"vacnet.{name}": value for name, value in carried.items()}
-    assert domain.machine_of(named, "wn01", "u") == machine
+    assert domain.machine_id_from_labels(named, "wn01", "u") == machine
 
 
 @pytest.mark.parametrize("text", ["", "x", "-1", "1.5", "٣", "9" * 5000, "65536"])

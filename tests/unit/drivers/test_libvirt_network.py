@@ -13,9 +13,9 @@ from vacnet.drivers.libvirt import domain as libvirt_domain
 from vacnet.drivers.libvirt.network import (
     NUMBERS_MAX,
     NetworkNames,
-    card_of,
     missing_hosts,
-    names_of,
+    network_card,
+    network_names,
     network_xml,
 )
 from vacnet.drivers.libvirt.start import MetadataClients
@@ -26,13 +26,13 @@ NAMES = NetworkNames("vacnet-0123456789", "vn0123456789")
 
 
 def test_the_first_cards_are_those_of_vac():
-    assert (card_of(0).mac, card_of(0).address) == ("56:4d:a9:fe:a9:00", "169.254.169.0")
-    assert (card_of(249).mac, card_of(249).address) == ("56:4d:a9:fe:a9:f9", "169.254.169.249")
-    assert card_of(250).address == "169.254.170.0"
+    assert (network_card(0).mac, network_card(0).address) == ("56:4d:a9:fe:a9:00", "169.254.169.0")
+    assert (network_card(249).mac, network_card(249).address) == ("56:4d:a9:fe:a9:f9", "169.254.169.249")
+    assert network_card(250).address == "169.254.170.0"
 
 
 def test_every_number_has_a_card_of_its_own_and_none_is_a_service():
-    cards = [card_of(number) for number in range(NUMBERS_MAX)]
+    cards = [network_card(number) for number in range(NUMBERS_MAX)]
     assert len({card.mac for card in cards}) == len({card.address for card in cards}) == NUMBERS_MAX
     assert not {"169.254.169.254", "169.254.169.253"} & {card.address for card in cards}
 
@@ -40,15 +40,15 @@ def test_every_number_has_a_card_of_its_own_and_none_is_a_service():
 @pytest.mark.parametrize("number", [-1, NUMBERS_MAX])
 def test_a_number_beyond_the_block_is_refused(number):
     with pytest.raises(ValueError, match="machine number"):
-        card_of(number)
+        network_card(number)
 
 
 def test_no_two_factories_of_a_host_have_a_name_in_common():
     homes = [("f1", "/a"), ("f1", "/b"), ("f2", "/a"), ("f1/", "a")]
-    for one, other in combinations([names_of(*home) for home in homes], 2):
+    for one, other in combinations([network_names(*home) for home in homes], 2):
         assert one.network != other.network
         assert one.bridge != other.bridge
-    assert all(len(names_of(*home).bridge) <= 15 for home in homes)
+    assert all(len(network_names(*home).bridge) <= 15 for home in homes)
 
 
 def test_a_network_has_both_services_and_a_lease_for_each_card():

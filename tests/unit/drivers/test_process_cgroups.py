@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tests import wording
 from vacnet.drivers.process import limits, prepare, processes
 from vacnet.machines.driver import StartFailedError
-from vacnet.machines.user_data import interpreter_of
+from vacnet.machines.user_data import parse_interpreter
 
 HYBRID = """\
 24 1 0:22 / /sys/fs/cgroup ro,nosuid - tmpfs tmpfs ro,mode=755
@@ -24,7 +24,7 @@ OWN = "4:cpu,cpuacct:/system.slice\n3:memory:/docker/abc/unit\n1:name=systemd:/x
 
 
 def test_mounts_of_both_versions_are_found_with_what_they_show():
-    mounts = limits.mounts_of(HYBRID)
+    mounts = limits.parse_cgroup_mounts(HYBRID)
     assert mounts[""] == ("/sys/fs/cgroup/unified", "/")
     assert mounts["cpu"] == mounts["cpuacct"] == ("/sys/fs/cgroup/cpu,cpuacct", "/")
     assert mounts["memory"] == ("/sys/fs/cgroup/memory", "/docker/abc")
@@ -33,19 +33,19 @@ def test_mounts_of_both_versions_are_found_with_what_they_show():
 def test_a_mount_point_that_is_no_utf8_hides_no_other(tmp_path):
     file = tmp_path / "mountinfo"
     file.write_bytes(b"23 1 0:21 / /srv/M\xfcller\x0c\x85 rw - ext4 /dev/sdb rw\n" + HYBRID.encode())
-    assert limits.mounts_of(processes.text(str(file))) == limits.mounts_of(HYBRID)
+    assert limits.parse_cgroup_mounts(processes.text(str(file))) == limits.parse_cgroup_mounts(HYBRID)
 
 
 def test_our_own_cgroup_is_found_below_what_is_mounted():
-    mounts, own = limits.mounts_of(HYBRID), limits.parse_cgroups(OWN)
-    assert limits.path_of(mounts["memory"], own["memory"]) == "/sys/fs/cgroup/memory/unit"
-    assert limits.path_of(mounts["cpu"], own["cpu"]) == "/sys/fs/cgroup/cpu,cpuacct/system.slice"
-    assert limits.path_of(mounts[""], own[""]) == "/sys/fs/cgroup/unified/user.slice/a:b.scope"
-    assert limits.path_of(("/sys/fs/cgroup", "/"), "/") == "/sys/fs/cgroup"
+    mounts, own = limits.parse_cgroup_mounts(HYBRID), limits.parse_cgroups(OWN)
+    assert limits.own_cgroup_path(mounts["memory"], own["memory"]) == "/sys/fs/cgroup/memory/unit"
+    assert limits.own_cgroup_path(mounts["cpu"], own["cpu"]) == "/sys/fs/cgroup/cpu,cpuacct/system.slice"
+    assert limits.own_cgroup_path(mounts[""], own[""]) == "/sys/fs/cgroup/unified/user.slice/a:b.scope"
+    assert limits.own_cgroup_path(("/sys/fs/cgroup", "/"), "/") == "/sys/fs/cgroup"
 
 
 def test_the_leaf_we_once_moved_into_is_not_taken_for_our_cgroup():
-    assert limits.path_of(("/sys/fs/cgroup", "/"), "/unit/factory") == "/sys/fs/cgroup/unit"
+    assert limits.own_cgroup_path(("/sys/fs/cgroup", "/"), "/unit/factory") == "/sys/fs/cgroup/unit"
 
 
 def test_names_of_cgroups_stay_below_their_base_and_tell_factories_apart():
@@ -149,12 +149,12 @@ INTERPRETERS = (
 
 @pytest.mark.parametrize(("start", "interpreter"), INTERPRETERS)
 def test_an_interpreter_is_read_as_the_kernel_reads_it(start, interpreter):
-    assert interpreter_of(start).decode() == (interpreter or "")
+    assert parse_interpreter(start).decode() == (interpreter or "")
 
 
 @given(st.binary(max_size=300))
 def test_any_first_bytes_give_an_absolute_interpreter_or_none(start):
-    interpreter = interpreter_of(start)
+    interpreter = parse_interpreter(start)
     assert interpreter.startswith(b"/") or not interpreter
 
 

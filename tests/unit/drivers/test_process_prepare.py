@@ -44,7 +44,7 @@ def _plan(spec, capabilities):
     """Return the plan of a machine with a program that needs no looking at."""
     if not (spec.directory / "user_data").exists():
         (spec.directory / "user_data").write_text("#!/bin/sh\n")
-    return prepare.plan_of(spec, capabilities, prepare.command_of(spec, capabilities), [])
+    return prepare.plan_of(spec, capabilities, prepare.build_command(spec, capabilities), [])
 
 
 def _capabilities(state, bwrap="", controllers=frozenset()):
@@ -136,7 +136,7 @@ def test_a_start_that_is_cut_off_while_its_folders_are_made_leaves_nothing(tmp_p
 
 def _prepare(home):
     spec, capabilities = _spec(home), _capabilities(home)
-    return prepare.prepare(spec, capabilities, prepare.command_of(spec, capabilities))
+    return prepare.prepare(spec, capabilities, prepare.build_command(spec, capabilities))
 
 
 def _make_one_and_die(directory, *_):

@@ -34,9 +34,9 @@ def _settings(**changes):
 def test_a_drain_is_described_with_time_reason_and_user():
     since = time.time()
     clock = time.strftime("%H:%M", time.gmtime(since))
-    assert f" {clock}" in _drain(since=since).words()
-    assert time.strftime("%Y-%m-%d") not in _drain(since=since).words()
-    wording.check([_drain(since=0.0).words(), _drain(since=0.0, now=True).words()])
+    assert f" {clock}" in _drain(since=since).summary()
+    assert time.strftime("%Y-%m-%d") not in _drain(since=since).summary()
+    wording.check([_drain(since=0.0).summary(), _drain(since=0.0, now=True).summary()])
 
 
 def test_a_time_that_is_near_is_reported_to_the_second():
@@ -72,7 +72,7 @@ def test_an_invalid_stored_drain_is_an_error(kept):
 def test_either_the_settings_or_an_order_drain():
     assert orders.draining(_settings(), None) == ""
     assert orders.draining(_settings(draining=True), None) == "[factory] draining = true"
-    assert orders.draining(_settings(), _drain(since=0.0)) == _drain(since=0.0).words()
+    assert orders.draining(_settings(), _drain(since=0.0)) == _drain(since=0.0).summary()
     both = orders.draining(_settings(draining=True), _drain(since=0.0))
     assert both.endswith("(andrew); [factory] draining = true")
 
@@ -111,8 +111,8 @@ def test_a_hold_of_the_space_is_as_old_after_a_boot_as_before():
 
 def test_a_hold_of_this_host_is_replaced_and_ended():
     holds = Holds().with_here("a", HERE)
-    assert holds.words()["a"].endswith("bad image (andrew)")
-    assert holds.with_here("a", None).words() == {}
+    assert holds.summaries()["a"].endswith("bad image (andrew)")
+    assert holds.with_here("a", None).summaries() == {}
 
 
 def test_invalid_stored_holds_are_an_error():

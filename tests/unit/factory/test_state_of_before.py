@@ -99,7 +99,7 @@ async def test_the_drain_and_the_hold_of_its_admin_are_in_force(harness):
     drained = orders.decode_drain(await harness.record.text(orders.DRAIN_KEY), BOOT_ID)
     assert drained is not None
     assert (drained.reason, drained.who, drained.now) == ("new memory on Monday", "root", False)
-    held = orders.decode_holds(await harness.record.text(orders.HOLDS_KEY)).words()
+    held = orders.decode_holds(await harness.record.text(orders.HOLDS_KEY)).summaries()
     assert list(held) == ["good"]
     assert "moving its software area" in held["good"]
 

@@ -15,7 +15,7 @@ from vacnet.factory.udp import (
     RECEIVE_BUFFER_BYTES,
     Endpoint,
     ListenError,
-    sender_of,
+    reply_address,
     split_address,
     watch_losses,
 )
@@ -81,10 +81,10 @@ async def test_the_first_datagram_is_read_at_once_and_the_next_waits_for_its_bat
 
 def test_an_address_of_one_link_is_answered_on_that_link():
     loopback = socket.if_nametoindex("lo")
-    assert sender_of(("fe80::1", 995, 0, loopback)) == ("fe80::1%lo", 995)
-    assert sender_of(("fe80::1", 995, 0, 1 << 30)) == (f"fe80::1%{1 << 30}", 995)
-    assert sender_of(("2001:db8::1", 995, 0, 0)) == ("2001:db8::1", 995)
-    assert sender_of(("192.0.2.1", 995)) == ("192.0.2.1", 995)
+    assert reply_address(("fe80::1", 995, 0, loopback)) == ("fe80::1%lo", 995)
+    assert reply_address(("fe80::1", 995, 0, 1 << 30)) == (f"fe80::1%{1 << 30}", 995)
+    assert reply_address(("2001:db8::1", 995, 0, 0)) == ("2001:db8::1", 995)
+    assert reply_address(("192.0.2.1", 995)) == ("192.0.2.1", 995)
 
 
 def test_ipv4_and_ipv6_are_served_by_one_endpoint():

@@ -31,7 +31,7 @@ from vacnet.drivers.host import (
     find_repository_problems,
     find_tree_problem,
     inspect_kvm,
-    lacks_files,
+    is_low_on_inodes,
     parse_mounts,
 )
 from vacnet.drivers.libvirt.driver import LibvirtDriver
@@ -58,7 +58,19 @@ class InspectedHost(msgspec.Struct, frozen=True):
 
 
 def check_host(host: InspectedHost) -> Iterator[Finding]:
-    checks = (_limits, _kvm, _clock, _memory, _disk, _selinux, _cgroups, _unit, _buffers, _neighbours, _cvmfs)
+    checks = (
+        _check_limits,
+        _check_kvm,
+        _check_clock,
+        _check_memory,
+        _check_disk,
+        _check_selinux,
+        _check_cgroups,
+        _check_unit,
+        _check_buffers,
+        _check_neighbours,
+        _check_cvmfs,
+    )
     for check in checks:
         yield from check(host)
 
@@ -68,7 +80,7 @@ FILES_MIN = 4096
 CAP_SYS_RESOURCE = 24
 
 
-def _limits(host: InspectedHost) -> Iterator[Finding]:
+def _check_limits(host: InspectedHost) -> Iterator[Finding]:
     open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     if 0 <= open_files < FILES_MIN:
         yield warning(
@@ -90,7 +102,7 @@ def _limits(host: InspectedHost) -> Iterator[Finding]:
         )
 
 
-def _kvm(host: InspectedHost) -> Iterator[Finding]:
+def _check_kvm(host: InspectedHost) -> Iterator[Finding]:
     if not any(target.machine_model in LibvirtDriver.models for target in host.settings.targets):
         return
     found, wanted = inspect_kvm(None, frozenset(), "", host.root), host.settings.libvirt.domain_type
@@ -113,7 +125,7 @@ STA_UNSYNC = 0x40
 """The flag of adjtimex(2) for a clock that is not synchronised."""
 
 
-def _clock(_host: InspectedHost) -> Iterator[Finding]:
+def _check_clock(_host: InspectedHost) -> Iterator[Finding]:
     status = clock_status()
     if status is None:
         text = "cannot tell whether the clock is synchronised"
@@ -145,7 +157,7 @@ A host with 2 GiB for each processor reports a little less, because the kernel k
 """
 
 
-def _memory(host: InspectedHost) -> Iterator[Finding]:
+def _check_memory(host: InspectedHost) -> Iterator[Finding]:
     found = re.search(r"^MemTotal: *(\d+) kB", host.read("proc/meminfo"), re.MULTILINE)
     total = int(found[1]) << 10 if found else 0
     factory = host.settings.factory
@@ -165,7 +177,7 @@ def _memory(host: InspectedHost) -> Iterator[Finding]:
 NETWORK_FILE_SYSTEMS = frozenset({"nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.sshfs", "9p", "afs", "lustre"})
 
 
-def _disk(host: InspectedHost) -> Iterator[Finding]:
+def _check_disk(host: InspectedHost) -> Iterator[Finding]:
     state = Path(host.settings.state_directory)
     existing = nearest_existing(state)
     mount = find_mount(existing, parse_mounts(host.read(MOUNTINFO)))
@@ -188,21 +200,21 @@ def _disk(host: InspectedHost) -> Iterator[Finding]:
     if free < needed:
         text = f"{state} has {size(free)} free, but machines need at least {size(needed)} to start"
         yield bad("disk.full", text, f"{delete}, or lower disk_free_min in [factory]")
-    elif lacks_files(os.statvfs(existing)):
+    elif is_low_on_inodes(os.statvfs(existing)):
         text = f"{state} has less than 1% of its inodes free, so no machines will start"
         yield bad("disk.no-inodes", text, delete)
     else:
         yield good("disk.enough", f"{state} is on {kind} with {size(free)} free")
 
 
-def _selinux(host: InspectedHost) -> Iterator[Finding]:
+def _check_selinux(host: InspectedHost) -> Iterator[Finding]:
     if host.read("sys/fs/selinux/enforce") == "1":
         machines = directory.unfinished(Path(host.settings.state_directory) / "machines")
         for problem in selinux.find_mislabelled(machines):
             yield Finding(Status.CRITICAL, "selinux", problem)
 
 
-def _cgroups(host: InspectedHost) -> Iterator[Finding]:
+def _check_cgroups(host: InspectedHost) -> Iterator[Finding]:
     cgroups = host.root / "sys/fs/cgroup"
     if host.read("sys/fs/cgroup/cgroup.controllers"):
         yield good("cgroups.v2", "version 2")
@@ -245,7 +257,7 @@ _UNREADABLE = warning(
 )
 
 
-def _unit(host: InspectedHost) -> Iterator[Finding]:
+def _check_unit(host: InspectedHost) -> Iterator[Finding]:
     if not (host.root / "run/systemd/system").is_dir():
         yield warning(
             "unit.no-systemd",
@@ -303,7 +315,7 @@ def _read_unit(*options: str) -> dict[str, str]:
     return dict(line.partition("=")[::2] for line in done.stdout.splitlines())
 
 
-def _buffers(host: InspectedHost) -> Iterator[Finding]:
+def _check_buffers(host: InspectedHost) -> Iterator[Finding]:
     probe = Endpoint(("127.0.0.1:0",), lambda _data, _address: None)
     granted = probe.receive_buffer_bytes()
     probe.close()
@@ -325,7 +337,7 @@ NEIGHBOURS = "proc/sys/net/ipv4/neigh/default/gc_thresh3"
 NEIGHBOURS_FRACTION_MAX = 0.7
 
 
-def _neighbours(host: InspectedHost) -> Iterator[Finding]:
+def _check_neighbours(host: InspectedHost) -> Iterator[Finding]:
     """Check the neighbour table: with over a thousand hosts in one network it can overflow."""
     known, maximum = len(host.read("proc/net/arp").splitlines()) - 1, int(host.read(NEIGHBOURS) or 0)
     if maximum and known > NEIGHBOURS_FRACTION_MAX * maximum:
@@ -338,7 +350,7 @@ def _neighbours(host: InspectedHost) -> Iterator[Finding]:
         )
 
 
-def _cvmfs(host: InspectedHost) -> Iterator[Finding]:
+def _check_cvmfs(host: InspectedHost) -> Iterator[Finding]:
     wanted = sorted({name for target in host.settings.targets for name in target.host_repositories})
     if wanted and (problem := find_tree_problem(CVMFS, host.read(MOUNTINFO), host.root)):
         yield Finding(Status.CRITICAL, "cvmfs", problem)

@@ -125,7 +125,7 @@ def _advertised_address(settings: Settings) -> Iterator[FileProblem]:
         yield at_setting(settings, "space.advertise", problem.about(f"{host} is no address for other hosts"))
 
 
-def _accounting(settings: Settings) -> Iterator[FileProblem]:
+def _check_accounting(settings: Settings) -> Iterator[FileProblem]:
     if problem := check_benchmark(settings):
         yield at_setting(settings, "accounting.spool", problem)
 
@@ -147,12 +147,12 @@ SECRET_FILES = frozenset({"key_file", "auth_file", "token_file", "user_data_prox
 
 def _open_secrets(settings: Settings) -> Iterator[FileProblem]:
     """Yield files with secrets that all users of this host can read, and so its process machines too."""
-    for place, key in {place.file: (place, key) for place, key in _secrets(settings)}.values():
+    for place, key in {place.file: (place, key) for place, key in _secret_places(settings)}.values():
         if problem := check_open_secret(Path(place.file)):
             yield FileProblem.at(place, key, problem, fatal=False)
 
 
-def _secrets(settings: Settings) -> Iterator[tuple[Place, str]]:
+def _secret_places(settings: Settings) -> Iterator[tuple[Place, str]]:
     """Yield the place of each secret, and the setting that contains it or names its file."""
     yield Place(f"{settings.files_directory}/{x509_proxy.KEY}"), "user_data_proxy_key"
     for row in effective(settings, settings.targets):
@@ -165,7 +165,7 @@ def _secrets(settings: Settings) -> Iterator[tuple[Place, str]]:
 # --- targets and pipes ------------------------------------------------------------------------------
 
 
-def _targets(settings: Settings) -> Iterator[FileProblem]:
+def _check_targets(settings: Settings) -> Iterator[FileProblem]:
     room = factory_resources(settings.factory)
     for target in settings.targets:
         if text := why_too_large(target, room):
@@ -173,7 +173,7 @@ def _targets(settings: Settings) -> Iterator[FileProblem]:
             yield _at_target(target, "", Problem("target.too-large", text, remedy))
 
 
-def _pipes(settings: Settings) -> Iterator[FileProblem]:
+def _check_pipes(settings: Settings) -> Iterator[FileProblem]:
     """Yield the problems in pipes that are files on this host; the factory reports those from the web."""
     for source in settings.pipes:
         pipe = _read_local_pipe(source, settings)
@@ -182,7 +182,7 @@ def _pipes(settings: Settings) -> Iterator[FileProblem]:
             problem = _with_effect(pipe.error, "the factory keeps the targets it last got from this pipe")
             yield FileProblem.at(place, f"pipes.{source.prefix}", problem, fatal=False)
         yield from pipe.quarantined
-        yield from _credentials(pipe.targets)
+        yield from _check_credentials(pipe.targets)
 
 
 def _read_local_pipe(source: PipeSource, settings: Settings) -> ParsedPipe:
@@ -199,7 +199,7 @@ def _read_local_pipe(source: PipeSource, settings: Settings) -> ParsedPipe:
         return ParsedPipe(error=error.problem.about(str(path)))
 
 
-def _credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
+def _check_credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
     """Yield the credentials that machines of these targets would lack."""
     source = CredentialSource(HangSafeReader())
     for target, found in zip(targets, _gather(map(source.check, targets)), strict=True):
@@ -207,7 +207,7 @@ def _credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
             yield _at_target(target, found.option, _with_effect(problem, _NO_START))
 
 
-def _mounts(settings: Settings) -> Iterator[FileProblem]:
+def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
     files, no_sandbox = HangSafeReader(), ""
     targets = [target for target in settings.targets if target.mounts]
     if any(target.machine_model is Model.PROCESS for target in targets) and not any(_process_user(settings)):
@@ -290,7 +290,7 @@ def _check_user_data(settings: Settings, target: Target, option: str, name: str)
 # --- engines and images -----------------------------------------------------------------------------
 
 
-def _docker(settings: Settings) -> Iterator[FileProblem]:
+def _check_docker(settings: Settings) -> Iterator[FileProblem]:
     if not (targets := _targets_with(settings, Model.DOCKER)):
         return
     if problem := asyncio.run(docker_driver.find_engine_problem(settings.docker)):
@@ -303,7 +303,7 @@ def _docker(settings: Settings) -> Iterator[FileProblem]:
             yield _at_target(target, "root_image", missing[target.root_image])
 
 
-def _apptainer(settings: Settings) -> Iterator[FileProblem]:
+def _check_apptainer(settings: Settings) -> Iterator[FileProblem]:
     targets = _targets_with(settings, Model.APPTAINER)
     if not targets or any(_process_user(settings)):  # the user does not exist, so there is nothing to check
         return
@@ -313,7 +313,7 @@ def _apptainer(settings: Settings) -> Iterator[FileProblem]:
         yield _at_target(targets[0], "machine_model", error.problem)
 
 
-def _libvirt(settings: Settings) -> Iterator[FileProblem]:
+def _check_libvirt(settings: Settings) -> Iterator[FileProblem]:
     targets = _targets_with(settings, *LibvirtDriver.models)
     if targets and (problem := asyncio.run(libvirt_driver.find_engine_problem(settings.libvirt))):
         yield at_setting(settings, "runtimes.libvirt.uri", problem, targets[0].places.get("machine_model"))
@@ -359,15 +359,15 @@ _CHECKS: tuple[Callable[[Settings], Iterator[FileProblem]], ...] = (
     _open_secrets,
     _machine_names,
     _advertised_address,
-    _accounting,
+    _check_accounting,
     _process_user,
-    _targets,
-    _pipes,
-    lambda settings: _credentials(settings.targets),
-    _mounts,
+    _check_targets,
+    _check_pipes,
+    lambda settings: _check_credentials(settings.targets),
+    _check_mounts,
     _user_data,
-    _apptainer,
-    _docker,
-    _libvirt,
+    _check_apptainer,
+    _check_docker,
+    _check_libvirt,
     _metadata_files,
 )

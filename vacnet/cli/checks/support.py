@@ -81,8 +81,8 @@ def support(file: Path | None = None, /, *, options: FactoryOptions = LOCAL) -> 
 def _encode(redactor: Redactor, content: object) -> bytes:
     """Encode a text as it is, and everything else as JSON, without secrets."""
     if isinstance(content, str):
-        return redactor.text(content).encode(errors="replace")
-    plain = redactor.value(msgspec.to_builtins(content))
+        return redactor.redact_text(content).encode(errors="replace")
+    plain = redactor.redact_value(msgspec.to_builtins(content))
     return msgspec.json.format(msgspec.json.encode(plain), indent=1)
 
 
@@ -217,7 +217,7 @@ class Redactor:
         known = (text for text in values if len(text) >= SECRET_CHARACTERS_MIN)
         self._secrets = sorted(known, key=len, reverse=True)  # one may be part of another
 
-    def text(self, text: str) -> str:
+    def redact_text(self, text: str) -> str:
         """Return a text without secrets."""
         for secret in self._secrets:
             text = text.replace(secret, HIDDEN)
@@ -225,14 +225,14 @@ class Redactor:
             text = pattern.sub(replacement, text)
         return text
 
-    def value(self, value: object) -> object:
+    def redact_value(self, value: object) -> object:
         """Return a JSON value without secrets in its texts and names."""
         if isinstance(value, str):
-            return self.text(value)
+            return self.redact_text(value)
         if isinstance(value, Mapping):
-            return {self.text(str(name)): self.value(inner) for name, inner in value.items()}
+            return {self.redact_text(str(name)): self.redact_value(inner) for name, inner in value.items()}
         if isinstance(value, list | tuple):
-            return [self.value(inner) for inner in value]
+            return [self.redact_value(inner) for inner in value]
         return value
 
 

@@ -18,7 +18,7 @@ def _hs06(text: str) -> object:
         return text
 
 
-def _is(truth: str) -> Callable[[str], bool]:
+def _true_if_equals(truth: str) -> Callable[[str], bool]:
     """Convert text to a boolean. Vac accepted only this word for true, and everything else meant false."""
     return lambda text: text.lower() == truth
 
@@ -31,10 +31,10 @@ def _days(text: str) -> object:
 CONVERSIONS: Mapping[str, Callable[[str], object]] = {
     "factory.memory_per_processor": lambda text: f"{text} MiB",
     "factory.benchmark": _hs06,
-    "factory.draining": _is("yes"),
+    "factory.draining": _true_if_equals("yes"),
     "machines_dir_days": _days,
-    "user_data_proxy": _is("true"),
-    "legacy_proxy": _is("true"),
+    "user_data_proxy": _true_if_equals("true"),
+    "legacy_proxy": _true_if_equals("true"),
     "files_directory": lambda text: f"{text}/files",
 }
 """Converts Vac's text to a value, by key in vacnet. Invalid text is left for the key's check to refuse."""

@@ -206,7 +206,7 @@ class Dashboard(SpaceScreen):
             return
         if self._is_elsewhere(machine.factory):
             command = shlex.join(("vacnet", "logs", machine.id, "--tail", str(LOG_LINES), "-f"))
-            self._open_text(f"log of {machine.name}", _elsewhere(machine.factory, command))
+            self._open_text(f"log of {machine.name}", _run_elsewhere_hint(machine.factory, command))
             return
 
         def log() -> str:
@@ -237,7 +237,7 @@ class Dashboard(SpaceScreen):
 
     def action_keys(self) -> None:
         """Show what each key does in this pane, and what the signs mean."""
-        text = "\n".join((*keys.help_lines(self.active, past=self._is_past()), "", *_signs()))
+        text = "\n".join((*keys.help_lines(self.active, past=self._is_past()), "", *_legend()))
         text = model.ascii_only(text) if self.options.ascii_signs else text
         self._open_text("Keys in this pane", text)
 
@@ -342,7 +342,9 @@ class Dashboard(SpaceScreen):
         if self._is_simulated("you cannot hold, drain or stop anything"):
             return
         if self._is_elsewhere(order.where):
-            self._open_text(order.title, _elsewhere(order.where or self.snapshot.here, order.command()))
+            self._open_text(
+                order.title, _run_elsewhere_hint(order.where or self.snapshot.here, order.command())
+            )
             return
         if not self.options.write:
             writing = shlex.join(("vacnet", "space", "--write", *self.options.asked))
@@ -366,8 +368,8 @@ class Dashboard(SpaceScreen):
         self.exit()
 
 
-def _signs() -> Iterator[str]:
-    """Yield what the signs of the panes mean."""
+def _legend() -> Iterator[str]:
+    """Yield the meaning of each symbol in the panes."""
     yield f"{'targets':<12}{'   '.join(cell.text for cell in targets.target_legend())}"
     names: dict[str, list[str]] = {}
     for status in reversed(factories.STATUSES):
@@ -377,5 +379,5 @@ def _signs() -> Iterator[str]:
     yield f"{'':<12}{factories.HIGH} high load   ? last known value, out of date"
 
 
-def _elsewhere(factory: str, command: str) -> str:
+def _run_elsewhere_hint(factory: str, command: str) -> str:
     return f"This cannot be done from here. On {factory}, run\n\n    {command}"

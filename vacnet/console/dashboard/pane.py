@@ -75,11 +75,13 @@ def heights(lines: int, rows: Mapping[str, int], more: Mapping[str, int]) -> dic
     """
     given = dict.fromkeys(rows, 0)
     plain = {name: HEADING_LINES + count for name, count in rows.items()}
-    _share({name: min(HEADING_LINES + ROWS_MIN, wanted) for name, wanted in plain.items()}, given, lines)
+    _distribute_lines(
+        {name: min(HEADING_LINES + ROWS_MIN, wanted) for name, wanted in plain.items()}, given, lines
+    )
     for name, extra in more.items():
         if plain[name] + extra <= lines // 2:
             _fill(name, plain[name] + extra, given, lines)
-    _share(plain, given, lines)
+    _distribute_lines(plain, given, lines)
     for name, extra in more.items():
         _fill(name, plain[name] + extra, given, lines)
     given[next(reversed(given))] += max(0, lines - sum(given.values()))
@@ -92,7 +94,7 @@ def _fill(name: str, wanted: int, given: dict[str, int], lines: int) -> None:
         given[name] = wanted
 
 
-def _share(wanted: Mapping[str, int], given: dict[str, int], lines: int) -> None:
+def _distribute_lines(wanted: Mapping[str, int], given: dict[str, int], lines: int) -> None:
     """Give the panes one line each in turn, until all have what they want or no lines are left."""
     left = lines - sum(given.values())
     while left > 0 and (wanting := [name for name in given if given[name] < wanted[name]]):

@@ -126,7 +126,7 @@ FACTORIES = PaneKind(
     empty=factories.NO_FACTORIES,
     listing=lambda: Listing(
         orders=(
-            _ascending("trouble, name", factories.rank_of),
+            _ascending("trouble, name", factories.status_rank),
             _BY_NAME,
             _descending("free processors", lambda factory: factory.processors_free),
             _descending("load", lambda factory: factory.load),

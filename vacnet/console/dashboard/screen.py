@@ -380,7 +380,7 @@ class SpaceScreen(App[None]):
             width,
             self._heights[name],
             active=name == self.active,
-            status=_pane_status(name, self.snapshot, self._age_of),
+            status=_pane_status(name, self.snapshot, self._format_age),
             empty=_empty_text(name, self.snapshot),
         )
         pane.show(lines)
@@ -395,8 +395,8 @@ class SpaceScreen(App[None]):
     def _row_context(self) -> RowContext:
         state = self.snapshot.space
         now = self.options.clock() if self.mode == LIVE else state.time
-        late, scale = model.late_by(state.time, now), targets.scale_of(state.targets)
+        late, scale = model.late_by(state.time, now), targets.bar_scale(state.targets)
         return RowContext(now=now, late_seconds=late, scale=scale)
 
-    def _age_of(self, at: float) -> str:
+    def _format_age(self, at: float) -> str:
         return f"{model.age(self.options.clock() - at)} old" if self.mode.name == "LIVE" else ""

@@ -106,10 +106,10 @@ class ApptainerDriver(ProcessDriver):
     async def _command(self, spec: Spec) -> Command:
         if repositories := spec.target.cvmfs_repositories:
             await check_cvmfs_in_time(CVMFS, repositories, self._files)
-        image = await self._images.path_of(spec.target, self._program, self._files)
+        image = await self._images.ensure_image(spec.target, self._program, self._files)
         wanted = spec.target.gpus
         gpus = await self._gpus.reserve(spec.id, wanted, gpu_options()[2]) if wanted else ()
-        return command_of(spec, self._program, image, ",".join(gpus))
+        return build_command(spec, self._program, image, ",".join(gpus))
 
     async def start(self, spec: Spec) -> str:
         """Start a machine like `ProcessDriver`, and reserve GPUs for it."""
@@ -200,7 +200,7 @@ def _namespace_remedy() -> str:
     )
 
 
-def command_of(spec: Spec, program: str, image: Path, gpus: str = "") -> Command:
+def build_command(spec: Spec, program: str, image: Path, gpus: str = "") -> Command:
     """Return the command that runs a container. `gpus` are the numbers of its GPUs, like `0,2`."""
     home, paths = spec.directory, machine_paths(Model.APPTAINER, spec.directory)
     scratch = home / SCRATCH
@@ -238,14 +238,14 @@ def command_of(spec: Spec, program: str, image: Path, gpus: str = "") -> Command
             str(image),
             spec.target.container_command,
         ],
-        environment=_environment_of(program, home),
+        environment=_apptainer_environment(program, home),
         forwards=True,
         labels={GPUS_LABEL: gpus} if gpus else {},
         folders=folders,
     )
 
 
-def _environment_of(program: str, home: Path) -> dict[str, str]:
+def _apptainer_environment(program: str, home: Path) -> dict[str, str]:
     """Return the environment of Apptainer itself. The payload does not see it."""
     return {
         "PATH": SYSTEM_PATH,

@@ -30,7 +30,7 @@ import structlog
 from vacnet.config.model import Target
 from vacnet.config.sections import ApptainerSettings
 from vacnet.drivers.base import HangSafeReader, file_error, find_remedy, shorten
-from vacnet.drivers.docker.pull import UNTRUSTED, pull_remedies, registry_of
+from vacnet.drivers.docker.pull import UNTRUSTED, image_registry, pull_remedies
 from vacnet.drivers.host import CVMFS, find_repository_problem
 from vacnet.drivers.process.limits import disk_bytes
 from vacnet.machines.driver import UnavailableError
@@ -73,7 +73,7 @@ class ApptainerImages:
         self._directory = directory
         self._pulls = Tasks[str, None](_log_failure)
 
-    async def path_of(self, target: Target, program: str, files: HangSafeReader) -> Path:
+    async def ensure_image(self, target: Target, program: str, files: HangSafeReader) -> Path:
         """Return the file or directory of a target's image, after pulling it with `program` if necessary.
 
         Raises:
@@ -81,13 +81,13 @@ class ApptainerImages:
         """
         image = target.root_image
         if image.startswith(WEB) or (":" in image and not image.startswith("/")):
-            return await self._pulled(image if image.startswith(WEB) else f"docker://{image}", program)
+            return await self._ensure_pulled(image if image.startswith(WEB) else f"docker://{image}", program)
         path = self._find_file(target, image)
         if why := await files.run(str(path), lambda: _why_unreadable(path)):
             raise UnavailableError(why)
         return path
 
-    async def _pulled(self, image: str, program: str) -> Path:
+    async def _ensure_pulled(self, image: str, program: str) -> Path:
         path = self._directory / f"{hashlib.blake2b(image.encode(), digest_size=16).hexdigest()}.sif"
         with suppress(FileNotFoundError):  # another factory or an admin may remove the file
             if _is_complete(path):
@@ -98,13 +98,13 @@ class ApptainerImages:
         try:
             await self._pulls.run(image, lambda: self._pull(image, path, program), WAIT_SECONDS)
         except StillRunningError:
-            size = await asyncio.to_thread(disk_bytes, [_part(path)])
+            size = await asyncio.to_thread(disk_bytes, [_partial_path(path)])
             text = f"image {image} is being pulled: {size // MB} MB on disk so far"
             raise UnavailableError("image.pulling", text) from None
         return path
 
     async def _pull(self, image: str, path: Path, program: str) -> None:
-        began, part = time.monotonic(), _part(path)
+        began, part = time.monotonic(), _partial_path(path)
         log.info("apptainer.pull", image=image)
         await asyncio.to_thread(shutil.rmtree, part, ignore_errors=True)  # left by a factory that was killed
         try:
@@ -127,7 +127,7 @@ class ApptainerImages:
     async def _run(self, image: str, part: Path, program: str) -> None:
         """Run the program that pulls the image, and log its progress now and then."""
         arguments = ["pull", "--disable-cache"]
-        if registry_of(image.partition("://")[2]).startswith(_LOOPBACK):
+        if image_registry(image.partition("://")[2]).startswith(_LOOPBACK):
             arguments.append("--no-https")
         if self.settings.auth_file:
             arguments += ["--authfile", self.settings.auth_file]
@@ -222,7 +222,7 @@ def _sync(path: Path) -> None:
         os.fsync(file.fileno())
 
 
-def _part(path: Path) -> Path:
+def _partial_path(path: Path) -> Path:
     """Return the temporary directory for the pull of an image."""
     return path.with_suffix(".part")
 

@@ -160,7 +160,7 @@ class Api(docker.api.APIClient):
         address = self._url("/containers/{0}/logs", container)  # type: ignore[attr-defined] # not in the stubs
         with self._get(address, params=parameters, stream=True) as answer:  # type: ignore[attr-defined] # the same
             self._raise_for_status(answer)  # type: ignore[attr-defined] # the same
-            yield from frames_of(answer.iter_content(READ_BYTES))
+            yield from split_frames(answer.iter_content(READ_BYTES))
 
     @contextmanager
     def following(self, filters: Json) -> Iterator[CancellableStream[Json]]:
@@ -176,7 +176,7 @@ class Api(docker.api.APIClient):
         yield from self.pull(repository, tag, stream=True, decode=True, auth_config=credentials or None)
 
 
-def frames_of(stream: Iterable[bytes]) -> Iterator[bytes]:
+def split_frames(stream: Iterable[bytes]) -> Iterator[bytes]:
     """Split a stream into its frames. An incomplete frame at the end is dropped."""
     buffer = b""
     for chunk in stream:

@@ -26,7 +26,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from vacnet.drivers.base import FACTORY_LABEL, AwayError, RefusalError, ThreadPool, is_installed, machine_of
+from vacnet.drivers.base import (
+    FACTORY_LABEL,
+    AwayError,
+    RefusalError,
+    ThreadPool,
+    is_installed,
+    machine_id_from_labels,
+)
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
@@ -382,7 +389,7 @@ def parse_event(event: Mapping[str, Any], factory: str) -> ContainerEvent | None
     """Parse an event from the engine. Return None if it is not about one of our containers."""
     actor = json_object(event, "Actor")
     attributes = json_object(actor, "Attributes")
-    machine_id = machine_of(attributes, factory)
+    machine_id = machine_id_from_labels(attributes, factory)
     if not machine_id:
         return None
     return ContainerEvent(

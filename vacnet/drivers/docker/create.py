@@ -27,7 +27,7 @@ import msgspec
 from vacnet.config.model import Model
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import payload_variables
-from vacnet.drivers.docker.pull import reference_of
+from vacnet.drivers.docker.pull import image_reference
 from vacnet.drivers.host import CVMFS, FUSE, host_directories
 from vacnet.drivers.process.limits import PERIOD_MICROSECONDS
 from vacnet.machines.spec import (
@@ -89,7 +89,7 @@ class Bind(msgspec.Struct, frozen=True):
         return ",".join(parts)
 
 
-def binds_of(spec: Spec, cvmfs: Path) -> Iterator[Bind]:
+def machine_binds(spec: Spec, cvmfs: Path) -> Iterator[Bind]:
     """Yield all binds of a machine. Its directory has to be prepared before."""
     paths, home = machine_paths(Model.DOCKER, spec.directory), spec.directory
     if (home / USER_DATA).exists():
@@ -158,11 +158,11 @@ class ContainerOption(msgspec.Struct, frozen=True):
     """The fields in `HostConfig` of that body."""
 
 
-def _top(arguments: Sequence[str], **values: object) -> ContainerOption:
+def _top_level_option(arguments: Sequence[str], **values: object) -> ContainerOption:
     return ContainerOption(arguments, values, {})
 
 
-def _host(arguments: Sequence[str], **values: object) -> ContainerOption:
+def _host_config_option(arguments: Sequence[str], **values: object) -> ContainerOption:
     return ContainerOption(arguments, {}, values)
 
 
@@ -183,7 +183,7 @@ class ContainerPlan(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def image(self) -> str:
         """The name of the image in the form that the engine expects."""
-        return reference_of(self.spec.target.root_image)
+        return image_reference(self.spec.target.root_image)
 
     @property
     def command(self) -> list[str]:
@@ -210,64 +210,68 @@ class ContainerPlan(msgspec.Struct, frozen=True, kw_only=True):
 def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     """Yield all options, in the order in which a person would write them."""
     spec = plan.spec
-    yield _top(["--name", spec.name])
+    yield _top_level_option(["--name", spec.name])
     if not plan.command:
-        yield _top(["--entrypoint", USER_DATA_INSIDE], Entrypoint=[USER_DATA_INSIDE])
-    yield _top(["--hostname", spec.host_name], Hostname=spec.host_name)
+        yield _top_level_option(["--entrypoint", USER_DATA_INSIDE], Entrypoint=[USER_DATA_INSIDE])
+    yield _top_level_option(["--hostname", spec.host_name], Hostname=spec.host_name)
     yield from _limits(spec, plan.settings)
-    yield from _disk(plan)
+    yield from _disk_options(plan)
     yield from _privileges(plan)
-    binds = list(binds_of(spec, plan.cvmfs))
+    binds = list(machine_binds(spec, plan.cvmfs))
     arguments = [word for bind in binds for word in ("--mount", bind.option())]
-    yield _host(arguments, Mounts=[bind.mount() for bind in binds])
+    yield _host_config_option(arguments, Mounts=[bind.mount() for bind in binds])
     yield _log(plan.settings)
     seconds = plan.settings.stop_grace_seconds
-    yield _top(["--stop-timeout", str(seconds)], StopTimeout=seconds)
+    yield _top_level_option(["--stop-timeout", str(seconds)], StopTimeout=seconds)
     environment = payload_variables(spec, Model.DOCKER)
-    yield _top(_each("--env", environment), Env=[f"{name}={environment[name]}" for name in environment])
+    yield _top_level_option(
+        _repeat_option("--env", environment), Env=[f"{name}={environment[name]}" for name in environment]
+    )
     # Not in the command line: the factory should not manage a container that somebody creates by hand.
-    yield _top([], Labels=labels_of(plan))
+    yield _top_level_option([], Labels=build_labels(plan))
 
 
 def _limits(spec: Spec, settings: DockerSettings) -> Iterator[ContainerOption]:
     processors, memory = spec.processors, spec.memory_bytes
     quota, shares = processors * PERIOD_MICROSECONDS, min(processors * SHARES_PER_PROCESSOR, SHARES_MAX)
     # Not NanoCpus: the engine refuses more of them than the host has processors, but a site may overcommit.
-    yield _host(
+    yield _host_config_option(
         ["--cpu-period", str(PERIOD_MICROSECONDS), "--cpu-quota", str(quota)],
         CpuPeriod=PERIOD_MICROSECONDS,
         CpuQuota=quota,
     )
-    yield _host(["--cpu-shares", str(shares)], CpuShares=shares)
-    yield _host(["--memory", str(memory), "--memory-swap", str(memory)], Memory=memory, MemorySwap=memory)
+    yield _host_config_option(["--cpu-shares", str(shares)], CpuShares=shares)
+    yield _host_config_option(
+        ["--memory", str(memory), "--memory-swap", str(memory)], Memory=memory, MemorySwap=memory
+    )
     # Half of the memory, as on a host. By default engines allow only 64 MiB. What is used counts as memory.
-    yield _host(["--shm-size", str(memory // 2)], ShmSize=memory // 2)
+    yield _host_config_option(["--shm-size", str(memory // 2)], ShmSize=memory // 2)
     pids = min(processors * settings.pids_limit_per_processor, PIDS_MAX)
-    yield _host(["--pids-limit", str(pids)], PidsLimit=pids)
+    yield _host_config_option(["--pids-limit", str(pids)], PidsLimit=pids)
 
 
-def _disk(plan: ContainerPlan) -> Iterator[ContainerOption]:
+def _disk_options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     if size := plan.spec.disk_bytes:
         # The kernel stops a single file that exceeds the whole limit. `monitor` checks the total.
         limit = {"Name": "fsize", "Soft": size, "Hard": size}
-        yield _host(["--ulimit", f"fsize={size}:{size}"], Ulimits=[limit])
+        yield _host_config_option(["--ulimit", f"fsize={size}:{size}"], Ulimits=[limit])
         if plan.layer_bytes:
             layer = str(plan.layer_bytes)
-            yield _host(["--storage-opt", f"size={layer}"], StorageOpt={"size": layer})
+            yield _host_config_option(["--storage-opt", f"size={layer}"], StorageOpt={"size": layer})
 
 
 def _privileges(plan: ContainerPlan) -> Iterator[ContainerOption]:
     if not plan.spec.target.allow_new_privileges:
-        yield _host(["--security-opt", "no-new-privileges"], SecurityOpt=["no-new-privileges"])
+        yield _host_config_option(["--security-opt", "no-new-privileges"], SecurityOpt=["no-new-privileges"])
     if plan.spec.target.allow_containers:
         yield from _containers_inside(plan)
     if plan.gpus and plan.podman:
         names = [f"nvidia.com/gpu={number}" for number in plan.gpus]
         arguments = [word for name in names for word in ("--device", name)]
-        yield _host(arguments, DeviceRequests=[{"Driver": "cdi", "DeviceIDs": names}])
+        yield _host_config_option(arguments, DeviceRequests=[{"Driver": "cdi", "DeviceIDs": names}])
     elif plan.gpus:
         request = {"DeviceIDs": list(plan.gpus), "Capabilities": [["gpu"]]}
-        yield _host(["--gpus", f'"device={",".join(plan.gpus)}"'], DeviceRequests=[request])
+        yield _host_config_option(["--gpus", f'"device={",".join(plan.gpus)}"'], DeviceRequests=[request])
 
 
 KERNEL_CALLS = (
@@ -288,28 +292,30 @@ def _containers_inside(plan: ContainerPlan) -> Iterator[ContainerOption]:
     """Yield the minimum that Apptainer needs inside: name spaces, mounts, an unmasked /proc and FUSE."""
     file = f"seccomp={plan.spec.directory / SECCOMP}"
     profile = file if plan.podman else f"seccomp={_seccomp_profile()}"
-    yield _host(["--security-opt", file], SecurityOpt=[profile])
-    yield _host(["--security-opt", "apparmor=unconfined"], SecurityOpt=["apparmor=unconfined"])
+    yield _host_config_option(["--security-opt", file], SecurityOpt=[profile])
+    yield _host_config_option(["--security-opt", "apparmor=unconfined"], SecurityOpt=["apparmor=unconfined"])
     if plan.podman:
-        yield _host(["--security-opt", "unmask=ALL"], SecurityOpt=["unmask=ALL"])
+        yield _host_config_option(["--security-opt", "unmask=ALL"], SecurityOpt=["unmask=ALL"])
     else:
-        yield _host(["--security-opt", "systempaths=unconfined"], MaskedPaths=[], ReadonlyPaths=[])
+        yield _host_config_option(
+            ["--security-opt", "systempaths=unconfined"], MaskedPaths=[], ReadonlyPaths=[]
+        )
     if FUSE.exists():
         device = {"PathOnHost": str(FUSE), "PathInContainer": str(FUSE), "CgroupPermissions": "rwm"}
-        yield _host(["--device", str(FUSE)], Devices=[device])
+        yield _host_config_option(["--device", str(FUSE)], Devices=[device])
 
 
 def _log(settings: DockerSettings) -> ContainerOption:
     options = {"max-size": str(settings.log_bytes_max // LOG_FILES), "max-file": str(LOG_FILES)}
-    arguments = ["--log-driver", "json-file", *_each("--log-opt", options)]
-    return _host(arguments, LogConfig={"Type": "json-file", "Config": options})
+    arguments = ["--log-driver", "json-file", *_repeat_option("--log-opt", options)]
+    return _host_config_option(arguments, LogConfig={"Type": "json-file", "Config": options})
 
 
-def _each(option: str, values: Mapping[str, str]) -> list[str]:
+def _repeat_option(option: str, values: Mapping[str, str]) -> list[str]:
     return [word for name in values for word in (option, f"{name}={values[name]}")]
 
 
-def labels_of(plan: ContainerPlan) -> dict[str, str]:
+def build_labels(plan: ContainerPlan) -> dict[str, str]:
     """Return the labels that say who owns the container, and what we need to know after a restart."""
     gpus = {GPUS_LABEL: ",".join(plan.gpus)} if plan.gpus else {}
     return {**plan.spec.labels(), DISK_LABEL: str(plan.spec.disk_bytes), **gpus}

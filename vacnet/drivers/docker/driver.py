@@ -94,7 +94,7 @@ class DockerDriver(EngineDriver[Container]):
     console_seconds = 2.0
     """How often to copy the output of containers."""
     disk_seconds = 10.0
-    """The shortest pause between checks of their disks."""
+    """The minimum time between checks of the containers' disk usage."""
 
     def __init__(
         self,

@@ -177,9 +177,9 @@ def cgroups_of(pid: int, container: str) -> list[str]:
     inside = limits.parse_cgroups(processes.text(f"/proc/{pid}/cgroup"))
     mounted = processes.text(MOUNTINFO).split("\n")
     # Parse only the cgroup mounts: engines add mounts for each container, and parsing all of them is slow.
-    mounts = limits.mounts_of("\n".join(line for line in mounted if " - cgroup" in line))
+    mounts = limits.parse_cgroup_mounts("\n".join(line for line in mounted if " - cgroup" in line))
     names = [name for name in _CONTROLLERS if name in mounts and container in inside.get(name, "")]
-    return [limits.path_of(mounts[name], inside[name]) for name in names]
+    return [limits.own_cgroup_path(mounts[name], inside[name]) for name in names]
 
 
 def has_ended(pid: int, container: str) -> bool:

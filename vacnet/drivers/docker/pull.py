@@ -204,13 +204,13 @@ class Pulls:
             await self._tasks.run(image, lambda: self._pull(image), self._client.timeouts.pull_seconds)
         except StillRunningError:
             progress = self._progress.get(image, PullProgress())
-            text = f"image {image} is being pulled from {registry_of(image)}: {progress}"
+            text = f"image {image} is being pulled from {image_registry(image)}: {progress}"
             raise UnavailableError("image.pulling", text) from None
 
     async def _pull(self, image: str) -> None:
         began = time.monotonic()
         progress = self._progress[image] = PullProgress()
-        log.info("docker.pull", image=image, registry=registry_of(image))
+        log.info("docker.pull", image=image, registry=image_registry(image))
         try:
             await self._threads.run(lambda: self._follow(image, progress))
         except RefusalError as refusal:
@@ -224,7 +224,7 @@ class Pulls:
 
     def _follow(self, image: str, progress: PullProgress) -> None:
         """Pull an image in this thread, and log the progress now and then."""
-        registry = registry_of(image)
+        registry = image_registry(image)
         credentials = credentials_for(registry, self.settings.auth_file)
         logged = time.monotonic()
         try:
@@ -263,7 +263,7 @@ def pull_failure(image: str, message: str) -> Problem:
     pattern = find_pattern(message, _REMEDIES)
     return Problem(
         _WITHDRAWN if pattern in {_WRONG_LOGIN, _DENIED, _UNKNOWN} else "image.pull-failed",
-        f"image {image} cannot be pulled from {registry_of(image)}: {message}",
+        f"image {image} cannot be pulled from {image_registry(image)}: {message}",
         _REMEDIES.get(pattern, "see the engine's log"),
     )
 
@@ -278,8 +278,8 @@ async def find_missing_images(
 
 
 async def _why_missing(client: DockerClient, settings: DockerSettings, root_image: str) -> Problem | None:
-    image = reference_of(root_image)
-    registry = registry_of(image)
+    image = image_reference(root_image)
+    registry = image_registry(image)
     try:
         here = await client.ask(lambda api: api.image(image)) is not None
         if here and settings.pull_policy is not PullPolicy.ALWAYS:
@@ -317,12 +317,12 @@ Credentials = dict[str, Any]
 """Credentials in the format of the Engine API; empty if there are none."""
 
 
-def reference_of(root_image: str) -> str:
+def image_reference(root_image: str) -> str:
     """Return the image name for the engine, without the ``docker://`` of Vac's pipes."""
     return root_image.removeprefix("docker://")
 
 
-def registry_of(reference: str) -> str:
+def image_registry(reference: str) -> str:
     """Return the registry of an image, which is the first part of its name if that looks like a host."""
     first, slash, _ = reference.partition("/")
     is_host = bool(slash) and ("." in first or ":" in first or first == "localhost")
@@ -370,7 +370,9 @@ def _read(file: str, source: str) -> Mapping[str, object]:
 def _from_file(config: Mapping[str, object], registry: str, source: str) -> Credentials:
     # In the oldest format, the whole file consists of credentials, without sections.
     auths = json_object(config, "auths") if _SECTIONS & config.keys() else config
-    entry = next((json_object(auths, address) for address in auths if _host(address) == registry), {})
+    entry = next(
+        (json_object(auths, address) for address in auths if _entry_registry(address) == registry), {}
+    )
     if token := entry.get("identitytoken"):
         return {"IdentityToken": str(token)}
     if not entry.get("auth"):
@@ -426,7 +428,7 @@ def _no_credentials(program: str, key: str, why: str) -> UnavailableError:
     return UnavailableError("auth-file.helper-failed", text, remedy)
 
 
-def _host(address: str) -> str:
+def _entry_registry(address: str) -> str:
     """Return the registry of an entry. Old entries are complete URLs."""
     host = address.removeprefix("https://").removeprefix("http://").partition("/")[0]
     return DEFAULT_REGISTRY if host == f"index.{DEFAULT_REGISTRY}" else host

@@ -27,7 +27,7 @@ from vacnet.drivers.base import (
     HangSafeReader,
     RefusalError,
     file_error,
-    machine_of,
+    machine_id_from_labels,
     name_taken_error,
 )
 from vacnet.drivers.docker import create
@@ -39,7 +39,7 @@ from vacnet.drivers.docker.client import (
     name_is_taken,
 )
 from vacnet.drivers.docker.create import GPUS_LABEL, ContainerPlan
-from vacnet.drivers.docker.pull import Pulls, reference_of
+from vacnet.drivers.docker.pull import Pulls, image_reference
 from vacnet.drivers.docker.status import INSPECT_SECONDS, Container, is_copy, parse_container
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import NameTakenError, UnavailableError
@@ -94,7 +94,7 @@ class ContainerStarter:
         if spec.target.cvmfs_repositories:
             await host.check_cvmfs_in_time(self._cvmfs, spec.target.cvmfs_repositories, self.files)
         if self._pulls.settings.pull_policy is PullPolicy.ALWAYS:
-            await self._pulls.refresh(reference_of(spec.target.root_image))
+            await self._pulls.refresh(image_reference(spec.target.root_image))
         container = await self._create(spec)
         if container.never_ran:
             if spec.target.has_token:
@@ -147,7 +147,7 @@ class ContainerStarter:
         """
         if self._remaps_users is None:
             self._remaps_users = await self._client.ask(remaps_users)
-        image = await self._client.ask(lambda api: api.image(reference_of(spec.target.root_image)))
+        image = await self._client.ask(lambda api: api.image(image_reference(spec.target.root_image)))
         if not self._remaps_users:
             await asyncio.to_thread(create.restrict_token, spec, user_number(image or {}))
 
@@ -158,7 +158,7 @@ class ContainerStarter:
             self._set_can_limit_layers("" if takes_sizes else "the containerd image store is in use")
         if not spec.disk_bytes or not self._can_limit_layers:
             return 0
-        image = reference_of(spec.target.root_image)
+        image = image_reference(spec.target.root_image)
         return spec.disk_bytes + await self._client.ask(lambda api: image_bytes_in_layer(api, image))
 
     def _set_can_limit_layers(self, why_not: str) -> None:
@@ -185,7 +185,7 @@ class ContainerStarter:
             text = f"the name {spec.name} is still reserved for a container that no longer exists"
             raise NameTakenError("name.reserved", text, RESTART_IF_PERSISTS)
         labels = json_object(json_object(data, "Config"), "Labels")
-        if machine_of(labels, spec.owner) == spec.id:
+        if machine_id_from_labels(labels, spec.owner) == spec.id:
             return parse_container(data, spec.id)
         raise name_taken_error(spec, f"container {data['Id'][:12]}", labels, "rename that container")
 

@@ -42,7 +42,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import structlog
 
-from vacnet.drivers.base import FACTORY_LABEL, machine_of
+from vacnet.drivers.base import FACTORY_LABEL, machine_id_from_labels
 from vacnet.drivers.docker.client import RESTART_IF_PERSISTS, json_object
 from vacnet.drivers.docker.create import DISK_LABEL
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, EngineObject, Stuck
@@ -217,7 +217,7 @@ class ContainerList:
         self._copies = {row["Id"]: self._is_copy(api, row) for row in rows}
         for row in rows:
             # The engine has already filtered by factory, but its answer is checked again.
-            machine_id = machine_of(row.get("Labels"), self._factory)
+            machine_id = machine_id_from_labels(row.get("Labels"), self._factory)
             state = str(row.get("State", "")).lower()
             if not machine_id or self._copies[row["Id"]]:
                 continue
@@ -382,7 +382,7 @@ def _ending(container: Container, evidence: ContainerEvidence) -> dict[str, Any]
         "memory_used_bytes": used if out_of_memory else 0,
         "over_disk": over_disk,
         "over_limit": evidence.over_limit,
-        "lost": "" if out_of_memory or over_disk else _lost(container, evidence),
+        "lost": "" if out_of_memory or over_disk else _lost_reason(container, evidence),
         "usage": evidence.usage,
     }
 
@@ -396,7 +396,7 @@ def is_unexplained_kill(container: Container, evidence: ContainerEvidence) -> bo
         and not (
             _out_of_memory(container, evidence)
             or _over_disk(container, evidence)
-            or _lost(container, evidence)
+            or _lost_reason(container, evidence)
         )
     )
 
@@ -417,10 +417,10 @@ def _out_of_memory(container: Container, evidence: ContainerEvidence) -> bool:
         return False
     last, ended = evidence.oom_wall, container.ended_wall
     continued = last is not None and ended is not None and ended - last > OUTLIVED_SECONDS
-    return not (continued and _lost(container, evidence))
+    return not (continued and _lost_reason(container, evidence))
 
 
-def _lost(container: Container, evidence: ContainerEvidence) -> str:
+def _lost_reason(container: Container, evidence: ContainerEvidence) -> str:
     """Return the first reason that applies if something other than itself or vacnet ended the container."""
     if container.never_ran:
         return NEVER_STARTED

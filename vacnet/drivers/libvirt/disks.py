@@ -96,7 +96,7 @@ class Disk:
         return "virtio" if self.device.startswith("vd") else "ide"
 
 
-def disks_of(spec: Spec, image: DiskImage, image_bytes: int, seed: bytes = b"") -> tuple[Disk, ...]:
+def machine_disks(spec: Spec, image: DiskImage, image_bytes: int, seed: bytes = b"") -> tuple[Disk, ...]:
     """Return the disks of a machine, with its seed disk last.
 
     Args:
@@ -145,7 +145,7 @@ def disks_of(spec: Spec, image: DiskImage, image_bytes: int, seed: bytes = b"") 
     return tuple(disks)
 
 
-def format_of(image: DiskImage) -> str:
+def qemu_format(image: DiskImage) -> str:
     """Return QEMU's name for the format of an image. For QEMU, a CD-ROM image is a raw disk."""
     return "qcow2" if image.format is ImageFormat.QCOW2 else "raw"
 
@@ -180,7 +180,7 @@ def _make_disk(disk: Disk) -> None:
         elif disk.base is None:
             file.truncate(disk.size_bytes)
         else:
-            file.write(overlay(disk.base.path, format_of(disk.base), disk.size_bytes))
+            file.write(overlay(disk.base.path, qemu_format(disk.base), disk.size_bytes))
 
 
 def remove_disks(directory: Path) -> None:

@@ -27,7 +27,7 @@ import msgspec
 
 from vacnet.drivers import base
 from vacnet.drivers.host import HostDirectory, host_directories
-from vacnet.drivers.libvirt.disks import Disk, format_of
+from vacnet.drivers.libvirt.disks import Disk, qemu_format
 from vacnet.drivers.libvirt.network import BLOCK, METADATA_ADDRESS, PREFIX_LENGTH, Card
 from vacnet.machines.spec import CONSOLE, LABEL_PREFIX, Spec
 
@@ -83,9 +83,9 @@ def label_number(labels: Mapping[str, str], name: str, largest: int = 10**15) ->
     return number if number <= largest else 0
 
 
-def machine_of(labels: Mapping[str, str], factory: str, uuid: str) -> str:
+def machine_id_from_labels(labels: Mapping[str, str], factory: str, uuid: str) -> str:
     """Return the machine id of domain `uuid`, or an empty string if it does not belong to this factory."""
-    return base.machine_of(labels, factory) if labels.get(UUID) == uuid else ""
+    return base.machine_id_from_labels(labels, factory) if labels.get(UUID) == uuid else ""
 
 
 class DomainPlan(msgspec.Struct, frozen=True, kw_only=True):
@@ -108,7 +108,7 @@ class DomainPlan(msgspec.Struct, frozen=True, kw_only=True):
     """The serial number in its BIOS, which tells cloud-init where the metadata is; empty if on a disk."""
 
 
-def labels_of(plan: DomainPlan) -> dict[str, str]:
+def build_labels(plan: DomainPlan) -> dict[str, str]:
     """Return the labels of a domain. They are enough to manage it even if the record is lost."""
     labels = {**plan.spec.labels(), BOOT: plan.boot_id, MEMORY: str(plan.spec.memory_bytes)}
     if plan.card:
@@ -130,7 +130,7 @@ def domain_xml(plan: DomainPlan) -> str:
     top = ET.Element("domain", type=plan.domain_type)
     _add(top, "name", spec.name)
     _add(top, "uuid", spec.uuid)
-    _add(top, "metadata").append(label_element(labels_of(plan)))
+    _add(top, "metadata").append(label_element(build_labels(plan)))
     _add(top, "memory", str(spec.memory_bytes // KIB), unit="KiB")
     _add(top, "vcpu", str(spec.processors))
     _add_firmware(top, plan)
@@ -201,7 +201,7 @@ def _add_disk(devices: ET.Element, disk: Disk, *, changes_owners: bool) -> None:
         driver.set("discard", "unmap")
     if disk.base is not None:
         backing = _add(element, "backingStore", type="file")
-        _add(backing, "format", type=format_of(disk.base))
+        _add(backing, "format", type=qemu_format(disk.base))
         shared.append(_add(backing, "source", file=str(disk.base.path)))
         _add(backing, "backingStore")
     _add(element, "target", dev=disk.device, bus=disk.bus)

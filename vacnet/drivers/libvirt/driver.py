@@ -40,7 +40,7 @@ from vacnet.drivers.libvirt.client import (
     LibvirtClient,
     LibvirtTimeouts,
 )
-from vacnet.drivers.libvirt.network import OwnNetwork, addresses_for, names_of
+from vacnet.drivers.libvirt.network import OwnNetwork, addresses_for, network_names
 from vacnet.drivers.libvirt.start import DomainStarter, MetadataClients
 from vacnet.drivers.libvirt.status import SESSION_LOGS, SYSTEM_LOGS, Domain, DomainEvidence, DomainList, State
 from vacnet.drivers.process import processes
@@ -70,7 +70,7 @@ FRESH_SECONDS = 1.0
 log = structlog.get_logger(__name__)
 
 
-def uri_of(settings: LibvirtSettings) -> str:
+def libvirt_uri(settings: LibvirtSettings) -> str:
     """Return the URI of the libvirt to use."""
     return settings.uri or ("qemu:///system" if os.geteuid() == 0 else "qemu:///session")
 
@@ -97,16 +97,16 @@ class LibvirtDriver(EngineDriver[Domain]):
         leftovers: frozenset[str] = frozenset(),
     ) -> None:
         """Manage the domains with the label of `factory`, which has at most `processors` machines."""
-        super().__init__(state_directory, address=uri_of(settings), leftovers=leftovers)
+        super().__init__(state_directory, address=libvirt_uri(settings), leftovers=leftovers)
         self._boot_id = processes.boot_id()
-        self._client = LibvirtClient(uri_of(settings), timeouts)
+        self._client = LibvirtClient(libvirt_uri(settings), timeouts)
         self._domains = DomainList(factory)
         self._events = DomainEvents(self._client, self._handle, self._on_shutdown_event)
         self._shutdown_requested_at: Mapping[str, float] = {}
         """When somebody else has asked a domain to shut down (monotonic seconds)."""
         self._images = images
         self._metadata = MetadataClients(service, self._machines)
-        names = names_of(factory, str(state_directory))
+        names = network_names(factory, str(state_directory))
         self._network = OwnNetwork(self._client, names, addresses_for(processors))
         as_root = os.geteuid() == 0 and "session" not in self._client.uri
         self._starter = DomainStarter(
@@ -368,7 +368,7 @@ def _delete(connection: Connection, domain: Domain) -> None:
 
 async def find_engine_problem(settings: LibvirtSettings) -> Problem | None:
     """Return why virtual machines cannot run, or only slowly; None if all is well."""
-    libvirt = LibvirtClient(uri_of(settings))
+    libvirt = LibvirtClient(libvirt_uri(settings))
     try:
         found = await libvirt.ask(inspect_virtualization, libvirt.timeouts.probe_seconds)
     except UnavailableError as error:

@@ -57,7 +57,7 @@ _METADATA_LISTENER = " FEA9FEA9:0050 00000000:0000 0A "
 _PREFIX = "vacnet-"
 """The start of a network's name."""
 _BRIDGE = re.compile("vn([0-9a-f]{10})")
-"""Matches the names of factories' bridges; see `names_of`."""
+"""Matches the names of factories' bridges; see `network_names`."""
 _DNSMASQ_LISTENER = " FDA9FEA9:0035 "
 """Appears in `/proc/net/udp` if dnsmasq is running: it is also the name server on `FEATURES_ADDRESS`."""
 
@@ -76,7 +76,7 @@ class Card(msgspec.Struct, frozen=True):
     address: str
 
 
-def card_of(number: int) -> Card:
+def network_card(number: int) -> Card:
     """Return the network card of the machine with this number.
 
     Raises:
@@ -99,7 +99,7 @@ class NetworkNames(msgspec.Struct, frozen=True):
     bridge: str
 
 
-def names_of(factory: str, state_directory: str) -> NetworkNames:
+def network_names(factory: str, state_directory: str) -> NetworkNames:
     """Return names that are unique on this host. The kernel allows 15 bytes for the name of an interface."""
     key = hashlib.blake2b(f"{factory}\0{state_directory}".encode(), digest_size=5).hexdigest()
     return NetworkNames(f"{_PREFIX}{key}", f"vn{key}")
@@ -114,7 +114,7 @@ def network_xml(names: NetworkNames, machines: int) -> str:
     services = ET.SubElement(top, "ip", address=FEATURES_ADDRESS, netmask=NETMASK)
     dhcp = ET.SubElement(services, "dhcp")
     for number in range(machines):
-        card = card_of(number)
+        card = network_card(number)
         ET.SubElement(dhcp, "host", mac=card.mac, ip=card.address)
     ET.SubElement(top, "ip", address=METADATA_ADDRESS, prefix="32")
     ET.indent(top)

@@ -37,7 +37,7 @@ from vacnet.drivers.libvirt.network import (
     AddressTakenError,
     Card,
     OwnNetwork,
-    card_of,
+    network_card,
 )
 from vacnet.drivers.libvirt.status import Domain
 from vacnet.machines import directory, selinux
@@ -155,7 +155,7 @@ class DomainStarter:
         seed = self._metadata.seed(spec, card) if seeded else b""
         if image.path.parent == spec.directory:  # otherwise it belongs to the site
             selinux.set_type(image.path, selinux.IMAGE_TYPE)
-        made = disks.disks_of(spec, image, size, seed)
+        made = disks.machine_disks(spec, image, size, seed)
         disks.make_disks(spec.directory, made)
         return made
 
@@ -169,7 +169,7 @@ class DomainStarter:
                 f"only {self._network.machines} addresses",
                 "wait for a machine to end",
             )
-        return card_of(spec.number)
+        return network_card(spec.number)
 
     async def _ensure_network(self, *, in_use: bool) -> str:
         """Return the name of the factory's own network, or an empty string for user-mode networking.

@@ -44,7 +44,7 @@ from vacnet.drivers.libvirt.domain import (
     NAMESPACE,
     PORT,
     label_number,
-    machine_of,
+    machine_id_from_labels,
     read_labels,
 )
 from vacnet.drivers.libvirt.network import Card
@@ -197,8 +197,8 @@ class DomainList:
             if uuid not in self._labels:
                 self._labels[uuid] = fetch_labels(handle)
             labels = self._labels[uuid]
-            machine_id = machine_of(labels, self._factory, uuid)
-            if machine_id and (state := _state_of(handle)) is not None:
+            machine_id = machine_id_from_labels(labels, self._factory, uuid)
+            if machine_id and (state := _domain_state(handle)) is not None:
                 yield Domain(
                     id=uuid,
                     machine_id=machine_id,
@@ -228,7 +228,7 @@ def fetch_labels(handle: Handle) -> Mapping[str, str]:
         raise
 
 
-def _state_of(handle: Handle) -> tuple[int, int] | None:
+def _domain_state(handle: Handle) -> tuple[int, int] | None:
     """Return the state of a domain and the reason for it, or None if the domain is gone."""
     library = client.load()
     try:

@@ -143,7 +143,7 @@ class ProcessDriver:
     async def _command(self, spec: Spec) -> Command:
         capabilities = await self._find_capabilities()
         place = f"the program or interpreter of target {spec.target.name}"
-        return await self._files.run(place, lambda: prepare.command_of(spec, capabilities))
+        return await self._files.run(place, lambda: prepare.build_command(spec, capabilities))
 
     async def _run(self, spec: Spec) -> EngineFolder:
         answer, _, reason = (await self._fork_server.ask(spec.directory)).partition(" ")

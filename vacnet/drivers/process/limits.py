@@ -49,21 +49,21 @@ class Tree(msgspec.Struct, frozen=True):
     """A cgroup hierarchy in which we can create cgroups."""
 
     base: str
-    """The folder below which we create them."""
+    """The folder below which we create the machines' cgroups."""
     version: int
     controllers: frozenset[str]
 
 
 def cgroup_trees() -> tuple[Tree, ...]:
     """Return the hierarchies in which this process can create cgroups."""
-    mounted = mounts_of(processes.text(MOUNTINFO))
+    mounted = parse_cgroup_mounts(processes.text(MOUNTINFO))
     own = parse_cgroups(processes.text("/proc/self/cgroup"))
     v2 = _find_v2(mounted, own)
     kills = bool(v2) and _kills_at_once(v2[0].base)
     return (*_find_v1(mounted, own, CONTROLLERS if kills else (*CONTROLLERS, *V1_WITHOUT_V2)), *v2)
 
 
-def mounts_of(mountinfo: str) -> dict[str, tuple[str, str]]:
+def parse_cgroup_mounts(mountinfo: str) -> dict[str, tuple[str, str]]:
     """Return the mount point and mounted root (proc(5)) of each v1 controller, and of v2 under ``""``."""
     found: dict[str, tuple[str, str]] = {}
     for mount in parse_mounts(mountinfo):
@@ -80,7 +80,7 @@ def parse_cgroups(text: str) -> dict[str, str]:
     return {name: path for _, names, path in rows for name in names.split(",")}
 
 
-def path_of(mount: tuple[str, str], own: str) -> str:
+def own_cgroup_path(mount: tuple[str, str], own: str) -> str:
     """Return the folder of our own cgroup, or of its parent if we have moved into the child `factory`."""
     point, root = mount
     inside = own.removeprefix(root.rstrip("/")).removesuffix("/" + LEAF)
@@ -98,7 +98,7 @@ def _find_v1(
     places: dict[str, set[str]] = {}
     for name in controllers:
         if name in mounted and name in own:
-            places.setdefault(path_of(mounted[name], own[name]), set()).add(name)
+            places.setdefault(own_cgroup_path(mounted[name], own[name]), set()).add(name)
     return [Tree(base, 1, frozenset(names)) for base, names in places.items() if _writable(base)]
 
 
@@ -106,7 +106,7 @@ def _find_v2(mounted: dict[str, tuple[str, str]], own: dict[str, str]) -> list[T
     """Return the version 2 tree, if there is one. It does not offer controllers that version 1 uses."""
     if "" not in mounted:
         return []
-    candidates = (mounted[""][0], path_of(mounted[""], own.get("", "/")))
+    candidates = (mounted[""][0], own_cgroup_path(mounted[""], own.get("", "/")))
     for base in filter(_writable, dict.fromkeys(candidates)):
         offered = processes.text(f"{base}/cgroup.controllers").split()
         controllers = [name for name in CONTROLLERS if name in offered]

@@ -32,7 +32,7 @@ from vacnet.drivers.process.sandbox import NAME_SPACES, check_mounts, sandbox_ar
 from vacnet.machines.directory import remove
 from vacnet.machines.driver import StartFailedError, UnavailableError
 from vacnet.machines.spec import CONSOLE, CREDENTIALS, MACHINEFEATURES, TOKEN, USER_DATA, Spec
-from vacnet.machines.user_data import PROGRAM_START_BYTES, USER_DATA_COMMAND, interpreter_of
+from vacnet.machines.user_data import PROGRAM_START_BYTES, USER_DATA_COMMAND, parse_interpreter
 from vacnet.problems import Problem
 
 # --- what this host offers ------------------------------------------------------------------------
@@ -218,7 +218,7 @@ def prepare(spec: Spec, capabilities: Capabilities, command: Command) -> Plan:
     return plan
 
 
-def command_of(spec: Spec, capabilities: Capabilities) -> Command:
+def build_command(spec: Spec, capabilities: Capabilities) -> Command:
     """Return the command of a plain process.
 
     Raises:
@@ -263,7 +263,7 @@ def find_program(container_command: str, user_data: Path) -> Path:
     # Leave out the path of user_data: an admin has to correct the target's file, not this machine's copy.
     shown = f"{option} {path}" if option == "container_command" else option
     if not start.startswith(b"\x7fELF"):
-        interpreter = os.fsdecode(interpreter_of(start))
+        interpreter = os.fsdecode(parse_interpreter(start))
         if not interpreter or "\0" in interpreter:
             raise StartFailedError(
                 "program.no-interpreter",
@@ -409,10 +409,10 @@ def equivalent_command(plan: Plan) -> str:
         ["cd", plan["scratch"]],
         [*become, "env", "-i", *variables, *plan["arguments"]],
     )
-    return f"M={shlex.quote(home)}; {' && '.join(_quoted(arguments, home) for arguments in steps)}"
+    return f"M={shlex.quote(home)}; {' && '.join(_quote_arguments(arguments, home) for arguments in steps)}"
 
 
-def _quoted(arguments: list[str], home: str) -> str:
+def _quote_arguments(arguments: list[str], home: str) -> str:
     """Quote arguments for a shell, with the machine's directory replaced by `$M`."""
     parts = ([shlex.quote(part) if part else "" for part in word.split(home)] for word in arguments)
     return " ".join('"$M"'.join(part) or "''" for part in parts)

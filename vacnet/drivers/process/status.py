@@ -79,7 +79,7 @@ def read_folder(directory: Path) -> EngineFolder | None:
 
 def describe(folder: EngineFolder) -> MachineStatus:
     ended = folder.ended or {}
-    used, limit = _memory(folder)
+    used, limit = _memory_at_oom(folder)
     too_large = folder.plan["disk_bytes"] > 0 and ended.get("exit_code") == processes.FILE_TOO_LARGE
     return MachineStatus(
         machine_id=folder.plan["machine"],
@@ -99,7 +99,7 @@ def describe(folder: EngineFolder) -> MachineStatus:
     )
 
 
-def _memory(folder: EngineFolder) -> tuple[int, int]:
+def _memory_at_oom(folder: EngineFolder) -> tuple[int, int]:
     """Return the memory used and its limit if the machine ran out of memory, otherwise zeros.
 
     If the kernel killed one of a payload's processes but the payload continued and then succeeded, this does

@@ -76,7 +76,7 @@ class Drain(msgspec.Struct, frozen=True, kw_only=True):
     boot_id: str = ""
     """The boot with which the drain ends. Empty: only `vacnet undrain` ends it."""
 
-    def words(self) -> str:
+    def summary(self) -> str:
         """Return a short description for tables, which show the deadline in a column."""
         since = clock_time(self.since)
         return f"draining since {since}{', ending machines' * self.now}: {self.reason} ({self.who})"
@@ -89,7 +89,7 @@ class Drain(msgspec.Struct, frozen=True, kw_only=True):
             seconds = time.strftime(":%S", time.localtime(self.by)) if near else ""
             gone = f"; machines must end by {clock_time(self.by)}{seconds}"
         end = "the next reboot" if self.boot_id else "`vacnet undrain`"
-        return f"{self.words()}{gone}; the drain ends with {end}"
+        return f"{self.summary()}{gone}; the drain ends with {end}"
 
 
 def decode_drain(stored: str, boot_id: str) -> Drain | None:
@@ -104,7 +104,7 @@ def decode_drain(stored: str, boot_id: str) -> Drain | None:
 
 def draining(settings: FactorySettings, drain: Drain | None, outage: Outage | None = None) -> str:
     """Return why the host is drained, by an order or for another reason, or an empty string."""
-    return "; ".join(filter(None, (drain.words() if drain else "", _drained_by_settings(settings, outage))))
+    return "; ".join(filter(None, (drain.summary() if drain else "", _drained_by_settings(settings, outage))))
 
 
 def _drained_by_settings(settings: FactorySettings, outage: Outage | None) -> str:
@@ -134,7 +134,7 @@ class HostHold(msgspec.Struct, frozen=True, kw_only=True):
     who: str
     since: float
 
-    def words(self) -> str:
+    def summary(self) -> str:
         return f"held on this host since {clock_time(self.since)}: {self.reason} ({self.who})"
 
 
@@ -150,7 +150,7 @@ class SpaceHold(msgspec.Struct, frozen=True, kw_only=True):
     held: bool
     reason: str
 
-    def words(self) -> str:
+    def summary(self) -> str:
         """Return a description of the hold, or an empty string if the target was released."""
         if not self.held:
             return ""
@@ -179,9 +179,9 @@ class Holds(msgspec.Struct, frozen=True, kw_only=True):
         )
         return msgspec.structs.replace(self, space={**self.space, target: stored})
 
-    def words(self) -> dict[str, str]:
+    def summaries(self) -> dict[str, str]:
         """Return the targets that are held on this host, each with a description of the hold."""
-        return {target: hold.words() for target, hold in self.here.items()}
+        return {target: hold.summary() for target, hold in self.here.items()}
 
     def for_gossip(self, wall: float, now: float) -> dict[str, Hold]:
         """Return the holds of the space for gossip; `wall` and `now` are the same moment on two clocks."""
@@ -311,7 +311,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             setting=IN_SETTINGS if settings.draining else "",
             outage=_describe_outage(outage) if outage else "",
             before=replaced.in_full() if replaced else "",
-            before_summary=replaced.words() if replaced else "",
+            before_summary=replaced.summary() if replaced else "",
             left=tuple(sorted(remaining.ids)),
             last_deadline=max(map(ends_by, self.manager.live()), default=None),
             unknown="; ".join(
@@ -329,13 +329,13 @@ class AdminOrders(msgspec.Struct, kw_only=True):
                 "`vacnet targets` lists all targets",
             )
         reason = _checked_reason(order.reason) if order.held or order.reason else ""
-        here, space = self._holds_of(target)
+        here, space = self._describe_holds(target)
         before = space if order.space else here
         changed = bool(before or order.held)
         if changed:
             await self._change_hold(target, order, reason, who)
             await self.record.flush()
-        here, space = self._holds_of(target)
+        here, space = self._describe_holds(target)
         return HoldState(
             factory=self.settings().factory.name,
             time=time.time(),
@@ -364,10 +364,10 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         fields = {"target": target, "factory": hold.author, "space": True, "reason": hold.reason}
         self.notify(Notify("target.held" if hold.held else "target.released", fields))
 
-    def _holds_of(self, target: str) -> tuple[str, str]:
+    def _describe_holds(self, target: str) -> tuple[str, str]:
         """Return descriptions of a target's holds on this host and in the space; empty if there is none."""
         here, space = self.holds.here.get(target), self.holds.space.get(target)
-        return here.words() if here else "", space.words() if space else ""
+        return here.summary() if here else "", space.summary() if space else ""
 
     def _store_holds(self, holds: Holds) -> None:
         self.holds = holds
@@ -412,7 +412,7 @@ def unknown_machine(machine: str, agent: Agent, settings: Settings, command: str
     """Return the error for a machine that this factory never had; it says where to run `vacnet COMMAND`."""
     others = (member.name for member in agent.gossip.table.others())
     text = f"this factory has no machine {machine!r}"
-    if owner := _factory_of(machine, others, settings.factory.machine_name_pattern):
+    if owner := _owning_factory(machine, others, settings.factory.machine_name_pattern):
         remedy = (
             f"judging by its name, it belongs to {owner}, so run `vacnet {command}` there (`vacnet machines "
             f"--factory {owner}` lists that host's machines)"
@@ -469,7 +469,7 @@ def _describe_end(row: MachineRecord) -> str:
     return f"{row.name} already ended{at} with the message `{row.message_code} {row.message_text}`"
 
 
-def _factory_of(machine: str, factories: Iterable[str], pattern: str) -> str:
+def _owning_factory(machine: str, factories: Iterable[str], pattern: str) -> str:
     """Return the factory to which a machine's name belongs, if all factories use our pattern, or nothing."""
     numbers = {int(digits) for digits in re.findall(r"\d{1,4}", machine)}
     for factory in factories:

@@ -265,22 +265,22 @@ def sent_datagrams(effects: Iterable[Effect]) -> Sent:
 
 
 def encode_header(header: RecordingHeader) -> bytes:
-    return _packed(MAGIC, FORMAT, header.version, header.factory, header.space, header.wall)
+    return _pack(MAGIC, FORMAT, header.version, header.factory, header.space, header.wall)
 
 
 def encode_state(agent: Agent, now: float) -> bytes:
-    return _packed("state", now, freeze(agent))
+    return _pack("state", now, freeze(agent))
 
 
 def encode_input(event: Event, effects: Iterable[Effect], now: float) -> bytes:
     sent = [(data, *address) for data, address in sent_datagrams(effects)]
     if isinstance(event, DatagramReceived):
-        return _packed("datagram", now, event.data, *event.address, sent)
-    return _packed("event", now, freeze(event), sent)
+        return _pack("datagram", now, event.data, *event.address, sent)
+    return _pack("event", now, freeze(event), sent)
 
 
 def encode_digest(agent: Agent, now: float) -> bytes:
-    return _packed("check", now, view_digest(agent, now))
+    return _pack("check", now, view_digest(agent, now))
 
 
 def entries(pieces: Iterable[bytes]) -> Iterator[Entry]:
@@ -289,17 +289,17 @@ def entries(pieces: Iterable[bytes]) -> Iterator[Entry]:
     Raises:
         RecordingError: the file is not a recording, or is damaged.
     """
-    values = _unpacked(pieces)
+    values = _unpack(pieces)
     yield _header(next(values, None))
     for number, value in enumerate(values, start=2):
         yield _entry(value, number)
 
 
-def _packed(*fields: object) -> bytes:
+def _pack(*fields: object) -> bytes:
     return bytes(msgpack.packb(fields))
 
 
-def _unpacked(pieces: Iterable[bytes]) -> Iterator[Any]:
+def _unpack(pieces: Iterable[bytes]) -> Iterator[Any]:
     unpacker = msgpack.Unpacker(
         max_buffer_size=2 * STATE_BYTES_MAX,
         max_bin_len=STATE_BYTES_MAX,
@@ -425,7 +425,7 @@ def _replay_input(replayed: Replay, entry: RecordedInput, number: int, secrets: 
     replayed.counts["sent"] += len(sent)
     if sent != entry.sent:
         what = f"after {type(event).__name__}, {_difference(entry.sent, sent)}"
-        raise _diverged(replayed, entry, number, what)
+        raise _divergence_error(replayed, entry, number, what)
 
 
 def _difference(then: Sent, now: Sent) -> str:
@@ -435,7 +435,7 @@ def _difference(then: Sent, now: Sent) -> str:
     return f"datagram {number} of {len(then)} differs"
 
 
-def _diverged(
+def _divergence_error(
     replayed: Replay, entry: RecordedInput | RecordedDigest, number: int, what: str
 ) -> RecordingError:
     where = f"{entry.now - replayed.begun:.3f} s (entry {number})"
@@ -447,4 +447,4 @@ def _diverged(
 def _check(replayed: Replay, entry: RecordedDigest, number: int) -> None:
     replayed.counts["checks"] += 1
     if view_digest(replayed.agent, entry.now) != entry.digest:
-        raise _diverged(replayed, entry, number, "the factory's view of the space differs")
+        raise _divergence_error(replayed, entry, number, "the factory's view of the space differs")

@@ -68,7 +68,7 @@ def _same_fields(machine: MachineState | MachineItem) -> dict[str, Any]:
     return {name: getattr(machine, name) for name in _SAME_FIELDS}
 
 
-def _shifted(at: float | None, seconds: float) -> float | None:
+def _shift_time(at: float | None, seconds: float) -> float | None:
     return None if at is None else at + seconds
 
 
@@ -77,8 +77,8 @@ def _machine_item(machine: MachineState, ahead: float) -> MachineItem:
     return MachineItem(
         **_same_fields(machine),
         created_at=machine.created - ahead,
-        started_at=_shifted(machine.started, -ahead),
-        ended_at=_shifted(machine.ended, -ahead),
+        started_at=_shift_time(machine.started, -ahead),
+        ended_at=_shift_time(machine.ended, -ahead),
         deadline_at=machine.deadline - ahead,
         efficiency=machine.cpu_efficiency,
         efficiency_recent=machine.cpu_efficiency_recent,
@@ -94,7 +94,7 @@ def _machine_state(item: MachineItem, factory: str, ahead: float, now: float) ->
         ahead: Unix time minus that clock, in seconds.
         now: Unix seconds.
     """
-    started, ended = _shifted(item.started_at, ahead), _shifted(item.ended_at, ahead)
+    started, ended = _shift_time(item.started_at, ahead), _shift_time(item.ended_at, ahead)
     return MachineState(
         **_same_fields(item),
         factory=factory,
@@ -244,9 +244,9 @@ class QueryResponder(msgspec.Struct, kw_only=True):
         if len(self._tasks) < ANSWERS_AT_ONCE_MAX:
             task = asyncio.create_task(self._answer(effect.question))
             self._tasks.add(task)
-            task.add_done_callback(self._done)
+            task.add_done_callback(self._on_task_done)
 
-    def _done(self, task: asyncio.Task[None]) -> None:
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()):
             log_failure("query.failed", error)
@@ -254,7 +254,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
     async def _answer(self, query: PendingQuery) -> None:
         topics: dict[int, Callable[[str], Awaitable[QueryResult]]] = {
             Topic.MACHINES: self._machines,
-            Topic.ENDED: self._ended,
+            Topic.ENDED: self._ended_machines,
             Topic.DETAILS: self._details,
         }
         gather = topics.get(query.topic)
@@ -264,7 +264,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
         live = (machine for machine in self.manager.live() if machine.id > after)
         return _page(sorted(live, key=lambda machine: machine.id))
 
-    async def _ended(self, after: str) -> QueryResult:
+    async def _ended_machines(self, after: str) -> QueryResult:
         rows = await self.record.recent(REMOTE_ENDED_MAX)
         ids = [row.id for row in rows]
         if after:

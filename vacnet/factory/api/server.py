@@ -249,19 +249,19 @@ class ControlServer:
 
         async def drain(request: web.Request) -> msgspec.Struct:
             order = await _order(request, DrainOrder)
-            return await orders.drain(order, _who(request, order.who))
+            return await orders.drain(order, _client_user(request, order.who))
 
         async def undrain(request: web.Request) -> msgspec.Struct:
             order = await _order(request, UndrainOrder)
-            return await orders.undrain(_who(request, order.who))
+            return await orders.undrain(_client_user(request, order.who))
 
         async def stop(request: web.Request) -> msgspec.Struct:
             order = await _order(request, StopOrder)
-            return await orders.stop(request.match_info["machine"], order, _who(request, order.who))
+            return await orders.stop(request.match_info["machine"], order, _client_user(request, order.who))
 
         async def hold(request: web.Request) -> msgspec.Struct:
             order = await _order(request, HoldOrder)
-            return await orders.hold(request.match_info["target"], order, _who(request, order.who))
+            return await orders.hold(request.match_info["target"], order, _client_user(request, order.who))
 
         return {
             "/v1/drain": drain,
@@ -353,7 +353,7 @@ async def _order(request: web.Request, kind: type[_Order]) -> _Order:
         raise RefusedError(HTTPStatus.BAD_REQUEST, "request.bad-json", text, remedy) from error
 
 
-def _who(request: web.Request, named: str) -> str:
+def _client_user(request: web.Request, named: str) -> str:
     """Return the client's user from the kernel (SO_PEERCRED). Only root may name another, as sudo does."""
     connection = request.get_extra_info("socket")
     if connection is None:

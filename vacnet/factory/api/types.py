@@ -174,7 +174,7 @@ class DrainState(Response, frozen=True, kw_only=True):
     left: tuple[str, ...]
     """Ids of machines still running, or whose end is not recorded yet."""
     last_deadline: float | None
-    """When all of them must have ended; None: none left, or unknown."""
+    """When all of them must have ended; None if there are none left or it is unknown."""
     unknown: str
     """Engines not answering, so what they are running is unknown; empty: all answer."""
     setting: str = ""

@@ -92,7 +92,7 @@ class WorkWatch:
         states = [(one.id, _state(one)) for one in machines]
         self._since = {state: self._since.get(state, now) for state in states}
         stuck = [
-            _stuck(one, state[1], now - self._since[state])
+            _stuck_warning(one, state[1], now - self._since[state])
             for one, state in zip(machines, states, strict=True)
         ]
         # Machines cannot end while the record cannot be written, which is reported separately.
@@ -158,7 +158,7 @@ def _state(machine: MachineState) -> str:
     return DONE if is_done else machine.state
 
 
-def _stuck(machine: MachineState, state: str, seconds: float) -> Problem | None:
+def _stuck_warning(machine: MachineState, state: str, seconds: float) -> Problem | None:
     """Return a warning if a machine has been in a state for too long."""
     blocked = f"so {plural(machine.processors, 'processor')} cannot be used"
     stop = f"`vacnet stop {machine.id} --reason ...`"
