@@ -178,7 +178,6 @@ class CodeClass(msgspec.Struct, frozen=True):
     blame: Blame
 
     def __contains__(self, code: int) -> bool:
-        """Whether a code is in this range."""
         return self.low <= code <= self.high
 
 

@@ -15,7 +15,7 @@ from vacnet.cli.app import DEFAULT_OUTPUT, FactoryOptions, OutputOptions, group
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import PEERS_NAME, LoadedConfig, load_config
 from vacnet.cli.key import new_key_line
-from vacnet.cli.output import Waiting, client_for, print_json, print_message, print_view
+from vacnet.cli.output import WaitingLine, client_for, print_json, print_message, print_view
 from vacnet.config.key_file import read_keys
 from vacnet.config.model import FileProblem, Place, Settings
 from vacnet.config.patterns import SPACE_NAME
@@ -373,7 +373,7 @@ def check(*, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT
     from vacnet.cli.checks.settings import host_problems  # late: it imports the drivers
 
     loaded = load_config(config)
-    with Waiting("checking this host"):
+    with WaitingLine("checking this host"):
         waiting = tuple(_waiting_for_restart(loaded, config))
         on_host = host_problems(loaded)
     refused = {problem.key for problem in on_host if problem.fatal}

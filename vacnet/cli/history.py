@@ -63,7 +63,7 @@ def history(
         days = HISTORY_SECONDS_MAX // 86_400
         raise UsageError("time.too-old", f"--since {since!r} is too long ago: the limit is {days} days")
     client = output.client_for(options, ANSWER_SECONDS)
-    with output.Waiting("counting ended machines"):
+    with output.WaitingLine("counting ended machines"):
         if by == "factory":
             counted = heard(client.space(), begin)
             output.print_message(HEARD_ONLY)
@@ -140,7 +140,7 @@ def accounting(
     begin = output.time_option("--since", since)
     end = output.time_option("--until", until) if until else time.time()
     client = output.client_for(options, ANSWER_SECONDS)
-    with output.Waiting("adding up resource usage"):
+    with output.WaitingLine("adding up resource usage"):
         owner, machines = _machines(client, begin, end, target)
     if format in RECORD_FORMATS:
         _write_records(machines, owner, AccountingFormat(format), spool)

@@ -196,7 +196,7 @@ def machines(
         raise UsageError("usage.empty", "--factory is empty", "`vacnet factories` lists the names")
     output.check_remote(remote)
     ended = ENDED_MAX if every else ended
-    with output.Waiting(f"asking {factory or 'the factory'}"):
+    with output.WaitingLine(f"asking {factory or 'the factory'}"):
         if remote.peer:
             from vacnet.cli.remote import access_for, read_machines  # late: they need the gossip protocol
 

@@ -65,7 +65,7 @@ class LogLine(msgspec.Struct, frozen=True, kw_only=True):
 
     schema: int = 1
     machine: str
-    """As given in the command."""
+    """The machine's name, as given in the command."""
     line: str
     """Bytes that are not UTF-8 are escaped."""
 

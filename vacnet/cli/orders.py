@@ -55,7 +55,7 @@ def drain(
     deadline = output.time_option("--by", by, past=False) if by else None
     client = output.client_for(options, DRAIN_ANSWER_SECONDS)
     order = DrainOrder(reason=reason, by=deadline, now=now, until_reboot=until_reboot, who=sudo_user())
-    with output.Waiting("asking the engines what is running"):
+    with output.WaitingLine("asking the engines what is running"):
         state = client.drain(order)
     text = orders.drained(state)
     if wait and not orders.is_over(state):
@@ -77,7 +77,7 @@ def wait_until_drained(client: Client, timeout_seconds: float | None, printed: s
         CommandError: the timeout was reached, or somebody ended the drain.
     """
     state = None
-    with output.Waiting("waiting"):
+    with output.WaitingLine("waiting"):
         for answer in output.poll(client.drain_state, timeout_seconds):
             if isinstance(answer, ClientError):
                 state, status, more = None, str(answer), "; trying again"

@@ -159,7 +159,7 @@ def _write_status(text: str) -> None:
     sys.stderr.flush()
 
 
-class Waiting:
+class WaitingLine:
     """A status line that says what a slow command is waiting for; call it to change the text.
 
     It is shown on stderr, and only if that is a terminal.
@@ -197,15 +197,15 @@ class Waiting:
         wait = PATIENCE_SECONDS
         while not self._done.wait(wait):
             line = f"{self._text}, {time.monotonic() - self._began:.0f} s"
-            Waiting.shown = True
+            WaitingLine.shown = True
             _write_status(f"{CLEAR}{line[:COLUMNS]}")
             wait = REFRESH_SECONDS
 
 
 def clear_status() -> None:
-    """Clear the status line of `Waiting`, if it is shown."""
-    if Waiting.shown:
-        Waiting.shown = False
+    """Clear the status line of `WaitingLine`, if it is shown."""
+    if WaitingLine.shown:
+        WaitingLine.shown = False
         _write_status(CLEAR)
 
 

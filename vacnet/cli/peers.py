@@ -216,7 +216,7 @@ def check(*, remote: RemoteOptions = NO_PEERS, options: FactoryOptions = LOCAL) 
         remote: Peers to ask in place of those known, and what to ask them with.
         options: Whom to ask for the factories met, and how to print.
     """
-    with output.Waiting("asking the peers"):
+    with output.WaitingLine("asking the peers"):
         checked = check_peers(remote, options)
     output.print_table(checked, check_view, options)
     if silent := sum(not one.answers for one in checked.peers):

@@ -173,7 +173,6 @@ class SpaceReader:
         self._view = ObserverView(self._observer, access.space)
 
     def __enter__(self) -> Self:
-        """Return itself."""
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -118,7 +118,7 @@ def wait_for(ask: Callable[[], SpaceState], goal: Goal, timeout_seconds: float |
         ClientError: the factory did not answer the first question. Later questions are repeated.
     """
     state, printed = None, ""
-    with output.Waiting("waiting"):
+    with output.WaitingLine("waiting"):
         for answer in output.poll(ask, timeout_seconds):
             if isinstance(answer, ClientError):
                 if state is None:

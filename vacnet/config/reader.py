@@ -26,7 +26,7 @@ from vacnet.config.options import (
     SITE_CHECKS,
 )
 from vacnet.config.patterns import TARGET_NAME
-from vacnet.config.toml import Merged, Path
+from vacnet.config.toml import MergedToml, Path
 from vacnet.config.values import HIDDEN, Check, RefusedError, RefusedPartError
 
 Values = dict[str, object]
@@ -228,7 +228,7 @@ def merge_value(name: str, below: object, above: object) -> object:
 class Reader(msgspec.Struct):
     """Reads sections from the merged files, and collects problems and places."""
 
-    merged: Merged
+    merged: MergedToml
     main_file: str
     """The file named in messages about missing keys."""
     problems: list[FileProblem] = msgspec.field(default_factory=list)

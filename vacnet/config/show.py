@@ -33,7 +33,7 @@ class EffectiveValue(msgspec.Struct, frozen=True):
 
     key: str
     value: str
-    """In TOML syntax."""
+    """The value in TOML syntax."""
     place: str
     """``file:line``, a pipe's URL, ``built-in`` or ``follows from KEY``."""
 
@@ -92,7 +92,6 @@ def _effective_value(settings: Settings, key: str) -> object:
 
 
 def toml_text(key: str, value: object) -> str:
-    """Format the value of a key as TOML."""
     if key in SIZES and isinstance(value, int):
         return json.dumps(format_size(value))
     if isinstance(value, Mapping):

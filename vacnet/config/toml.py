@@ -64,7 +64,7 @@ def read_toml(file: SourceFile) -> Toml | FileProblem:
 # --- merging ----------------------------------------------------------------------------------------
 
 
-class Merged(msgspec.Struct):
+class MergedToml(msgspec.Struct):
     """The merged content of several files."""
 
     table: dict[str, object] = msgspec.field(default_factory=dict)
@@ -87,9 +87,9 @@ class Merged(msgspec.Struct):
         return Place("")
 
 
-def merge_files(files: Sequence[SourceFile]) -> Merged:
+def merge_files(files: Sequence[SourceFile]) -> MergedToml:
     """Merge files, which are ordered from lowest to highest precedence."""
-    merged = Merged()
+    merged = MergedToml()
     for file in files:
         read = read_toml(file)
         if isinstance(read, FileProblem):

@@ -101,7 +101,7 @@ def status_rank(factory: FactoryState) -> int:
 
 
 def factory_row(factory: FactoryState, late_seconds: float) -> Row:
-    """Return a row with the cells for all views of factories; `late_seconds` is how old the answer is."""
+    """Return a factory's row, with the cells that any view needs. `late_seconds` is the answer's age."""
     status, known = status_of(factory), factory.state == "live"
     total, used = factory.processors_total, factory.processors_total - factory.processors_free
     heard = factory.heard_seconds

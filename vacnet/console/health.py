@@ -195,11 +195,11 @@ class Thresholds(msgspec.Struct, frozen=True, kw_only=True):
     """What counts as a warning or as critical; options of `vacnet health` change it."""
 
     silent: Limits = Limits(1, None)
-    """For the number of peers that are silent or were never heard from."""
+    """Limits on the number of peers that are silent or were never heard from."""
     dropped: Limits = Limits(1, None)
-    """For the number of datagrams that were dropped in the last hour."""
+    """Limits on the number of datagrams that were dropped in the last hour."""
     disk_free: Limits = Limits(10, 5, below=True)
-    """For the free space on the state directory's disk, in percent."""
+    """Limits on the free space on the state directory's disk, in percent."""
     severities: Mapping[str, Status] = msgspec.field(default_factory=default_severities)
 
 

@@ -126,7 +126,6 @@ def _message(machine: MachineState, now: float) -> Cell:
 
 
 def event_line(event: EventState) -> Cell:
-    """Return an event as a log line."""
     return Cell(
         (
             Span(f"{model.date_time(event.time)} ", Tone.FAINT),

@@ -186,7 +186,7 @@ class CheckedPeer(msgspec.Struct, frozen=True, kw_only=True):
     """A peer that was asked."""
 
     name: str
-    """As given with --peer or in the peers file; the address of a peer that was only met."""
+    """The name given with --peer or in the peers file, or the address of a discovered peer."""
     answers: bool
     address: str
     """The one that answered, or the first one tried; empty: the name has none."""

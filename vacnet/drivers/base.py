@@ -27,7 +27,7 @@ MACHINE_LABEL = LABEL_PREFIX + "machine"
 FACTORY_LABEL = LABEL_PREFIX + "factory"
 
 MESSAGE_CHARACTERS_MAX = 600
-"""Longer messages of an engine are shortened; those of runc can fill pages."""
+"""Longer engine messages are shortened, because runc's messages can fill pages."""
 FAILURE_SECONDS = 600.0
 """How long to wait before logging the same failure again."""
 

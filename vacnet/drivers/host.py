@@ -393,7 +393,7 @@ def inspect_virtualization(connection: Connection) -> Virtualization:
             user = pwd.getpwuid(uid).pw_name
     number = connection.getLibVersion()
     version = f"{number // 10**6}.{number // 1000 % 1000}.{number % 1000}"
-    return inspect_kvm(uid, _groups(user, gid), user, version=version)
+    return inspect_kvm(uid, _group_ids(user, gid), user, version=version)
 
 
 def parse_qemu_owner(capabilities: str) -> tuple[int, int] | None:
@@ -405,7 +405,7 @@ def parse_qemu_owner(capabilities: str) -> tuple[int, int] | None:
     return None
 
 
-def _groups(user: str, gid: int | None) -> frozenset[int]:
+def _group_ids(user: str, gid: int | None) -> frozenset[int]:
     own = set() if gid is None else {gid}
     with suppress(KeyError):
         own |= {group.gr_gid for group in grp.getgrall() if user in group.gr_mem}
@@ -417,7 +417,7 @@ def inspect_kvm(
 ) -> Virtualization:
     """Check KVM on the host whose files are below `root`.
 
-    `uid` and `groups` are those of QEMU. If `uid` is None, they are unknown, and QEMU is assumed to have
+    QEMU runs with `uid` and `groups`. If `uid` is None, they are unknown, and QEMU is assumed to have
     access.
     """
     try:

@@ -198,7 +198,7 @@ class Reloader:
 # --- start, run and end ---------------------------------------------------------------------------------
 
 
-class Opened(msgspec.Struct, frozen=True):
+class OpenedRecord(msgspec.Struct, frozen=True):
     """A record, and the settings to start with."""
 
     record: Record
@@ -209,7 +209,7 @@ class Opened(msgspec.Struct, frozen=True):
     """Watches the settings files. It is created before they are read, so that no edit is missed."""
 
 
-async def _open(places: Places) -> Opened:
+async def _open(places: Places) -> OpenedRecord:
     watch = Watch(places.settings_files)
     read = files.read(places)
     if read.settings is not None:
@@ -218,9 +218,9 @@ async def _open(places: Places) -> Opened:
         saved = files.parse_saved(await record.last_settings(), places)
         if saved and (problems := files.refuse_emptied(read, saved).problems):
             logs.print_stderr(map(str, problems))
-            return Opened(record, saved, problems, watch)
+            return OpenedRecord(record, saved, problems, watch)
         record.save_settings([(file.name, file.data) for file in read.files])
-        return Opened(record, settings, (), watch)
+        return OpenedRecord(record, settings, (), watch)
     logs.print_stderr(map(str, read.problems))
     if not (places.state_directory / DATABASE).exists():
         raise NoStartError
@@ -229,7 +229,7 @@ async def _open(places: Places) -> Opened:
     if saved is None:
         await record.close()
         raise NoStartError
-    return Opened(record, saved, read.problems, watch)
+    return OpenedRecord(record, saved, read.problems, watch)
 
 
 async def _open_record(state: Path, name: str) -> Record:

@@ -207,7 +207,7 @@ FAULTS: Mapping[str, FaultKind] = {
     ),
     "metadata.site-unreadable": FaultKind("{file}: {why}"),
 }
-"""By event. Other warnings in the log have their own conditions, or need no action."""
+"""The fault for each log event. Other warnings in the log have their own conditions, or need no action."""
 
 
 class _Fault(msgspec.Struct, frozen=True):

@@ -37,7 +37,7 @@ from vacnet.factory.systemd import KeptSockets
 from vacnet.gossip.core import TokenBucket
 from vacnet.machines.driver import HTTP_PORT, MetadataClient, UnavailableError, loopback_url, secret_path
 from vacnet.machines.metadata_pages import MachineMetadata, Response, SiteMetadata, seed_disk
-from vacnet.machines.metadata_router import TTL_HEADER, Request, Tokens, Upload, respond
+from vacnet.machines.metadata_router import TTL_HEADER, Request, SessionTokens, Upload, respond
 from vacnet.machines.spec import NEVER_ASKED
 from vacnet.machines.uploads import Outputs, UploadError
 
@@ -77,7 +77,7 @@ _SILENT = logging.Logger("metadata", logging.CRITICAL + 1)  # noqa: LOG001 (no s
 """Discards messages, because a machine could fill the log with invalid HTTP requests."""
 
 
-class _Served(msgspec.Struct, frozen=True):
+class _ServedMachine(msgspec.Struct, frozen=True):
     """A machine that may use the service."""
 
     client: MetadataClient
@@ -103,7 +103,7 @@ class MetadataServer:
         """`site` returns the site's data for machines. No port is opened until a driver asks for one."""
         self._kept = kept or KeptSockets()
         self._site = site
-        self._tokens = Tokens(secrets.token_bytes(32))
+        self._tokens = SessionTokens(secrets.token_bytes(32))
         self._web = web.Server(
             self._answer,
             logger=_SILENT,
@@ -116,7 +116,7 @@ class MetadataServer:
         )
         self._shared_ports: dict[tuple[str, int], _Port] = {}
         self._own_ports: dict[str, _Port] = {}
-        self._served: dict[str, _Served] = {}
+        self._served: dict[str, _ServedMachine] = {}
         self._writers = ThreadPoolExecutor(WRITERS, "metadata")
 
     # --- what drivers ask for ---------------------------------------------------------------------------
@@ -167,9 +167,9 @@ class MetadataServer:
         await self._web.shutdown(timeout=0.2)
         self._writers.shutdown(wait=False, cancel_futures=True)
 
-    def _serve(self, client: MetadataClient, base: str = "") -> _Served:
+    def _serve(self, client: MetadataClient, base: str = "") -> _ServedMachine:
         limit = TokenBucket(PER_SECOND, BURST, boot_seconds())
-        return _Served(client, Outputs(client.spec), limit, base)
+        return _ServedMachine(client, Outputs(client.spec), limit, base)
 
     def _base_url(self, client: MetadataClient) -> str:
         port = self._own_ports.get(client.spec.id)
@@ -260,7 +260,7 @@ class MetadataServer:
         return await loop.run_in_executor(self._writers, partial(work, *args, **kwargs))
 
 
-def _path(request: web.BaseRequest, served: _Served) -> str:
+def _path(request: web.BaseRequest, served: _ServedMachine) -> str:
     """Return the requested path, or an empty string if the secret path of the machine's port is missing."""
     path = unquote(request.raw_path.partition("?")[0], errors="replace")
     secret = secret_path(served.client.spec) if served.base else ""

@@ -55,7 +55,7 @@ class Scrape(msgspec.Struct, frozen=True, kw_only=True):
     broken_datagrams: int
     udp_errors: int
     counts: Sequence[Count] | None
-    """From the record, or None if it could not be read since the start."""
+    """The counts from the record, or None if it could not be read since the start."""
     events: Counter[str]
     """How many times each event was logged since the start."""
     decisions: Histogram

@@ -37,7 +37,7 @@ REFRESH_SECONDS = 60.0
 THREADS_MAX = 4
 """More than one, because a lookup can hang for 30 s (resolv.conf: 5 s x 2 attempts x 3 servers)."""
 ADDRESSES_MAX = 4
-"""Per host name: enough for IPv4 and IPv6 on two networks. A name with more is a round robin, not a host."""
+"""Addresses kept per host name: IPv4 and IPv6 on two networks. A name with more is a round robin."""
 
 UNKNOWN = "unknown"
 CONFLICT = "conflict"
@@ -70,7 +70,7 @@ class OwnAddresses:
 Lookup = Callable[[str, int], list[Address]]
 
 
-class Resolved(msgspec.Struct, frozen=True):
+class ResolvedPeer(msgspec.Struct, frozen=True):
     """A peer, its addresses, and why its last lookup failed."""
 
     peer: Peer
@@ -157,9 +157,9 @@ class Resolver:
         """Return every known address of the configured peers, in the order of their list."""
         return tuple(dict.fromkeys(address for peer in self._peers for address in self._addresses[peer]))
 
-    def peers(self) -> tuple[Resolved, ...]:
+    def peers(self) -> tuple[ResolvedPeer, ...]:
         """Return all configured peers with their addresses and the errors of their lookups."""
-        return tuple(Resolved(p, self._addresses[p], self._problems.get(p)) for p in self._peers)
+        return tuple(ResolvedPeer(p, self._addresses[p], self._problems.get(p)) for p in self._peers)
 
     def _resolve(self, waiting: queue.SimpleQueue[Peer], loop: asyncio.AbstractEventLoop) -> None:
         with suppress(queue.Empty, RuntimeError):  # the loop may have ended meanwhile
@@ -206,12 +206,12 @@ def _literal(peer: Peer) -> tuple[Address, ...]:
 class KnownPeer(msgspec.Struct, frozen=True):
     """A configured peer, and the factory that runs there, if one was heard."""
 
-    resolved: Resolved
+    resolved: ResolvedPeer
     factory: FactoryState | None
 
 
 def pair(
-    resolved: Sequence[Resolved],
+    resolved: Sequence[ResolvedPeer],
     factories: Sequence[FactoryState],
     own: Collection[Address],
     answered: Mapping[Address, str] = MappingProxyType({}),
@@ -256,7 +256,7 @@ def unheard(
 
 
 def _unheard_state(
-    resolved: Resolved, notes: Mapping[Address, Problem], conflicts: Collection[Address]
+    resolved: ResolvedPeer, notes: Mapping[Address, Problem], conflicts: Collection[Address]
 ) -> FactoryState:
     addresses = resolved.addresses
     why = resolved.problem or next((notes[one] for one in addresses if one in notes), NEVER_HEARD)

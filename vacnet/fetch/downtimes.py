@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import Notify
 from vacnet.config.sections import DowntimeSettings
-from vacnet.fetch.fetcher import Check, Fetched, Fetcher, format_utc, is_valid, with_consequence
+from vacnet.fetch.fetcher import Check, FetchedFile, Fetcher, format_utc, is_valid, with_consequence
 from vacnet.fetch.gocdb import Outage, Outages, Service, read_outages, read_services
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
@@ -193,7 +193,7 @@ class Downtimes:
             self._known = self._read(self._document)
         return _stale(fetched)
 
-    async def _get(self, url: str, bytes_max: int, check: Check) -> Fetched:
+    async def _get(self, url: str, bytes_max: int, check: Check) -> FetchedFile:
         return await self._fetcher.get(
             url,
             bytes_max=bytes_max,
@@ -211,6 +211,6 @@ def _check_services(document: bytes) -> None:
         )
 
 
-def _stale(fetched: Fetched) -> Problem | None:
+def _stale(fetched: FetchedFile) -> Problem | None:
     consequence = f"Still using the answer from {format_utc(fetched.fetched_wall)}"
     return fetched.stale and with_consequence(fetched.stale, consequence)

@@ -47,7 +47,7 @@ Check = Callable[[bytes], object]
 """Raises `UnavailableError` if a body is invalid."""
 
 
-class Fetched(msgspec.Struct, frozen=True):
+class FetchedFile(msgspec.Struct, frozen=True):
     """A fetched file, or a copy of it."""
 
     body: bytes
@@ -147,7 +147,7 @@ class Fetcher:
         self.wall = wall
         self.files = HangSafeReader()
         self._session: aiohttp.ClientSession | None = None
-        self._requests = Tasks[_Request, Fetched]()
+        self._requests = Tasks[_Request, FetchedFile]()
         self._failures = Failures(clock)
 
     async def set_settings(self, settings: FetchSettings) -> None:
@@ -173,7 +173,7 @@ class Fetcher:
         limit: str = "",
         check: Check = lambda _body: None,
         confirm_gone_seconds: float = 0.0,
-    ) -> Fetched:
+    ) -> FetchedFile:
         """Fetch what is at an address, or return a copy.
 
         Args:
@@ -192,14 +192,14 @@ class Fetcher:
         request = _Request(parse_url(url), kind, bytes_max, limit, confirm_gone_seconds)
         return await self._requests.run(request, lambda: self._get(request, cache_seconds, check))
 
-    def copy(self, url: str, *, kind: str) -> Fetched | None:
+    def copy(self, url: str, *, kind: str) -> FetchedFile | None:
         """Return the last copy without asking its source; None if there is none. Blocks for a moment."""
         try:
             return self._cache.read(kind, parse_url(url))
         except UnavailableError:
             return None
 
-    async def _get(self, request: _Request, cache_seconds: float, check: Check) -> Fetched:
+    async def _get(self, request: _Request, cache_seconds: float, check: Check) -> FetchedFile:
         copy = await asyncio.to_thread(self._cache.read, request.kind, request.address)
         if copy is not None and (len(copy.body) > request.bytes_max or not is_valid(copy.body, check)):
             copy = None
@@ -217,7 +217,7 @@ class Fetcher:
                 raise UnavailableError(problem) from None
             return replace(copy, stale=problem)
 
-    async def _renew(self, request: _Request, copy: Fetched | None, check: Check) -> Fetched:
+    async def _renew(self, request: _Request, copy: FetchedFile | None, check: Check) -> FetchedFile:
         if last_error := self._failures.pausing(request):
             raise last_error
         try:
@@ -231,16 +231,16 @@ class Fetcher:
         self._failures.latest.pop(request, None)
         return await asyncio.to_thread(self._save, request, copy, content)
 
-    def _save(self, request: _Request, copy: Fetched | None, content: Content) -> Fetched:
+    def _save(self, request: _Request, copy: FetchedFile | None, content: Content) -> FetchedFile:
         now = self.wall()
         if content.body is None and copy is not None:
             self._cache.confirm(request.kind, request.address, now)
             return replace(copy, fetched_wall=now)
         body = content.body or b""
         self._cache.write(request.kind, request.address, body, content.validators, now)
-        return Fetched(body, now, content.validators)
+        return FetchedFile(body, now, content.validators)
 
-    async def _request(self, request: _Request, copy: Fetched | None) -> Content:
+    async def _request(self, request: _Request, copy: FetchedFile | None) -> Content:
         if (path := request.address.path) is not None:
             body = await self.files.run(
                 str(path), lambda: http.read_file(path, request.bytes_max, request.limit)
@@ -322,7 +322,7 @@ class Cache:
         for path in directory.glob(f"*/*{UNFINISHED}"):
             path.unlink(missing_ok=True)
 
-    def read(self, kind: str, address: Address) -> Fetched | None:
+    def read(self, kind: str, address: Address) -> FetchedFile | None:
         """Read the copy of an address; None if it is missing or damaged."""
         path = self._path(kind, address)
         try:
@@ -341,7 +341,7 @@ class Cache:
         if _digest(body) != head.digest:
             _log.warning("ignoring a damaged copy", file=str(path), why="its digest does not match")
             return None
-        return Fetched(body, confirmed, head.validators)
+        return FetchedFile(body, confirmed, head.validators)
 
     def write(self, kind: str, address: Address, body: bytes, validators: Validators, wall: float) -> None:
         """Replace the copy of an address, confirmed at `wall`. If the disk is full, this is only logged."""

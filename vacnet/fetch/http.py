@@ -345,7 +345,7 @@ def status_error(response: aiohttp.ClientResponse, proxy: str) -> UnavailableErr
 
 
 def _is_from_proxy(headers: Mapping[str, str]) -> bool:
-    """Whether the error comes from a proxy instead of the server, by Squid's header or that of RFC 9209."""
+    """Whether the error comes from a proxy instead of the server, by the Squid or RFC 9209 header."""
     return "X-Squid-Error" in headers or "error=" in headers.get("Proxy-Status", "")
 
 

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from vacnet.config.model import PipeSource, Settings
 from vacnet.config.pipe import CACHE_SECONDS_MIN, ParsedPipe, read_document, read_pipe
-from vacnet.fetch.fetcher import Fetched, Fetcher, format_utc, with_consequence
+from vacnet.fetch.fetcher import FetchedFile, Fetcher, format_utc, with_consequence
 from vacnet.fetch.http import WithdrawnError
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
@@ -125,7 +125,7 @@ class PipePoller:
             failures = failures + 1 if source.prefix in self._problems else 0
             await asyncio.sleep(self._delay(source, fetched, failures))
 
-    def _delay(self, source: PipeSource, fetched: Fetched | None, failures: int) -> float:
+    def _delay(self, source: PipeSource, fetched: FetchedFile | None, failures: int) -> float:
         """Return how many seconds to wait before the pipe is fetched again."""
         if failures or fetched is None:
             return min(RETRY_SECONDS_MAX, RETRY_SECONDS * 2.0 ** min(failures - 1, 20))
@@ -138,7 +138,7 @@ class PipePoller:
         pipe = self._pipes.get(source.prefix)
         return pipe.cache_seconds if pipe else 0.0
 
-    async def _fetch(self, source: PipeSource) -> Fetched | None:
+    async def _fetch(self, source: PipeSource) -> FetchedFile | None:
         settings = self._settings
         assert settings is not None  # noqa: S101 (tasks are only created from settings)
         try:

@@ -9,7 +9,7 @@ import msgspec
 from vacnet.gossip.rows import TargetRow
 
 ENDS_KEPT = 24
-"""As many as fit next to a target's name in 80 columns."""
+"""Ends kept per target: as many as fit next to its name in 80 columns."""
 SAME_SECONDS = 1.0
 """Two reports of the same end may differ by this much, because ages are rounded on the wire."""
 MINUTE = 60.0
@@ -31,7 +31,7 @@ class RecentActivity(msgspec.Struct):
     """
 
     ends: dict[str, deque[End]] = msgspec.field(default_factory=dict)
-    """By target, newest last."""
+    """The recent ends of each target, newest last."""
     _starts: deque[float] = msgspec.field(default_factory=lambda: deque(maxlen=STARTS_MAX))
 
     def row_changed(self, factory: str, before: TargetRow | None, after: TargetRow, now: float) -> None:

@@ -200,7 +200,7 @@ class AntiEntropy:
         """The number of factories whose rows were pulled then; 0 once that is finished."""
         self._all_listed = False
         self.synced_at: float | None = None
-        """When this table last matched that of a partner."""
+        """When this table last matched a partner's table."""
         self.next_at = core.now
 
     def wake(self) -> None:

@@ -58,7 +58,7 @@ class ReceivedDatagram(msgspec.Struct, frozen=True, gc=False):
         return self.key.role is Role.OBSERVE or self.header.factory_id == NOBODY
 
 
-class Unvalidated(Rejected):
+class UnvalidatedSender(Rejected):
     """The sender has to validate its address first. `datagram` is kept to challenge it."""
 
     def __init__(self, reason: Reject, datagram: ReceivedDatagram) -> None:
@@ -111,11 +111,11 @@ def _check_unvalidated(datagram: ReceivedDatagram) -> None:
     if member is not None and member.itself:
         raise Rejected(Reject.ITSELF)
     if member is not None and header.epoch < member.epoch:
-        raise Unvalidated(Reject.EPOCH, datagram)
+        raise UnvalidatedSender(Reject.EPOCH, datagram)
     link = member.link if member is not None and header.epoch == member.epoch else None
     if link is not None and not link.window.is_new(header.sequence):
         raise Rejected(Reject.SEQUENCE)
-    raise Unvalidated(Reject.UNPROVEN, datagram)
+    raise UnvalidatedSender(Reject.UNPROVEN, datagram)
 
 
 class RateLimiter:

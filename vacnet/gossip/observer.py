@@ -32,7 +32,7 @@ FACTORIES_PER_PULL = 3
 """The rows of three factories with ten targets each fill a datagram."""
 RETRY_SECONDS = 0.5
 SYNC_SECONDS = 1.0
-"""As often as factories sync."""
+"""An observer syncs as often as factories do."""
 SHARE_OF_LIMIT = 0.9
 """Part of a factory's rate limit that is used. The rest allows for clocks that run at different speeds."""
 SILENCE_SECONDS = 3.0

@@ -26,7 +26,12 @@ from vacnet.gossip import constants, datagram_checks, messages
 from vacnet.gossip.anti_entropy import AntiEntropy, Pulls
 from vacnet.gossip.broadcast import Broadcaster
 from vacnet.gossip.core import Core, Datagram, EpochRaised, GossipConfig, GossipEvent
-from vacnet.gossip.datagram_checks import ReceivedDatagram, UnknownKeySender, UnknownKeySenders, Unvalidated
+from vacnet.gossip.datagram_checks import (
+    ReceivedDatagram,
+    UnknownKeySender,
+    UnknownKeySenders,
+    UnvalidatedSender,
+)
 from vacnet.gossip.handshake import Handshake, NameConflictDetector
 from vacnet.gossip.membership import Membership, MetMember, MetMembers
 from vacnet.gossip.messages import Address, Type
@@ -110,7 +115,7 @@ class Gossip:
 
     @property
     def synced_at(self) -> float | None:
-        """When the table last matched that of a live factory; None if it never has."""
+        """When the table last matched a live factory's table; None if it never has."""
         return self._anti_entropy.synced_at
 
     def name_conflict_address(self, now: float) -> Address | None:
@@ -135,7 +140,7 @@ class Gossip:
         source = (address[0], address[1])
         try:
             self._handle(data, source)
-        except Unvalidated as unvalidated:
+        except UnvalidatedSender as unvalidated:
             self._unknown_keys.clear(source)
             core.counters.rejects[unvalidated.reason] += 1
             self._handshake.challenge(unvalidated.datagram)

@@ -130,7 +130,6 @@ def encode_answer(query: PendingQuery, result: QueryResult, now: float) -> bytes
 
 
 def machine_to_wire(item: MachineItem, now: float) -> WireMachine:
-    """Convert a machine for the wire."""
     deadline_at = item.deadline_at
     return WireMachine(
         id=truncate(item.id, constants.ITEM_KEY_BYTES_MAX),

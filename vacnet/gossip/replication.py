@@ -147,7 +147,7 @@ def _drop_old_rows(member: Member, changes: Changes) -> None:
         changes.rows[name] = RowChange(row, TargetRow(target=name, window=row.window, gone=True))
 
 
-class _Waiting(NamedTuple):
+class _BufferedSpan(NamedTuple):
     span: Span
     received_at: float
 
@@ -159,14 +159,14 @@ class ReorderBuffer:
     """
 
     def __init__(self) -> None:
-        self._waiting: dict[tuple[bytes, int, int], _Waiting] = {}
+        self._waiting: dict[tuple[bytes, int, int], _BufferedSpan] = {}
 
     def add(self, member: Member, span: Span, now: float) -> None:
         """Keep a span of the factory's current epoch."""
         constants.make_room(self._waiting, constants.WAITING_SPANS_MAX)
-        self._waiting[member.factory_id, member.epoch, span.start] = _Waiting(span, now)
+        self._waiting[member.factory_id, member.epoch, span.start] = _BufferedSpan(span, now)
 
-    def pop_next(self, member: Member) -> _Waiting | None:
+    def pop_next(self, member: Member) -> _BufferedSpan | None:
         """Remove and return a span without a gap before it; None if there is none."""
         for factory_id, epoch, start in self._waiting:
             if factory_id == member.factory_id and epoch == member.epoch and start <= member.version:

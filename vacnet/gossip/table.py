@@ -34,7 +34,7 @@ class Link:
     __slots__ = ("instance", "key_id", "round_trip_seconds", "sources", "window")
 
     def __init__(self, sequence: int) -> None:
-        """Accept sequence numbers above `sequence`, that of the datagram that validated the address."""
+        """Accept sequence numbers above `sequence`, taken from the datagram that validated the address."""
         self.window = ReplayWindow(sequence)
         self.sources: dict[Address, None] = {}
         """Addresses from which its datagrams are accepted, the most recently validated one last."""

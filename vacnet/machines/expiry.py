@@ -24,7 +24,7 @@ from vacnet.record.rows import ENDED
 
 DAY_SECONDS = 86_400.0
 DEFAULT_DAYS = Target(name="").machines_dir_days
-"""For directories whose target is unknown."""
+"""How long to keep a directory whose target is unknown."""
 BATCH_MAX = 500
 """Directories or rows processed at once, so that others get their turn at the record and the threads."""
 ROW_BATCHES = 10

@@ -184,9 +184,9 @@ class Machine(msgspec.Struct, kw_only=True):
     final_status: MachineStatus | None = None
     """What the engine reported when it had ended."""
     user_data: bytes | None = None
-    """To be written to its directory; None if its target has none."""
+    """The content to write to the machine's directory; None if its target has none."""
     token: bytes | None = None
-    """To be written to its directory; None if its target has none."""
+    """The content to write to the machine's directory; None if its target has none."""
     message: bytes | None = None
     """Its `shutdown_message`."""
     ended_at: float | None = None

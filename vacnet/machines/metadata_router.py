@@ -52,7 +52,7 @@ _END = struct.Struct(">Q")
 _DIGEST_BYTES = 16
 
 
-class Tokens:
+class SessionTokens:
     """Issues session tokens and checks them, without storing any.
 
     A token consists of its expiry time and a keyed hash of this time and the machine's id. So machines cannot
@@ -139,7 +139,9 @@ _SLASHES = re.compile("/{2,}")
 _HOST = re.compile(r"\Ahttps?://[^/]*", re.ASCII | re.IGNORECASE)
 
 
-def respond(request: Request, machine: MachineMetadata, tokens: Tokens, now: float) -> Response | Upload:
+def respond(
+    request: Request, machine: MachineMetadata, tokens: SessionTokens, now: float
+) -> Response | Upload:
     """Answer a machine's request, or return an `Upload` if its body must be stored.
 
     Args:
@@ -163,7 +165,9 @@ def respond(request: Request, machine: MachineMetadata, tokens: Tokens, now: flo
     return Upload(output[1])
 
 
-def _get(path: str, request: Request, machine: MachineMetadata, tokens: Tokens, now: float) -> Response:
+def _get(
+    path: str, request: Request, machine: MachineMetadata, tokens: SessionTokens, now: float
+) -> Response:
     token = request.headers.get(TOKEN_HEADER)
     if token is not None and not tokens.is_valid(token, machine.client.spec.id, now):
         return Response(401, b"the token is not valid, or no longer\n")
@@ -174,7 +178,7 @@ def _get(path: str, request: Request, machine: MachineMetadata, tokens: Tokens, 
     return pages.not_found()
 
 
-def _issue_token(request: Request, machine: MachineMetadata, tokens: Tokens, now: float) -> Response:
+def _issue_token(request: Request, machine: MachineMetadata, tokens: SessionTokens, now: float) -> Response:
     # Tokens protect against programs in the machine that can be tricked into fetching a URL, such as proxies.
     if "x-forwarded-for" in request.headers:
         return Response(403, b"no token is issued to a request that comes through a proxy\n")

@@ -295,7 +295,7 @@ class RemainingMachines(msgspec.Struct, frozen=True):
     ids: frozenset[str]
     """Ids of machines that are running or unfinished."""
     unreachable: Mapping[Model, str]
-    """For models whose engine does not respond, the reason. Their machines may still be running."""
+    """Why each model's engine does not respond. Its machines may still be running."""
 
 
 async def find_remaining(

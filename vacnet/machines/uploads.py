@@ -94,7 +94,7 @@ class Outputs:
         finally:
             incoming.drop()
 
-    def begin(self, name: str, length: int | None) -> Incoming:
+    def begin(self, name: str, length: int | None) -> IncomingUpload:
         """Start receiving a file in pieces; `length` is its announced length, if any.
 
         Raises:
@@ -109,10 +109,10 @@ class Outputs:
                 raise UploadError(429, "upload.busy", text, "try again later")
             return self._begin(name, length)
 
-    def _begin(self, name: str, length: int) -> Incoming:
+    def _begin(self, name: str, length: int) -> IncomingUpload:
         with _as_upload_error():
             self._check_room(name, length)
-            incoming = Incoming(self, name)
+            incoming = IncomingUpload(self, name)
         self._in_progress += 1
         return incoming
 
@@ -171,7 +171,7 @@ class Outputs:
             self._in_progress -= 1
 
 
-class Incoming:
+class IncomingUpload:
     """One upload in progress. Call `finish` when the file is complete, and `drop` once in any case."""
 
     def __init__(self, outputs: Outputs, name: str) -> None:

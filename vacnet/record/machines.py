@@ -23,7 +23,7 @@ from vacnet.view.types import TallyState
 FIRST_OF_WINDOW = 128
 """Twice the number of tickets, because a ticket is reused if its machine ends without a verdict."""
 LAST_OF_WINDOW = 256
-"""As many ends without work as a factory remembers for a target."""
+"""The number of ends without work that a factory remembers for a target."""
 
 _FIELDS = MachineRecord.__struct_fields__
 _IMMUTABLE = frozenset({"id", "uuid"})

@@ -89,7 +89,7 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     version: str = ""
     settings_differ: bool = False
     note: str = ""
-    """For people: what needs attention."""
+    """A human-readable note on what needs attention."""
     rule_version: int = 0
     """The newest version of the decision rules it supports; 0: unknown."""
     detail: str = ""
@@ -220,12 +220,12 @@ class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
     machines_running: int
     machines_starting: int
     processors: int
-    """For running and starting machines and a live claim."""
+    """Processors used by running and starting machines and a live claim."""
     can: int
     proven: int
     unproven: int
     proofs: int
-    """In this window, like noworks, tickets and claim."""
+    """Proofs in the current window. Noworks, tickets and claim also refer to this window."""
     noworks: int
     uncontradicted: int
     tickets: tuple[int, ...]
@@ -268,7 +268,7 @@ class Candidate(msgspec.Struct, frozen=True):
     lot: str
     """16 hexadecimal digits."""
     rank: int
-    """From 0: it waits rank x 2 s, up to rank 8."""
+    """The rank, counted from 0: it waits rank x 2 s, up to rank 8."""
 
 
 class GrowthFacts(msgspec.Struct, frozen=True, kw_only=True):

@@ -34,7 +34,7 @@ async def ask(put, wanted):
 
 async def main():
     made = client.LibvirtClient(sys.argv[1], client.LibvirtTimeouts(ask_seconds=3.0, make_seconds=3.0))
-    puts = [made.ask, *[made.make] * 8, *[made.press] * 4]
+    puts = [made.ask, *[made.make] * 8, *[made.send_to_qemu] * 4]
     for wanted in ("there", "away", "there"):
         await asyncio.gather(*(ask(put, wanted) for put in puts))
         print(wanted, flush=True)

@@ -16,7 +16,7 @@ from tests.unit.cli.conftest import ROOT
 from tests.unit.console import scenes
 from vacnet.cli import files
 from vacnet.cli.app import LOCAL
-from vacnet.cli.output import CLEAR, Waiting, client_for, print_message
+from vacnet.cli.output import CLEAR, WaitingLine, client_for, print_message
 from vacnet.exits import Exit
 from vacnet.factory.api import client
 from vacnet.factory.api.types import Events
@@ -258,9 +258,9 @@ def test_a_dead_socket_is_the_fault_even_where_there_are_no_settings(vacnet, tmp
 PROGRAM = """
 import sys
 from vacnet.cli import output
-from vacnet.cli.output import Waiting, print_message
+from vacnet.cli.output import WaitingLine, print_message
 output.PATIENCE_SECONDS = 0.0
-with Waiting("asking a slow one") as wait:
+with WaitingLine("asking a slow one") as wait:
     sys.stdin.readline()
     wait("asking another")
     sys.stdin.readline()
@@ -305,7 +305,7 @@ def test_a_pipe_gets_no_status_line(monkeypatch):
     told = io.StringIO()
     monkeypatch.setattr("vacnet.cli.output.PATIENCE_SECONDS", 0.0)
     monkeypatch.setattr(sys, "stderr", told)
-    with Waiting("asking") as wait:
+    with WaitingLine("asking") as wait:
         wait("asking another")
         print_message("news")
     assert told.getvalue() == "news\n"

@@ -12,7 +12,7 @@ from vacnet.config.sections import DockerSettings
 from vacnet.drivers import host
 from vacnet.drivers.docker import create
 from vacnet.drivers.docker.client import THREADS, DockerClient, DockerTimeouts
-from vacnet.drivers.docker.pull import Pulls
+from vacnet.drivers.docker.pull import ImagePulls
 from vacnet.drivers.docker.start import ContainerStarter, is_container_id
 from vacnet.drivers.host import GpuAllocator
 from vacnet.machines.directory import write_token
@@ -30,7 +30,7 @@ def engine():
 @pytest.fixture
 def starter(engine):
     client = DockerClient(engine.socket_address)
-    yield ContainerStarter(client, Pulls(client, DockerSettings()), Path("/cvmfs"), GpuAllocator())
+    yield ContainerStarter(client, ImagePulls(client, DockerSettings()), Path("/cvmfs"), GpuAllocator())
     client.close()
 
 
@@ -67,7 +67,7 @@ async def test_a_cvmfs_that_hangs_does_not_keep_the_engine_from_being_asked(engi
     monkeypatch.setattr(host, "check_cvmfs", lambda *_: gate.wait())
     engine.answers["GET /_ping"] = (200, {})
     client = DockerClient(engine.socket_address, DockerTimeouts(ask_seconds=0.2))
-    starter = ContainerStarter(client, Pulls(client, DockerSettings()), Path("/cvmfs"), GpuAllocator())
+    starter = ContainerStarter(client, ImagePulls(client, DockerSettings()), Path("/cvmfs"), GpuAllocator())
     try:
         for number in range(THREADS):
             with codes.raises(UnavailableError, "files.hung", "`cvmfs_config probe`"):

@@ -205,7 +205,8 @@ async def test_hanging_power_button_requests_block_no_other_requests(client):
     heard, now = threading.Event(), threading.Event()
     now.set()
     presses = [
-        asyncio.create_task(client.press(lambda held: held.wait(heard))) for _ in range(5 * PRESSING_THREADS)
+        asyncio.create_task(client.send_to_qemu(lambda held: held.wait(heard)))
+        for _ in range(5 * PRESSING_THREADS)
     ]
     try:
         await asyncio.sleep(0)
@@ -221,7 +222,7 @@ async def test_hanging_power_button_requests_block_no_other_requests(client):
 async def test_closing_closes_each_connection_in_its_own_thread(client):
     now = threading.Event()
     now.set()
-    used = [await put(lambda held: held.wait(now)) for put in (client.ask, client.make, client.press)]
+    used = [await put(lambda held: held.wait(now)) for put in (client.ask, client.make, client.send_to_qemu)]
     client.close()
     gc.collect()
     for one in used:

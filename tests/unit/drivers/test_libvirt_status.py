@@ -15,7 +15,7 @@ from vacnet.drivers.libvirt.status import (
     SESSION_LOGS,
     DomainEvidence,
     Off,
-    Paused,
+    PauseReason,
     State,
     describe,
     find_stuck,
@@ -105,10 +105,10 @@ def test_what_was_written_down_before_it_was_ended_stands(tmp_path):
     ("state", "reason", "failed"),
     [
         (State.CRASHED, 1, True),
-        (State.PAUSED, Paused.IO_ERROR, True),
+        (State.PAUSED, PauseReason.IO_ERROR, True),
         (State.PAUSED, 10, True),
         (State.PAUSED, 99, True),
-        (State.PAUSED, Paused.USER, False),
+        (State.PAUSED, PauseReason.USER, False),
         (State.SUSPENDED, 0, False),
     ],
 )
@@ -120,7 +120,7 @@ def test_a_machine_that_cannot_continue_has_a_reason(state, reason, failed):
 
 @pytest.mark.parametrize("reason", ["MIGRATION", "SAVE", "DUMP", "SHUTTING_DOWN", "SNAPSHOT", "STARTING_UP"])
 def test_a_pause_that_libvirt_ends_itself_passes(reason):
-    assert find_stuck(off(Paused[reason], state=State.PAUSED), BOOT) is None
+    assert find_stuck(off(PauseReason[reason], state=State.PAUSED), BOOT) is None
     assert find_stuck(off(state=State.RUNNING), BOOT) is None
 
 

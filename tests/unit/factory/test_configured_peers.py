@@ -13,7 +13,7 @@ from vacnet.agent.events import PeersChanged
 from vacnet.config.peers_file import Peer, read_peers
 from vacnet.config.text import resolver_problem
 from vacnet.config.toml import SourceFile
-from vacnet.factory.peers import NEVER_HEARD, Resolved, Resolver, pair, peer_states, unheard
+from vacnet.factory.peers import NEVER_HEARD, ResolvedPeer, Resolver, pair, peer_states, unheard
 from vacnet.problems import Problem
 
 LITERAL = Peer("10.0.0.5", "10.0.0.5", 8885)
@@ -150,7 +150,7 @@ def _view(name, address, *, itself=False):
 
 
 def _peer(name, *addresses, problem=None):
-    return Resolved(Peer(name, name, 1), addresses, problem)
+    return ResolvedPeer(Peer(name, name, 1), addresses, problem)
 
 
 ME = _view("me.example", "", itself=True)
@@ -181,7 +181,7 @@ def test_a_factory_on_the_same_host_is_found_by_the_address_where_it_answered():
 
 def test_a_name_in_capitals_is_the_same_host():
     peer = read_peers(SourceFile("p", b'peers = ["OTHER.example", "other.example:8885", "other.EXAMPLE"]'))[0]
-    known = pair([Resolved(one, ()) for one in peer], [ME, _view("Other.example", "10.0.0.2:1")], ())
+    known = pair([ResolvedPeer(one, ()) for one in peer], [ME, _view("Other.example", "10.0.0.2:1")], ())
     assert [each.factory.name for each in known] == ["Other.example"]
 
 

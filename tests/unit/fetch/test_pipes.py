@@ -12,7 +12,7 @@ from tests.unit.fetch.fetch_samples import new_fetcher, record
 from tests.unit.fetch.fetch_servers import answer, says, serving
 from vacnet.config.model import Model, PipeSource
 from vacnet.config.pipe import ParsedPipe
-from vacnet.fetch.fetcher import Fetched
+from vacnet.fetch.fetcher import FetchedFile
 from vacnet.fetch.pipes import RETRY_SECONDS, PipePoller
 
 DEADLINE_SECONDS = 60.0
@@ -202,7 +202,9 @@ async def test_an_expired_pipe_is_fetched_again_and_changes_are_reported(poller,
 def test_a_pipe_is_asked_again_when_the_age_of_its_copy_is_its_cache_seconds(poller, wall):
     poller._pipes = {"vo": ParsedPipe(cache_seconds=3600)}
     source = _source("vo", "http://a/")
-    waits = [poller._delay(source, Fetched(b"", wall.now - age), 0) for age in (0.0, 600.0, 9000.0, -60.0)]
+    waits = [
+        poller._delay(source, FetchedFile(b"", wall.now - age), 0) for age in (0.0, 600.0, 9000.0, -60.0)
+    ]
     assert waits == [3600.0, 3000.0, 5.0, 3600.0]
 
 

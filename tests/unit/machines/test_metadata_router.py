@@ -17,9 +17,9 @@ from vacnet.config.model import Model, Network
 from vacnet.machines.directory import write_deadline
 from vacnet.machines.driver import MetadataClient
 from vacnet.machines.metadata_pages import MachineMetadata, Response, SiteMetadata, read_site
-from vacnet.machines.metadata_router import TTL_HEADER, Request, Tokens, Upload, respond
+from vacnet.machines.metadata_router import TTL_HEADER, Request, SessionTokens, Upload, respond
 
-TOKENS = Tokens(b"secret of a test")
+TOKENS = SessionTokens(b"secret of a test")
 PARTS = (
     *("/", "//", "..", ".", "latest", "2009-04-04", "openstack", "meta-data", "user-data", "user_data"),
     *(

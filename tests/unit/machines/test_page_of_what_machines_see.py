@@ -13,7 +13,7 @@ from vacnet.drivers.process.prepare import environment
 from vacnet.machines import uploads
 from vacnet.machines.directory import features
 from vacnet.machines.metadata_pages import MachineMetadata, Response
-from vacnet.machines.metadata_router import Request, Tokens, respond
+from vacnet.machines.metadata_router import Request, SessionTokens, respond
 from vacnet.machines.spec import machine_paths
 from vacnet.machines.user_data import AUTOMATIC
 from vacnet.quantities import size
@@ -58,7 +58,7 @@ def test_the_pages_of_a_virtual_machine_are_answered(tmp_path):
     paths = re.findall(r"`(/[a-z_./-]+)`", text)
     assert len(paths) >= 14
     for path in paths:
-        answer = respond(Request("GET", path), told, Tokens(b""), 0.0)
+        answer = respond(Request("GET", path), told, SessionTokens(b""), 0.0)
         assert isinstance(answer, Response)
         assert answer.status == 200, path
 

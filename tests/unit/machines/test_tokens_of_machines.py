@@ -9,7 +9,7 @@ from vacnet.config.model import Model
 from vacnet.machines.directory import prepare, remove_credentials, write_token
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.metadata_pages import MachineMetadata
-from vacnet.machines.metadata_router import Request, Tokens, respond
+from vacnet.machines.metadata_router import Request, SessionTokens, respond
 
 WITH_TOKEN = structs.replace(PROCESS, token_file="/site/token")  # noqa: S106 (a path)
 
@@ -71,7 +71,7 @@ async def test_without_a_token_there_is_no_machine(harness):
 
 
 def _asked(machine, path="/credentials/token", base=""):
-    answer = respond(Request("GET", path), MachineMetadata(machine, base=base), Tokens(b""), 0.0)
+    answer = respond(Request("GET", path), MachineMetadata(machine, base=base), SessionTokens(b""), 0.0)
     return answer.status, answer.body
 
 

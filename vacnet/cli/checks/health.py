@@ -25,7 +25,7 @@ from vacnet import __version__
 from vacnet.cli.app import LOCAL, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import LoadedConfig, default_settings, load_config
-from vacnet.cli.output import Waiting, client_for, print_json, print_table
+from vacnet.cli.output import WaitingLine, client_for, print_json, print_table
 from vacnet.config.model import FileProblem, Settings
 from vacnet.console import health as console_health
 from vacnet.console.health import (
@@ -71,7 +71,7 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
     """The worst first."""
     summary: str
     performance: str
-    """As printed after the `|`."""
+    """The performance data, as printed after the `|`."""
 
 
 def health(
@@ -191,7 +191,7 @@ def doctor(*, options: FactoryOptions = LOCAL) -> int:
     Args:
         options: Whom to ask and how to print.
     """
-    with Waiting("checking the settings") as wait:
+    with WaitingLine("checking the settings") as wait:
         found = Diagnosis.from_findings(diagnose(options, wait))
     print_table(found, console_health.doctor_view, options)
     return Exit.FAILED if found.count("bad") else Exit.OK

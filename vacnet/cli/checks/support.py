@@ -27,7 +27,7 @@ from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.checks.health import diagnose
 from vacnet.cli.files import LoadedConfig, load_config, shell_path
 from vacnet.cli.logs import EventFilter, select_events
-from vacnet.cli.output import Waiting, client_for, print_result
+from vacnet.cli.output import WaitingLine, client_for, print_result
 from vacnet.config.key_file import Key
 from vacnet.config.model import Settings
 from vacnet.config.options import ENTRY_PREFIXES
@@ -63,7 +63,7 @@ def support(file: Path | None = None, /, *, options: FactoryOptions = LOCAL) -> 
     redactor = Redactor(site_secrets(loaded.draft, loaded.keys) if loaded.draft else ())
     now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     path = file or Path(f"vacnet-support-{os.uname().nodename}-{now}.tar.gz")
-    with Waiting("checking the settings") as wait:
+    with WaitingLine("checking the settings") as wait:
         bodies = {}
         for name, read in FILES.items():
             wait(f"gathering {name}")

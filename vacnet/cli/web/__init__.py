@@ -119,7 +119,7 @@ def _cells(request: web.Request, name: str, default: int) -> int:
 
 def _refuse_other_sites(host: str, address: str) -> Middleware:
     @web.middleware
-    async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
+    async def check_host_and_origin(request: web.Request, handler: Handler) -> web.StreamResponse:
         name = urlsplit(f"//{request.host}").hostname or ""
         if host not in ANY_ADDRESS and name not in {host, "localhost"}:
             raise web.HTTPForbidden(text=f"this page is not available at {name}; open {address}")
@@ -128,4 +128,4 @@ def _refuse_other_sites(host: str, address: str) -> Middleware:
             raise web.HTTPForbidden(text="cross-origin requests are not allowed")
         return await handler(request)
 
-    return check
+    return check_host_and_origin

@@ -29,7 +29,7 @@ _DISK = "disk_gb_per_processor"
 _UNKNOWN_SECTION = Problem("vac.unknown-section", "Vac ignored this unknown section, so it was not imported")
 
 
-class Converted(msgspec.Struct, frozen=True):
+class ConvertedSettings(msgspec.Struct, frozen=True):
     """The result of a conversion."""
 
     settings: str
@@ -42,12 +42,12 @@ class Converted(msgspec.Struct, frozen=True):
     """What was left out and why. Problems are fatal if vacnet has the option, but refuses its value."""
 
 
-def convert(files: Sequence[SourceFile], node_name: str) -> Converted:
+def convert(files: Sequence[SourceFile], node_name: str) -> ConvertedSettings:
     """Convert Vac's files, which are ordered from lowest to highest precedence, for the host `node_name`."""
     return _Converter(read_vac_files(files), [file.name for file in files], node_name).convert()
 
 
-class _Given(msgspec.Struct):
+class _GivenOptions(msgspec.Struct):
     """Options by their key in vacnet, not yet checked."""
 
     values: dict[str, object] = msgspec.field(default_factory=dict)
@@ -70,7 +70,7 @@ class _Converter:
         """Disk for each processor in `[settings]`, in 10^9 bytes; 0 if not set."""
         self.pipes = [name.partition(" ")[2] for name in vac.sections if name.startswith("vacuum_pipe ")]
 
-    def convert(self) -> Converted:
+    def convert(self) -> ConvertedSettings:
         """Build both files."""
         count = len(self.sources)
         what = (
@@ -92,7 +92,7 @@ class _Converter:
         factories = self.vac.sections.get("settings", {}).get("factories")
         others = self.others(factories) if factories else []
         peers = _peers_file(others, factories.place) if factories else ""
-        return Converted(settings, peers, not (any(parts) or others), tuple(self.problems))
+        return ConvertedSettings(settings, peers, not (any(parts) or others), tuple(self.problems))
 
     def report(self, title: str, name: str, problem: Problem, *, fatal: bool = False) -> None:
         """Report a problem with an option of a section, or with the section itself if `name` is empty."""
@@ -113,7 +113,7 @@ class _Converter:
         self.disk = _number(given.values.get(f"factory.{_DISK}"))
         for name, checks in SECTIONS.items():
             prefix = f"{name}." if name else ""
-            own = _Given()
+            own = _GivenOptions()
             for key in given.values:
                 if key.startswith(prefix) and "." not in key.removeprefix(prefix):
                     own.put(key.removeprefix(prefix), given.values[key], given.names[key])
@@ -127,9 +127,9 @@ class _Converter:
         settings: Mapping[str, Setting],
         dropped: Mapping[str, Problem],
         known: Iterable[str],
-    ) -> _Given:
+    ) -> _GivenOptions:
         """Rename a section's options to their keys in vacnet, and report those that have none."""
-        given, rest = _Given(), dict(section)
+        given, rest = _GivenOptions(), dict(section)
         for key, setting in settings.items():
             spellings = setting.vac or ((key,) if key in CONVERSIONS else ())
             names = [name for name in spellings if rest.pop(name, None)]
@@ -151,7 +151,9 @@ class _Converter:
                 self.report(title, name, unknown)
         return given
 
-    def checked(self, title: str, given: _Given, checks: Mapping[str, Check], section_name: str) -> list[str]:
+    def checked(
+        self, title: str, given: _GivenOptions, checks: Mapping[str, Check], section_name: str
+    ) -> list[str]:
         """Return the lines for a section's valid options, and report the others."""
         read = read_section(given.values, checks, lenient=True)
         where = f"in [{section_name}]" if section_name else "above the first [section]"

@@ -1,8 +1,8 @@
 """The data that the dashboard shows, and how it is fetched without blocking the screen.
 
 Threads query a `Source`, with at most one request of each kind at a time, so that requests to a slow factory
-do not pile up. Answers go into a `Snapshot`. If a request fails, the old answer stays, with the error beside
-it. A snapshot of the past is complete, and is never mixed with present data.
+do not pile up. Answers go into a `ScreenData`. If a request fails, the old answer stays, with the error
+beside it. A snapshot of the past is complete, and is never mixed with present data.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ class MachinesAnswer(msgspec.Struct, frozen=True, kw_only=True):
     trouble: Problem | None = None
 
 
-class Snapshot(msgspec.Struct, kw_only=True):
+class ScreenData(msgspec.Struct, kw_only=True):
     """Everything that the screen shows."""
 
     space: SpaceState
@@ -122,7 +122,7 @@ class Snapshot(msgspec.Struct, kw_only=True):
     delay_seconds: float | None = None
     """The median time that gossip takes from a peer to here; None: not known."""
 
-    def frozen(self) -> Snapshot:
+    def frozen(self) -> ScreenData:
         """Return a copy that does not change when new answers arrive."""
         return replace(self, events=list(self.events))
 
@@ -135,7 +135,7 @@ class Snapshot(msgspec.Struct, kw_only=True):
 class Poller:
     """Keeps a snapshot up to date."""
 
-    def __init__(self, source: Source, snapshot: Snapshot, clock: Callable[[], float]) -> None:
+    def __init__(self, source: Source, snapshot: ScreenData, clock: Callable[[], float]) -> None:
         """Update `snapshot` from `source`; `clock` returns the time in Unix seconds."""
         self.source, self.snapshot, self._clock = source, snapshot, clock
         self.ended = 0
@@ -259,7 +259,7 @@ class TimeTravel(msgspec.Struct):
     """
 
     source: Source
-    snapshot: Snapshot | None = None
+    snapshot: ScreenData | None = None
     """The snapshot that is shown; None: the present is shown."""
     made: float = 0.0
     """When the snapshot was made, in Unix seconds."""
@@ -288,7 +288,7 @@ class TimeTravel(msgspec.Struct):
         machines = MachinesAnswer(
             scope=Scope(factory=past.factory), machines=past.machines, asked_at=past.made
         )
-        self.snapshot = Snapshot(space=past.space, machines=machines, events=events)
+        self.snapshot = ScreenData(space=past.space, machines=machines, events=events)
 
     async def step(self, by: int) -> None:
         """Go forward by a number of snapshots, or back if it is negative."""

@@ -21,7 +21,7 @@ from textual.widgets import Input
 from vacnet import quantities
 from vacnet.console import model, space, table, targets
 from vacnet.console.dashboard import keys
-from vacnet.console.dashboard.data import MachinesAnswer, Poller, Scope, Snapshot, Source, TimeTravel
+from vacnet.console.dashboard.data import MachinesAnswer, Poller, Scope, ScreenData, Source, TimeTravel
 from vacnet.console.dashboard.pane import (
     HEADING_LINES,
     HIGH_SCREEN_LINES,
@@ -56,7 +56,7 @@ class Mode(msgspec.Struct, frozen=True, kw_only=True):
 LIVE = Mode()
 
 
-def _header(snapshot: Snapshot, mode: Mode, now: float) -> View:
+def _header(snapshot: ScreenData, mode: Mode, now: float) -> View:
     """Return the header as a view without tables, `now` in Unix seconds."""
     state, delay = snapshot.space, snapshot.delay_seconds
     all_warnings = warnings(snapshot, mode, now)
@@ -75,7 +75,7 @@ def _header(snapshot: Snapshot, mode: Mode, now: float) -> View:
     return View(facts=facts, warnings=tuple(shown))
 
 
-def warnings(snapshot: Snapshot, mode: Mode, now: float) -> tuple[Cell, ...]:
+def warnings(snapshot: ScreenData, mode: Mode, now: float) -> tuple[Cell, ...]:
     """Return all warnings. If live data is out of date, the first ones say how old it is, and why."""
     state, trouble = snapshot.space, snapshot.trouble
     is_live = mode == LIVE
@@ -126,7 +126,7 @@ def _keys_line(kind: PaneKind, item: Any, width: int, *, past: bool, write: bool
     )
 
 
-def _pane_status(name: str, snapshot: Snapshot, age_of: Callable[[float], str]) -> str:
+def _pane_status(name: str, snapshot: ScreenData, age_of: Callable[[float], str]) -> str:
     """Return the status of a pane's data for its heading; `age_of` turns a time into an age as text."""
     if name != "machines":
         return str(_pane_trouble(name, snapshot) or "")
@@ -135,7 +135,7 @@ def _pane_status(name: str, snapshot: Snapshot, age_of: Callable[[float], str]) 
     return "  ".join(filter(None, (f"of {answer.scope}", age, str(answer.trouble or ""))))
 
 
-def _empty_text(name: str, snapshot: Snapshot) -> str:
+def _empty_text(name: str, snapshot: ScreenData) -> str:
     """Return the text for an empty pane; empty: use the usual text of its kind."""
     answer = snapshot.machines
     if name == "targets":
@@ -146,7 +146,7 @@ def _empty_text(name: str, snapshot: Snapshot) -> str:
     return str(_pane_trouble(name, snapshot) or "")
 
 
-def _pane_trouble(name: str, snapshot: Snapshot) -> Problem | None:
+def _pane_trouble(name: str, snapshot: ScreenData) -> Problem | None:
     """Return why a pane is out of date."""
     return {"machines": snapshot.machines.trouble, "events": snapshot.events_trouble}.get(name)
 
@@ -172,7 +172,7 @@ class DashboardOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 REFRESH_SECONDS = 1.0
-"""The same interval as that of the factories' heartbeats."""
+"""The same as the factories' heartbeat interval."""
 MACHINES_SECONDS = 3.0
 """Longer, because machines are asked for over the network; the heading shows how old the answer is."""
 DELAY_SECONDS = 10.0
@@ -215,8 +215,8 @@ class SpaceScreen(App[None]):
         """Show `first`, then the later answers of `source`."""
         super().__init__(ansi_color=True)
         self.source, self.options = source, options
-        self.live = Snapshot(space=first, machines=MachinesAnswer(scope=Scope(factory=first.factory)))
-        self.frozen: Snapshot | None = None
+        self.live = ScreenData(space=first, machines=MachinesAnswer(scope=Scope(factory=first.factory)))
+        self.frozen: ScreenData | None = None
         self.poller = Poller(source, self.live, options.clock)
         self.travel = TimeTravel(source)
         self.active = "targets"
@@ -232,7 +232,7 @@ class SpaceScreen(App[None]):
         self._lines = {name: Lines(ascii_signs=signs, name=name) for name in ("head", "summary", "foot")}
 
     @property
-    def snapshot(self) -> Snapshot:
+    def snapshot(self) -> ScreenData:
         """Return the snapshot that is shown: one of the past, a frozen one, or the live one."""
         return self.travel.snapshot or self.frozen or self.live
 

@@ -234,7 +234,7 @@ def build_command(spec: Spec, program: str, image: Path, gpus: str = "") -> Comm
             *gpu_arguments,
             *("--home", f"{scratch}:{HOME}", "--pwd", "/tmp"),  # noqa: S108 (inside the container)
             *(word for name, value in variables.items() for word in ("--env", f"{name}={value}")),
-            *(word for bind in binds for word in ("--mount", _mount(*bind))),
+            *(word for bind in binds for word in ("--mount", _mount_argument(*bind))),
             str(image),
             spec.target.container_command,
         ],
@@ -256,7 +256,7 @@ def _apptainer_environment(program: str, home: Path) -> dict[str, str]:
     }
 
 
-def _mount(source: Path, inside: str, option: str) -> str:
+def _mount_argument(source: Path, inside: str, option: str) -> str:
     """Return the value for `--mount`, which is a line of CSV."""
     fields = ["type=bind", f"source={source}", f"destination={inside}", *filter(None, [option])]
     line = io.StringIO()

@@ -54,13 +54,13 @@ class DockerTimeouts(msgspec.Struct, frozen=True, kw_only=True):
     """How long to wait for an engine, in seconds."""
 
     probe_seconds: float = 6.0
-    """For a probe. This is shorter than the factory's own timeout, so that our message is the one shown."""
+    """Timeout for a probe. It is shorter than the factory's own, so that our message is the one shown."""
     ask_seconds: float = 20.0
-    """For a query or a small change, which takes milliseconds on an idle host and seconds on a busy one."""
+    """Timeout for a query or small change, which takes milliseconds, or seconds on a busy host."""
     make_seconds: float = 60.0
-    """For creating or starting a container, which takes 0.3 s, or a hundred times that during many starts."""
+    """Timeout for creating or starting a container, which takes 0.3 s, or 30 s during many starts."""
     pull_seconds: float = 20.0
-    """For pulling an image. A start that waits longer would keep its ticket from other hosts."""
+    """Timeout for pulling an image. A longer wait would hold a ticket that other hosts could use."""
 
 
 class DockerClient:
@@ -180,7 +180,7 @@ def _explain_error(number: int, path: str, message: str) -> Problem:
             text = f"Docker's socket {path} does not exist, because this host has Podman instead"
             return Problem("docker.only-podman", text, _use_own_podman())
     arguments = _ENABLE_PODMAN if _is_podman(path) else "start docker"
-    start = f"start the engine with {_command('systemctl', arguments, _socket_owner(path))}"
+    start = f"start the engine with {_service_command('systemctl', arguments, _socket_owner(path))}"
     if number == errno.ENOENT:
         remedy = f"{start}, or correct the socket setting in [runtimes.docker] and restart the factory"
         return Problem("docker.no-socket", f"the engine's socket {path} does not exist", remedy)
@@ -204,7 +204,7 @@ def _no_permission(path: str) -> Problem:
 def _use_own_podman() -> str:
     uid = os.geteuid()
     socket = f"unix:///run/user/{uid}/podman/podman.sock" if uid else "unix:///run/podman/podman.sock"
-    enable = _command("systemctl", _ENABLE_PODMAN, uid)
+    enable = _service_command("systemctl", _ENABLE_PODMAN, uid)
     return f"run {enable}, set socket in [runtimes.docker] to {socket}, and restart the factory"
 
 
@@ -223,7 +223,7 @@ def _socket_owner(path: str) -> int:
     return int(found[1]) if found else 0
 
 
-def _command(program: str, arguments: str, uid: int) -> str:
+def _service_command(program: str, arguments: str, uid: int) -> str:
     """Return a command for a service of the host (`uid` 0), or of a user, who has to run it."""
     return f"`{program} --user {arguments}` as user {_user_name(uid)}" if uid else f"`{program} {arguments}`"
 
@@ -237,7 +237,7 @@ def _user_name(uid: int) -> str:
 
 def _see_log(path: str) -> str:
     unit = "podman" if _is_podman(path) else "docker"
-    return f"see the engine's log ({_command('journalctl', f'-u {unit}', _socket_owner(path))})"
+    return f"see the engine's log ({_service_command('journalctl', f'-u {unit}', _socket_owner(path))})"
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:

@@ -1,6 +1,6 @@
 """Turns a `Spec` into a container: the request to the engine, and the equivalent ``docker run`` command.
 
-Each option is declared once, in the form of the Engine API and in that of ``docker run``. So the command in
+Each option is declared once, both for the Engine API and for ``docker run``. So the command in
 the log matches what was created. The kernel enforces each container's limits on processors, memory and
 processes. The payload's command is passed as a list with one element, so no shell splits it.
 
@@ -187,7 +187,7 @@ class ContainerPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def command(self) -> list[str]:
-        """The arguments for the image's entrypoint. user_data replaces the entrypoint and has none."""
+        """The arguments for the image's entrypoint. Empty if user_data replaces the entrypoint."""
         command = self.spec.target.container_command
         return [] if command == USER_DATA_INSIDE else [command]
 
@@ -214,13 +214,13 @@ def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     if not plan.command:
         yield _top_level_option(["--entrypoint", USER_DATA_INSIDE], Entrypoint=[USER_DATA_INSIDE])
     yield _top_level_option(["--hostname", spec.host_name], Hostname=spec.host_name)
-    yield from _limits(spec, plan.settings)
+    yield from _limit_options(spec, plan.settings)
     yield from _disk_options(plan)
-    yield from _privileges(plan)
+    yield from _privilege_options(plan)
     binds = list(machine_binds(spec, plan.cvmfs))
     arguments = [word for bind in binds for word in ("--mount", bind.option())]
     yield _host_config_option(arguments, Mounts=[bind.mount() for bind in binds])
-    yield _log(plan.settings)
+    yield _log_option(plan.settings)
     seconds = plan.settings.stop_grace_seconds
     yield _top_level_option(["--stop-timeout", str(seconds)], StopTimeout=seconds)
     environment = payload_variables(spec, Model.DOCKER)
@@ -231,7 +231,7 @@ def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     yield _top_level_option([], Labels=build_labels(plan))
 
 
-def _limits(spec: Spec, settings: DockerSettings) -> Iterator[ContainerOption]:
+def _limit_options(spec: Spec, settings: DockerSettings) -> Iterator[ContainerOption]:
     processors, memory = spec.processors, spec.memory_bytes
     quota, shares = processors * PERIOD_MICROSECONDS, min(processors * SHARES_PER_PROCESSOR, SHARES_MAX)
     # Not NanoCpus: the engine refuses more of them than the host has processors, but a site may overcommit.
@@ -260,7 +260,7 @@ def _disk_options(plan: ContainerPlan) -> Iterator[ContainerOption]:
             yield _host_config_option(["--storage-opt", f"size={layer}"], StorageOpt={"size": layer})
 
 
-def _privileges(plan: ContainerPlan) -> Iterator[ContainerOption]:
+def _privilege_options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     if not plan.spec.target.allow_new_privileges:
         yield _host_config_option(["--security-opt", "no-new-privileges"], SecurityOpt=["no-new-privileges"])
     if plan.spec.target.allow_containers:
@@ -305,7 +305,7 @@ def _containers_inside(plan: ContainerPlan) -> Iterator[ContainerOption]:
         yield _host_config_option(["--device", str(FUSE)], Devices=[device])
 
 
-def _log(settings: DockerSettings) -> ContainerOption:
+def _log_option(settings: DockerSettings) -> ContainerOption:
     options = {"max-size": str(settings.log_bytes_max // LOG_FILES), "max-file": str(LOG_FILES)}
     arguments = ["--log-driver", "json-file", *_repeat_option("--log-opt", options)]
     return _host_config_option(arguments, LogConfig={"Type": "json-file", "Config": options})

@@ -35,7 +35,7 @@ from vacnet.drivers.docker.client import (
 from vacnet.drivers.docker.create import TMP_BINDS
 from vacnet.drivers.docker.logs import ConsoleLogs, CopyError
 from vacnet.drivers.docker.monitor import Monitor, Observations, is_layer_hidden
-from vacnet.drivers.docker.pull import Pulls
+from vacnet.drivers.docker.pull import ImagePulls
 from vacnet.drivers.docker.start import ContainerStarter, kill_orphans
 from vacnet.drivers.docker.status import (
     UNKNOWN_EXIT,
@@ -112,7 +112,7 @@ class DockerDriver(EngineDriver[Container]):
         # Two paths may lead to one engine: /var/run is a link to /run.
         address = f"unix://{os.path.realpath(self._client.path)}"
         super().__init__(state_directory, address=address, leftovers=leftovers)
-        self._pulls = Pulls(self._client, settings)
+        self._pulls = ImagePulls(self._client, settings)
         self._starter = ContainerStarter(self._client, self._pulls, cvmfs, gpus or GpuAllocator())
         self._containers = ContainerList(factory)
         self._monitor = Monitor(self._machines)
@@ -248,7 +248,6 @@ class DockerDriver(EngineDriver[Container]):
         return statuses
 
     async def _end_if_still_paused(self, container: Container) -> None:
-        """End a paused container if it stays paused."""
         with suppress(UnavailableError):  # the next listing finds it paused again
             if await self._stays_in_state(container.machine_id, _is_paused, self.pause_seconds):
                 await self._end_stuck(container, Stuck(lost=PAUSED))

@@ -106,7 +106,7 @@ class ConsoleLogs:
         with position.busy:  # an earlier copy may still be running after its caller gave up
             if home.is_dir():
                 frames = api.log_frames(container.id, format_since(position.at))
-                for piece in _pieces(new_output(frames, position)):
+                for piece in _combine_output(new_output(frames, position)):
                     try:
                         _append(home / CONSOLE, piece, position.at)
                     except OSError as error:
@@ -172,7 +172,7 @@ def new_output(frames: Iterable[bytes], position: Position) -> Iterator[bytes]:
         yield output
 
 
-def _pieces(output: Iterable[bytes]) -> Iterator[bytes]:
+def _combine_output(output: Iterable[bytes]) -> Iterator[bytes]:
     """Combine output into larger pieces."""
     buffer = bytearray()
     for entry in output:

@@ -58,7 +58,7 @@ class Observations(ContainerEvidence, kw_only=True):
     pid: int = 0
     """The process that the cgroups belong to."""
     gone_at: float | None = None
-    """Since when it has no processes although the engine reports it as running (monotonic seconds)."""
+    """When it was first seen without processes while reported as running (monotonic seconds)."""
     missed: bool = False
     """True if it was logged that the engine missed its end."""
     disk_checked: bool = False
@@ -130,15 +130,17 @@ class Monitor:
             rows = api.containers(all=True, size=True, filters={"id": [container.id]})
             layer = int(rows[0].get("SizeRw") or 0) if rows else 0
         pids = processes.members(self.of(container.machine_id).cgroups)
-        deleted = deleted_bytes(pids, self._folders(container), with_root=not container.engine_limits_layer)
+        deleted = deleted_bytes(
+            pids, self._disk_folders(container), with_root=not container.engine_limits_layer
+        )
         return layer + deleted + self.disk_visible(container)
 
     def disk_visible(self, container: Container) -> int:
         """Return the part of a container's disk usage that the factory can see itself, in bytes."""
         layer = [container.layer] if container.layer and not container.engine_limits_layer else []
-        return disk_bytes([*self._folders(container), *layer])
+        return disk_bytes([*self._disk_folders(container), *layer])
 
-    def _folders(self, container: Container) -> list[Path]:
+    def _disk_folders(self, container: Container) -> list[Path]:
         home = self._machines / container.machine_id
         return [home / JOBOUTPUTS, home / TMP_BINDS, *container.volumes]
 

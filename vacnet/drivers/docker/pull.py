@@ -160,7 +160,7 @@ _WITHDRAWN = "image.withdrawn"
 """The code if the registry answered, but does not have the image or refuses it to us."""
 
 
-class Pulls:
+class ImagePulls:
     """Pulls images, each only once at a time."""
 
     def __init__(self, client: DockerClient, settings: DockerSettings) -> None:

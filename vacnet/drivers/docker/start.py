@@ -39,7 +39,7 @@ from vacnet.drivers.docker.client import (
     name_is_taken,
 )
 from vacnet.drivers.docker.create import GPUS_LABEL, ContainerPlan
-from vacnet.drivers.docker.pull import Pulls, image_reference
+from vacnet.drivers.docker.pull import ImagePulls, image_reference
 from vacnet.drivers.docker.status import INSPECT_SECONDS, Container, is_copy, parse_container
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import NameTakenError, UnavailableError
@@ -61,7 +61,7 @@ log = structlog.get_logger(__name__)
 class ContainerStarter:
     """Starts containers on one engine."""
 
-    def __init__(self, client: DockerClient, pulls: Pulls, cvmfs: Path, gpus: host.GpuAllocator) -> None:
+    def __init__(self, client: DockerClient, pulls: ImagePulls, cvmfs: Path, gpus: host.GpuAllocator) -> None:
         """Use the settings of `pulls`. `cvmfs` is the directory that containers see as /cvmfs."""
         self._client = client
         self._pulls = pulls

@@ -138,15 +138,15 @@ def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
         machine_id=machine_id,
         labels={str(name): str(labels[name]) for name in labels},
         status=str(state.get("Status", "")).lower(),
-        pid=_number(state.get("Pid")),
-        exit_code=_number(state.get("ExitCode")),
+        pid=_int_or_zero(state.get("Pid")),
+        exit_code=_int_or_zero(state.get("ExitCode")),
         oom_killed=bool(state.get("OOMKilled")),
         started_wall=unix_seconds(state.get("StartedAt")),
         ended_wall=unix_seconds(state.get("FinishedAt")),
-        memory_limit_bytes=_number(host.get("Memory")),
+        memory_limit_bytes=_int_or_zero(host.get("Memory")),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
         log_path=str(data.get("LogPath") or ""),
-        disk_bytes=_number(labels.get(DISK_LABEL)),
+        disk_bytes=_int_or_zero(labels.get(DISK_LABEL)),
         engine_limits_layer=bool(host.get("StorageOpt")) and str(driver.get("Name")) in _SIZING_DRIVERS,
         layer=Path(str(upper)) if upper else None,
         volumes=tuple(Path(str(mount["Source"])) for mount in mounts),
@@ -162,7 +162,7 @@ def unix_seconds(text: object) -> float | None:
     return None
 
 
-def _number(value: object) -> int:
+def _int_or_zero(value: object) -> int:
     with suppress(TypeError, ValueError):
         return int(str(value))
     return 0
@@ -245,7 +245,7 @@ class ContainerList:
             except _read_timeout():
                 self.unresponsive[container] = False
                 self._retry_at = time.monotonic() + RETRY_SECONDS
-            except _refusal() as error:
+            except _api_error_class() as error:
                 since = self._damaged.setdefault(container, time.monotonic())
                 if row["State"].lower() not in _RUNNING and time.monotonic() - since >= RETRY_SECONDS:
                     log.warning("docker.damaged", container=container[:12], why=str(error))
@@ -278,7 +278,7 @@ def is_copy(api: Api, row: Mapping[str, Any]) -> bool:
     labels, image = row.get("Labels") or {}, row.get("ImageID")
     if not image or labels.get(_NAME) in {name.lstrip("/") for name in row.get("Names") or ()}:
         return False  # it has the machine's name, so it is the original
-    with suppress(_refusal()):
+    with suppress(_api_error_class()):
         inherited = json_object(json_object(api.image(image) or {}, "Config"), "Labels")
         return _UUID in inherited and inherited[_UUID] == labels.get(_UUID)
     return False
@@ -303,7 +303,7 @@ def _read_timeout() -> type[Exception]:
     return ReadTimeout
 
 
-def _refusal() -> type[Exception]:
+def _api_error_class() -> type[Exception]:
     from docker.errors import APIError  # late: see `client`
 
     return APIError
@@ -363,7 +363,7 @@ def describe(container: Container, evidence: ContainerEvidence) -> MachineStatus
         began=not container.never_ran,
         started_wall=container.started_wall,
         memory_limit_bytes=container.memory_limit_bytes,
-        **({} if container.running else _ending(container, evidence)),
+        **({} if container.running else _ending_fields(container, evidence)),
     )
 
 
@@ -372,7 +372,7 @@ def describe_as_running(container: Container, evidence: ContainerEvidence) -> Ma
     return describe(replace(container, status="running"), evidence)
 
 
-def _ending(container: Container, evidence: ContainerEvidence) -> dict[str, Any]:
+def _ending_fields(container: Container, evidence: ContainerEvidence) -> dict[str, Any]:
     out_of_memory, over_disk = _out_of_memory(container, evidence), _over_disk(container, evidence)
     used = max(container.memory_limit_bytes, evidence.memory_peak_bytes)
     return {

@@ -153,11 +153,11 @@ class LibvirtTimeouts(msgspec.Struct, frozen=True, kw_only=True):
 
     probe_seconds: float = 6.0
     ask_seconds: float = 20.0
-    """For a query, which takes milliseconds on an idle host."""
+    """Timeout for a query, which takes milliseconds on an idle host."""
     measure_seconds: float = 5.0
-    """For measuring all machines, which takes milliseconds, but never ends if a QEMU process is stopped."""
+    """Timeout for measuring all machines, which takes milliseconds, but hangs if a QEMU is stopped."""
     make_seconds: float = 90.0
-    """For a start, which takes half a second, or most of a minute if libvirt first has to query QEMU."""
+    """Timeout for a start, which takes 0.5 s, or most of a minute if libvirt first has to query QEMU."""
 
 
 class LibvirtClient:
@@ -197,7 +197,7 @@ class LibvirtClient:
         """Send a request for which libvirt has to query every QEMU; see `ask`."""
         return await self._send(self._measuring, request, self.timeouts.measure_seconds)
 
-    async def press(self, request: Callable[[Connection], T]) -> T:
+    async def send_to_qemu(self, request: Callable[[Connection], T]) -> T:
         """Send a request that a QEMU has to handle, like pressing its power button; see `ask`."""
         return await self._send(self._pressing, request, self.timeouts.make_seconds)
 

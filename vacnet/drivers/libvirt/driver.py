@@ -71,7 +71,6 @@ log = structlog.get_logger(__name__)
 
 
 def libvirt_uri(settings: LibvirtSettings) -> str:
-    """Return the URI of the libvirt to use."""
     return settings.uri or ("qemu:///system" if os.geteuid() == 0 else "qemu:///session")
 
 
@@ -181,7 +180,9 @@ class LibvirtDriver(EngineDriver[Domain]):
             async with asyncio.timeout(grace_seconds):
                 while True:
                     with _unless_ended(domain):
-                        await self._client.press(lambda connection: _find(connection, domain).shutdown())
+                        await self._client.send_to_qemu(
+                            lambda connection: _find(connection, domain).shutdown()
+                        )
                     if await self._has_ended(domain, PRESS_AGAIN_SECONDS):
                         return True
         return False
@@ -286,7 +287,7 @@ class LibvirtDriver(EngineDriver[Domain]):
     async def _resume(self, domain: Domain) -> Domain | None:
         """Resume a paused machine, and return its state a moment later."""
         with _unless_ended(domain):
-            await self._client.press(lambda connection: _find(connection, domain).resume())
+            await self._client.send_to_qemu(lambda connection: _find(connection, domain).resume())
         await asyncio.sleep(RESUMED_SECONDS)
         found = (await self._list_objects()).get(domain.machine_id)
         if found and not self._find_stuck(found):

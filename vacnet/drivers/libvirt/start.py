@@ -124,7 +124,7 @@ class DomainStarter:
         log.debug("libvirt.xml", id=spec.id, xml=xml)
 
     async def _plan(self, spec: Spec, *, in_use: bool) -> DomainPlan:
-        found, card = await self.host(), self._card(spec)
+        found, card = await self.host(), self._network_card(spec)
         await check_directories(spec.target, self.files)
         image = await self._images.hold(spec.target, spec.directory)
         if self._as_root and (why := await asyncio.to_thread(disks.find_unreadable, image.path, found.user)):
@@ -159,7 +159,7 @@ class DomainStarter:
         disks.make_disks(spec.directory, made)
         return made
 
-    def _card(self, spec: Spec) -> Card | None:
+    def _network_card(self, spec: Spec) -> Card | None:
         if spec.target.network is Network.NONE:
             return None
         if spec.number >= self._network.machines:

@@ -75,7 +75,7 @@ BOOTED = 1
 """The reason of a running domain that was started normally, and not restored from a saved state."""
 
 
-class Paused(enum.IntEnum):
+class PauseReason(enum.IntEnum):
     """The reasons for a pause that we distinguish."""
 
     USER = 1
@@ -89,7 +89,7 @@ class Paused(enum.IntEnum):
     POSTCOPY = 12
 
 
-TRANSIENT_PAUSES = frozenset(Paused) - {Paused.USER, Paused.IO_ERROR}
+TRANSIENT_PAUSES = frozenset(PauseReason) - {PauseReason.USER, PauseReason.IO_ERROR}
 """libvirt ends such a pause itself, but this can take minutes if the machine has much memory."""
 
 _PAUSE_REASONS: Mapping[int, str] = MappingProxyType(
@@ -137,12 +137,12 @@ class Domain(EngineObject):
     @property
     def has_write_error(self) -> bool:
         """Whether it is paused because writing to its disk failed."""
-        return self.state == State.PAUSED and self.reason == Paused.IO_ERROR
+        return self.state == State.PAUSED and self.reason == PauseReason.IO_ERROR
 
     @property
     def paused_by_somebody(self) -> bool:
         """Whether a person or another program has paused it."""
-        return self.state == State.PAUSED and self.reason == Paused.USER
+        return self.state == State.PAUSED and self.reason == PauseReason.USER
 
     @property
     def uses_own_network(self) -> bool:
@@ -275,7 +275,7 @@ class DomainEvidence(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def describe(domain: Domain, evidence: DomainEvidence) -> MachineStatus:
-    ending = Stuck() if domain.running else evidence.stuck or _ending(domain, evidence)
+    ending = Stuck() if domain.running else evidence.stuck or _outside_end_reason(domain, evidence)
     return MachineStatus(
         machine_id=domain.machine_id,
         labels=domain.labels,
@@ -290,7 +290,7 @@ def describe(domain: Domain, evidence: DomainEvidence) -> MachineStatus:
     )
 
 
-def _ending(domain: Domain, evidence: DomainEvidence) -> Stuck:
+def _outside_end_reason(domain: Domain, evidence: DomainEvidence) -> Stuck:
     """Return the first reason that applies if something other than itself or vacnet ended the domain."""
     if domain.labels.get(BOOT) != evidence.boot_id:
         return Stuck(lost=REBOOTED)

@@ -322,7 +322,7 @@ class ProcessDriver:
         self._fork_server.close()
 
 
-class Watched(msgspec.Struct, frozen=True):
+class WatchedSupervisor(msgspec.Struct, frozen=True):
     """A running supervisor."""
 
     machine: MachineStatus
@@ -335,7 +335,7 @@ class Exits:
     def __init__(self, describe: Callable[[EngineFolder], MachineStatus]) -> None:
         self._describe = describe
         self._ended: asyncio.Queue[str] = asyncio.Queue()
-        self._watched: dict[str, Watched] = {}
+        self._watched: dict[str, WatchedSupervisor] = {}
         self._handles: dict[int, str] = {}
         self._poll = select.epoll()
 
@@ -352,7 +352,7 @@ class Exits:
             return event
         if not self._watched:
             asyncio.get_running_loop().add_reader(self._poll, self.collect)
-        self._watched[machine] = Watched(self._describe(folder), event)
+        self._watched[machine] = WatchedSupervisor(self._describe(folder), event)
         self._handles[handle] = machine
         self._poll.register(handle, select.EPOLLIN)
         return event

@@ -87,7 +87,7 @@ def own_cgroup_path(mount: tuple[str, str], own: str) -> str:
     return (point + "/" + inside.lstrip("/")).rstrip("/")
 
 
-def _writable(path: str) -> bool:
+def _is_writable_cgroup(path: str) -> bool:
     return os.access(path, os.W_OK | os.X_OK) and os.access(f"{path}/cgroup.procs", os.W_OK)
 
 
@@ -99,7 +99,7 @@ def _find_v1(
     for name in controllers:
         if name in mounted and name in own:
             places.setdefault(own_cgroup_path(mounted[name], own[name]), set()).add(name)
-    return [Tree(base, 1, frozenset(names)) for base, names in places.items() if _writable(base)]
+    return [Tree(base, 1, frozenset(names)) for base, names in places.items() if _is_writable_cgroup(base)]
 
 
 def _find_v2(mounted: dict[str, tuple[str, str]], own: dict[str, str]) -> list[Tree]:
@@ -107,7 +107,7 @@ def _find_v2(mounted: dict[str, tuple[str, str]], own: dict[str, str]) -> list[T
     if "" not in mounted:
         return []
     candidates = (mounted[""][0], own_cgroup_path(mounted[""], own.get("", "/")))
-    for base in filter(_writable, dict.fromkeys(candidates)):
+    for base in filter(_is_writable_cgroup, dict.fromkeys(candidates)):
         offered = processes.text(f"{base}/cgroup.controllers").split()
         controllers = [name for name in CONTROLLERS if name in offered]
         if (

@@ -198,7 +198,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     sandboxed: bool = False
     forwards: bool = False
     labels: dict[str, str] = msgspec.field(default_factory=dict)
-    """Labels to save in addition to those of the machine, for use after a restart."""
+    """Labels to save in addition to the machine's labels, for use after a restart."""
     folders: list[Path] = msgspec.field(default_factory=list)
     """Folders to create in addition to `WRITABLE`."""
 
@@ -285,7 +285,7 @@ def find_program(container_command: str, user_data: Path) -> Path:
 
 
 def plan_of(spec: Spec, capabilities: Capabilities, command: Command, paths: list[str]) -> Plan:
-    """Return the plan of a machine. `paths` are those of its cgroups."""
+    """Return the plan of a machine. `paths` are its cgroup paths."""
     directory = spec.directory
     return {
         "machine": spec.id,

@@ -76,7 +76,7 @@ _prctl = ctypes.CDLL(None, use_errno=True).prctl
 _prctl.argtypes = (ctypes.c_int, ctypes.c_ulong, ctypes.c_ulong, ctypes.c_ulong, ctypes.c_ulong)
 
 
-def _call(option: int, value: int) -> None:
+def _call_prctl(option: int, value: int) -> None:
     if _prctl(option, value, 0, 0, 0) != 0:
         code = ctypes.get_errno()
         raise OSError(code, f"prctl option {option}: {os.strerror(code)}")
@@ -84,23 +84,23 @@ def _call(option: int, value: int) -> None:
 
 def become_subreaper() -> None:
     """Become the new parent of all our descendants whose own parent ends."""
-    _call(_SET_CHILD_SUBREAPER, 1)
+    _call_prctl(_SET_CHILD_SUBREAPER, 1)
 
 
 def die_with_parent() -> None:
     """Make the kernel kill us when our parent dies. Changing the user resets this, so call it afterwards."""
-    _call(_SET_PDEATHSIG, signal.SIGKILL)
+    _call_prctl(_SET_PDEATHSIG, signal.SIGKILL)
 
 
 def give_up_new_privileges() -> None:
     """Prevent set-user-id programs from giving us or our children more privileges (no_new_privs)."""
-    _call(_SET_NO_NEW_PRIVS, 1)
+    _call_prctl(_SET_NO_NEW_PRIVS, 1)
 
 
 def set_name(name: str) -> None:
     """Set the name that `ps` shows. The kernel cuts it to 15 bytes."""
     buffer = ctypes.create_string_buffer(name.encode())
-    _call(_SET_NAME, ctypes.addressof(buffer))
+    _call_prctl(_SET_NAME, ctypes.addressof(buffer))
 
 
 # --- processes ------------------------------------------------------------------------------------

@@ -95,7 +95,7 @@ def describe(folder: EngineFolder) -> MachineStatus:
         over_disk=too_large or "disk_used_bytes" in folder.over,
         over_limit=not _LIMITS.isdisjoint(folder.over),
         lost=str(ended.get("lost", "")),
-        usage=Usage(cast("float", ended.get("cpu_seconds", 0.0)), _count(ended, "memory_peak_bytes")),
+        usage=Usage(cast("float", ended.get("cpu_seconds", 0.0)), _int_value(ended, "memory_peak_bytes")),
     )
 
 
@@ -107,13 +107,13 @@ def _memory_at_oom(folder: EngineFolder) -> tuple[int, int]:
     """
     ended, over = folder.ended or {}, folder.over
     if "memory_used_bytes" in over:
-        return _count(over, "memory_used_bytes"), _count(over, "memory_limit_bytes")
+        return _int_value(over, "memory_used_bytes"), _int_value(over, "memory_limit_bytes")
     if ended.get("oom_kills") and ended.get("exit_code") != 0:
-        return _count(ended, "memory_peak_bytes"), _count(ended, "memory_limit_bytes")
+        return _int_value(ended, "memory_peak_bytes"), _int_value(ended, "memory_limit_bytes")
     return 0, 0
 
 
-def _count(values: Values, key: str) -> int:
+def _int_value(values: Values, key: str) -> int:
     value = values.get(key)
     return value if isinstance(value, int) else 0
 
@@ -236,7 +236,7 @@ def end_processes(directory: Path, groups: list[str], folder: EngineFolder | Non
 
     def find() -> list[Process]:
         table = processes.table()
-        session = 0 if folder is None else _session(folder, table)
+        session = 0 if folder is None else _payload_session_id(folder, table)
         return [
             process
             for pid, process in table.items()
@@ -254,7 +254,7 @@ def end_processes(directory: Path, groups: list[str], folder: EngineFolder | Non
         )
 
 
-def _session(folder: EngineFolder, table: dict[int, Process]) -> int:
+def _payload_session_id(folder: EngineFolder, table: dict[int, Process]) -> int:
     """Return the payload's session id, or 0 if another process has that number by now.
 
     The kernel does not reuse the number while the session exists, even if its first process has ended.

@@ -63,16 +63,16 @@ def run(directory: str, factory: int) -> None:
     """
     supervisor = _take_over(directory)
     if isinstance(supervisor, str):
-        _answer(factory, directory, supervisor)
+        _send_answer(factory, directory, supervisor)
         return
     failure = supervisor.start()
     if failure:
         supervisor.end_tree()
         with contextlib.suppress(OSError):  # the answer contains the reason too
             processes.write(supervisor.folder, processes.ENDED, {"failed": failure})
-        _answer(factory, directory, "failed " + failure)
+        _send_answer(factory, directory, "failed " + failure)
         return
-    _answer(factory, directory, "started")
+    _send_answer(factory, directory, "started")
     supervisor.watch()
     supervisor.end_tree()
     supervisor.record_end()
@@ -106,7 +106,7 @@ def _take_over(directory: str) -> Supervisor | str:
     return Supervisor(folder, plan)  # type: ignore[arg-type]  # our own file, written from a Plan
 
 
-def _answer(factory: int, directory: str, answer: str) -> None:
+def _send_answer(factory: int, directory: str, answer: str) -> None:
     try:
         os.write(factory, f"{directory}\0{answer}".encode())
     except OSError:
@@ -318,7 +318,7 @@ def _set_up_process(plan: Plan, output: int, supervisor: int) -> None:
     for cgroup in plan["cgroups"]:
         enter(cgroup)
     processes.write_control(f"/proc/{os.getpid()}/oom_score_adj", str(OUT_OF_MEMORY_SCORE))
-    _limit(plan)
+    _apply_limits(plan)
     os.dup2(os.open("/dev/null", os.O_RDONLY), 0)
     os.dup2(output, 1)
     os.dup2(output, 2)
@@ -345,7 +345,7 @@ def _execute(plan: Plan) -> None:
         time.sleep(BUSY_SECONDS)
 
 
-def _limit(plan: Plan) -> None:
+def _apply_limits(plan: Plan) -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     size = plan["disk_bytes"]
     if size:

@@ -75,7 +75,7 @@ class ClientError(ProblemError):
 
 
 def default_socket() -> Path:
-    """Return the control socket: `$VACNET_SOCKET`, the system's, or that of the user's own factory."""
+    """Return the control socket's path: `$VACNET_SOCKET`, the system socket, or the user's own socket."""
     if named := os.environ.get("VACNET_SOCKET"):
         return Path(named)
     runtime = os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{os.getuid()}"

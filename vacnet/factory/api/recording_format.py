@@ -375,7 +375,7 @@ class Replay(msgspec.Struct):
 def replay(entries: Iterable[Entry], secrets: Secrets, version: str, until_seconds: float = 0.0) -> Replay:
     """Replay a recording, up to `until_seconds` after its beginning (0: to the end).
 
-    `secrets` are the keys that the factory had, and `version` is that of this vacnet.
+    `secrets` are the keys that the factory had, and `version` is this vacnet's version.
 
     Raises:
         RecordingError: the recording cannot be replayed here, or the agent behaves differently.

@@ -215,7 +215,7 @@ class HoldOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     held: bool
     """False: release the target."""
     space: bool = False
-    """On all hosts of the space, not only here."""
+    """Whether this applies to all hosts of the space, not only this one."""
     reason: str = ""
     who: str = ""
 
@@ -286,7 +286,7 @@ class History(Response, frozen=True, kw_only=True):
     """`GET /v1/history?since=UNIX`: how this factory's machines have ended since."""
 
     since: float
-    """As requested, or the start of the record if later; at most `HISTORY_SECONDS_MAX` ago."""
+    """The requested time, or the start of the record if later; at most `HISTORY_SECONDS_MAX` ago."""
     tallies: tuple[TallyState, ...]
 
 
@@ -320,7 +320,7 @@ class PeerState(msgspec.Struct, frozen=True, kw_only=True):
     """A peer that is configured, or that the factory has discovered."""
 
     name: str
-    """As written in the peers file, or the factory's name."""
+    """The name in the peers file, or the factory's name."""
     configured: bool
     address: str
     state: str
@@ -362,7 +362,7 @@ class Peers(Response, frozen=True, kw_only=True):
 
     peers: tuple[PeerState, ...]
     keys: tuple[KeyState, ...] = ()
-    """In the order of the key file."""
+    """The keys, in the order of the key file."""
     warnings: tuple[str, ...] = ()
     """Senders whose datagrams are refused, and why: a wrong key, another space."""
     refused: dict[str, str] = {}

@@ -35,7 +35,7 @@ MACHINES_READ = 100
 MESSAGE_CHARACTERS_MAX = 200
 USELESS_SECONDS = 7200.0
 USELESS_ENDS = 6
-"""In this time, one of this many machines should have found work, or reported that there is none."""
+"""Within `USELESS_SECONDS`, one of this many machines should find work or report that there is none."""
 SETTLING_SECONDS = 600.0
 """More than enough to receive all rows after a start: a minute in a space of thousands."""
 ENDING_SECONDS = 90.0

@@ -33,7 +33,7 @@ from vacnet.throttle import Throttle
 from vacnet.view.space import view_of
 
 ANSWERS_A_SECOND = 1000
-"""In datagrams. A large host has hundreds of machines, and one query may ask for all of them."""
+"""Datagrams per second. A large host has hundreds of machines, and one query may ask for all of them."""
 STATUS_SECONDS = 1.0
 REPEAT_SECONDS = 3600.0
 """How often to report why queries are ignored. Monitors send one every minute."""

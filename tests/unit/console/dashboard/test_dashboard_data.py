@@ -20,7 +20,7 @@ from vacnet.console.dashboard.data import (
     MachinesAnswer,
     Poller,
     Scope,
-    Snapshot,
+    ScreenData,
 )
 from vacnet.factory.api.types import DecisionState, Machines, WhyState
 from vacnet.problems import Problem
@@ -29,7 +29,7 @@ DEADLINE_SECONDS = 20.0
 
 
 def asking(source):
-    snapshot = Snapshot(space=source.state, machines=MachinesAnswer(scope=Scope(factory=HERE)))
+    snapshot = ScreenData(space=source.state, machines=MachinesAnswer(scope=Scope(factory=HERE)))
     return Poller(source, snapshot, lambda: NOW)
 
 
