@@ -96,6 +96,11 @@ local SHAPES = {
         { "starts", "int" },
         { "found_hundredths", "int" },
         { "successors", "int" },
+        { "asking", "int" },
+        { "waiting", "int" },
+        { "waiting_age", "int" },
+        { "processors_awaited", "int" },
+        { "processors_leaving", "int" },
     },
     Announce = {
         { "start", "int" },

@@ -30,6 +30,9 @@ from vacnet.quantities import plural, size
 MESSAGE_BYTES_MAX = 1024
 """Only this much of a message is read and kept."""
 
+DRAINED = 290
+"""The machine did work, and then found its queue empty."""
+
 _MESSAGE = re.compile(r"([1-9][0-9][0-9])(?![0-9]):?(.*)", re.DOTALL)
 
 _LINE_END = re.compile(r"[\r\n]+")

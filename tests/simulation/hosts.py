@@ -19,8 +19,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from vacnet.agent import readiness
+from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.claims import OwnClaim, OwnReservation
-from vacnet.agent.constraints import Capacity, ScheduledTarget, StartCheck
+from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import AgentSettings, Ticket
 from vacnet.agent.local_target import LocalTarget, new_local_target
 from vacnet.agent.own_machine import EndKind, OwnMachine

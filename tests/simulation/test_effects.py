@@ -6,7 +6,16 @@ from random import Random
 from types import SimpleNamespace
 
 from tests.simulation.world import PERSISTED, Scenario, factory_name, run
-from vacnet.agent.events import Decided, Effect, GatherAnswer, Notify, Send, StartMachine
+from vacnet.agent.events import (
+    AskQueue,
+    AskToLeave,
+    Decided,
+    Effect,
+    GatherAnswer,
+    Notify,
+    Send,
+    StartMachine,
+)
 from vacnet.factory.event_loop import handlers
 from vacnet.gossip.core import Datagram
 from vacnet.gossip.messages import Topic
@@ -24,7 +33,7 @@ def test_the_factory_has_a_hand_for_every_effect():
 
 
 def test_the_simulation_has_a_hand_for_every_effect():
-    carried_out, for_people = {Send, StartMachine, GatherAnswer}, {Decided, Notify}
+    carried_out, for_people = {Send, StartMachine, GatherAnswer, AskQueue, AskToLeave}, {Decided, Notify}
     assert PERSISTED.keys() | carried_out | for_people == ALL
 
 

@@ -88,6 +88,14 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "starts": ("machines", "machines started since the factory started; only shown to people"),
         "found_hundredths": ("machines / 100", "machines that found work, decaying likewise"),
         "successors": ("machines", "unproven machines that took the place of one that had found work"),
+        "asking": ("", "0: the target has no `work_command` here; 1: it has; 2 or more: it failed last time"),
+        "waiting": ("jobs", "the last answer of `work_command` on this factory"),
+        "waiting_age": (_AGO, "time since that answer"),
+        "processors_awaited": (
+            "processors",
+            "that this factory is taking back from other targets for this one",
+        ),
+        "processors_leaving": ("processors", "of this target's machines that were asked to leave"),
     },
     "FactoryRow": {
         "version": ("version", "version of the factory at which it wrote this row"),

@@ -136,8 +136,8 @@ class Agent:
                 self.gossip.set_config(_gossip_config(event.settings), now)
                 self.scheduler.members_changed()
                 self.scheduler.wake(now)
-            case events.HoldOrdered():
-                self._hold(event, now)
+            case events.HoldOrdered() | events.WakeOrdered() | events.QueueAnswered():
+                self._target_changed(event, now)
             case events.PeersChanged():
                 self.gossip.met.unresolved = event.unresolved
                 self.gossip.set_peers(event.addresses, now)
@@ -157,12 +157,23 @@ class Agent:
             case _:
                 assert_never(event)
 
-    def _hold(self, event: events.HoldOrdered, now: float) -> None:
-        if (target := self.scheduler.targets.get(event.target)) is not None:
-            factory, before = self.settings.factory, target.local.hold
-            target.local.hold = next_hold(before, factory, event.reason, held=event.held, now=now)
-            self._effects.append(events.PersistHold(event.target, target.local.hold))
-            self.scheduler.target_changed(event.target, now)
+    def _target_changed(
+        self, event: events.HoldOrdered | events.WakeOrdered | events.QueueAnswered, now: float
+    ) -> None:
+        if (target := self.scheduler.targets.get(event.target)) is None:
+            return
+        local = target.local
+        match event:
+            case events.HoldOrdered():
+                local.hold = next_hold(
+                    local.hold, self.settings.factory, event.reason, held=event.held, now=now
+                )
+                self._effects.append(events.PersistHold(event.target, local.hold))
+            case events.WakeOrdered():
+                target.space.wake(now)
+            case events.QueueAnswered():
+                local.queue.record(event.waiting, now)
+        self.scheduler.target_changed(event.target, now)
 
     def _receive(self, event: events.DatagramReceived, now: float) -> None:
         """Handle a datagram. Heartbeats and junk cost next to nothing."""

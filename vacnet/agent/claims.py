@@ -32,7 +32,7 @@ from vacnet.gossip.rows import NO_CLAIM, BackoffWindow
 NO_TURN = Turn(NO_CLAIM, 0)
 
 
-class Step(enum.StrEnum):
+class ClaimStep(enum.StrEnum):
     """The steps of a claim."""
 
     NO_TURN = "no turn"
@@ -46,7 +46,7 @@ class OwnClaim(msgspec.Struct):
     """This factory's claim on the next machine of a target."""
 
     factory: str
-    step: Step = Step.NO_TURN
+    step: ClaimStep = ClaimStep.NO_TURN
     identity: WindowIdentity = (0, "")
     turn: Turn = NO_TURN
     candidates: int = 0
@@ -71,7 +71,7 @@ class OwnClaim(msgspec.Struct):
 
     def withdraw(self) -> None:
         """Give up the claim and the place in line."""
-        self.step, self.due = Step.NO_TURN, math.inf
+        self.step, self.due = ClaimStep.NO_TURN, math.inf
         self.turn, self.claimed_at, self.open = NO_TURN, None, False
         self.processors = self.machines = 0
 
@@ -118,10 +118,10 @@ class OwnClaim(msgspec.Struct):
         """
         if now < self.due:
             return
-        if now - self.due > wait / 2 and self.step is Step.CLAIMED:
+        if now - self.due > wait / 2 and self.step is ClaimStep.CLAIMED:
             self.claimed_at, self.due = now, now + wait
         else:
-            self.step = Step.READY_TO_START
+            self.step = ClaimStep.READY_TO_START
 
     def _take_turn(self, status: TargetStatus, now: float, unreachable: Collection[str]) -> None:
         if self._last_turn is None or self._last_turn[0] is not status:  # the same status, the same turn
@@ -130,15 +130,15 @@ class OwnClaim(msgspec.Struct):
         if turn is None:
             self.withdraw()
             return
-        if self.step is Step.NO_TURN or turn.ticket != self.turn.ticket:
+        if self.step is ClaimStep.NO_TURN or turn.ticket != self.turn.ticket:
             self.since = now
-        if self.step is Step.NO_TURN or turn != self.turn:
+        if self.step is ClaimStep.NO_TURN or turn != self.turn:
             self.due = self.since + wait_seconds(turn.rank)
             if self.alone_since is not None:  # counted without room too, or a busy target would come first
                 delay = isolated_probe_delay(status, self.factory, unreachable)
                 self.due = max(self.due, self.alone_since + delay)
         self.turn, self.candidates = turn, len(status.candidates)
-        self.step = Step.READY_TO_CLAIM if now >= self.due else Step.WAITING
+        self.step = ClaimStep.READY_TO_CLAIM if now >= self.due else ClaimStep.WAITING
 
     @property
     def size(self) -> int:
@@ -149,19 +149,21 @@ class OwnClaim(msgspec.Struct):
         """Claim the ticket, or machines of an open target. Others must hear of it, so wait unless `alone`."""
         if status.state is WindowState.OPEN:
             self.turn, self.open = Turn(OPEN_CLAIM, 0), True
-        self.step, self.claimed_at = Step.CLAIMED, now
+        self.step, self.claimed_at = ClaimStep.CLAIMED, now
         self.processors, self.machines = processors * machines, machines
         self.due = now if alone else now + status.target.claim_wait_seconds
 
     def reason(self, status: TargetStatus, now: float) -> Reason:
         """Return why no machine is started yet."""
         name = status.target.name
+        if status.state is WindowState.EMPTY:
+            return Reason(name, "queue.unanswered" if status.waiting is None else "queue.empty")
         if status.state is WindowState.BACK_OFF:
             left = max(0.0, status.window.ends_at() - now)
             return Reason(name, "window.back-off", numbers={"left_seconds": round(left, 1)})
         if self.open:
             return Reason(name, "cap.claimed")
-        if self.step is Step.NO_TURN:
+        if self.step is ClaimStep.NO_TURN:
             return Reason(name, "ticket.none-free", numbers={"available": status.available})
         numbers = {"ticket": self.turn.ticket, "rank": self.turn.rank, "candidates": self.candidates}
         return Reason(name, f"ticket.{self.step.value.replace(' ', '-')}", numbers=numbers)
@@ -264,3 +266,48 @@ class OwnReservation(msgspec.Struct):
     def next_change(self, now: float) -> float:
         """Return when the reservation changes next if nothing else happens."""
         return min((at for at in (self.due, self.until, self.rest_until) if at > now), default=math.inf)
+
+
+class AwaitedRoom(msgspec.Struct):
+    """Processors that this factory takes back for a target; `take_back.py` has the steps."""
+
+    short_since: float | None = None
+    """Since when the target has been below its share."""
+    has_turn: bool = False
+    """Whether `due` is the end of the random wait that lets other hosts go first."""
+    behind: frozenset[str] = frozenset()
+    """Factories that awaited room before this one did."""
+    processors: int = 0
+    asked_at: float | None = None
+    until: float = math.inf
+    """When the machines that were asked must have left."""
+    due: float = math.inf
+    rest_until: float = -math.inf
+    """Until when no more machines are asked, after some did not leave."""
+
+    def reset(self) -> None:
+        self.try_again(math.inf)
+        self.short_since = None
+
+    def try_again(self, at: float) -> None:
+        self.has_turn, self.processors, self.asked_at, self.due = False, 0, None, at
+
+    def begin(self, now: float, until: float) -> None:
+        self.asked_at, self.until, self.due = now, until, until
+
+    def wait_for_starts(self, most: int, now: float, *, has_room: bool) -> None:
+        """Keep at most `most` processors. Room that is free but not used is given up after a minute."""
+        self.processors = min(self.processors, most)
+        if now >= self.due:
+            self.rest_until = now + placement.REST_SECONDS
+            self.try_again(self.rest_until)
+        else:
+            self.due = min(self.due, now + placement.PATIENCE_SECONDS) if has_room else self.until
+
+    def use(self, processors: int, now: float) -> None:
+        """Record that a machine of the target has started here."""
+        if self.processors > processors:
+            self.processors -= processors
+            self.due = self.due if self.asked_at is None else self.until
+        elif self.processors:
+            self.try_again(now)

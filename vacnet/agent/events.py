@@ -49,6 +49,20 @@ class StartMachine(msgspec.Struct, frozen=True, kw_only=True):
     ticket: Ticket
 
 
+class AskQueue(msgspec.Struct, frozen=True):
+    """Run a target's `work_command`; the answer is `QueueAnswered`."""
+
+    target: Target
+
+
+class AskToLeave(msgspec.Struct, frozen=True):
+    """Bring a machine's `shutdowntime` forward, but never put it off. Its real deadline stays."""
+
+    uuid: str
+    leave_by: float
+    waiting_target: str
+
+
 class PersistEpoch(msgspec.Struct, frozen=True):
     """Save the epoch before anything else is sent."""
 
@@ -127,6 +141,8 @@ class GatherAnswer(msgspec.Struct, frozen=True):
 Effect = (
     Send
     | StartMachine
+    | AskQueue
+    | AskToLeave
     | PersistEpoch
     | PersistWindow
     | PersistSuspicion
@@ -297,6 +313,20 @@ class HoldOrdered(msgspec.Struct, frozen=True):
     reason: str
 
 
+class WakeOrdered(msgspec.Struct, frozen=True):
+    """Somebody says that a target has work now, or has been mended."""
+
+    target: str
+
+
+class QueueAnswered(msgspec.Struct, frozen=True):
+    """The answer to `AskQueue`."""
+
+    target: str
+    waiting: int | None
+    """None if the command failed."""
+
+
 class PeersChanged(msgspec.Struct, frozen=True):
     """The peer list was edited, or names were resolved again."""
 
@@ -335,6 +365,8 @@ ControlEvent = (
     HostChanged
     | SettingsChanged
     | HoldOrdered
+    | WakeOrdered
+    | QueueAnswered
     | PeersChanged
     | KeysChanged
     | QuestionAnswered

@@ -25,11 +25,12 @@ from vacnet.agent.own_machine import (
     count_machines,
     end_kind_of,
 )
+from vacnet.agent.queue import QueueWatch
 from vacnet.agent.self_check import SelfCheck
 from vacnet.config.model import Proof, Target
 from vacnet.decide import host_failures
 from vacnet.decide.host_failures import LocalBackOff, Suspicion
-from vacnet.gossip.rows import NO_HOLD, BackoffWindow, Hold, TargetRow, initial_window, merge_windows
+from vacnet.gossip.rows import NO_HOLD, Asking, BackoffWindow, Hold, TargetRow, initial_window, merge_windows
 from vacnet.outcomes import Kind, Outcome
 
 PROOF_SECONDS_MAX = 7200.0
@@ -78,6 +79,9 @@ class LocalTarget(msgspec.Struct):
     error_at: float | None = None
     verdict_at: float | None = None
     """When a machine last showed that this host is sound."""
+    drained_until: float = 0.0
+    """Until when this host starts no machine, because one has found the queue empty after its work."""
+    queue: QueueWatch = msgspec.field(default_factory=QueueWatch)
     self_check: SelfCheck = msgspec.field(default_factory=SelfCheck)
     _counts: MachineCounts | None = None
     """Cached counts; None after a machine or the rules for counting machines have changed."""
@@ -123,8 +127,26 @@ class LocalTarget(msgspec.Struct):
                 if machine.unfinished or (machine.used_ticket and machine.under(merged.identity))
             }
             self.vacancies = []
+            if merged.is_woken:
+                self.end_pauses()
             self._invalidate_counts()
         self.window = merged
+
+    def end_pauses(self) -> None:
+        """Try the target again on this host. A suspicion stays, because hooks may call this often."""
+        self.back_off = structs.replace(self.back_off, until=0.0)
+        self.not_made_until = 0.0
+        self.drained_until, self.nowork_ends = 0.0, []
+
+    def excuse_noworks(self, empty_at: float) -> bool:
+        """Forget noworks and a back-off from before the queue was empty; return whether there were any."""
+        before = self.window, self.nowork_ends
+        self.nowork_ends = [end for end in self.nowork_ends if end > empty_at]
+        if (self.self_check.nowork_at or math.inf) <= empty_at:
+            self.self_check.nowork_at = None
+        if self.window.opened_at < empty_at:
+            self.window = structs.replace(self.window, length_seconds=0.0, streak=0)
+        return before != (self.window, self.nowork_ends)
 
     def age_needed(self) -> float:
         """Return the age in seconds at which a machine counts as proven."""
@@ -172,6 +194,10 @@ class LocalTarget(msgspec.Struct):
         machine.silent = False
         self._invalidate_counts()
 
+    def ask_to_leave(self, machine: OwnMachine, leave_by: float) -> None:
+        machine.leave_by = leave_by
+        self._invalidate_counts()
+
     def prove(self, machine: OwnMachine, now: float, *, by_age: bool = False) -> None:
         """Record that a machine found work. A second proof of the same machine changes nothing."""
         if machine.proved_at is not None:
@@ -194,11 +220,14 @@ class LocalTarget(msgspec.Struct):
             self.message_code, self.message_at = outcome.wire_code, now
         if kind is EndKind.OK:
             self.prove(machine, now)
+        elif kind is EndKind.DRAINED:
+            self._end_drained(machine, now)
         elif kind is EndKind.NOWORK:
             self._end_without_work(machine, lived_seconds, now)
         elif kind in (EndKind.LOCAL_ERROR, EndKind.SILENT):
             self._end_badly(machine, outcome, now)
-        if machine.proved_at is not None and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
+        has_successor = kind is not EndKind.DRAINED and machine.leave_by is None
+        if has_successor and machine.proved_at is not None and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
             self.open_vacancies(now).append(now + VACANCY_LIVES * lived_seconds)
         if machine.is_inconclusive(lived_seconds):
             self.self_check.forget_start()
@@ -251,6 +280,14 @@ class LocalTarget(msgspec.Struct):
         if machine.proved_at is not None:
             self.self_check.take_back()
         machine.proved_at, machine.proved_by_age = None, False
+
+    def _end_drained(self, machine: OwnMachine, now: float) -> None:
+        """Record work, and that there is no more. If the queue is asked, its next answer says so anyway."""
+        self.prove(machine, now)
+        if self.queue.since is None:
+            self.nowork_ends = [*self.nowork_ends, now][-NOWORKS_KEPT:]
+        pause = self.target.backoff_seconds if self.queue.since is None else self.target.work_seconds
+        self.drained_until = now + pause
 
     def _end_without_work(self, machine: OwnMachine, lived_seconds: float, now: float) -> None:
         if machine.proved_at is not None:
@@ -327,7 +364,7 @@ class LocalTarget(msgspec.Struct):
             self.self_check.suspicion.until,
             self.window.ends_at(),
         ]
-        due.append(self.counts(now).changes_at)
+        due += [self.counts(now).changes_at, self.drained_until, self.queue.due]
         return min((at for at in due if at > now), default=math.inf)
 
     # --- the row ----------------------------------------------------------------------------------------
@@ -374,6 +411,11 @@ class LocalTarget(msgspec.Struct):
             tried=self.self_check.tried,
             failed=self.self_check.failed,
             found=self.self_check.found,
+            asking=(Asking.FAILED if self.queue.has_failed else Asking.ABLE)
+            if self.target.work_command
+            else Asking.NO_COMMAND,
+            waiting=self.queue.waiting,
+            waiting_at=self.queue.answered_at,
         )
 
 

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import Ticket
 from vacnet.config.model import Proof, Target
+from vacnet.decide.placement import MARGIN_SECONDS
 from vacnet.decide.target_status import WindowIdentity
 from vacnet.gossip.rows import BackoffWindow, TargetRow
-from vacnet.outcomes import Blame, Kind, Outcome
+from vacnet.outcomes import DRAINED, Blame, Kind, Outcome
 
 TAKE_BACK = 6
 """A message 300 before this many times `fizzle_seconds` takes back a proof by age."""
@@ -27,6 +28,8 @@ class EndKind(enum.StrEnum):
     OK = "ok"
     NOWORK = "nowork"
     """It found no work, or failed through the target's fault before it found any."""
+    DRAINED = "drained"
+    """It did work, and then found its queue empty."""
     LOCAL_ERROR = "local error"
     SILENT = "ended without a message"
     """It ended early by itself, without a message or a proof."""
@@ -53,6 +56,16 @@ class OwnMachine(msgspec.Struct):
     """When it must have ended; infinity if that is not known."""
     is_successor: bool = False
     """Whether it took the place of a machine that had found work."""
+    leave_by: float | None = None
+    """When it was asked to have left, to make room for another target."""
+
+    @property
+    def may_be_asked(self) -> bool:
+        return self.running and self.leave_by is None
+
+    def is_leaving(self, now: float) -> bool:
+        """Return whether it was asked to leave, and may still do so."""
+        return self.leave_by is not None and now < self.leave_by + MARGIN_SECONDS
 
     @property
     def unfinished(self) -> bool:
@@ -87,7 +100,7 @@ class OwnMachine(msgspec.Struct):
 def end_kind_of(machine: OwnMachine, outcome: Outcome, lived_seconds: float, target: Target) -> EndKind:
     """Return what a machine's end means, given whether it had found work before."""
     if outcome.kind is Kind.OK:
-        return EndKind.OK
+        return EndKind.DRAINED if outcome.message.code == DRAINED else EndKind.OK
     if outcome.kind is Kind.ERROR and outcome.blame is Blame.FACTORY:
         return EndKind.LOCAL_ERROR
     if outcome.kind is Kind.NEUTRAL:
@@ -105,13 +118,19 @@ class MachineCounts(msgspec.Struct, frozen=True):
 
     row: TargetRow
     """Has only the numbers of machines, processors, tickets and verdicts."""
-    unfinished: int
-    processors: int
-    """Processors of all unfinished machines."""
     is_due: bool
     """Whether a machine is old enough for a proof by age, or to show that this host is sound."""
     changes_at: float
     """When any count changes next if nothing else happens."""
+
+    @property
+    def unfinished(self) -> int:
+        return self.row.machines_running + self.row.machines_starting
+
+    @property
+    def processors(self) -> int:
+        """Return the processors of all unfinished machines."""
+        return self.row.processors_running + self.row.processors_starting
 
 
 def count_machines(
@@ -134,7 +153,7 @@ def count_machines(
         now: The time.
     """
     running = starting = processors_running = processors_starting = 0
-    unproven = successors = proven_running = 0
+    unproven = successors = proven_running = leaving = 0
     is_due, changes_at = False, math.inf
     for machine in machines:
         if machine.ended_at is not None:
@@ -147,6 +166,9 @@ def count_machines(
             running += 1
             processors_running += machine.processors
             proven_running += is_proven
+            if machine.leave_by is not None and machine.is_leaving(now):
+                leaving += machine.processors
+                changes_at = min(changes_at, machine.leave_by + MARGIN_SECONDS)
             due_at = math.inf if is_proven else started_at + age_needed
             if good_until < (good_at := started_at + GOOD_VERDICT_SECONDS) < due_at:
                 due_at = good_at
@@ -167,10 +189,9 @@ def count_machines(
         unproven=unproven,
         successors=successors,
         proven_running=proven_running,
+        processors_leaving=leaving,
     )
-    return MachineCounts(
-        row, running + starting, processors_running + processors_starting, is_due, changes_at
-    )
+    return MachineCounts(row, is_due, changes_at)
 
 
 def _count_tickets(
@@ -188,5 +209,5 @@ def _count_tickets(
         window=window,
         tickets=sum(1 << number for number in taken),
         proofs=sum(machine.proved_at is not None for machine in on_tickets),
-        noworks=sum(machine.end_kind is EndKind.NOWORK for machine in on_tickets),
+        noworks=sum(machine.end_kind in {EndKind.NOWORK, EndKind.DRAINED} for machine in on_tickets),
     )

@@ -2,7 +2,8 @@
 
 `schedule` makes one decision. It runs when something has changed or a timer is due, never on a fixed cycle:
 
-    status of each target in the space (`space_target`) -> room for large targets (`claims`)
+    status of each target in the space (`space_target`)
+        -> room for targets below their share (`take_back`, `claims`)
         -> per target: what keeps it from starting here (`constraints`), then its ticket (`claims`)
         -> pick one of the targets that could start now, at random by share -> claim it, or start the machine
 
@@ -22,13 +23,15 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from vacnet.agent.claims import OwnClaim, OwnReservation, RoomDemand, Step
-from vacnet.agent.constraints import ROOM_CONSTRAINTS, Capacity, ScheduledTarget, StartCheck
+from vacnet.agent.capacity import Capacity, ScheduledTarget
+from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation, RoomDemand
+from vacnet.agent.constraints import ROOM_CONSTRAINTS, StartCheck
 from vacnet.agent.events import AgentSettings, Decision, Effect, Reason, StartMachine, Ticket
 from vacnet.agent.local_target import LocalTarget, SavedTarget, new_local_target
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import CountedMembers, members_of, new_space_target, rule_version_of
+from vacnet.agent.take_back import TakeBack, surplus_by_target
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
@@ -37,6 +40,7 @@ from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TargetRow
 from vacnet.gossip.table import Member, Table
 
 TOTALS_SECONDS = 1.0
+WORKERS_VERSION = 3
 OPEN_TICKET = -1
 """Ticket number of a machine started on an open target."""
 
@@ -56,10 +60,14 @@ class Scheduler:
     """What is remembered of targets that are not offered at the moment."""
     by_size: bool = False
     """Whether starts and growth depend on the size of hosts and space: from version 2 of the rules."""
+    knows_workers: bool = False
+    """Whether queues are asked and processors are taken back: from version 3."""
     space_processors: int = 0
     """Processors of all factories; added up only once a second, because there may be thousands."""
     space_free: int = 0
     """Free processors of all factories, also added up once a second."""
+    space_capacity: float = 0.0
+    """Processors x weight of live factories, likewise."""
     choice: Choice | None = None
     """The last choice between targets, made at `chosen_at`."""
     chosen_at: float = 0.0
@@ -88,7 +96,10 @@ class Scheduler:
         self._totalled = None
         for definition in settings.targets:
             target = self._add(definition, now)
+            before = target.local.digest
             target.local.define(definition)
+            if target.local.digest != before:
+                target.space.edited(now)
             target.offered = True
             target.space.mark_changed()
         offered = {definition.name for definition in settings.targets}
@@ -175,12 +186,18 @@ class Scheduler:
         """Look at every target, and start or claim machines of at most one; actions go to `effects`."""
         members = self.members(now)
         self.wake_at, self.by_size = math.inf, members.rule_version > 1
+        self.knows_workers = members.rule_version >= WORKERS_VERSION
         self._total_processors(now)
         self._forget_ended(now)
         for target in self.targets.values():
             target.is_candidate = False
-            if now >= target.space.due:
+            asks = self.knows_workers and target.offered and bool(target.definition.work_command)
+            if (
+                target.local.queue.enable(now, is_enabled=asks and not self.host.is_settling)
+                or now >= target.space.due
+            ):
                 self.effects += target.space.update(self.settings, members, self._scale(target), now)
+        self._take_back(members, now)
         self.wake(min((target.space.due for target in self.targets.values()), default=members.changes_at))
         for name in self.large:
             self._review_reservation(self.targets[name], members, now)
@@ -195,6 +212,7 @@ class Scheduler:
             self._totalled, self._totalled_at = self.members(now), now
             self.space_processors = self.settings.processors + self._totalled.processors()
             self.space_free = self.capacity.free(now).processors + self._totalled.free_processors()
+            self.space_capacity = self.settings.processors * self.settings.weight + self._totalled.capacity()
 
     def _scale(self, target: ScheduledTarget) -> Scale:
         if not self.by_size:
@@ -202,7 +220,7 @@ class Scheduler:
         if self.space_free >= 2 * target.definition.min_processors:  # room for the last probe and one more
             return Scale(self.space_processors)
         others = [other.space.status for other in self.targets.values() if other is not target]
-        is_contended = any(one.machines_running and one.state is not WindowState.BACK_OFF for one in others)
+        is_contended = any(one.machines_running and not one.is_paused for one in others)
         is_empty = (one.window.streak > 0 and one.proofs == 0 and not one.window.open for one in others)
         return Scale(self.space_processors, is_contended, 1 + sum(is_empty))
 
@@ -213,6 +231,19 @@ class Scheduler:
 
     def _choice_seconds(self, processors: int) -> float:
         return tickets.choice_seconds(processors) if self.by_size else tickets.DRAW_SECONDS
+
+    def _take_back(self, members: CountedMembers, now: float) -> None:
+        """Ask machines to leave for targets that are below their share."""
+        targets = self.targets.values()
+        if not (self.knows_workers and any(target.definition.yield_seconds for target in targets)):
+            for target in targets:
+                target.awaited.reset()
+            return
+        surplus = surplus_by_target(self.targets, self.space_capacity, self.settings.weight)
+        look = TakeBack(self.capacity, surplus, self.space_processors, members.live + 1, self.rng, now)
+        for target in targets:
+            self.effects += look.review(target)
+            self.wake(target.awaited.due)
 
     def _review_reservation(self, target: ScheduledTarget, members: CountedMembers, now: float) -> None:
         """Decide whether to keep room for a large target, before others claim what is left."""
@@ -244,7 +275,7 @@ class Scheduler:
         return RoomDemand(
             target=target.definition,
             window=status.window,
-            allowed=self.quota(target, members).allowed,
+            allowed=self.quota(target).allowed,
             patience_seconds=placement.patience_seconds(status, has_free=is_idle),
             holders=tuple(reservation.factory for reservation in status.reservations),
             able=able_here or bool(status.candidates),
@@ -254,19 +285,22 @@ class Scheduler:
             factories=members.live + 1,
         )
 
-    def quota(self, target: ScheduledTarget, members: CountedMembers) -> Quota:
+    def quota(self, target: ScheduledTarget) -> Quota:
         """Return how many machines of a target the whole space may keep room for."""
         with_work = (
             other
             for other in self.targets.values()
-            if other is target
-            or not (other.local.hold.held or other.space.status.state is WindowState.BACK_OFF)
+            if other is target or not (other.local.hold.held or other.space.status.is_paused)
         )
         status, settings = target.space.status, self.settings
         return Quota(
             target=target.name,
-            contenders=tuple(c for c in map(_contender, with_work) if c.share > 0),
-            capacity=members.capacity() + settings.processors * settings.weight,
+            contenders=tuple(
+                _contender(one, one.space.status.processors_awaited * settings.weight)
+                for one in with_work
+                if one.has_share
+            ),
+            capacity=self.space_capacity,
             size=target.definition.min_processors * settings.weight,
             startable=placement.startable(status, self.space_processors, settings.factory),
             left=placement.allowed_by_limits(status),
@@ -287,11 +321,11 @@ class Scheduler:
             return False
         if status.state is WindowState.OPEN and not claim.open:
             return True
-        if claim.step is Step.READY_TO_START:
+        if claim.step is ClaimStep.READY_TO_START:
             self._start_claimed(target, now)
             return False
         target.reason = claim.reason(status, now)
-        return claim.step is Step.READY_TO_CLAIM
+        return claim.step is ClaimStep.READY_TO_CLAIM
 
     # --- the choice -------------------------------------------------------------------------------------
 
@@ -302,7 +336,7 @@ class Scheduler:
             _pass_over(ready, "choice.pause")
             return None
         self.next_choice_at = now + self.pause
-        reserved = [target for target in ready if target.reservation.processors]
+        reserved = [target for target in ready if target.processors_kept]
         if reserved:
             _pass_over(ready, "choice.kept")
         drawn = [target for target in reserved or ready if self._draws(target, now)]
@@ -317,9 +351,14 @@ class Scheduler:
 
     def _draws(self, target: ScheduledTarget, now: float) -> bool:
         """Return whether a target takes part in this choice: always with a ticket, at random if open."""
-        if target.status.state is not WindowState.OPEN or (self.by_size and target.local.open_vacancies(now)):
-            return True
         status, processors = target.status, self.space_processors
+        if status.state is not WindowState.OPEN:
+            return True
+        if status.waiting is not None and not tickets.jobs_left(status, status.claims):
+            target.reason = Reason(target.name, "queue.served", numbers={"waiting": status.waiting})
+            return False
+        if status.waiting is None and self.by_size and target.local.open_vacancies(now):
+            return True
         seconds, target.drawn_at = min(tickets.DRAW_SECONDS, now - target.drawn_at), now
         numbers = {"chance": tickets.chance(status, processors)}
         target.reason = Reason(target.name, "open.not-drawn", numbers=numbers)
@@ -343,14 +382,17 @@ class Scheduler:
     # --- claims and machines ----------------------------------------------------------------------------
 
     def _claim_or_start(self, target: ScheduledTarget, now: float) -> None:
-        """Start a machine if the target is open and has no cap; otherwise claim one."""
+        """Start a machine if the target is open and all hosts together cannot start too many; else claim."""
         claim, status = target.claim, target.status
         room = self.capacity.place(target, now).free
         processors = min(
             placement.fits(target.definition, room), tickets.processors_left(status, status.claims)
         )
         is_open = status.state is WindowState.OPEN
-        if is_open and not tickets.is_capped(target.definition):
+        has_few_jobs = (
+            tickets.jobs_left(status, status.claims) * target.definition.min_processors < self.space_free
+        )
+        if is_open and not (tickets.is_capped(target.definition) or has_few_jobs):
             self._start(target, OPEN_TICKET, processors, now)
             return
         machines = self._claimable(target, processors, now) if is_open else 1
@@ -360,7 +402,7 @@ class Scheduler:
         self.wake(claim.due)
 
     def _claimable(self, target: ScheduledTarget, processors: int, now: float) -> int:
-        """Return how many machines of an open target with a cap to claim at once.
+        """Return how many machines of an open target with a cap or few jobs to claim at once.
 
         That is as many as this factory would start without a cap while a claim waits, but no more than its
         part of the machines that the cap still allows.
@@ -382,9 +424,17 @@ class Scheduler:
         """Start the claimed machines, or as many of them as the cap allows after better claims."""
         claim, size = target.claim, target.claim.size
         number, machines = OPEN_TICKET if claim.open else claim.ticket, claim.machines
-        if machines > 1:
+        if claim.open:
             before = tickets.claims_before(target.status, self.settings.factory, claim.ticket)
-            machines = min(machines, tickets.machines_left(target.status, before))
+            machines = min(
+                machines,
+                tickets.machines_left(target.status, before),
+                tickets.jobs_left(target.status, before),
+            )
+        if not machines:
+            claim.withdraw()
+            target.reason = Reason(target.name, "claim.outbid")
+            self.wake(now + self.pause)
         for _ in range(machines):
             self._start(target, number, size, now)
 
@@ -392,12 +442,18 @@ class Scheduler:
         """Start a machine, and release the room that was claimed or kept for it."""
         target.claim.withdraw()
         target.reservation.withdraw()
+        target.awaited.use(processors, now)
         local = target.local
         uuid = str(UUID(int=self.rng.getrandbits(128), version=4))
         ticket = Ticket(local.window.number, local.window.opener, number)
         deadline_at = self.capacity.deadline_of(target, processors, now)
         machine = OwnMachine(uuid, processors, ticket, now, deadline_at=deadline_at)
-        machine.is_successor = self.by_size and number == OPEN_TICKET and local.fill_vacancy(now)
+        machine.is_successor = (
+            self.by_size
+            and number == OPEN_TICKET
+            and target.status.waiting is None
+            and local.fill_vacancy(now)
+        )
         local.add(machine, now)
         order = StartMachine(
             uuid=uuid, target=local.target, processors=processors, deadline_at=deadline_at, ticket=ticket
@@ -424,14 +480,15 @@ class Scheduler:
             claim=unclaimed if claim.claimed_at is None else claim.ticket,
             claim_at=reservation.kept_at if claim.claimed_at is None else claim.claimed_at,
             processors_claimed=target.processors_claimed,
+            processors_awaited=target.awaited.processors,
         )
 
 
-def _contender(target: ScheduledTarget) -> Contender:
+def _contender(target: ScheduledTarget, awaited: float = 0.0) -> Contender:
     """Return a target with its share and use. Room that is kept for a machine does not count as used."""
     definition, status = target.definition, target.status
     work = status.work - sum(kept.processors * kept.weight for kept in status.reservations)
-    return Contender(definition.name, definition.group or definition.name, definition.target_share, work)
+    return Contender(definition.name, target.group, definition.target_share, work + awaited)
 
 
 def _pass_over(targets: Sequence[ScheduledTarget], rule: str) -> None:

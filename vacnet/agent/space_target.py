@@ -12,12 +12,12 @@ factory that hears no other does not wait for those tickets, because it may be t
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.agent.events import AgentSettings, PersistHold, PersistWindow
+from vacnet.agent.events import AgentSettings, AskQueue, PersistHold, PersistWindow
 from vacnet.agent.local_target import LocalTarget
 from vacnet.decide import backoff
 from vacnet.decide.backoff import Scale, WindowState
@@ -35,7 +35,7 @@ from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS, FORGET_SECONDS
 from vacnet.gossip.rows import BackoffWindow, TargetRow, merge_holds, merge_windows
 from vacnet.gossip.table import Liveness, Member, Table, rows_of_target
 
-RULE_VERSION = 2
+RULE_VERSION = 3
 """The newest version of the rules. A space changes its rules at one moment, when its last host is updated."""
 CHANGED = -math.inf
 """The time of a target's next update if it has changed: at once."""
@@ -168,6 +168,8 @@ class SpaceTarget(msgspec.Struct):
     """When the next update is needed; `mark_changed` makes it at once."""
     _members: CountedMembers | None = None
     _scale: Scale = backoff.ANY_SCALE
+    _woken_at: float | None = None
+    """When somebody said that there is work, if no machine has been free to look for it since."""
     _new_windows: list[BackoffWindow] = msgspec.field(default_factory=list)
 
     def mark_changed(self) -> None:
@@ -179,14 +181,27 @@ class SpaceTarget(msgspec.Struct):
         self.changed.add(factory)
         self.due = CHANGED
 
+    def wake(self, now: float) -> None:
+        """End the back-off at the next update. A probe that is already running may have looked too early."""
+        self._woken_at, self.due = now, CHANGED
+        self.local.end_pauses()
+        self.local.queue.ask_soon(now)
+
+    def edited(self, now: float) -> None:
+        """End the back-off after an edit of the target, on the first and on the last host that gets it."""
+        self.local.end_pauses()
+        has_it = {report.row.digest == self.local.digest for report in self.others() if report.live}
+        if self.status.state is WindowState.BACK_OFF and len(has_it) <= 1:
+            self.wake(now)
+
     def others(self) -> list[TargetReport]:
         """Return the rows of other factories that the last update counted."""
         return [report for factory, report in self.totals.reports.items() if factory != self.factory]
 
     def update(
         self, settings: AgentSettings, members: CountedMembers, scale: Scale, now: float
-    ) -> Iterator[PersistWindow | PersistHold]:
-        """Update the window and the status, and yield what must survive a restart."""
+    ) -> Iterator[PersistWindow | PersistHold | AskQueue]:
+        """Update the window and the status, and yield what to do about them."""
         self._scale = scale
         local, window, hold = self.local, self.local.window, self.local.hold
         self._read_rows(members)
@@ -196,8 +211,11 @@ class SpaceTarget(msgspec.Struct):
             status = replace(status, taken=self.totals.tickets_taken(except_factories=members.silent))
         self.status = status
         self.status_with_us = replace(status, candidates=(*status.candidates, settings.factory))
+        if local.queue.should_ask(status, self.factory, self.totals.reports.values(), now):
+            yield AskQueue(local.target)
         ends = [claim.expires_at for claim in status.claims]
         ends += [kept.kept_at + RESERVATION_SECONDS_MAX for kept in status.reservations]
+        ends += [at] if (at := local.queue.expires_at(status)) > now else []
         self.due = min((members.changes_at, local.next_change(now), *ends))
         if _has_changed(window, local.window):
             yield PersistWindow(local.target.name, local.window)
@@ -221,9 +239,8 @@ class SpaceTarget(msgspec.Struct):
         name = self.local.target.name
         if not self.totals.reports:
             reports = members.reports(name)
-            for report in [
-                report for report in reports if report.row.hold.number
-            ]:  # a call for each costs a tenth
+            holds = [report for report in reports if report.row.hold.number]  # a call for each costs a tenth
+            for report in holds:
                 self._merge_hold(report)
             if reports:
                 self._new_windows = [merge_windows(name, [report.row.window for report in reports])]
@@ -259,12 +276,15 @@ class SpaceTarget(msgspec.Struct):
         status = self._count(settings, now)
         if self._learn(status, now):
             status = self._count(settings, now)
-        if status.state is WindowState.OPEN and not local.window.open:
+        if self._must_wake(status):
+            local.adopt(backoff.woken_window(local.window, self.factory, now))
+            status = self._count(settings, now)
+        if status.state is WindowState.OPEN and status.waiting is None and not local.window.open:
             local.window = replace(local.window, open=True)
             status = replace(status, window=local.window)
         own = own_report(local, settings, now)
-        fails = status.state is not WindowState.BACK_OFF and self._fails_on_most_hosts(own, now)
-        if not (fails or _finds_no_work(status, own.row)):
+        fails = not status.is_paused and self._fails_on_most_hosts(own, now)
+        if not (fails or _finds_no_work(status, own.row, local.nowork_ends)):
             return status
         if not fails and _only_here(status, own.row):
             local.pause_here(now)
@@ -279,11 +299,24 @@ class SpaceTarget(msgspec.Struct):
             )
         return self._count(settings, now)
 
+    def _must_wake(self, status: TargetStatus) -> bool:
+        """Return whether an order to wake needs a new window now; forget the order once it is served."""
+        if self._woken_at is None:
+            return False
+        has_no_probe = status.state is WindowState.PROBING and not status.taken
+        has_found_work = (status.proof_started_at or -math.inf) > self._woken_at
+        if status.is_paused or has_no_probe or has_found_work or status.waiting is not None:
+            self._woken_at = None
+        return status.state is WindowState.BACK_OFF or (
+            has_no_probe and not (status.window.is_woken or status.claims)
+        )
+
     def _count(self, settings: AgentSettings, now: float) -> TargetStatus:
         """Return the status, with this factory's own machines counted again."""
         self.totals.set_window(self.local.window.identity)
         self.totals.put(own_report(self.local, settings, now))
-        return status_from_totals(self.local.target, self.local.window, self.totals, now, self._scale)
+        status = status_from_totals(self.local.target, self.local.window, self.totals, now, self._scale)
+        return self.local.queue.apply(status, now)
 
     def _learn(self, status: TargetStatus, now: float) -> bool:
         """Learn from machines elsewhere and from the time; return whether that changes the status."""
@@ -293,7 +326,8 @@ class SpaceTarget(msgspec.Struct):
         )
         passed = local.pass_time(now)
         local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)
-        return learned or passed or local.window is not window
+        excused = status.waiting == 0 and local.excuse_noworks(status.answer.at)
+        return learned or passed or excused or local.window is not window
 
     def _fails_on_most_hosts(self, own: TargetReport, now: float) -> bool:
         """Return whether machines fail on most hosts, and one has failed here in this window."""
@@ -302,15 +336,18 @@ class SpaceTarget(msgspec.Struct):
         return failed_here and fails_on_most_hosts(local.target, (own, *self.others()), now)
 
 
-def _finds_no_work(status: TargetStatus, own: TargetRow) -> bool:
+def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[float]) -> bool:
     """Return whether too many machines have found no work, and one of this factory is among them."""
     if status.state is WindowState.OPEN:
         limit = backoff.uncontradicted_limit(
             status.unproven, status.machines_running + status.machines_starting
         )
-        return own.uncontradicted > 0 and status.uncontradicted >= limit
-    has_tickets = status.state is not WindowState.BACK_OFF
-    return has_tickets and own.noworks > 0 and backoff.too_many_noworks(status.proofs, status.noworks)
+        # Running workers may have taken the jobs that were counted. Only a later answer shows a real fault.
+        counts_until = math.inf if status.waiting is None else status.answer.at
+        return bool(nowork_ends) and nowork_ends[0] < counts_until and status.uncontradicted >= limit
+    return (
+        not status.is_paused and own.noworks > 0 and backoff.too_many_noworks(status.proofs, status.noworks)
+    )
 
 
 def _only_here(status: TargetStatus, own: TargetRow) -> bool:

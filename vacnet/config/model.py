@@ -254,6 +254,14 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """How many more machines each one that found work lets start; more in a large space if it takes long."""
     claim_wait_seconds: Annotated[float, Setting(number(0.1, 60))] = 1.0
     """How long a factory waits for competing claims before it uses a ticket."""
+    work_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
+    """Program that prints how many jobs wait, such as `redis-cli llen default`; it runs without a shell.
+    Empty: machines are started to find out."""
+    work_seconds: Annotated[int, Setting(integer(2, 3600))] = 5
+    """How often one factory of the space runs `work_command`."""
+    yield_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
+    """How long a machine gets to leave when its target is above its share and another one waits; it is told
+    by an earlier `shutdowntime`, and never killed for it. 0: machines are never asked to leave."""
     exit_codes: Annotated[Mapping[int, int], Setting(values.exit_codes(), pipe=True)] = MappingProxyType({})
     """What exit codes mean if the payload writes no message: `{ "0" = 200, "3" = 300 }`."""
     max_machines_running: Annotated[int, Setting(_LIMIT)] = 0

@@ -39,6 +39,8 @@ class WindowState(enum.StrEnum):
     PROBING = "probing"
     GROWING = "growing"
     OPEN = "open"
+    EMPTY = "empty"
+    """Its queue says that no job waits, or has yet to answer."""
 
 
 class Scale(msgspec.Struct, frozen=True):
@@ -138,6 +140,11 @@ def next_window(
         length_seconds=length_seconds(target, streak, longest),
         streak=streak,
     )
+
+
+def woken_window(window: BackoffWindow, opener: str, now: float) -> BackoffWindow:
+    """Return the next window without a back-off. If its probe finds no work, the shortest follows."""
+    return BackoffWindow(window.number + 1, opener, now, length_seconds=0.0, streak=0)
 
 
 def shortened_after_split(

@@ -62,6 +62,10 @@ def without(free: Resources, taken: Iterable[Allocation]) -> Resources:
     return _changed(free, tuple(taken), -1)
 
 
+def freed(free: Resources, ended: Iterable[Allocation]) -> Resources:
+    return _changed(free, tuple(ended), 1)
+
+
 def _changed(free: Resources, allocations: Sequence[Allocation], sign: int) -> Resources:
     memory = sum(a.target.memory_bytes_per_processor * a.processors for a in allocations)
     disk = sum(a.target.disk_gb_per_processor * GB * a.processors for a in allocations)
@@ -85,7 +89,7 @@ def room_at(target: Target, whole: Resources, taken: Iterable[Allocation], now: 
     for allocation in by_end:
         if fits(target, free):
             break
-        free, at = _changed(free, (allocation,), 1), max(at, allocation.ends_at)
+        free, at = freed(free, (allocation,)), max(at, allocation.ends_at)
     return at if math.isfinite(at) and fits(target, free) and has_time(target, whole, at) else None
 
 
@@ -155,7 +159,7 @@ class Superslot(msgspec.Struct, frozen=True):
     """Free processors."""
 
 
-class Place(msgspec.Struct, frozen=True):
+class Placement(msgspec.Struct, frozen=True):
     """The room that a machine would get on this host, and its deadline."""
 
     free: Resources
@@ -171,7 +175,7 @@ def superslots(machines: Iterable[Allocation], size: int) -> tuple[Superslot, ..
     return tuple(Superslot(at, processors) for at, processors in free if processors)
 
 
-def place(target: Target, free: Resources, slots: Sequence[Superslot], size: int, now: float) -> Place:
+def place(target: Target, free: Resources, slots: Sequence[Superslot], size: int, now: float) -> Placement:
     """Return the place for a machine: the first of `slots` in which it fits, or else a new superslot."""
     processors = free.processors
     for slot in slots:
@@ -179,9 +183,9 @@ def place(target: Target, free: Resources, slots: Sequence[Superslot], size: int
         processors -= max(0, part.processors)
         in_time = target.min_wallclock_seconds <= slot.deadline_at - now <= target.max_wallclock_seconds
         if in_time and fits(target, part):
-            return Place(part, slot.deadline_at)
+            return Placement(part, slot.deadline_at)
     most = size if size > 1 and target.min_processors <= size else processors
-    return Place(replace(free, processors=min(processors, most)), deadline_at(target, free, now))
+    return Placement(replace(free, processors=min(processors, most)), deadline_at(target, free, now))
 
 
 PATIENCE_SECONDS = 60.0
@@ -223,7 +227,7 @@ def can_reuse(target: Target, reservation: Reservation, now: float) -> bool:
 
 def startable(status: TargetStatus, processors: int, factory: str) -> int:
     """Return how many machines the window allows to start now, in a space of `processors`, room aside."""
-    if status.state is WindowState.BACK_OFF:
+    if status.is_paused:
         return 0
     if status.state is WindowState.OPEN:
         return max(0, math.ceil(allowance(status, processors) - looking(status)))

@@ -152,6 +152,19 @@ def deficit(name: str, contenders: Sequence[Contender], capacity: float) -> floa
     return max(0.0, min(deficits[name], of_group))
 
 
+def fair_shares(
+    contenders: Sequence[Contender], demands: Mapping[str, float], capacity: float
+) -> dict[str, float]:
+    """Divide `capacity` by shares, but give no target more than it demands (weighted max-min fairness)."""
+    shares = {one.target: 0.0 for one in contenders}
+    sharing = [one for one in contenders if one.share > 0]
+    total = sum(one.share for one in sharing)
+    for one in sorted(sharing, key=lambda one: demands[one.target] / one.share):
+        shares[one.target] = min(demands[one.target], capacity * one.share / max(total, one.share))
+        capacity, total = capacity - shares[one.target], total - one.share
+    return shares
+
+
 class Quota(msgspec.Struct, frozen=True, kw_only=True):
     """How many factories may keep room for a target, and what that depends on."""
 

@@ -13,9 +13,9 @@ from __future__ import annotations
 
 import math
 import operator
-from collections.abc import Collection, Container, Iterable
+from collections.abc import Callable, Collection, Container, Iterable
 from functools import reduce
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -31,6 +31,7 @@ CLAIM_TAIL_SECONDS = 30.0
 RESERVATION_SECONDS_MAX = 86_400.0
 """How long a factory keeps room for one machine at most. Most machines there have ended by then."""
 NEVER = -math.inf
+_greater: Callable[[Any, Any], Any] = max
 
 WindowIdentity = tuple[int, str]
 """A window's number and the factory that opened it."""
@@ -61,6 +62,16 @@ class Sums(NamedTuple):
     machines_starting: int = 0
     processors: int = 0
     work: float = 0.0
+    work_leaving: float = 0.0
+    processors_awaited: int = 0
+    launched: int = 0
+
+
+class QueueAnswer(NamedTuple):
+    """When `work_command` said how many jobs wait."""
+
+    at: float = NEVER
+    waiting: int = 0
 
 
 class Maxima(NamedTuple):
@@ -70,6 +81,7 @@ class Maxima(NamedTuple):
     proof_started_at: float = NEVER
     proof_age_seconds: float = NEVER
     nowork_life_seconds: float = NEVER
+    answer: QueueAnswer = QueueAnswer()
 
 
 class TargetTotals:
@@ -114,7 +126,7 @@ class TargetTotals:
             return
         self.reports[report.factory] = report
         self.sums = Sums(*map(operator.add, self.sums, _sums((report,), self.identity)))
-        self.maxima = Maxima(*map(max, self.maxima, _maxima((report,))))
+        self.maxima = Maxima(*map(_greater, self.maxima, _maxima((report,))))
         self._add_claim(report)
         if _is_candidate(report) and report.factory not in self._candidates:
             self._candidates[report.factory] = None
@@ -132,9 +144,8 @@ class TargetTotals:
             del self._candidates[factory]
             self._names = None
         after = _maxima((replacement,)) if replacement and not replacement.row.gone else Maxima()
-        if any(
-            old == top > new for old, top, new in zip(_maxima((before,)), self.maxima, after, strict=True)
-        ):
+        fields: Iterable[Any] = zip(_maxima((before,)), self.maxima, after, strict=True)
+        if any(old == top > new for old, top, new in fields):
             self.maxima = _maxima(self.reports.values())
 
     def _add_claim(self, report: TargetReport) -> None:
@@ -162,8 +173,8 @@ class TargetTotals:
 
 def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
-    unproven = successors = proven = running = starting = processors = 0
-    work = 0.0
+    unproven = successors = proven = running = starting = processors = awaited = starts = 0
+    work = leaving = 0.0
     counted: list[TargetReport] = []
     for report in reports:
         row = report.row
@@ -175,6 +186,9 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
             unproven += row.unproven
             successors += row.successors
             taken += row.processors_claimed
+            starts += row.starts + row.machines_starting
+            awaited += row.processors_awaited
+            leaving += row.processors_leaving * report.weight
         processors += taken
         work += taken * report.weight
         if report.keeps_tickets and (row.proofs or row.noworks or row.uncontradicted):
@@ -191,6 +205,9 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         machines_starting=starting,
         processors=processors,
         work=work,
+        work_leaving=leaving,
+        processors_awaited=awaited,
+        launched=starts,
     )
 
 
@@ -198,7 +215,9 @@ def _maxima(reports: Collection[TargetReport]) -> Maxima:
     rows = [report.row for report in reports]
     proofs = [at for row in rows if (at := row.proof_at) is not None]
     starts = [at for row in rows if (at := row.proof_started_at) is not None]
+    answers = [QueueAnswer(at, row.waiting) for row in rows if (at := row.waiting_at) is not None]
     return Maxima(
+        answer=max(answers, default=QueueAnswer()),
         proof_at=max(proofs, default=NEVER),
         proof_started_at=max(starts, default=NEVER),
         proof_age_seconds=max([row.proof_age_seconds for row in rows], default=NEVER),
@@ -266,6 +285,12 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Processors of running and starting machines, claims and reservations."""
     work: float
     """The same processors times the weight of their factories, which is what shares are measured in."""
+    work_leaving: float
+    """The part of `work` whose machines were asked to leave."""
+    processors_awaited: int
+    """Processors that are being taken back for this target."""
+    launched: int
+    """All machines that live factories have ever created. Only differences have a meaning."""
     candidates: tuple[str, ...]
     """Live factories that could start a machine now."""
     proof_at: float | None
@@ -275,6 +300,17 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     nowork_life_seconds: float
     gain: int
     """How many more machines may start for each proof."""
+    answer: QueueAnswer
+    """The newest in any row, however old."""
+    waiting: int | None = None
+    """How many jobs wait; None if that is not known."""
+    wanted: int = 0
+    """How many of those jobs no machine has been started for."""
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the target seems to have no work, so that no machine may start."""
+        return self.state in {WindowState.BACK_OFF, WindowState.EMPTY}
 
 
 def status_of(
@@ -288,7 +324,7 @@ def status_from_totals(
     target: Target, window: BackoffWindow, totals: TargetTotals, now: float, scale: Scale = ANY_SCALE
 ) -> TargetStatus:
     """Return the status of `target` from the totals of all rows under `window`."""
-    proof_at, proof_started_at, proof_age_seconds, nowork_life_seconds = totals.maxima
+    proof_at, proof_started_at, proof_age_seconds, nowork_life_seconds, answer = totals.maxima
     gain = gain_of(target, scale, proof_at - proof_started_at if proof_started_at > NEVER else 0.0)
     state = state_of(window, totals.sums.proofs, gain, now)
     return TargetStatus(
@@ -305,6 +341,7 @@ def status_from_totals(
         proof_age_seconds=max(0.0, proof_age_seconds),
         nowork_life_seconds=max(0.0, nowork_life_seconds),
         gain=gain,
+        answer=answer,
         **totals.sums._asdict(),
     )
 

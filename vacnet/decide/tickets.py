@@ -168,6 +168,8 @@ def is_capped(target: Target) -> bool:
 ALLOWANCE_MIN = 4
 ALLOWANCE_PART = 0.05
 """Unproven machines that an open target may have, as a part of the space's processors."""
+CANDIDATES_PER_JOB = 4
+"""So many try at once to claim a machine for a waiting job. With one, a third of all jobs would find none."""
 DRAW_SECONDS = 1.0
 """All candidates together fill the allowance in this time, which is longer than a datagram needs."""
 
@@ -188,16 +190,28 @@ def proven(status: TargetStatus) -> int:
 
 
 def looking(status: TargetStatus) -> int:
-    """Return how many machines are still looking for work."""
-    return status.unproven - status.successors
+    """Return how many machines count against the allowance, because they are still looking for work."""
+    return status.unproven - status.successors if status.waiting is None else status.waiting - status.wanted
 
 
 def allowance(status: TargetStatus, processors: int) -> float:
     """Return how many unproven machines an open target may have in a space of `processors`."""
+    if status.waiting is not None:
+        return status.waiting
     return max(ALLOWANCE_MIN, ALLOWANCE_PART * processors, status.gain * proven(status))
+
+
+def jobs_left(status: TargetStatus, claims: Iterable[Claim]) -> int:
+    """Return for how many waiting jobs there is neither a machine nor one of these claims."""
+    return (
+        NO_CAP if status.waiting is None else max(0, status.wanted - claimed_machines(status.target, claims))
+    )
 
 
 def chance(status: TargetStatus, processors: int, seconds: float = DRAW_SECONDS) -> float:
     """Return the chance, 0 to 1, that a candidate starts a machine within `seconds`."""
-    room = allowance(status, processors) - looking(status)
+    if status.waiting is None:
+        room = allowance(status, processors) - looking(status)
+    else:
+        room = CANDIDATES_PER_JOB * jobs_left(status, status.claims)
     return min(1.0, max(0.0, room / max(1, len(status.candidates)) * seconds / DRAW_SECONDS))

@@ -66,16 +66,22 @@ def compare_target_rows(before: TargetRow | None, after: TargetRow, owner: str, 
 def is_urgent(before: TargetRow | None, after: TargetRow, owner: str) -> bool:
     """Return whether other factories need this change at once.
 
-    They do if `owner` opened a window, set a hold, or changed a claim, ticket or proof. Counts, messages
-    and free room can wait and be sent together, and so can copies of another factory's window. Otherwise
-    1,000 machines that find an empty queue at the same time would cause N^2 urgent datagrams.
+    They do if `owner` opened a window, set a hold, changed a claim, ticket or proof, found a queue newly
+    empty or no longer so, or takes more processors back. Counts, messages and free room can wait and be sent
+    together, and so can copies of another factory's window. Otherwise 1,000 machines that find an empty queue
+    at the same time would cause N^2 urgent datagrams.
     """
     if before is None:  # a new target may be claimed at once; its window and hold can wait
         before = TargetRow(target=after.target, window=after.window, hold=after.hold)
     held = before.hold.identity != after.hold.identity and after.hold.author == owner
     opened = before.window.identity != after.window.identity and after.window.opener == owner
     taken = (before.claim, before.tickets, before.proofs) != (after.claim, after.tickets, after.proofs)
-    return not after.gone and (held or opened or taken)
+    queue_changed = bool(before.waiting) != bool(after.waiting)
+    takes_back = (
+        after.processors_awaited > before.processors_awaited
+        or after.processors_leaving > before.processors_leaving
+    )
+    return not after.gone and (held or opened or taken or queue_changed or takes_back)
 
 
 def _is_same(old: WireTarget, new: WireTarget) -> bool:

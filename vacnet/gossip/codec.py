@@ -13,10 +13,19 @@ from msgspec.structs import replace
 
 from vacnet.gossip import constants
 from vacnet.gossip.messages import WireFactory, WireHold, WireTarget, WireWindow
-from vacnet.gossip.rows import NO_HOLD, BackoffWindow, FactoryRow, Flags, Hold, TargetRow
+from vacnet.gossip.rows import NO_HOLD, Asking, BackoffWindow, FactoryRow, Flags, Hold, TargetRow
 
 MIB = 1 << 20
-AGES = ("claim_age", "message_age", "proof_age", "proof_started_age", "error_age", "verdict_age")
+_ASKING = tuple(Asking)
+AGES = (
+    "claim_age",
+    "message_age",
+    "proof_age",
+    "proof_started_age",
+    "error_age",
+    "verdict_age",
+    "waiting_age",
+)
 """The ages in a row, in addition to those in its window and its hold."""
 
 
@@ -126,6 +135,11 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         starts=clamp(row.starts),
         found_hundredths=clamp(round(row.found * 100)),
         successors=clamp(row.successors),
+        asking=int(row.asking),
+        waiting=clamp(row.waiting),
+        waiting_age=to_optional_age(row.waiting_at, now),
+        processors_awaited=clamp(row.processors_awaited),
+        processors_leaving=clamp(row.processors_leaving),
     )
 
 
@@ -166,6 +180,11 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         starts=wire.starts,
         found=wire.found_hundredths / 100,
         successors=wire.successors,
+        asking=_ASKING[min(wire.asking, Asking.FAILED)],
+        waiting=wire.waiting,
+        waiting_at=from_optional_age(wire.waiting_age, now),
+        processors_awaited=wire.processors_awaited,
+        processors_leaving=wire.processors_leaving,
     )
 
 

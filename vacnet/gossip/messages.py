@@ -133,6 +133,11 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     starts: U32 = 0
     found_hundredths: U32 = 0
     successors: U32 = 0
+    asking: U8 = 0
+    waiting: U32 = 0
+    waiting_age: Age | None = None
+    processors_awaited: U32 = 0
+    processors_leaving: U32 = 0
 
 
 class WireFactory(Struct, array_like=True, frozen=True):

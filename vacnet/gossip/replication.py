@@ -222,9 +222,12 @@ def origins(member: Member, start: int, counter: int, now: float) -> Iterator[Or
     latest = member.version
     empty = Origin(member.name, member.epoch, start, latest, latest, *heard, ip, port, None, [])
     for page in pages(member, start, now, PAGE_BYTES - len(encode(empty)) - LONG_HEADS_BYTES):
-        yield msgspec.structs.replace(
+        origin = msgspec.structs.replace(
             empty, start=page.start, end=page.end, factory=page.factory, rows=page.rows
         )
+        # A single row with the longest names leaves no room for the address, which is only a hint.
+        is_too_long = len(page.rows) == 1 and len(encode(origin)) > PAGE_BYTES
+        yield msgspec.structs.replace(origin, ip="", port=0) if is_too_long else origin
 
 
 def batches(origins: Iterable[Origin]) -> Iterator[list[Origin]]:

@@ -47,6 +47,11 @@ class BackoffWindow(msgspec.Struct, frozen=True, gc=False):
         """Identifies the window to which tickets, proofs, noworks and claims belong."""
         return self.number, self.opener
 
+    @property
+    def is_woken(self) -> bool:
+        """Whether its back-off was cancelled, by `vacnet target wake` or by an answer of the queue."""
+        return self.number > 0 and not self.streak
+
     def ends_at(self) -> float:
         """Return when its back-off ends."""
         return self.opened_at + self.length_seconds
@@ -181,6 +186,14 @@ class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
     disk_free_bytes: int = 0
 
 
+class Asking(enum.IntEnum):
+    """Whether a factory can ask a target's queue. Lower numbers are asked first."""
+
+    NO_COMMAND = 0
+    ABLE = 1
+    FAILED = 2
+
+
 class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """What a factory says about one target.
 
@@ -235,11 +248,19 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     successors: int = 0
     """Unproven machines that took the place of one that had found work."""
     starts: int = 0
-    """All machines started since the factory started. Only shown to people, as a difference."""
+    """All machines started since the factory started. Only differences have a meaning."""
     share: float = 0.0
     digest: bytes = b""
     """Hash of the target's definition. If it differs, it is another target with the same name."""
     hold: Hold = NO_HOLD
+    asking: Asking = Asking.NO_COMMAND
+    waiting: int = 0
+    waiting_at: float | None = None
+    """The last answer that `work_command` gave on this factory, and when."""
+    processors_awaited: int = 0
+    """Processors that this factory is taking back from other targets for this one."""
+    processors_leaving: int = 0
+    """Processors of machines that were asked to leave."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):
@@ -284,7 +305,7 @@ class PendingQuery(msgspec.Struct, frozen=True):
     topic: int
     after: str
     room: int
-    """Maximum size of the ANSWER's body in bytes: that of the QUERY's."""
+    """Maximum size of the ANSWER's body in bytes, equal to the size of the QUERY's body."""
 
 
 class QueryResult(msgspec.Struct, frozen=True):

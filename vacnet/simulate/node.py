@@ -19,6 +19,8 @@ from msgspec.structs import replace
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
+    AskQueue,
+    AskToLeave,
     DatagramReceived,
     Event,
     GatherAnswer,
@@ -30,6 +32,7 @@ from vacnet.agent.events import (
     MachineStarted,
     PeersChanged,
     QuestionAnswered,
+    QueueAnswered,
     Restored,
     RestoredMachine,
     Send,
@@ -40,11 +43,15 @@ from vacnet.gossip.core import Datagram
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import Detail, QueryResult
 from vacnet.outcomes import Ending, Outcome, Policy, judge
-from vacnet.simulate.payloads import Workload
+from vacnet.simulate.payloads import Fate, Workload
 from vacnet.simulate.scenario import NetworkConditions
 
 START_SECONDS = 0.2
 """How long a machine takes to start."""
+ASK_SECONDS = 0.1
+"""How long `work_command` takes."""
+ENDLESS_JOBS = 1_000_000
+"""What it prints for a queue that never runs dry."""
 WALL_SECONDS = 1_700_000_000
 """Unix time at the start of a run."""
 
@@ -123,6 +130,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     """Called with the factory's name, an effect or the end of a machine, and the time."""
     agent: Agent | None = None
     machines: dict[str, RestoredMachine] = msgspec.field(default_factory=dict)
+    leave_by: dict[str, float] = msgspec.field(default_factory=dict)
+    """The `shutdowntime` of machines that were asked to leave."""
     timer: float = math.inf
     """When to wake the agent, on the simulation's clock."""
 
@@ -185,6 +194,11 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
         """Carry out an effect. Those for the record and for people are ignored."""
         if isinstance(effect, StartMachine):
             self._start_machine(effect)
+        elif isinstance(effect, AskQueue):
+            waiting = min(ENDLESS_JOBS, self.workloads[effect.target.name].jobs_left(self.clock.now))
+            self.clock.after(ASK_SECONDS, self.tell, QueueAnswered(effect.target.name, int(waiting)))
+        elif isinstance(effect, AskToLeave):
+            self.leave_by[effect.uuid] = effect.leave_by
         elif isinstance(effect, GatherAnswer):  # a moment later, as the daemon does
             details = QueryResult(details=(Detail("factory", self.name),))
             self.clock.after(0.0, self.tell, QuestionAnswered(effect.question, details))
@@ -209,13 +223,22 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
         self.clock.after(self.workloads[effect.target.name].trial_seconds, self._try_work, effect)
 
     def _try_work(self, effect: StartMachine) -> None:
-        verdict = self.workloads[effect.target.name].try_work(self.name, self.clock.now)
-        if verdict.proves and verdict.proves_after_seconds:
-            self.clock.after(verdict.proves_after_seconds, self._prove, effect.uuid)
-        elif verdict.proves:
+        self._live(effect, self.workloads[effect.target.name].try_work(self.name, self.clock.now))
+
+    def _live(self, effect: StartMachine, fate: Fate) -> None:
+        if fate.proves and fate.proves_after_seconds:
+            self.clock.after(fate.proves_after_seconds, self._prove, effect.uuid)
+        elif fate.proves:
             self._prove(effect.uuid)
-        message, fizzle_seconds = f"{verdict.code} toy", effect.target.fizzle_seconds
-        self.clock.after(verdict.lives_on_seconds, self.end_machine, effect.uuid, message, fizzle_seconds)
+        if fate.stays:
+            self.clock.after(fate.lives_on_seconds, self._next_job, effect)
+        else:
+            message, fizzle_seconds = f"{fate.code} toy", effect.target.fizzle_seconds
+            self.clock.after(fate.lives_on_seconds, self.end_machine, effect.uuid, message, fizzle_seconds)
+
+    def _next_job(self, effect: StartMachine) -> None:
+        left = self.leave_by.get(effect.uuid, effect.deadline_at) - self.now
+        self._live(effect, self.workloads[effect.target.name].next_job(self.clock.now, left))
 
     def _prove(self, uuid: str) -> None:
         machine = self.machines.get(uuid)

@@ -27,6 +27,8 @@ class Fate(msgspec.Struct, frozen=True):
     lives_on_seconds: float
     proves_after_seconds: float = 0.0
     """If the machine ends earlier, it proves nothing."""
+    stays: bool = False
+    """Whether it then asks for another job instead of ending."""
 
 
 class Workload(msgspec.Struct):
@@ -49,16 +51,24 @@ class Workload(msgspec.Struct):
         is_odd = chance - payload.error_part < (1.0 - payload.error_part) * payload.odd_300_part
         if is_odd or not self._take_job(now):
             beats = self.target.proof is Proof.HEARTBEAT  # heartbeats are written even without work
-            return self._verdict(EMPTY, payload.empty_seconds, PROOF_SECONDS if beats else None)
+            return self._fate(EMPTY, payload.empty_seconds, PROOF_SECONDS if beats else None)
         longest = self.target.max_wallclock_seconds - LOOK_SECONDS
         life *= payload.work_seconds
         proves_at = payload.job_started_seconds
         if proves_at is None and self.target.proof is not Proof.FIZZLE:
             proves_at = PROOF_SECONDS
-        return self._verdict(DONE if life < longest else DEADLINE, min(life, longest), proves_at)
+        return self._fate(DONE if life < longest else DEADLINE, min(life, longest), proves_at)
 
-    def _verdict(self, code: int, life: float, proves_at: float | None) -> Fate:
-        return Fate(code, proves_at is not None, life, proves_at or 0.0)
+    def _fate(self, code: int, life: float, proves_at: float | None) -> Fate:
+        return Fate(code, proves_at is not None, life, proves_at or 0.0, self.payload.stays and code == DONE)
+
+    def next_job(self, now: float, seconds_left: float) -> Fate:
+        """Return what a machine that stays does after a job. It begins none that might not end in time."""
+        if seconds_left < 1.5 * self.payload.work_seconds:
+            return Fate(DONE, proves=False, lives_on_seconds=0.0)
+        if not self._take_job(now):
+            return Fate(self.payload.drained_code, proves=False, lives_on_seconds=0.0)
+        return self._fate(DONE, self.rng.uniform(0.5, 1.5) * self.payload.work_seconds, None)
 
     def jobs_left(self, now: float) -> float:
         """Return how many jobs are in the queue; infinite if there is always work."""

@@ -17,7 +17,7 @@ from vacnet.config.options import SECTIONS, SITE_CHECKS, field_for_key
 from vacnet.config.reader import Reader, unknown_name
 from vacnet.config.sections import GIB
 from vacnet.config.toml import SourceFile, merge_files
-from vacnet.config.values import Check, RefusedError, integer, number
+from vacnet.config.values import Check, RefusedError, boolean, integer, number
 
 HOUR_SECONDS = 3600.0
 DAY_SECONDS = 24 * HOUR_SECONDS
@@ -60,6 +60,10 @@ class Payload(msgspec.Struct, frozen=True, kw_only=True):
     """When the queue is empty, in hours from the start. At other times there is work for all machines."""
     jobs: tuple[tuple[float, float], ...] = ()
     """Pairs of an hour and how many jobs enter the queue then, one for each machine. Empty: endless work."""
+    stays: bool = False
+    """Whether a machine takes job after job, until the queue is empty or its `shutdowntime` is near."""
+    drained_code: int = 200
+    """The code of a machine that stays, when it finds the queue empty after its work."""
     odd_300_part: float = 0.0
     """The part of machines that end with code 300 although there is work."""
     error_part: float = 0.0
@@ -76,7 +80,7 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     payloads: Mapping[str, Payload] = msgspec.field(default_factory=dict)
     """By target. The default is `Payload()`."""
     target_shares: Mapping[str, tuple[tuple[float, float], ...]] = msgspec.field(default_factory=dict)
-    """By target: pairs of an hour and the new share from then on."""
+    """For each target, pairs of an hour and its share from then on."""
     network: NetworkConditions = NetworkConditions()
     seconds: float = 6 * HOUR_SECONDS
 
@@ -183,6 +187,8 @@ PAYLOAD: Mapping[str, Check] = {
         _spans,
     ),
     "jobs": Check("a list of [hour, jobs] pairs, such as [[0, 200], [3, 500]]", _pairs),
+    "stays": boolean(),
+    "drained_code": integer(200, 399),
     "odd_300_part": _PART,
     "error_part": _PART,
     "error_code": integer(400, 999),

@@ -10,7 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from vacnet.agent.constraints import ScheduledTarget, StartCheck
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import Decision, Reason
 from vacnet.agent.readiness import MARGIN, Host
 from vacnet.agent.scheduler import Scheduler
@@ -216,6 +217,25 @@ def _filling(check: StartCheck) -> str:
     return f"this host is keeping room for this target for up to {left}: {kept} needed, {free} free so far"
 
 
+def _awaited(check: StartCheck) -> str:
+    room = check.target.awaited
+    processors = plural(room.processors, "processor")
+    if room.asked_at is None:
+        return f"this host is about to ask machines of other targets to leave, to free {processors}"
+    left = _until(check, room.until)
+    return f"machines of other targets were asked to leave; this host waits up to {left} for {processors}"
+
+
+def _drained(check: StartCheck) -> str:
+    left = _until(check, check.local.drained_until)
+    return f"a machine here has just found the queue empty; next attempt in {left}"
+
+
+def _served(check: StartCheck) -> str:
+    jobs = plural(check.target.status.waiting or 0, "job")
+    return f"work_command counted {jobs}, and enough machines have been started"
+
+
 def _superslot(check: StartCheck) -> str:
     slots = check.capacity.superslots()
     first = f"; the first group ends in {_until(check, slots[0].deadline_at)}" if slots else ""
@@ -282,21 +302,26 @@ EXPLANATIONS: Mapping[str, str | Callable[[StartCheck], str]] = {
     "target.not-made": _not_made,
     "local.suspect": _suspect,
     "local.back-off": _failed_here,
+    "local.drained": _drained,
     "cap.factory": _cap_factory,
     "cap.space": lambda check: describe_cap(
         check.target.space.status, check.claims_before, check.target.claim.size
     ),
     "fit.never": lambda check: why_too_large(check.definition, check.capacity.whole()),
     "time.short": _time,
+    "room.awaited": _awaited,
     "room.filling": _filling,
     "room.superslot": _superslot,
     "room.kept": lambda check: (
-        f"the free room is being kept for larger machines ({', '.join(check.kept_for)})"
+        f"the free room is being kept for targets that are below their share ({', '.join(check.kept_for)})"
     ),
     "fit.none": _no_room,
     "window.back-off": _back_off,
-    "cap.claimed": "this factory will start a machine in a moment, unless other factories reach the target's "
-    "limit first",
+    "queue.unanswered": "waiting for the first answer of work_command",
+    "queue.empty": "work_command says that no job is waiting",
+    "queue.served": _served,
+    "claim.outbid": "other factories have started the machines that were needed",
+    "cap.claimed": "this factory will start a machine in a moment, unless other factories start enough first",
     "ticket.none-free": "no free tickets; each machine that finds work adds more",
     "ticket.waiting": _in_line,
     "ticket.ready-to-claim": _in_line,

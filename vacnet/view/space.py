@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.agent import Agent
-from vacnet.agent.constraints import ScheduledTarget
+from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.events import AgentSettings
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler

@@ -9,7 +9,7 @@ import math
 from collections.abc import Sequence
 
 from vacnet.agent.agent import Agent
-from vacnet.agent.constraints import ScheduledTarget
+from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.scheduler import Scheduler
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import TargetReport, TargetStatus
@@ -159,7 +159,7 @@ def _growth(scheduler: Scheduler, target: ScheduledTarget) -> GrowthFacts:
 
 
 def _room(scheduler: Scheduler, target: ScheduledTarget, now: float) -> RoomFacts:
-    quota, reservation = scheduler.quota(target, scheduler.members(now)), target.reservation
+    quota, reservation = scheduler.quota(target), target.reservation
     return RoomFacts(
         quota=quota,
         lack=quota.deficit,

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from vacnet.agent.claims import OwnClaim, OwnReservation, RoomDemand, Step
+from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation, RoomDemand
 from vacnet.config.model import Target
 from vacnet.decide.placement import (
     FAR_SECONDS,
@@ -48,11 +48,11 @@ def review(claim, now, claims=NO_CLAIMS, *, able=True):
 
 def test_the_first_in_rank_may_claim_at_once_and_starts_after_the_wait():
     claim = OwnClaim(ORDER[0])
-    assert review(claim, 0.0) is Step.READY_TO_CLAIM
+    assert review(claim, 0.0) is ClaimStep.READY_TO_CLAIM
     claim.claim(status(0.0), 2, 1, 0.0, alone=False)
-    assert review(claim, 0.9) is Step.CLAIMED
+    assert review(claim, 0.9) is ClaimStep.CLAIMED
     assert (claim.ticket, claim.processors) == (0, 2)
-    assert review(claim, 1.0) is Step.READY_TO_START
+    assert review(claim, 1.0) is ClaimStep.READY_TO_START
 
 
 def test_the_reason_tells_the_place_in_line_and_then_the_claim():
@@ -71,21 +71,21 @@ def test_a_factory_that_is_alone_starts_at_once():
     review(claim, 0.0)
     claim.claim(status(0.0), 2, 1, 0.0, alone=True)
     assert claim.due == 0.0
-    assert review(claim, 0.0) is Step.READY_TO_START
+    assert review(claim, 0.0) is ClaimStep.READY_TO_START
 
 
 def test_the_second_in_rank_waits_two_seconds():
     claim = OwnClaim(ORDER[1])
-    assert review(claim, 0.0) is Step.WAITING
+    assert review(claim, 0.0) is ClaimStep.WAITING
     assert claim.due == 2.0
-    assert review(claim, 1.9) is Step.WAITING
-    assert review(claim, 2.0) is Step.READY_TO_CLAIM
+    assert review(claim, 1.9) is ClaimStep.WAITING
+    assert review(claim, 2.0) is ClaimStep.READY_TO_CLAIM
 
 
 def test_a_claim_by_another_ends_the_wait():
     claim = OwnClaim(ORDER[1])
     review(claim, 0.0)
-    assert review(claim, 0.5, {ORDER[0]: 0}) is Step.NO_TURN
+    assert review(claim, 0.5, {ORDER[0]: 0}) is ClaimStep.NO_TURN
 
 
 def test_a_claim_yields_to_a_better_one_and_not_to_a_worse():
@@ -95,8 +95,8 @@ def test_a_claim_yields_to_a_better_one_and_not_to_a_worse():
         review(claim, 10.0)
         claim.claim(status(10.0), 1, 1, 10.0, alone=False)
     both = {ORDER[0]: 0, ORDER[1]: 0}
-    assert review(worse, 10.1, both) is Step.NO_TURN
-    assert review(better, 10.1, both) is Step.CLAIMED
+    assert review(worse, 10.1, both) is ClaimStep.NO_TURN
+    assert review(better, 10.1, both) is ClaimStep.CLAIMED
     assert worse.processors == 0
 
 
@@ -104,7 +104,7 @@ def test_a_late_timer_claims_anew():
     claim = OwnClaim(ORDER[0])
     review(claim, 0.0)
     claim.claim(status(0.0), 1, 1, 0.0, alone=False)
-    assert review(claim, 1.6) is Step.CLAIMED
+    assert review(claim, 1.6) is ClaimStep.CLAIMED
     assert (claim.claimed_at, claim.due) == (1.6, 2.6)
 
 
@@ -112,7 +112,7 @@ def test_a_veto_withdraws_the_claim():
     claim = OwnClaim(ORDER[0])
     review(claim, 0.0)
     claim.claim(status(0.0), 1, 1, 0.0, alone=False)
-    assert review(claim, 0.5, able=False) is Step.NO_TURN
+    assert review(claim, 0.5, able=False) is ClaimStep.NO_TURN
     assert (claim.ticket, claim.processors) == (NO_CLAIM, 0)
 
 
@@ -122,7 +122,7 @@ def test_a_new_window_withdraws_the_claim():
     claim.claim(status(0.0), 1, 1, 0.0, alone=False)
     newer = BackoffWindow(number=1, opener="f9", opened_at=0.0, length_seconds=60.0, streak=1)
     claim.review(status(0.5, window=newer), 0.5, able=True)
-    assert claim.step is Step.NO_TURN
+    assert claim.step is ClaimStep.NO_TURN
 
 
 LARGE = Target(name="large", target_share=1.0, min_processors=8, max_processors=16)

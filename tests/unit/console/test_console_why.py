@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.unit.console.scenes import NOW
-from vacnet.agent.claims import Step
+from vacnet.agent.claims import ClaimStep
 from vacnet.agent.events import Decision, Reason
 from vacnet.console.why import (
     MAYBE_HARMLESS,
@@ -284,7 +284,7 @@ def test_every_rule_of_the_tables_exists():
     files = (path for room in ("agent", "decide") for path in (SOURCES / room).glob("*.py"))
     sources = "".join(path.read_text() for path in files)
     rules = {rule for rule in re.findall(r'"([a-z]+(?:\.[a-z-]+)?)"', sources) if rule}
-    rules |= {f"ticket.{step.value.replace(' ', '-')}" for step in Step}
+    rules |= {f"ticket.{step.value.replace(' ', '-')}" for step in ClaimStep}
     words = {rule.partition(".")[0] for rule in rules if "." in rule}
     assert {*VERDICTS, *STEPS_BY_RULE, *REMEDIES, *MAYBE_HARMLESS} <= rules | words | {""}
 

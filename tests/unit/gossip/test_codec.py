@@ -10,7 +10,7 @@ from msgspec import structs
 from vacnet.gossip import codec, constants, messages
 from vacnet.gossip.broadcast import ChangeSize, compare_factory_rows, compare_target_rows
 from vacnet.gossip.replication import batches, origins, pages
-from vacnet.gossip.rows import BackoffWindow, FactoryRow, Flags, Hold, TargetRow
+from vacnet.gossip.rows import Asking, BackoffWindow, FactoryRow, Flags, Hold, TargetRow
 from vacnet.gossip.security import Reject, Rejected
 from vacnet.gossip.table import Table, TargetRows
 
@@ -105,6 +105,8 @@ LONGEST = TargetRow(
     **dict.fromkeys(NUMBERS, (1 << 32) - 1),
     tickets=(1 << 64) - 1, claim=-2, claim_at=0.0, message_at=0.0, proof_at=0.0, proof_started_at=0.0,
     proof_age_seconds=4e8, nowork_life_seconds=4e8, error_at=0.0, verdict_at=0.0, digest=b"d" * 64,
+    asking=Asking.FAILED, waiting=1 << 31, waiting_at=0.0, processors_awaited=1 << 31,
+    processors_leaving=1 << 31,
     hold=Hold((1 << 32) - 1, "a" * 253, 0.0, held=True, reason="r" * 64),
 )  # fmt: skip
 

@@ -149,7 +149,8 @@ class _Pickler(pickle.Pickler):
         self._written[id(value)] = number, value
         kind, fields = type(value), msgspec.structs.asdict(value)
         if isinstance(value, Target):
-            kind, fields = RecordedTarget, {**fields, **_LEFT_OUT, "known_digest": value.digest()}
+            hidden = {"work_command": "..." if value.work_command else "", "known_digest": value.digest()}
+            kind, fields = RecordedTarget, {**fields, **_LEFT_OUT, **hidden}
         return "struct", number, kind, fields
 
 

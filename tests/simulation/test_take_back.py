@@ -1,0 +1,109 @@
+"""Shares hold although workers stay, if their target lets them be asked to leave."""
+
+from collections import Counter
+
+import pytest
+
+from tests.simulation.workers import ASKS, QUICK, Run, at_hour
+from vacnet.agent.events import AskToLeave, WakeOrdered
+from vacnet.simulate.node import Node
+
+YIELD_SECONDS = 120
+PROMISED_SECONDS = 5 + 60 + 30 + YIELD_SECONDS
+"""For the queue's answer, the minute without room, the hosts' turns, and the workers to leave."""
+STAYS = "stays = true\nwork_seconds = 20\n"
+LATE = STAYS + f"empty_hours = [[0, {at_hour(300)}]]"
+
+
+def options(share, more="", *, yields=YIELD_SECONDS, asks=ASKS):
+    return f"target_share = {share}\n{asks}yield_seconds = {yields}\n{more}"
+
+
+def three(hosts, processors, seed=0, yields=YIELD_SECONDS):
+    targets = {
+        "rq": (options(1, yields=yields), STAYS),
+        "celery": (options(1), LATE),
+        "dask": (options(2), LATE),
+    }
+    run = Run(hosts, processors, targets, seed).until(300)
+    assert run.processors() == {"rq": hosts * processors}
+    return run
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    ("hosts", "processors"),
+    [
+        (1, 4),
+        (3, 4),
+        (3, 64),
+        *(pytest.param(*site, marks=pytest.mark.slow) for site in ((30, 2), (1, 512), (20, 32))),
+    ],
+)
+def test_shares_are_reached_in_the_promised_time_and_then_nobody_is_asked(hosts, processors, seed):
+    run = three(hosts, processors, seed).until(300 + PROMISED_SECONDS + 20)
+    quarter = hosts * processors // 4
+    assert run.processors() == {"rq": quarter, "celery": quarter, "dask": 2 * quarter}
+    run.until(900)
+    asked = Counter(order.uuid for _, order in run.asked_to_leave)
+    assert (len(asked), set(asked.values())) == (3 * quarter, {1})
+    assert min(at for at, _ in run.asked_to_leave) >= 360
+
+
+def test_by_default_nobody_is_asked():
+    run = three(3, 4, yields=0).until(1200)
+    assert (run.processors(), run.asked_to_leave) == ({"rq": 12}, [])
+
+
+@pytest.mark.parametrize("processors", [1, 2, 5, 7])
+def test_targets_do_not_push_each_other_out_where_shares_are_no_whole_machines(processors):
+    targets = {"a": (options(1), STAYS), "b": (options(1), LATE), "c": (options(1), LATE)}
+    run = Run(1, processors, targets).until(3000)
+    assert all(run.processors()[name] >= processors // 3 for name in targets)
+    assert all(at < 700 for at, _ in run.asked_to_leave)
+
+
+def test_a_target_gets_room_only_for_the_jobs_that_wait():
+    few = f"stays = true\nwork_seconds = 3000\njobs = [[{at_hour(300)}, 2]]"
+    run = Run(3, 4, {"rq": (options(1), STAYS), "dask": (options(3), few)}).until(1000)
+    assert (run.processors(), len(run.asked_to_leave)) == ({"rq": 10, "dask": 2}, 2)
+
+
+def test_the_share_of_a_target_without_work_is_divided_among_the_others():
+    idle = "jobs = [[0, 0]]"
+    run = Run(3, 4, {"a": (options(1), STAYS), "b": (options(1), LATE), "c": (options(8), idle)}).until(600)
+    assert run.processors() == {"a": 6, "b": 6}
+
+
+def test_room_for_a_large_machine_is_made_on_one_host():
+    large = options(1, "min_processors = 8")
+    run = Run(2, 8, {"small": (options(1), STAYS), "large": (large, LATE)}).until(300 + PROMISED_SECONDS + 20)
+    assert (run.processors(), len(run.asked_to_leave)) == ({"small": 8, "large": 8}, 8)
+
+
+def test_one_large_machine_leaves_for_several_small_ones():
+    large = options(1, "min_processors = 4")
+    run = Run(1, 16, {"large": (large, STAYS), "small": (options(1), LATE)}).until(900)
+    assert (run.processors(), len(run.asked_to_leave)) == ({"large": 8, "small": 8}, 2)
+
+
+def test_those_that_end_first_are_asked():
+    run = three(1, 8).until(900)
+    oldest = [uuid for uuid, span in run.log.spans.items() if span.target == "rq"][:6]
+    assert {order.uuid for _, order in run.asked_to_leave} == set(oldest)
+
+
+def test_a_target_without_a_command_gets_room_once_it_is_woken():
+    run = Run(3, 4, {"rq": (options(1), STAYS), "plain": (options(1, asks=QUICK), LATE)}).until(900)
+    assert run.asked_to_leave == []
+    run.nodes[0].tell(WakeOrdered("plain"))
+    assert run.until(1800).processors() == {"rq": 6, "plain": 6}
+
+
+@pytest.mark.slow
+def test_workers_that_ignore_the_request_are_asked_once_and_keep_working(monkeypatch):
+    do = Node.do
+    monkeypatch.setattr(Node, "do", lambda node, effect: isinstance(effect, AskToLeave) or do(node, effect))
+    run = three(3, 4).until(4000)
+    assert run.processors() == {"rq": 12}
+    assert set(Counter(order.uuid for _, order in run.asked_to_leave).values()) == {1}

@@ -1,0 +1,154 @@
+"""The targets of this host, and how much room their machines, claims and reservations leave.
+
+Free room is computed each time, so no counter can go wrong.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping
+
+import msgspec
+
+from vacnet.agent.claims import AwaitedRoom, OwnClaim, OwnReservation
+from vacnet.agent.events import Reason
+from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.readiness import Host
+from vacnet.agent.space_target import SpaceTarget
+from vacnet.config.model import Target
+from vacnet.decide import placement
+from vacnet.decide.placement import Allocation, Placement, Resources, Superslot
+from vacnet.decide.target_status import TargetStatus
+
+
+class ScheduledTarget(msgspec.Struct):
+    """Everything that the scheduler knows about one target."""
+
+    local: LocalTarget
+    space: SpaceTarget
+    claim: OwnClaim
+    reservation: OwnReservation
+    awaited: AwaitedRoom = msgspec.field(default_factory=AwaitedRoom)
+    offered: bool = True
+    """Whether the settings offer it. If not, it stays only until its last machine has ended."""
+    drawn_at: float = -math.inf
+    """When this factory last decided at random whether to start a machine of it."""
+    is_candidate: bool = False
+    """Whether this factory could start a machine of it now."""
+    reason: Reason | None = None
+    """What the last decision said about it."""
+
+    @property
+    def name(self) -> str:
+        return self.local.target.name
+
+    @property
+    def definition(self) -> Target:
+        return self.local.target
+
+    @property
+    def group(self) -> str:
+        return self.definition.group or self.name
+
+    @property
+    def processors_kept(self) -> int:
+        """Return the processors that this host keeps for it, whether they are free yet or not."""
+        return max(self.reservation.processors, self.awaited.processors)
+
+    @property
+    def has_share(self) -> bool:
+        return self.offered and self.definition.target_share > 0
+
+    @property
+    def status(self) -> TargetStatus:
+        """Return how it is doing across the space."""
+        return self.space.status_with_us if self.is_candidate else self.space.status
+
+    @property
+    def processors_claimed(self) -> int:
+        """Return the processors of its claim or reservation. A claim uses the room that was kept."""
+        return max(self.claim.processors, self.reservation.processors)
+
+
+class Capacity(msgspec.Struct):
+    """What this host offers to machines, and how much of it is free."""
+
+    host: Host
+    targets: Mapping[str, ScheduledTarget]
+
+    def machines(self) -> list[Allocation]:
+        """Return what each unfinished machine uses."""
+        return [
+            Allocation(target.definition, machine.processors, machine.deadline_at)
+            for target in self.targets.values()
+            if target.local.machines
+            for machine in target.local.unfinished()
+        ]
+
+    def whole(self) -> Resources:
+        """Return what this host would offer without any machines."""
+        settings, until = self.host.settings, self.host.facts.deadline_at
+        return Resources(
+            settings.processors, settings.memory_bytes, settings.disk_bytes, settings.gpus, until
+        )
+
+    def _claimed(self, except_target: str) -> Iterator[Allocation]:
+        """Yield what other targets claim. Of two that await room, the one that asked first gets it first."""
+        own = self.targets.get(except_target)
+        own_at = own.awaited.asked_at if own is not None else None
+        for target in self.targets.values():
+            if target is own:
+                continue
+            processors, machines, room = (
+                target.processors_claimed,
+                max(1, target.claim.machines),
+                target.awaited,
+            )
+            if room.processors > processors and (own_at is None or (room.asked_at or math.inf) <= own_at):
+                processors, machines = room.processors, room.processors // target.definition.min_processors
+            if processors:
+                yield Allocation(target.definition, processors, machines=machines)
+
+    def unclaimed(self, now: float) -> Resources:
+        """Return what machines leave free, claims not counted."""
+        targets = [target for target in self.targets.values() if target.local.machines]
+        counts = ((target.definition, target.local.counts(now)) for target in targets)
+        return placement.without(
+            self.whole(), (Allocation(target, n.processors, machines=n.unfinished) for target, n in counts)
+        )
+
+    def free(self, now: float, *, except_target: str = "") -> Resources:
+        """Return what machines and claims leave free; claims for `except_target` are ignored."""
+        return placement.without(self.unclaimed(now), self._claimed(except_target))
+
+    def room_in(self, target: ScheduledTarget, now: float) -> float | None:
+        """Return the seconds until one more machine of a target fits at the latest, or None for never.
+
+        When one of the target's own machines ends, its room goes to a successor and not to one more.
+        """
+        taken = [*self.machines(), *self._claimed(target.name)]
+        own = [one for one in taken if one.target.name == target.name]
+        others = [one for one in taken if one.target.name != target.name]
+        at = placement.room_at(target.definition, placement.without(self.whole(), own), others, now)
+        return None if at is None else at - now
+
+    def superslots(self) -> tuple[Superslot, ...]:
+        """Return the superslots with free processors; none if no machine could ever join one."""
+        slot_size = self.host.settings.processors_per_superslot
+        offered = [target.definition for target in self.targets.values() if target.has_share]
+        longest = max((target.max_wallclock_seconds for target in offered), default=0)
+        can_be_joined = any(target.min_wallclock_seconds < longest for target in offered)
+        return placement.superslots(self.machines(), slot_size) if slot_size > 1 and can_be_joined else ()
+
+    def place(self, target: ScheduledTarget, now: float, free: Resources | None = None) -> Placement:
+        """Return the place that a machine of a target would get."""
+        free = free or self.free(now, except_target=target.name)
+        size = self.host.settings.processors_per_superslot
+        return placement.place(target.definition, free, self.superslots(), size, now)
+
+    def deadline_of(self, target: ScheduledTarget, processors: int, now: float) -> float:
+        """Return when a machine of this size must have ended: with its superslot, if it fits into one."""
+        found = self.place(target, now)
+        if found.free.processors >= processors:
+            return found.deadline_at
+        return placement.deadline_at(target.definition, self.whole(), now)
