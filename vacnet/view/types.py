@@ -36,7 +36,7 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     machines_starting: int
     processors: int
     state: str
-    """`back-off`, `probing`, `growing`, `open`, `held` or `no share`."""
+    """`back-off`, `probing`, `growing`, `open`, `empty`, `held` or `no share`."""
     words: str
     """Human-readable state: time left, who is probing, what is wrong."""
     window_number: int
@@ -63,6 +63,8 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     """`words` without `here`, if it includes that; otherwise empty."""
     here_rule: str = ""
     """The rule behind `here`, such as `window.back-off`."""
+    waiting: int | None = None
+    """How many jobs wait, as `work_command` says; null: no command, or no recent answer."""
 
 
 class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
@@ -126,6 +128,8 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     message: str = ""
     by_vacnet: bool = False
     directory: str = ""
+    leave_by: float | None = None
+    """The time by which it was asked to leave, in Unix seconds; null: it was not asked."""
 
 
 class SpaceView(msgspec.Struct, frozen=True, kw_only=True):
