@@ -153,7 +153,7 @@ async def _redraws() -> tuple[list[float], list[float]]:
         for turn in range(REDRAWS):
             app.live.space = _space(FACTORIES, turn)
             spent.append(await _redraw(pilot, app.update_panes))
-            floor.append(await _redraw(other, plain.update_panes))
+            floor.append(await _redraw(other, plain.renew))
     return spent, floor
 
 
