@@ -36,7 +36,7 @@ from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
 from vacnet.decide.shares import Choice, Contender, Quota, draw, free_soon
-from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TargetRow
+from vacnet.gossip.rows import CAN_START_MAX, NO_CLAIM, RESERVATION, TargetRow
 from vacnet.gossip.table import Member, Table
 
 TOTALS_SECONDS = 1.0
@@ -476,7 +476,7 @@ class Scheduler:
         unclaimed = NO_CLAIM if reservation.kept_at is None else RESERVATION
         return replace(
             target.local.row(now),
-            can_start=self._can_start(target, now) if target.is_candidate else 0,
+            can_start=min(CAN_START_MAX, self._can_start(target, now)) if target.is_candidate else 0,
             claim=unclaimed if claim.claimed_at is None else claim.ticket,
             claim_at=reservation.kept_at if claim.claimed_at is None else claim.claimed_at,
             processors_claimed=target.processors_claimed,

@@ -30,8 +30,6 @@ from vacnet.decide.target_status import RESERVATION_SECONDS_MAX, Reservation, Ta
 from vacnet.decide.tickets import allowance, free_tickets, looking, machines_left, priority
 from vacnet.gossip.rows import TICKETS, BackoffWindow
 
-CAN_MAX = 255
-"""A row has one byte for it."""
 GB = 10**9
 
 
@@ -133,11 +131,11 @@ def fits(target: Target, free: Resources) -> int:
 
 
 def machines_that_fit(target: Target, free: Resources) -> int:
-    """Return how many machines of `target` fit at the same time, at most `CAN_MAX`."""
+    """Return how many machines of `target` fit at the same time."""
     if not fits(target, free):
         return 0
     there = (free.processors, free.memory_bytes, free.disk_bytes // GB, free.gpus)
-    return min(CAN_MAX, *(have // need for have, need in zip(there, needs(target), strict=True) if need))
+    return min(have // need for have, need in zip(there, needs(target), strict=True) if need)
 
 
 def has_time(target: Target, host: Resources, now: float) -> bool:

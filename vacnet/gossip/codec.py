@@ -13,7 +13,16 @@ from msgspec.structs import replace
 
 from vacnet.gossip import constants
 from vacnet.gossip.messages import WireFactory, WireHold, WireTarget, WireWindow
-from vacnet.gossip.rows import NO_HOLD, Asking, BackoffWindow, FactoryRow, Flags, Hold, TargetRow
+from vacnet.gossip.rows import (
+    CAN_START_MAX,
+    NO_HOLD,
+    Asking,
+    BackoffWindow,
+    FactoryRow,
+    Flags,
+    Hold,
+    TargetRow,
+)
 
 MIB = 1 << 20
 _ASKING = tuple(Asking)
@@ -109,7 +118,7 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         processors_running=clamp(row.processors_running),
         processors_starting=clamp(row.processors_starting),
         processors_claimed=clamp(row.processors_claimed),
-        can=clamp(row.can_start, 255),
+        can=clamp(row.can_start, CAN_START_MAX),
         unproven=clamp(row.unproven),
         proven_running=clamp(row.proven_running),
         tickets=row.tickets & constants.U64_MAX,

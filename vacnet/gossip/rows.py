@@ -23,6 +23,8 @@ from vacnet.gossip.messages import Address
 
 TICKETS = 64
 """Tickets in a window, one for each bit of a word. After them, the target is open."""
+CAN_START_MAX = 255
+"""A row has one byte for it."""
 NO_CLAIM = -1
 RESERVATION = -2
 """A claim that reserves processors for a large target and has no ticket."""
