@@ -18,7 +18,7 @@ from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadGroupScheduling
 
 from tests import parts
-from tests.engines.table import ENGINES
+from tests.engines import bring
 from tests.left_out import LEFT_OUT, leave_out
 from tests.loop import Loop
 
@@ -40,7 +40,7 @@ def pytest_asyncio_loop_factories() -> dict[str, type[Loop]]:
 
 @lru_cache
 def _missing(engine: str) -> str:
-    return ENGINES[engine].probe()
+    return bring.missing(engine)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

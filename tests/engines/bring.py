@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from tests.engines.packages import install
-from tests.engines.table import ENGINES, Engine
+from tests.engines.table import ENGINES, Engine, wanted
 
 
 @contextmanager
@@ -24,8 +24,18 @@ def brought() -> Iterator[None]:
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, directory, ignore_errors=True)
         for engine in ENGINES.values():
-            _bring(engine, directory, stack)
+            if not engine.on_demand:
+                _bring(engine, directory, stack)
         yield
+
+
+def missing(name: str) -> str:
+    """Return why an engine does not answer; one that comes on demand is brought first, if that is wanted."""
+    engine = ENGINES[name]
+    if engine.on_demand and wanted():
+        with tempfile.TemporaryDirectory(prefix="vacnet-engines-") as directory, ExitStack() as stack:
+            _bring(engine, Path(directory), stack)
+    return engine.probe()
 
 
 def _bring(engine: Engine, directory: Path, stack: ExitStack) -> None:

@@ -36,9 +36,8 @@ def probe_libvirt() -> str:
     """
     if os.geteuid() != 0:
         return "a libvirt of the tests' own takes root"
-    for program, package in _LIBVIRT_PROGRAMS.items():
-        if shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin") is None:
-            return f"{program} is not installed: sudo apt-get install {package}"
+    if problem := _lacks(_LIBVIRT_PROGRAMS):
+        return problem
     asked = [sys.executable, "-c", "import libvirt"]
     if subprocess.run(asked, capture_output=True, check=False).returncode:
         return "libvirt's Python library is not there (requirements/vm.txt)"
@@ -63,6 +62,21 @@ def probe_node() -> str:
 def probe_promtool() -> str:
     """Return why Prometheus' own checker of rules cannot be used; empty when it can."""
     return _runs("promtool", "prometheus")
+
+
+def probe_redis() -> str:
+    """Return why tests cannot have a Redis of their own; empty when they can."""
+    return _runs("redis-server", "redis-server") or _runs("redis-cli", "redis-tools")
+
+
+def probe_slurm() -> str:
+    """Return why tests cannot have a Slurm of their own; empty when they can.
+
+    Its programs do not even tell their version without a slurm.conf, so they are only looked for.
+    """
+    if os.geteuid() != 0:
+        return "a Slurm of the tests' own takes root"
+    return _lacks({"slurmctld": "slurmctld", "slurmd": "slurmd", "sbatch": "slurm-client", "munged": "munge"})
 
 
 def probe_lintian() -> str:
@@ -92,6 +106,13 @@ def probe_tshark() -> str:
         return problem
     told = subprocess.run(["tshark", "--version"], capture_output=True, encoding="utf-8", check=False).stdout
     return "" if "with Lua" in " ".join(told.split()) else "this tshark was built without Lua"
+
+
+def _lacks(packages: dict[str, str]) -> str:
+    for program, package in packages.items():
+        if shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin") is None:
+            return f"{program} is not installed: sudo apt-get install {package}"
+    return ""
 
 
 def _runs(program: str, package: str) -> str:

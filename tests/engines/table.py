@@ -21,10 +21,13 @@ from tests.engines.probe import (
     probe_lintian,
     probe_node,
     probe_promtool,
+    probe_redis,
     probe_rpm,
+    probe_slurm,
     probe_systemd_guest,
     probe_tshark,
 )
+from tests.engines.workers import installed_workers, probe_workers
 from tests.guest.debian import PACKAGES as SYSTEMD_PACKAGES
 from tools.engine import probe_docker
 
@@ -43,6 +46,8 @@ class Engine:
     """Debian packages that bring it."""
     start: Start | None = None
     """Start it under a directory and give the environment that leads to it; None: nothing to start."""
+    on_demand: bool = False
+    """Installed by the first test that needs it, not before the run: only slow tests do."""
 
 
 ENGINES: Mapping[str, Engine] = {
@@ -69,9 +74,23 @@ ENGINES: Mapping[str, Engine] = {
         Engine(name="lintian", probe=probe_lintian, packages=("lintian",)),
         Engine(name="node", probe=probe_node, packages=("nodejs", "npm")),
         Engine(name="promtool", probe=probe_promtool, packages=("prometheus",)),
+        Engine(name="redis", probe=probe_redis, packages=("redis-server",), on_demand=True),
         Engine(name="rpm", probe=probe_rpm, packages=("rpm",)),
+        Engine(
+            name="slurm",
+            probe=probe_slurm,
+            packages=("slurmctld", "slurmd", "slurm-client", "munge"),
+            on_demand=True,
+        ),
         Engine(name="systemd", probe=probe_systemd_guest, packages=SYSTEMD_PACKAGES),
         Engine(name="tshark", probe=probe_tshark, packages=("tshark",)),
+        Engine(
+            name="workers",
+            probe=probe_workers,
+            packages=("python3-venv", "curl"),
+            start=installed_workers,
+            on_demand=True,
+        ),
     )
 }
 

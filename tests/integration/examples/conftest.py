@@ -7,20 +7,17 @@ import shutil
 import tempfile
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol, Self
 
 import pytest
 
-from tools.space.space import CHECKOUT, Member, Space
+from tests.integration.examples.site import EXAMPLES, Changes, Site
+from tools.space.space import Member, Space
 
-EXAMPLES = CHECKOUT / "conf" / "examples"
 ELSEWHERE = ("https://experiment.example.org", "https://ci.example.org")
-
-Changes = Mapping[str, str]
-"""What stands in an example, and what this host has in its place."""
 
 
 class StartExample(Protocol):
@@ -87,6 +84,12 @@ def directory() -> Iterator[Path]:
     made.chmod(0o711)
     yield made
     shutil.rmtree(made)
+
+
+@pytest.fixture
+def site() -> Iterator[Site]:
+    with Site() as made:
+        yield made
 
 
 @pytest.fixture
