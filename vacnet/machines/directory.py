@@ -251,7 +251,7 @@ def features(spec: Spec, host: HostIdentity) -> dict[str, dict[str, str]]:
     machine = {
         "total_cpu": spec.processors,
         "hs06": benchmark,
-        "shutdowntime": spec.deadline_wall,
+        "shutdowntime": spec.shutdown_wall,
         "grace_secs": GRACE_SECONDS,
         "phys_cores": spec.processors,
         "log_cores": spec.processors,
@@ -261,7 +261,7 @@ def features(spec: Spec, host: HostIdentity) -> dict[str, dict[str, str]]:
     job = {
         "allocated_cpu": spec.processors,
         "hs06_job": benchmark,
-        "shutdowntime_job": spec.deadline_wall,
+        "shutdowntime_job": spec.shutdown_wall,
         "grace_secs_job": GRACE_SECONDS,
         "jobstart_secs": spec.created_wall,
         "job_id": spec.uuid,

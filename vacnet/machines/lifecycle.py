@@ -64,7 +64,7 @@ class Event(enum.StrEnum):
     STOP = "stop"
     """The factory wants it to end."""
     LOWERED = "lowered"
-    """Its deadline was brought forward, or restored."""
+    """Its deadline was brought forward or restored, or it was asked to leave."""
     PROVED = "proved"
     """A file in its joboutputs shows that it found work."""
     FOUND = "found"

@@ -20,7 +20,7 @@ from vacnet.agent.events import Notify
 from vacnet.config.model import Model, Target
 from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.lifecycle import Event, State
-from vacnet.machines.spec import Clock, HostIdentity, Sources, Spec
+from vacnet.machines.spec import Clock, HostIdentity, LeaveRequest, Sources, Spec
 from vacnet.outcomes import Ending, Outcome, Policy
 from vacnet.record.store import Record
 from vacnet.throttle import Throttle
@@ -34,6 +34,8 @@ NEVER_STARTED = "factory restarted before the machine started"
 REBOOTED = "host rebooted"
 REMOVED = "removed from outside vacnet"
 
+CLOCK_STEP_SECONDS = 2.0
+"""If a time in a machine's files is off by more than this, the wall clock was set."""
 RECENT_SECONDS = 300.0
 """The recent CPU efficiency covers this period, which is long enough to show pauses between jobs."""
 CHECK_GAP_SECONDS_MAX = 5.0
@@ -141,6 +143,8 @@ class MachineEvent(msgspec.Struct, frozen=True, kw_only=True):
     """Serial number of the poll of the engine that reported it."""
     deadline_at: float = 0.0
     """The new deadline (`LOWERED` only)."""
+    leave: LeaveRequest | None = None
+    """A new request to leave (`LOWERED` only)."""
     no_program: bool = False
     """No host could start the machine, so its target is to blame (`REFUSED` only)."""
 
@@ -227,6 +231,7 @@ class Machine(msgspec.Struct, kw_only=True):
                     self.own_deadline_at = self.spec.deadline_at
                 deadline_wall = int(now.wall_at(event.deadline_at))
                 self.spec = replace(self.spec, deadline_at=event.deadline_at, deadline_wall=deadline_wall)
+                self._set_leave(event.leave or self.spec.leave, now)
             case Event.FOUND if event.status is not None:
                 self.reference = self.reference or event.status.reference
                 self.set_started(event.status.began_wall, now)
@@ -235,6 +240,12 @@ class Machine(msgspec.Struct, kw_only=True):
                 if event.status.began:
                     self.set_started(event.status.began_wall, now)
                 self.meter.sample(event.status.usage, now.boot)
+
+    def _set_leave(self, leave: LeaveRequest | None, now: Now) -> None:
+        """Store a request to leave. Its time changes only if the wall clock was set."""
+        if leave and abs(now.at(leave.by_wall) - leave.by_at) > CLOCK_STEP_SECONDS:
+            leave = replace(leave, by_wall=int(now.wall_at(leave.by_at)))
+        self.spec = replace(self.spec, leave=leave)
 
     def set_started(self, started_wall: float | None, now: Now) -> None:
         """Set its start time if that is unknown, limited to the time between its creation and now."""

@@ -11,8 +11,10 @@ import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from vacnet.agent.events import AskToLeave, Notify, PastEnd, RestoredMachine, StartMachine
 from vacnet.agent.events import Event as AgentEvent
-from vacnet.agent.events import Notify, PastEnd, RestoredMachine, StartMachine
 from vacnet.config.model import Model
 from vacnet.gossip.activity import ENDS_KEPT
 from vacnet.gossip.rows import initial_window
@@ -115,6 +117,8 @@ class MachineManager:
         self._workers.begin_after(await record.newest_id())
         for row in await record.machines(unfinished=True):
             machine = restore_machine(row, context.machines_directory / row.id, context.host, now)
+            if stored := await asyncio.to_thread(directory.read_spec, machine.spec.directory):
+                machine.spec = replace(machine.spec, leave=stored.leave)
             written = await asyncio.to_thread(directory.has_deadline, machine.spec, context.host)
             machine.deadline_unwritten = not written
             self._add(machine)
@@ -162,6 +166,12 @@ class MachineManager:
         worker = self._workers.by_uuid(uuid)
         if worker is not None:
             worker.stop(reason)
+
+    def ask_to_leave(self, effect: AskToLeave) -> None:
+        """Bring a machine's `shutdowntime` forward for good, if it still exists. Its deadline stays."""
+        worker = self._workers.by_uuid(effect.uuid)
+        if worker is not None:
+            worker.ask_to_leave(effect.leave_by, effect.waiting_target)
 
     def end_all(self, reason: str) -> None:
         """Stop all machines, including those found later. An empty reason revokes this."""

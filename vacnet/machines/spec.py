@@ -29,6 +29,16 @@ HOST_NAME_MAX = 64
 """The kernel's limit for host names in bytes (gethostname(2))."""
 
 
+class LeaveRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """The request that a machine leaves before its deadline. It is never killed for staying."""
+
+    by_at: float
+    """CLOCK_BOOTTIME seconds."""
+    by_wall: int
+    """The same in Unix seconds."""
+    waiting_target: str
+
+
 class Spec(msgspec.Struct, frozen=True, kw_only=True):
     """The specification of one machine."""
 
@@ -58,6 +68,13 @@ class Spec(msgspec.Struct, frozen=True, kw_only=True):
     window_opener: str
     labelled: str = ""
     """See `HostIdentity.labelled`."""
+    leave: LeaveRequest | None = None
+    """Kept only in the machine's directory, where it is written before the machine can see it."""
+
+    @property
+    def shutdown_wall(self) -> int:
+        """When the machine is told to have ended: its deadline, or earlier if it was asked to leave."""
+        return min(self.deadline_wall, self.leave.by_wall) if self.leave else self.deadline_wall
 
     @property
     def host_name(self) -> str:

@@ -25,6 +25,11 @@ from vacnet.quantities import size
 from vacnet.record.rows import Column
 
 
+def format_time(wall: float) -> str:
+    """Format Unix seconds for an event, in local time."""
+    return time.strftime("%Y-%m-%d %H:%M:%S%z", time.localtime(wall))
+
+
 class Steps:
     """The steps for one machine on one engine."""
 
@@ -156,7 +161,7 @@ class Steps:
             processors=spec.processors,
             memory=size(spec.memory_bytes),
             disk=size(spec.disk_bytes) if spec.disk_bytes else "not limited",
-            until=time.strftime("%Y-%m-%d %H:%M:%S%z", time.localtime(spec.deadline_wall)),
+            until=format_time(spec.deadline_wall),
             directory=str(spec.directory),
         )
         try:

@@ -18,9 +18,9 @@ from vacnet.agent.events import MachineStarted, Notify
 from vacnet.machines.directory import is_silent, modified_ns, shows_proof
 from vacnet.machines.driver import Driver, NoProgramError, UnavailableError
 from vacnet.machines.lifecycle import GRACE_SECONDS, Event, State, Step, Transition, fault_point, transition
-from vacnet.machines.machine import NOT_FROM_POLL, MachineContext, MachineEvent
-from vacnet.machines.spec import JOBOUTPUTS, MachineId, lowest_free, parse_machine_id
-from vacnet.machines.steps import Steps
+from vacnet.machines.machine import CLOCK_STEP_SECONDS, NOT_FROM_POLL, MachineContext, MachineEvent
+from vacnet.machines.spec import JOBOUTPUTS, LeaveRequest, MachineId, lowest_free, parse_machine_id
+from vacnet.machines.steps import Steps, format_time
 from vacnet.problems import Problem, ProblemError
 from vacnet.record.disk_full import file_remedy
 
@@ -32,8 +32,6 @@ DEADLINE_RETRY_SECONDS = 30.0
 """Time between attempts to write a deadline into a machine's files: a full disk stays full for a while."""
 DEADLINE_CHANGE_SECONDS = 1.0
 """Smaller changes of a deadline are ignored: files hold whole seconds, and clocks are slewed."""
-CLOCK_STEP_SECONDS = 2.0
-"""If the deadline in a machine's files is off by more than this, the wall clock was set."""
 
 _ENDS = frozenset({Event.OVER, Event.GONE})
 
@@ -76,6 +74,7 @@ class MachineWorker:
         """The event being handled. It is kept until then, so that a bug on the way does not lose it."""
         self._announced_deadline = self.machine.spec.deadline_at
         """The deadline that was posted last; the event may still be in the mailbox."""
+        self._announced_leave = self.machine.spec.leave
         self._write_deadline_at = -math.inf
 
     @property
@@ -204,6 +203,19 @@ class MachineWorker:
 
     def stop(self, reason: str) -> None:
         self.post(MachineEvent(kind=Event.STOP, reason=reason))
+
+    def ask_to_leave(self, by_at: float, waiting_target: str) -> None:
+        """Bring the machine's `shutdowntime` forward, unless it is ending or was asked to leave sooner."""
+        machine, before = self.machine, self._announced_leave
+        if machine.state in {State.STOPPING, State.ENDED} or (before and before.by_at <= by_at):
+            return
+        by_wall = int(self._context.now().wall_at(by_at))
+        leave = LeaveRequest(by_at=by_at, by_wall=by_wall, waiting_target=waiting_target)
+        self._announced_leave = leave
+        self.post(MachineEvent(kind=Event.LOWERED, deadline_at=self._announced_deadline, leave=leave))
+        self._context.log_event(
+            "machine.asked-to-leave", machine, until=format_time(by_wall), waiting_target=waiting_target
+        )
 
     def follow_host_deadline(self) -> None:
         """Adapt the machine's deadline to the host's.
