@@ -50,7 +50,7 @@ class Steps:
             StartFailedError: the engine refused to start the machine.
             NoProgramError: no host could start the machine.
         """
-        await getattr(self, step.replace(".", "_").replace("-", "_"))()
+        await getattr(self, step.name.lower())()
 
     # --- the record ---------------------------------------------------------------------------
 
@@ -197,24 +197,24 @@ class Steps:
 
     # --- reporting to the agent ---------------------------------------------------------------
 
-    async def report_adopted(self) -> None:
+    async def tell_adopted(self) -> None:
         """Report a machine that the agent does not know yet, so that it counts the resources in use."""
         if not self.machine.known_to_agent:
             self.context.send_to_agent(MachineAdopted(describe_unfinished(self.machine)))
 
-    async def report_started(self) -> None:
+    async def tell_started(self) -> None:
         self.context.clear_failures(self.machine.spec.target.name)
         self.context.log_event("machine.started", self.machine, reference=self.machine.reference)
         self.machine.silent = directory.is_silent(self.machine.spec.directory)
         self.context.send_to_agent(MachineStarted(self.machine.spec.uuid, silent=self.machine.silent))
 
-    async def report_proved(self) -> None:
+    async def tell_proved(self) -> None:
         """Report that it found work, the first time that this is proved."""
         if self.machine.newly_proved:
             self.context.log_event("machine.proved", self.machine)
             self.context.send_to_agent(MachineProved(self.machine.spec.uuid))
 
-    async def report_ended(self) -> None:
+    async def tell_ended(self) -> None:
         """Report how it ended, unless that was done before."""
         machine, outcome = self.machine, self.machine.outcome
         if outcome is None or not machine.newly_ended:
@@ -229,7 +229,7 @@ class Steps:
         )
         self.context.send_to_agent(MachineEnded(machine.spec.uuid, outcome, machine.lived_seconds))
 
-    async def report_not_made(self) -> None:
+    async def tell_not_made(self) -> None:
         """Report that it was not created, and when to try again."""
         machine, reason = self.machine, self.machine.reason
         seconds = self.context.count_failure(machine.spec.target.name)

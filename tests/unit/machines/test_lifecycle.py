@@ -120,3 +120,8 @@ def test_fault_points_are_before_and_after_each_durable_write_and_engine_call():
         step for row in TABLE for step in row.steps if step.split(".")[0] in ("record", "directory", "engine")
     ]
     assert len(points) == 2 * len(durable)
+
+
+def test_every_step_has_its_method():
+    """Methods are found by name, so neither a type checker nor a rename sees the connection."""
+    assert [step for step in Step if not hasattr(Steps, step.name.lower())] == []
