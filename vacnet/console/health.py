@@ -142,6 +142,9 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
     ),
     "metrics": ConditionKind(Status.WARNING, "the metrics cannot be served"),
     "cvmfs": ConditionKind(Status.WARNING, "targets need a CernVM-FS repository that is hung or unavailable"),
+    "queues": ConditionKind(
+        Status.WARNING, "a `work_command` fails here; another host asks the queue, or machines look for work"
+    ),
     "accounting": ConditionKind(
         Status.WARNING, "accounting files lack a benchmark score, or cannot be written (they will be, later)"
     ),

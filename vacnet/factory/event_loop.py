@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import secrets
 import time
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -22,6 +23,8 @@ from typing import Any, Protocol
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import DatagramReceived, Effect, Event, GatherAnswer, Notify, PersistHold, Woke
+from vacnet.factory.api.orders import Holds
+from vacnet.factory.host import boot_seconds
 from vacnet.factory.udp import Endpoint
 from vacnet.machines.manager import MachineManager
 from vacnet.record.store import Record
@@ -191,6 +194,23 @@ def explained_effects(agent: Agent) -> list[Effect]:
     ]
 
 
+async def restore(
+    record: Record, manager: MachineManager, machines: tuple[events.RestoredMachine, ...], holds: Holds
+) -> events.Restored:
+    """Return what a new agent begins with: the adopted machines, and what earlier agents have saved."""
+    now = boot_seconds()
+    return events.Restored(
+        epoch=await record.next_epoch(),
+        instance=secrets.token_bytes(8),
+        machines=machines,
+        ends=await manager.last_ends(),
+        windows=await record.windows(now),
+        suspicions=await record.suspicions(now),
+        holds=holds.for_gossip(time.time(), now),
+        members=await record.members(),
+    )
+
+
 def handlers(
     record: Record,
     endpoint: Endpoint,
@@ -198,11 +218,14 @@ def handlers(
     gather: Callable[[GatherAnswer], None],
     notify: Callable[[Notify], None],
     save_hold: Callable[[PersistHold], None],
+    ask_queue: Callable[[events.AskQueue], None],
 ) -> Mapping[type[Effect], Handler]:
     """Return the handler for each type of effect."""
     table: dict[type[Effect], Callable[[Any], Any]] = {
         events.Send: lambda effect: endpoint.send(effect.data, effect.address),
         events.StartMachine: manager.start,
+        events.AskToLeave: manager.ask_to_leave,
+        events.AskQueue: ask_queue,
         events.PersistEpoch: lambda effect: record.save_epoch(effect.epoch),
         events.PersistWindow: lambda effect: record.save_window(effect.target, effect.window),
         events.PersistSuspicion: lambda effect: record.save_suspicion(effect.target, effect.suspicion),

@@ -24,12 +24,9 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     DatagramReceived,
     Event,
-    HoldOrdered,
     HostChanged,
     KeysChanged,
     Notify,
-    Restored,
-    RestoredMachine,
     SettingsChanged,
     Stopping,
 )
@@ -44,8 +41,9 @@ from vacnet.factory.api.remote import QueryResponder, RemoteFactories
 from vacnet.factory.api.server import ControlServer
 from vacnet.factory.credentials import CredentialWatch
 from vacnet.factory.drivers import Drivers
-from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers
+from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers, restore
 from vacnet.factory.health.crashes import CrashWatch
+from vacnet.factory.health.queues import QueueAsker, commands_in_use
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity, tick
 from vacnet.factory.logs import Warnings, log_event, log_failure
@@ -140,6 +138,7 @@ class Factory:
         self._repositories = Repositories(self._needed_repositories, self._use_repositories)
         self._sources = UserDataSource(self._fetcher, self._targets.current)
         self._credentials = CredentialWatch(self._targets, self._sources, self._host, self._warnings)
+        self._queues = QueueAsker(lambda: commands_in_use(self._agent), self._feed, self._warnings)
         self._resolver = Resolver(self._feed, moved=self._targets_changed)
         self._manager = self._make_manager(on_step)
         self._orders = self._make_orders()
@@ -176,7 +175,7 @@ class Factory:
             settings=lambda: self.settings,
             targets=self._targets.all,
             agent=lambda: self._agent,
-            hold_in_space=self._hold_in_space,
+            hold_in_space=self._tell_agent,
             changed=self._apply_orders,
             downtimes=self._downtimes,
         )
@@ -195,7 +194,7 @@ class Factory:
         self._targets.warn_of_targets()
         self._credentials.note_targets()
         settings = for_agent(self.settings, self._targets.all(), self._resolver.advertised)
-        restored = await self._restored(machines)
+        restored = await restore(self._record, self._manager, machines, self._orders.holds)
         rng = random.Random(secrets.randbits(64))
         self._agent = Agent(settings, restored, KeysChanged(()), rng, boot_seconds())
         responder = QueryResponder(
@@ -217,6 +216,7 @@ class Factory:
                 responder.gather,
                 self._notify,
                 self._orders.save_space_hold,
+                self._queues.ask,
             ),
             self._endpoint.drain,
             self._datagram_broke_agent,
@@ -225,19 +225,6 @@ class Factory:
         for event in (HostChanged(self._host.facts), *early):  # the host first: it may forbid a start
             self._loop.feed(event)
         self._warnings.replace("override", overrides_in_force(self.settings))
-
-    async def _restored(self, machines: tuple[RestoredMachine, ...]) -> Restored:
-        now = boot_seconds()
-        return Restored(
-            epoch=await self._record.next_epoch(),
-            instance=secrets.token_bytes(8),
-            machines=machines,
-            ends=await self._manager.last_ends(),
-            windows=await self._record.windows(now),
-            suspicions=await self._record.suspicions(now),
-            holds=self._orders.holds.for_gossip(time.time(), now),
-            members=await self._record.members(),
-        )
 
     async def serve(self) -> None:
         """Begin to receive datagrams, and open the control socket (or raise `SocketFileError`)."""
@@ -306,6 +293,7 @@ class Factory:
             self._host.run(),
             self._repositories.run(),
             self._credentials.run(),
+            self._queues.run(),
             self._resolver.run(),
             watch_losses(self._endpoint, self._notify, self._warnings),
             self._accounting.run(),
@@ -448,7 +436,7 @@ class Factory:
         if self._loop.counters["datagrams_broke_the_agent"] <= TRACEBACKS_MAX:
             log_failure("datagram.broke", error)
 
-    async def _hold_in_space(self, order: HoldOrdered) -> None:
+    async def _tell_agent(self, order: Event) -> None:
         self._feed(order)
         await self._loop.settled()
 
@@ -491,5 +479,6 @@ class Factory:
             udp_errors=sum(count for name, count in udp.items() if name not in {"sent", "received"}),
             counts=await self._record_counts.latest(),
             events=self._event_counts,
+            queue_failures=self._queues.failure_counts,
             decisions=self._decisions,
         )

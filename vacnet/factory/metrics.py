@@ -58,6 +58,8 @@ class Scrape(msgspec.Struct, frozen=True, kw_only=True):
     """The counts from the record, or None if it could not be read since the start."""
     events: Counter[str]
     """How many times each event was logged since the start."""
+    queue_failures: Counter[str] = msgspec.field(default_factory=Counter)
+    """How many times each target's `work_command` failed since the start."""
     decisions: Histogram
 
     @property
@@ -223,6 +225,12 @@ METRICS: tuple[MetricSpec, ...] = (
         NOT_MADE,
     ),
     MetricSpec(
+        "vacnet_work_command_failures_total",
+        "Times that the target's work_command gave no answer on this host.",
+        lambda scrape: [((name,), scrape.queue_failures[name]) for name in scrape.targets],
+        ("target",),
+    ),
+    MetricSpec(
         "vacnet_problems",
         "This factory's current problems, by condition of `vacnet health`.",
         lambda scrape: [((name,), float(scrape.problems[name])) for name in CONDITIONS],
@@ -315,6 +323,14 @@ METRICS: tuple[MetricSpec, ...] = (
         "1 for the target's current state, 0 for all others.",
         _target_states,
         ("target", "state"),
+    ),
+    MetricSpec(
+        "vacnet_space_jobs_waiting",
+        "Jobs that wait in the target's queue, as work_command says; absent while that is not known.",
+        lambda scrape: [
+            ((one.name,), one.waiting) for one in scrape.space.targets if one.waiting is not None
+        ],
+        ("target",),
     ),
     _per_target(
         "vacnet_space_window_number",

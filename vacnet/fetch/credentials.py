@@ -11,16 +11,10 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import errno
-import os
 import re
-import shlex
-import signal
 import time
-from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections import defaultdict
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -28,6 +22,7 @@ import msgspec
 
 from vacnet.config.model import Target
 from vacnet.drivers.base import HangSafeReader
+from vacnet.fetch.commands import BYTES_MAX, CommandRunner, program_of
 from vacnet.fetch.fetcher import format_utc, with_consequence
 from vacnet.fetch.http import read_file
 from vacnet.fetch.x509_proxy import Signer, make_proxy, read_signer
@@ -104,10 +99,7 @@ class CredentialSource:
 
 # --- tokens -----------------------------------------------------------------------------------------------
 
-BYTES_MAX = 1 << 16
 COMMAND_SECONDS = 30.0
-KILL_SECONDS = 0.5
-"""How long to wait for a killed command to end."""
 FILE_INTERVAL_SECONDS = 5.0
 RETRY_SECONDS = 30.0
 """Wait before a failed command is run again."""
@@ -140,6 +132,9 @@ class _TokenSource(msgspec.Struct):
     """One file or command, which several targets can share."""
 
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
+    runner: CommandRunner = msgspec.field(
+        default_factory=lambda: CommandRunner("token", "the token", prints_secrets=True)
+    )
     last: Token | None = None
     problem: Problem | None = None
     read_again_at: float = 0.0
@@ -175,7 +170,7 @@ class Tokens:
 
     async def _renew(self, target: Target, source: _TokenSource) -> None:
         try:
-            source.last = _parse_token(await self._read(target))
+            source.last = _parse_token(await self._read(target, source))
             source.problem = None
             left = source.last.expires_wall - time.time()
             seconds = min(COMMAND_INTERVAL_SECONDS_MAX, max(COMMAND_INTERVAL_SECONDS_MIN, left / 2))
@@ -184,17 +179,17 @@ class Tokens:
             seconds = RETRY_SECONDS
         source.read_again_at = time.monotonic() + (FILE_INTERVAL_SECONDS if target.token_file else seconds)
 
-    async def _read(self, target: Target) -> bytes:
+    async def _read(self, target: Target, source: _TokenSource) -> bytes:
         if name := target.token_file:
             return await self._files.run(name, lambda: read_file(Path(name), BYTES_MAX))
-        return await _run_command(target.token_command)
+        return await source.runner.run(target.token_command, COMMAND_SECONDS)
 
 
 def _describe_source(target: Target) -> str:
     """Name the file or command that a target's tokens come from, without arguments, which may be secret."""
     if target.token_file:
         return f"token_file {target.token_file}"
-    return f"token_command {shlex.split(target.token_command)[0]}"
+    return f"token_command {program_of(target.token_command)}"
 
 
 def _parse_token(text: bytes) -> Token:
@@ -233,70 +228,3 @@ def _expiry(body: bytes) -> float | None:
     except (ValueError, msgspec.MsgspecError, RecursionError):
         return None
     return None if end is None else max(0.0, min(end, EXPIRY_MAX))
-
-
-# --- commands ---------------------------------------------------------------------------------------------
-
-
-_RUN_REMEDIES = {
-    errno.ENOEXEC: "begin the script with a line such as #!/bin/sh",
-    errno.ENOENT: "correct its path or, if it is a script, the interpreter in its first line",
-}
-
-
-async def _run_command(line: str) -> bytes:
-    """Run a command without a shell, and return its output.
-
-    Raises:
-        UnavailableError: the command cannot be run, fails, hangs or prints too much.
-    """
-    try:
-        child = await asyncio.create_subprocess_exec(
-            *shlex.split(line), stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, start_new_session=True
-        )
-    except OSError as error:
-        remedy = _RUN_REMEDIES.get(error.errno or 0, "correct its path or permissions")
-        raise UnavailableError(
-            "token.cannot-run", f"the command cannot be run ({error.strerror})", remedy
-        ) from None
-    try:
-        async with asyncio.timeout(COMMAND_SECONDS):
-            output = await _read_all(child)
-            code = await child.wait()
-    except BaseException as error:
-        await _kill(child)
-        if isinstance(error, TimeoutError):
-            raise UnavailableError(
-                "token.timeout",
-                f"the command timed out after {COMMAND_SECONDS:g} s",
-                "run it by hand to see why",
-            ) from None
-        raise
-    if code:
-        end = f"failed with exit code {code}" if code > 0 else f"was killed by signal {-code}"
-        raise UnavailableError(
-            "token.command-failed", f"the command {end}", "run it by hand as the factory's user to see why"
-        )
-    return output
-
-
-async def _read_all(child: Process) -> bytes:
-    output = child.stdout or asyncio.StreamReader()
-    try:
-        await output.readexactly(BYTES_MAX + 1)
-    except asyncio.IncompleteReadError as end_of_output:
-        return end_of_output.partial
-    raise UnavailableError(
-        "token.too-large", f"the command printed more than {BYTES_MAX} bytes", "it must print only the token"
-    )
-
-
-async def _kill(child: Process) -> None:
-    """Kill a command and everything that it started."""
-    with suppress(ProcessLookupError):
-        os.killpg(child.pid, signal.SIGKILL)
-    with suppress(TimeoutError):
-        async with asyncio.timeout(KILL_SECONDS):
-            while child.stdout and await child.stdout.read(BYTES_MAX):  # until its pipe is closed
-                pass
-            await child.wait()

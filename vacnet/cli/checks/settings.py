@@ -34,12 +34,14 @@ from vacnet.drivers.libvirt import driver as libvirt_driver
 from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import check_mounts
-from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles
+from vacnet.factory.health.checks import at_setting, check_open_secret, check_program, startup_obstacles
 from vacnet.factory.settings import factory_resources
 from vacnet.fetch import http, image_checks, x509_proxy
+from vacnet.fetch.commands import program_of
 from vacnet.fetch.credentials import CredentialSource
 from vacnet.fetch.http import read_file
 from vacnet.fetch.image_checks import inspect_image
+from vacnet.fetch.queues import JobCounter
 from vacnet.fetch.user_data import is_local, local_path, read_local
 from vacnet.machines import user_data
 from vacnet.machines.driver import UnavailableError
@@ -182,7 +184,7 @@ def _check_pipes(settings: Settings) -> Iterator[FileProblem]:
             problem = _with_effect(pipe.error, "the factory keeps the targets it last got from this pipe")
             yield FileProblem.at(place, f"pipes.{source.prefix}", problem, fatal=False)
         yield from pipe.quarantined
-        yield from _check_credentials(pipe.targets)
+        yield from _check_sources(pipe.targets)
 
 
 def _read_local_pipe(source: PipeSource, settings: Settings) -> ParsedPipe:
@@ -199,7 +201,37 @@ def _read_local_pipe(source: PipeSource, settings: Settings) -> ParsedPipe:
         return ParsedPipe(error=error.problem.about(str(path)))
 
 
-def _check_credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
+def _check_sources(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
+    """Check the credentials and queues of these targets. A program that anybody can change is not run."""
+    trusted = []
+    for target in targets:
+        found = list(_open_programs(target))
+        yield from found
+        if not found:
+            trusted.append(target)
+    yield from _check_credentials(trusted)
+    yield from _check_queues([target for target in trusted if target.work_command])
+
+
+def _open_programs(target: Target) -> Iterator[FileProblem]:
+    for option, line in (("token_command", target.token_command), ("work_command", target.work_command)):
+        if line and (problem := check_program(Path(program_of(line)))):
+            yield _at_target(target, option, problem)
+
+
+def _check_queues(targets: list[Target]) -> Iterator[FileProblem]:
+    async def check(target: Target) -> FileProblem | None:
+        try:
+            await JobCounter().count(target.work_command)
+        except UnavailableError as error:
+            effect = "another host asks the queue, or machines look for work"
+            return _at_target(target, "work_command", _with_effect(error.problem, effect))
+        return None
+
+    yield from filter(None, _gather(map(check, targets)))
+
+
+def _check_credentials(targets: list[Target]) -> Iterator[FileProblem]:
     """Yield the credentials that machines of these targets would lack."""
     source = CredentialSource(HangSafeReader())
     for target, found in zip(targets, _gather(map(source.check, targets)), strict=True):
@@ -363,7 +395,7 @@ _CHECKS: tuple[Callable[[Settings], Iterator[FileProblem]], ...] = (
     _process_user,
     _check_targets,
     _check_pipes,
-    lambda settings: _check_credentials(settings.targets),
+    lambda settings: _check_sources(settings.targets),
     _check_mounts,
     _user_data,
     _check_apptainer,

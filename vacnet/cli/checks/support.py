@@ -249,7 +249,7 @@ def site_secrets(settings: Settings, keys: Iterable[Key]) -> Iterator[str]:
             body = _read(folder / str(name))
             yield from (body, *body.splitlines())
     for target in settings.targets:
-        yield target.token_command.partition(" ")[2]
+        yield from (line.partition(" ")[2] for line in (target.token_command, target.work_command))
         yield _read(Path(target.token_file)) if target.token_file else ""
     if settings.docker.auth_file:
         yield from _strings_in_json(_read(Path(settings.docker.auth_file)))

@@ -70,6 +70,7 @@ from vacnet.view.why import why_of
 TOPICS = (
     *("settings", "override", "keys", "peers", "pipes", "targets", "metrics", "cvmfs", "accounting"),
     *("vacquery", "downtime", "credentials", "machines", "idle", "stuck", "crashes", "faults", "snapshots"),
+    "queues",
 )
 """Topics of warnings that are reported as conditions and counted in the metrics."""
 CONDITIONS = (

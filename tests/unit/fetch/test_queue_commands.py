@@ -1,0 +1,76 @@
+"""What counts as an answer of `work_command`, and the limits on the program."""
+
+import asyncio
+
+import pytest
+
+from tests import wording
+from tests.unit.fetch.test_tokens import _has_ended
+from tests.unit.machines.harness import until
+from vacnet.fetch import queues
+from vacnet.fetch.queues import WAITING_MAX, JobCounter
+from vacnet.machines.driver import UnavailableError
+
+
+def command(tmp_path, script):
+    program = tmp_path / "count"
+    program.write_text(f"#!/bin/sh\n{script}\n")
+    program.chmod(0o755)
+    return f"{program} redis://me:hunter2@queue.example -pswordfish '$(echo 5)'"
+
+
+@pytest.mark.parametrize(
+    ("script", "waiting"),
+    [
+        ("echo 0", 0),
+        (r"printf '\n  0012 \r\n'", 12),
+        ("echo $#", 3),
+        ("yes | head -c 1000000 >&2; echo 7", 7),
+        ("echo 9999999999", WAITING_MAX),
+        ("printf 1%05000d 0", WAITING_MAX),
+    ],
+)
+async def test_one_whole_number_is_an_answer(tmp_path, script, waiting):
+    assert await JobCounter().count(command(tmp_path, script)) == waiting
+
+
+FAILURES = {
+    "nothing": ("true", "queue.no-number"),
+    "negative": ("echo -1", "queue.no-number"),
+    "fraction": ("echo 1.5", "queue.no-number"),
+    "two": ("echo 1; echo 2", "queue.no-number"),
+    "other digits": (r"printf '\331\243'", "queue.no-number"),
+    "binary": (r"printf '\377\033[2J'", "queue.no-number"),
+    "arguments": ('echo "$@"', "queue.no-number"),
+    "endless": ("yes 1", "queue.too-large"),
+    "exit code": ("echo 3; echo first >&2; echo Connection refused >&2; exit 1", "queue.command-failed"),
+    "password": ("echo neither hunter2 nor swordfish fits >&2; exit 2", "queue.command-failed"),
+    "killed": ("kill -9 $$", "queue.command-failed"),
+}
+
+
+@pytest.mark.parametrize("case", FAILURES)
+async def test_anything_else_is_explained_without_the_arguments(tmp_path, case):
+    script, code = FAILURES[case]
+    with wording.raises(UnavailableError, code) as caught:
+        await JobCounter().count(command(tmp_path, script))
+    assert not any(secret in str(caught.value) for secret in ("hunter2", "swordfish"))
+
+
+async def test_a_command_that_hangs_is_killed_with_its_children(tmp_path, monkeypatch):
+    monkeypatch.setattr(queues, "TIMEOUT_SECONDS", 0.5)
+    with wording.raises(UnavailableError, "queue.timeout"):
+        await JobCounter().count(command(tmp_path, f"sleep 600 & echo $! >{tmp_path}/child; echo 1; wait"))
+    await until(lambda: _has_ended(int((tmp_path / "child").read_text())))
+
+
+async def test_a_command_that_answers_leaves_no_children(tmp_path):
+    line = command(tmp_path, f"sleep 600 >/dev/null & echo $! >{tmp_path}/child; echo 1")
+    assert await JobCounter().count(line) == 1
+    await until(lambda: _has_ended(int((tmp_path / "child").read_text())))
+
+
+async def test_a_command_never_runs_twice_at_once(tmp_path):
+    line = command(tmp_path, f"set -e; mkdir {tmp_path}/lock; sleep 0.05; rmdir {tmp_path}/lock; echo 1")
+    counter = JobCounter()
+    assert await asyncio.gather(*(counter.count(line) for _ in range(3))) == [1, 1, 1]

@@ -1,0 +1,163 @@
+"""Runs the programs that a site names in its settings, such as `token_command`, with limits.
+
+A command runs without a shell, in a process group of its own. Its arguments may contain secrets, so no
+message shows them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import re
+import shlex
+import signal
+from asyncio.subprocess import DEVNULL, PIPE
+from contextlib import suppress
+
+from vacnet.config.text import clean
+from vacnet.config.values import HIDDEN
+from vacnet.machines.driver import UnavailableError
+
+BYTES_MAX = 1 << 16
+KILL_SECONDS = 0.5
+"""How long to wait for a killed command to end."""
+QUOTE_CHARACTERS_MAX = 200
+SECRET_CHARACTERS_MIN = 4
+"""Shorter parts of arguments are not hidden, or `-n 1` would hide the digits of a message."""
+BY_HAND = "run it by hand as the factory's user to see why"
+
+_STDOUT = 1
+_RUN_REMEDIES = {
+    errno.ENOEXEC: "begin the script with a line such as #!/bin/sh",
+    errno.ENOENT: "correct its path or, if it is a script, the interpreter in its first line",
+}
+
+
+class _Run(asyncio.SubprocessProtocol):
+    """One run of a command, and what it has printed."""
+
+    def __init__(self) -> None:
+        self.output = bytearray()
+        self.errors = bytearray()
+        """The end of its standard error."""
+        self.output_ended = asyncio.Event()
+        self.exited = asyncio.Event()
+        self.closed = asyncio.Event()
+        """Set when it has exited, and all that it printed has been read."""
+
+    def pipe_data_received(self, fd: int, data: bytes) -> None:
+        if fd != _STDOUT:
+            self.errors = (self.errors + data)[-BYTES_MAX:]
+        elif not self.output_ended.is_set():
+            self.output += data
+            if len(self.output) > BYTES_MAX:
+                self.output_ended.set()
+
+    def pipe_connection_lost(self, fd: int, _error: Exception | None) -> None:
+        if fd == _STDOUT:
+            self.output_ended.set()
+
+    def process_exited(self) -> None:
+        self.exited.set()
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self.closed.set()
+
+
+class CommandRunner:
+    """Runs the command of one setting, never twice at the same time."""
+
+    def __init__(self, subject: str, prints: str, *, prints_secrets: bool) -> None:
+        """Say what the command is for.
+
+        Args:
+            subject: the first part of the codes of its problems.
+            prints: what it must print, such as `the token`.
+            prints_secrets: whether its standard error must not be read.
+        """
+        self._subject = subject
+        self._prints = prints
+        self._stderr = DEVNULL if prints_secrets else PIPE
+        self._lock = asyncio.Lock()
+        self._last: _Run | None = None
+
+    async def run(self, line: str, seconds: float) -> bytes:
+        """Run a command and return its output. Then kill whatever is left of its process group.
+
+        Raises:
+            UnavailableError: the command cannot be run, fails, hangs or prints too much.
+        """
+        async with self._lock:
+            child, run = await self._start(line)
+            try:
+                async with asyncio.timeout(seconds):
+                    await run.output_ended.wait()
+                    if len(run.output) > BYTES_MAX:
+                        text = f"printed more than {BYTES_MAX} bytes"
+                        raise self._error("too-large", text, f"it must print only {self._prints}")
+                    await run.exited.wait()
+            except TimeoutError:
+                text = f"timed out after {seconds:g} s{_last_error(run, line)}"
+                raise self._error("timeout", text, "run it by hand to see why") from None
+            finally:
+                await _kill(child, run)
+        if code := child.get_returncode():
+            end = f"failed with exit code {code}" if code > 0 else f"was killed by signal {-code}"
+            raise self._error("command-failed", end + _last_error(run, line), BY_HAND)
+        return bytes(run.output)
+
+    async def _start(self, line: str) -> tuple[asyncio.SubprocessTransport, _Run]:
+        if self._last and not self._last.exited.is_set():
+            remedy = "see what it waits for (`ps axo pid,stat,wchan:30,comm`), often a file server that hangs"
+            raise self._error("still-running", "has not ended although it was killed", remedy)
+        try:
+            child, self._last = await asyncio.get_running_loop().subprocess_exec(
+                _Run, *shlex.split(line), stdin=DEVNULL, stderr=self._stderr, start_new_session=True
+            )
+        except OSError as error:
+            remedy = _RUN_REMEDIES.get(error.errno or 0, "correct its path or permissions")
+            raise self._error("cannot-run", f"cannot be run ({error.strerror})", remedy) from None
+        return child, self._last
+
+    def _error(self, what: str, text: str, remedy: str) -> UnavailableError:
+        return UnavailableError(f"{self._subject}.{what}", f"the command {text}", remedy)
+
+
+def program_of(line: str) -> str:
+    """Return a command without its arguments."""
+    return shlex.split(line)[0]
+
+
+def secrets_in(line: str) -> set[str]:
+    """Return the arguments of a command, and their parts that may be a password, as in a URL or `-pWORD`."""
+    arguments = shlex.split(line)[1:]
+    parts = {part for argument in arguments for part in re.split(r"[\s=:@/&?,;'\"]", argument)}
+    values = {part[2:] for part in parts if re.match(r"-\w", part)}
+    return {part for part in (*arguments, *parts, *values) if len(part) >= SECRET_CHARACTERS_MIN}
+
+
+def quote_output(output: bytes | bytearray, line: str) -> str:
+    """Return the last line that a command printed, shortened, and without anything from its arguments."""
+    text = output.decode(errors="replace").strip().rpartition("\n")[2]
+    if secrets := sorted(secrets_in(line), key=len, reverse=True):
+        text = re.sub("|".join(map(re.escape, secrets)), HIDDEN, text)
+    return clean(text[-QUOTE_CHARACTERS_MAX:])
+
+
+def _last_error(run: _Run, line: str) -> str:
+    last = quote_output(run.errors, line)
+    return f", and its last error was `{last}`" if last else ""
+
+
+async def _kill(child: asyncio.SubprocessTransport, run: _Run) -> None:
+    """Kill a command and everything that it started."""
+    with suppress(ProcessLookupError, PermissionError):  # it has ended, or changed its user as sudo does
+        os.killpg(child.get_pid(), signal.SIGKILL)
+    try:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(KILL_SECONDS):
+                await run.closed.wait()
+    finally:
+        with suppress(PermissionError):
+            child.close()
