@@ -1,7 +1,7 @@
 """Determines a machine's `Outcome` from its `shutdown_message` and the circumstances of its end.
 
 Message codes are those of HSF-TN-2016-04 section 4.1, where only the first digit has a meaning. The division
-into ok, nowork, error and neutral is vacnet's own.
+into ok, nowork, error and neutral is vacnet's own, and so are the codes 290 and 390.
 
 A machine that is being stopped writes what its shutdown handler makes of the signal ("700 got SIGTERM"),
 which says nothing about its host or queue. So its message counts only if it blames nobody. Any other is
@@ -32,6 +32,9 @@ MESSAGE_BYTES_MAX = 1024
 
 DRAINED = 290
 """The machine did work, and then found its queue empty."""
+QUEUE_EMPTY = 390
+"""The queue is empty, and the machine cannot say whether it did work. It becomes `DRAINED` or `NO_WORK`."""
+NO_WORK = 300
 
 _MESSAGE = re.compile(r"([1-9][0-9][0-9])(?![0-9]):?(.*)", re.DOTALL)
 
@@ -92,6 +95,8 @@ class Ending(msgspec.Struct, frozen=True):
     exit_code: int | None = None
     failed: str = ""
     """The engine's reason if it crashed or hung."""
+    showed_work: bool = False
+    """It left a proof file, or is old enough and its target accepts that as a proof."""
 
     @property
     def accepted_kinds(self) -> frozenset[Kind]:
@@ -209,6 +214,7 @@ def judge(ending: Ending, policy: Policy) -> Outcome:
     """Return the outcome of an end. Never raises."""
     own, stopped = parse_message(ending.message), bool(ending.stopped)
     never_ran = ending.start_failure or ending.no_program
+    own = own and Message(_resolve(own.code, ending), own.text)
     if own and not never_ran and (found := _code_class(own.code)) and found.kind in ending.accepted_kinds:
         return Outcome(found.kind, found.blame, own, by_vacnet=False, stopped=stopped)
     cause = _cause(ending, policy)
@@ -217,6 +223,13 @@ def judge(ending: Ending, policy: Policy) -> Outcome:
     cause = cause or Message(200, _describe_silent_end("ended", ending))
     text = _printable(cause.text[:MESSAGE_BYTES_MAX]) + _quote(ending.message)
     return Outcome(kind, blame, Message(cause.code, text), by_vacnet=True, stopped=stopped)
+
+
+def _resolve(code: int, ending: Ending) -> int:
+    """Replace `QUEUE_EMPTY` by what it means for this machine."""
+    if code != QUEUE_EMPTY:
+        return code
+    return DRAINED if ending.showed_work else NO_WORK
 
 
 def _cause(ending: Ending, policy: Policy) -> Message | None:
@@ -233,7 +246,7 @@ def _cause(ending: Ending, policy: Policy) -> Message | None:
         (ending.over_disk, 500 if policy.host_gives_disk else 600, "exceeded its disk limit"),
         (ending.failed, 700, ending.failed),
         (ending.heartbeat, 700, ending.heartbeat),
-        (_code_class(exit_means), exit_means, _describe_exit(ending.exit_code or 0)),
+        (_code_class(exit_means), _resolve(exit_means, ending), _describe_exit(ending.exit_code or 0)),
         (ending.lived_seconds < policy.fizzle_seconds, 700, _describe_silent_end("fizzled", ending)),
     )
     return next((Message(code, text) for applies, code, text in causes if applies), None)

@@ -263,7 +263,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """How long a machine gets to leave when its target is above its share and another one waits; it is told
     by an earlier `shutdowntime`, and never killed for it. 0: machines are never asked to leave."""
     exit_codes: Annotated[Mapping[int, int], Setting(values.exit_codes(), pipe=True)] = MappingProxyType({})
-    """What exit codes mean if the payload writes no message: `{ "0" = 200, "3" = 300 }`."""
+    """What exit codes mean if the payload writes no message: `{ "0" = 200, "3" = 300 }`. Use 390 for a
+    worker that exits when its queue is empty, whether it did work or not."""
     max_machines_running: Annotated[int, Setting(_LIMIT)] = 0
     """Maximum number of machines across the space; 0: no limit."""
     max_processors_running: Annotated[int, Setting(_LIMIT)] = 0

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import Event as AgentEvent
 from vacnet.agent.events import Notify
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Model, Proof, Target
 from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.lifecycle import Event, State
 from vacnet.machines.spec import Clock, HostIdentity, LeaveRequest, Sources, Spec
@@ -216,6 +216,13 @@ class Machine(msgspec.Struct, kw_only=True):
             return 0.0
         return max(0.0, self.ended_at - self.started_at)
 
+    @property
+    def showed_work(self) -> bool:
+        """Whether the ended machine left a proof file, or ran long enough where that is a proof."""
+        target = self.spec.target
+        age_counts = target.proof is Proof.FIZZLE and not self.silent
+        return self.proved_at is not None or (age_counts and self.lived_seconds >= target.fizzle_seconds)
+
     def apply(self, event: MachineEvent, now: Now) -> None:
         """Store what an event says. The worker does this before it carries out the event's steps."""
         self.reason = event.reason
@@ -301,6 +308,7 @@ class Machine(msgspec.Struct, kw_only=True):
             heartbeat=heartbeat,
             exit_code=status.exit_code,
             failed=status.failed,
+            showed_work=self.showed_work,
         )
 
     def policy(self) -> Policy:
