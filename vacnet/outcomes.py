@@ -92,6 +92,8 @@ class Ending(msgspec.Struct, frozen=True):
     """vacnet ended it because it exceeded its memory or disk limit."""
     heartbeat: str = ""
     """What was wrong with its heartbeat file, if it was ended for that."""
+    idle: str = ""
+    """Why it was ended for showing no work."""
     exit_code: int | None = None
     failed: str = ""
     """The engine's reason if it crashed or hung."""
@@ -101,7 +103,7 @@ class Ending(msgspec.Struct, frozen=True):
     @property
     def accepted_kinds(self) -> frozenset[Kind]:
         """The kinds that its own message may report: a machine that is being stopped blames nobody."""
-        if self.heartbeat or self.over_limit:
+        if self.heartbeat or self.idle or self.over_limit:
             return frozenset({Kind.OK})
         return frozenset({Kind.OK, Kind.NEUTRAL} if self.stopped else Kind)
 
@@ -242,6 +244,8 @@ def _cause(ending: Ending, policy: Policy) -> Message | None:
         (ending.start_failure, 500, ending.start_failure),
         (ending.no_program, 600, ending.no_program),
         (ending.stopped, 100, ending.stopped),
+        (ending.idle and ending.showed_work, 200, "found work while it was being stopped"),
+        (ending.idle, NO_WORK, ending.idle),
         (ending.memory_limit_bytes > 0, 500 if policy.host_gives_memory or host_ran_out else 600, memory),
         (ending.over_disk, 500 if policy.host_gives_disk else 600, "exceeded its disk limit"),
         (ending.failed, 700, ending.failed),

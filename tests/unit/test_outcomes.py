@@ -10,6 +10,7 @@ from tests import wording
 from vacnet.outcomes import (
     CODE_CLASSES,
     MESSAGE_BYTES_MAX,
+    QUEUE_EMPTY,
     Blame,
     Ending,
     Kind,
@@ -57,7 +58,7 @@ def _judged(**known: object) -> tuple[Kind, Blame, Message]:
 
 
 def test_every_valid_code_has_the_outcome_of_its_class_in_the_machines_own_words() -> None:
-    for code in range(100, 1000):
+    for code in set(range(100, 1000)) - {QUEUE_EMPTY}:
         outcome = judge(Ending(lived_seconds=YOUNG, message=f"{code} why".encode()), POLICY)
         assert (outcome.kind, outcome.blame) == EXPECTED[code // 100]
         assert (outcome.message, outcome.by_vacnet) == (Message(code, "why"), False)

@@ -181,6 +181,7 @@ def _find_contradictions(target: Target, *, may_run_processes: bool) -> Iterator
     """Yield all contradictions. `may_run_processes` is False if `machine_model` process would run as root."""
     yield from _check_ranges(target)
     yield from _check_payload(target)
+    yield from _check_find_work(target)
     yield from _check_virtual_machine(target)
     yield from _check_network(target)
     yield from _check_tokens(target)
@@ -228,6 +229,23 @@ def _check_payload(target: Target) -> Iterator[_Found]:
         text = "proof is heartbeat, but heartbeat_file is not set"
         remedy = "set heartbeat_file, or choose another proof"
         yield ("proof", "heartbeat_file"), Problem("target.no-heartbeat-file", text, remedy)
+
+
+def _check_find_work(target: Target) -> Iterator[_Found]:
+    seconds = target.find_work_seconds
+    if not seconds:
+        return
+    if target.proof is Proof.FIZZLE:
+        text = "find_work_seconds is set, but proof is fizzle: machines that do work would be stopped too"
+        remedy = "set proof to job_started and let the payload write that file, or set find_work_seconds to 0"
+        yield ("find_work_seconds", "proof"), Problem("target.find-work-needs-proof", text, remedy)
+    # A machine without its heartbeat file is stopped after `fizzle_seconds`.
+    limits = ("max_wallclock_seconds", *(("fizzle_seconds",) if target.proof is Proof.HEARTBEAT else ()))
+    for option in limits:
+        if seconds >= (limit := getattr(target, option)):
+            text = f"find_work_seconds ({seconds}) never applies: {option} ({limit}) ends the machine first"
+            remedy = f"lower find_work_seconds or raise {option}"
+            yield ("find_work_seconds", option), Problem("target.find-work-too-late", text, remedy)
 
 
 def _check_virtual_machine(target: Target) -> Iterator[_Found]:

@@ -250,6 +250,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """What shows that a machine found work, besides a `200` message."""
     proof_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """How long a machine may take to find work; 0: twice the longest run of one without work, at most 2 h."""
+    find_work_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
+    """A machine that has written no proof file after this long is stopped, and counts as a `300`; it needs a
+    `proof` other than `fizzle`. 0: never."""
     gain: Annotated[int, Setting(integer(1, 16), pipe=True)] = 1
     """How many more machines each one that found work lets start; more in a large space if it takes long."""
     claim_wait_seconds: Annotated[float, Setting(number(0.1, 60))] = 1.0

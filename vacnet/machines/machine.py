@@ -29,6 +29,9 @@ NOT_CREATED = "heartbeat file not created"
 NOT_UPDATED = "heartbeat file not updated"
 HEARTBEAT_REASONS = frozenset({NOT_CREATED, NOT_UPDATED})
 """Stop reasons that mean a missed heartbeat. They are part of the record's format."""
+FOUND_NO_WORK = "found no work within find_work_seconds"
+VERDICT_REASONS = HEARTBEAT_REASONS | {FOUND_NO_WORK}
+"""Stop reasons that say how the machine did, so that its end is not neutral. Part of the record's format."""
 
 NEVER_STARTED = "factory restarted before the machine started"
 REBOOTED = "host rebooted"
@@ -223,6 +226,17 @@ class Machine(msgspec.Struct, kw_only=True):
         age_counts = target.proof is Proof.FIZZLE and not self.silent
         return self.proved_at is not None or (age_counts and self.lived_seconds >= target.fizzle_seconds)
 
+    def is_idle_too_long(self, factory_started_at: float, now: float) -> bool:
+        """Whether it has shown no work for `find_work_seconds`.
+
+        The time begins again with the factory, because a virtual machine cannot upload its proof without one.
+        A virtual machine that has not booted says nothing about the queue.
+        """
+        seconds = self.spec.target.find_work_seconds
+        if not seconds or self.started_at is None or self.proved_at is not None or self.silent:
+            return False
+        return now >= max(self.started_at, factory_started_at) + seconds
+
     def apply(self, event: MachineEvent, now: Now) -> None:
         """Store what an event says. The worker does this before it carries out the event's steps."""
         self.reason = event.reason
@@ -294,18 +308,20 @@ class Machine(msgspec.Struct, kw_only=True):
         """Gather the facts about its end from which `outcomes.judge` determines the outcome."""
         status = self.final_status or MachineStatus(machine_id=self.spec.id, running=False)
         heartbeat = self.stop_reason if self.stop_reason in HEARTBEAT_REASONS else ""
+        idle = self.stop_reason if self.stop_reason == FOUND_NO_WORK else ""
         never_ran = bool(self.start_failure or self.no_program)
         return Ending(
             lived_seconds=self.lived_seconds,
             message=self.message,
             start_failure=self.start_failure,
             no_program=self.no_program,
-            stopped="" if heartbeat or never_ran else self.stop_reason or self._lost_reason(),
+            stopped="" if heartbeat or idle or never_ran else self.stop_reason or self._lost_reason(),
             memory_used_bytes=status.memory_used_bytes,
             memory_limit_bytes=(status.memory_limit_bytes or self.spec.memory_bytes) * status.out_of_memory,
             over_disk=status.over_disk,
             over_limit=status.over_limit,
             heartbeat=heartbeat,
+            idle=idle,
             exit_code=status.exit_code,
             failed=status.failed,
             showed_work=self.showed_work,

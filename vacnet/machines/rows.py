@@ -16,7 +16,7 @@ from vacnet.agent.events import PastEnd, RestoredMachine, Ticket
 from vacnet.config.model import KIND_OF_MODEL, Model, Target
 from vacnet.machines.directory import is_silent
 from vacnet.machines.lifecycle import State
-from vacnet.machines.machine import HEARTBEAT_REASONS, Machine, Meter, Now
+from vacnet.machines.machine import VERDICT_REASONS, Machine, Meter, Now
 from vacnet.machines.spec import HostIdentity, Spec, decode_spec, encode_spec
 from vacnet.outcomes import Blame, Kind, Message, Outcome
 from vacnet.record.rows import Column, Finish, LastEnd, MachineRecord
@@ -157,7 +157,7 @@ def read_outcome(row: MachineRecord) -> Outcome:
         Blame(row.outcome_blame),
         Message(row.message_code, row.message_text),
         by_vacnet=row.by_vacnet,
-        stopped=stopped_from_outside or (bool(row.stop_reason) and row.stop_reason not in HEARTBEAT_REASONS),
+        stopped=stopped_from_outside or (bool(row.stop_reason) and row.stop_reason not in VERDICT_REASONS),
     )
 
 

@@ -18,7 +18,13 @@ from vacnet.agent.events import MachineStarted, Notify
 from vacnet.machines.directory import is_silent, modified_ns, shows_proof
 from vacnet.machines.driver import Driver, NoProgramError, UnavailableError
 from vacnet.machines.lifecycle import GRACE_SECONDS, Event, State, Step, Transition, fault_point, transition
-from vacnet.machines.machine import CLOCK_STEP_SECONDS, NOT_FROM_POLL, MachineContext, MachineEvent
+from vacnet.machines.machine import (
+    CLOCK_STEP_SECONDS,
+    FOUND_NO_WORK,
+    NOT_FROM_POLL,
+    MachineContext,
+    MachineEvent,
+)
 from vacnet.machines.spec import JOBOUTPUTS, LeaveRequest, MachineId, lowest_free, parse_machine_id
 from vacnet.machines.steps import Steps, format_time
 from vacnet.problems import Problem, ProblemError
@@ -177,7 +183,8 @@ class MachineWorker:
         """Check proof, heartbeat and deadlines. This has to be cheap: it makes only a few `stat` calls."""
         machine, context, now = self.machine, self._context, self._context.clock.boottime()
         spec = machine.spec
-        if machine.proved_at is None and shows_proof(spec):
+        has_new_proof = machine.proved_at is None and shows_proof(spec)
+        if has_new_proof:
             self.post(MachineEvent(kind=Event.PROVED))
         if machine.state is not State.RUNNING:
             return
@@ -194,6 +201,8 @@ class MachineWorker:
             self.stop(context.stop_all_reason)
         if now >= spec.deadline_at:
             self.stop(DEADLINE_REASON)
+        if not has_new_proof and machine.is_idle_too_long(context.started_at, now):
+            self.stop(FOUND_NO_WORK)
         if spec.target.heartbeat_file and machine.started_at is not None:
             stamp = modified_ns(spec.directory / JOBOUTPUTS, spec.target.heartbeat_file)
             machine.heartbeat.update(stamp, now)

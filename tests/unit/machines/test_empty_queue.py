@@ -3,8 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.unit.machines.harness import PROCESS
+from tests.unit.machines.harness import PROCESS, until
 from vacnet.config.model import Proof
+from vacnet.machines.rows import read_outcome
 from vacnet.outcomes import Kind
 
 
@@ -35,3 +36,36 @@ async def test_290_needs_no_other_proof(harness):
         harness.engine.end(await harness.started(manager), message="290 all done")
         outcome = (await harness.ended()).outcome
     assert (outcome.wire_code, outcome.kind) == (290, Kind.OK)
+
+
+IMPATIENT = replace(PROCESS, proof=Proof.JOB_STARTED, find_work_seconds=20)
+
+
+@pytest.mark.parametrize(
+    ("message", "code"),
+    [("", 300), ("100 asked", 300), ("700 got SIGTERM", 300), ("390 empty", 300), ("200 one job", 200)],
+)
+async def test_a_machine_without_work_is_stopped_and_counts_as_300_unless_it_reports_work(
+    harness, message, code
+):
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager, target=replace(IMPATIENT, exit_codes={143: 200}))
+        if message:
+            (harness.state / "machines" / machine_id / "joboutputs" / "shutdown_message").write_text(message)
+        harness.clock.boot += 20
+        outcome = (await harness.ended()).outcome
+    assert (outcome.wire_code, outcome.stopped) == (code, False)
+    assert read_outcome(await harness.record.machine(machine_id)) == outcome
+
+
+@pytest.mark.parametrize(("has_file", "seconds"), [(True, 100), (False, 19)])
+async def test_a_machine_with_work_or_with_time_left_goes_on(harness, has_file, seconds):
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager, target=IMPATIENT)
+        if has_file:
+            harness.prove(machine_id)
+        harness.clock.boot += seconds
+        await manager.check()
+        looks = harness.engine.looks
+        await until(lambda: harness.engine.looks > looks + 3)
+    assert harness.engine.stops == []
