@@ -185,13 +185,13 @@ def _find_contradictions(target: Target, *, may_run_processes: bool) -> Iterator
     yield from _check_virtual_machine(target)
     yield from _check_network(target)
     yield from _check_tokens(target)
-    if target.machine_model is Model.PROCESS and not may_run_processes:
+    if target.machine_model is Model.PROCESS and not (may_run_processes or target.process_user):
         text = (
             "machine_model is process, but this factory runs as root and process_user is not set, so "
             "payloads would run as root"
         )
         yield (
-            ("machine_model",),
+            ("machine_model", "process_user"),
             Problem("target.runs-as-root", text, "set process_user in [runtimes.process]"),
         )
 

@@ -22,6 +22,7 @@ from vacnet.config.sections import (
     GPUS,
     MEMORY,
     PROCESSORS,
+    SANDBOX,
     AccountingSettings,
     ApptainerSettings,
     ControlSettings,
@@ -225,6 +226,13 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """Containers: allow programs such as sudo to gain privileges."""
     allow_containers: Annotated[bool, Setting(boolean())] = False
     """Let machines start containers of their own with Apptainer, as many pilots do."""
+    process_user: Annotated[str, Setting(or_empty(patterns.USER_NAME))] = ""
+    """User that processes and Apptainer containers run as; never root. Empty: that of
+    `[runtimes.process]`."""
+    sandbox: Annotated[str, Setting(or_empty(SANDBOX))] = ""
+    """Sandbox of processes: `auto`, `bwrap` or `none`. Empty: that of `[runtimes.process]`."""
+    grace_seconds: Annotated[int, Setting(integer(0, 3600), pipe=integer(0, 300))] = 30
+    """Time between asking a machine to stop and killing it. A pipe can ask for at most 300."""
     max_wallclock_seconds: Annotated[int, Setting(_WALLCLOCK, pipe=True, follows="min_wallclock_seconds")] = (
         86400
     )
@@ -348,6 +356,12 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         """The CernVM-FS repositories that its machines use from the host. VMs mount their own."""
         return () if self.machine_model is Model.VM else self.cvmfs_repositories
 
+    def process_settings(self, host: ProcessSettings) -> ProcessSettings:
+        """Return the user and sandbox of its machines: its own, or else those of the host."""
+        return ProcessSettings(
+            process_user=self.process_user or host.process_user, sandbox=self.sandbox or host.sandbox
+        )
+
     def digest(self) -> bytes:
         """Return an 8-byte digest, with which factories check whether their definitions are the same.
 
@@ -436,6 +450,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     def may_run_processes(self) -> bool:
         """Whether processes would run as a user other than root."""
         return not self.runs_as_root or bool(self.process.process_user)
+
+    @property
+    def has_own_process_settings(self) -> bool:
+        """Whether any target, also of a pipe, may have another user or sandbox than `[runtimes.process]`."""
+        sections = (self.defaults, *self.target_overrides.values(), *(pipe.options for pipe in self.pipes))
+        in_sections = any(section.get("process_user") or section.get("sandbox") for section in sections)
+        return in_sections or any(target.process_user or target.sandbox for target in self.targets)
 
     def digest(self) -> bytes:
         """Return an 8-byte digest of the settings that a site's factories should share (targets, pipes)."""

@@ -168,14 +168,18 @@ class RuntimeSettings(msgspec.Struct, frozen=True):
     """Base class of the sections below `[runtimes]`."""
 
 
+SANDBOX = choice(("auto", "bwrap", "none"))
+
+
 class ProcessSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`[runtimes.process]`."""
 
     process_user: Annotated[str, Setting(or_empty(patterns.USER_NAME), vac=("singularity_user",))] = ""
-    """User that processes and Apptainer containers run as when the factory is root; never root."""
-    sandbox: Annotated[str, Setting(choice(("auto", "bwrap", "none")))] = "auto"
-    """Applies to all targets. With `bwrap`, processes see the host's files read-only, except for their
-    `mounts`; `none` means no sandbox; `auto` uses `bwrap` where it works."""
+    """User that processes and Apptainer containers run as when the factory is root; never root. A target can
+    set its own."""
+    sandbox: Annotated[str, Setting(SANDBOX)] = "auto"
+    """With `bwrap`, processes see the host's files read-only, except for their `mounts`; `none` means no
+    sandbox; `auto` uses `bwrap` where it works. A target can set its own."""
 
 
 class ApptainerSettings(RuntimeSettings, frozen=True, kw_only=True):

@@ -22,7 +22,6 @@ from pathlib import Path
 
 from vacnet.config.model import Model, Proof
 from vacnet.machines import selinux
-from vacnet.machines.lifecycle import GRACE_SECONDS
 from vacnet.machines.spec import (
     CREDENTIALS,
     JOBFEATURES,
@@ -252,7 +251,7 @@ def features(spec: Spec, host: HostIdentity) -> dict[str, dict[str, str]]:
         "total_cpu": spec.processors,
         "hs06": benchmark,
         "shutdowntime": spec.shutdown_wall,
-        "grace_secs": GRACE_SECONDS,
+        "grace_secs": spec.target.grace_seconds,
         "phys_cores": spec.processors,
         "log_cores": spec.processors,
         "jobslots": 1,
@@ -262,7 +261,7 @@ def features(spec: Spec, host: HostIdentity) -> dict[str, dict[str, str]]:
         "allocated_cpu": spec.processors,
         "hs06_job": benchmark,
         "shutdowntime_job": spec.shutdown_wall,
-        "grace_secs_job": GRACE_SECONDS,
+        "grace_secs_job": spec.target.grace_seconds,
         "jobstart_secs": spec.created_wall,
         "job_id": spec.uuid,
         "wall_limit_secs": wall_seconds,

@@ -31,7 +31,7 @@ from collections.abc import Mapping
 import msgspec
 
 GRACE_SECONDS = 30
-"""Time between asking a machine to shut down and killing it; Vac gave VMs the same after the ACPI signal."""
+"""A machine's deadline is moved no closer than this, and it is killed at most this long after the host's."""
 FIRST_REQUEST_SECONDS = 600.0
 """A virtual machine that has not asked for its user_data by then is ended; emulated ones take minutes."""
 PAUSE_SECONDS = 600.0

@@ -250,6 +250,9 @@ def machine_state(machine: Machine, now: Now) -> MachineState:
         message=machine.stop_reason,
         by_vacnet=bool(machine.stop_reason),
         directory=str(spec.directory),
+        leave_by=float(spec.shutdown_wall) if spec.leave else None,
+        leave_for=spec.leave.waiting_target if spec.leave else "",
+        grace_seconds=float(target.grace_seconds),
     )
 
 

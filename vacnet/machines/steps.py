@@ -15,7 +15,7 @@ from vacnet.agent.events import MachineAdopted, MachineEnded, MachineNotMade, Ma
 from vacnet.config.model import PROXY_OPTION
 from vacnet.machines import directory
 from vacnet.machines.driver import Driver, NameTakenError, UnavailableError
-from vacnet.machines.lifecycle import GRACE_SECONDS, State, Step
+from vacnet.machines.lifecycle import State, Step
 from vacnet.machines.machine import Machine, MachineContext
 from vacnet.machines.rows import build_finish, build_row, describe_unfinished, time_columns
 from vacnet.machines.spec import JOBOUTPUTS
@@ -175,7 +175,7 @@ class Steps:
 
     async def engine_stop(self) -> None:
         """Stop it, then poll the engine for how it ended."""
-        await self.driver.stop(self.machine.spec.id, GRACE_SECONDS)
+        await self.driver.stop(self.machine.spec.id, self.machine.spec.target.grace_seconds)
         self.poll_soon()
 
     async def engine_forget(self) -> None:

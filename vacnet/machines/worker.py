@@ -229,12 +229,13 @@ class MachineWorker:
     def follow_host_deadline(self) -> None:
         """Adapt the machine's deadline to the host's.
 
-        Machines are promised a grace period, so the new deadline is never closer than that, unless the old
-        one already was.
+        The new deadline is never closer than `GRACE_SECONDS`, unless the old one already was. A machine with
+        a longer grace period is stopped earlier, so that it gets all of it and does not hold up the host.
         """
         host_at, machine = self._context.host_deadline_at, self.machine
         if host_at is None:
             return
+        host_at -= max(0, machine.spec.target.grace_seconds - GRACE_SECONDS)
         own = machine.spec.deadline_at if machine.own_deadline_at is None else machine.own_deadline_at
         soonest = self._context.clock.boottime() + GRACE_SECONDS
         deadline_at = max(min(own, host_at), min(self._announced_deadline, soonest))

@@ -130,6 +130,10 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     directory: str = ""
     leave_by: float | None = None
     """The time by which it was asked to leave, in Unix seconds; null: it was not asked."""
+    leave_for: str = ""
+    """The target that waits for its processors, if it was asked to leave."""
+    grace_seconds: float = 30.0
+    """Time between the request to stop and the kill."""
 
 
 class SpaceView(msgspec.Struct, frozen=True, kw_only=True):

@@ -101,12 +101,16 @@ def test_nothing_of_the_factorys_environment_gets_in(tmp_path):
 
 
 def test_a_container_whose_root_may_not_give_any_group_still_runs_machines(tmp_path, monkeypatch):
-    def refuse(*_):
-        raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+    groups = []
 
-    monkeypatch.setattr(os, "chown", refuse)
-    assert prepare._restrict_access(SOMEBODY, tmp_path) == SOMEBODY
-    assert tmp_path.stat().st_mode & 0o777 == 0o711
+    def chown(_path, _user, group):
+        if group >= prepare.GROUP_MIN:
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+        groups.append(group)
+
+    monkeypatch.setattr(os, "chown", chown)
+    assert prepare._restrict_access(SOMEBODY, tmp_path)["uid"] == SOMEBODY["uid"]
+    assert (groups, tmp_path.stat().st_mode & 0o777) == ([SOMEBODY["gid"]], 0o710)
 
 
 REACH = (

@@ -33,6 +33,7 @@ async def test_it_is_told_once_and_not_stopped_before_its_deadline(harness):
         await until(lambda: harness.engine.looks > looks + 3)
         assert [(one.state, one.deadline) for one in manager.live()] == [("running", deadline)]
         assert _told(harness, machine_id) == {by}
+        assert [(one.leave_by, one.leave_for) for one in manager.live()] == [(by, "waiting")]
     asked = [note.fields for note in harness.notes if note.name == "machine.asked-to-leave"]
     assert [(one["id"], one["waiting_target"]) for one in asked] == [(machine_id, "waiting")]
 

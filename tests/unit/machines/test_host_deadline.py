@@ -3,8 +3,9 @@
 import math
 
 import pytest
+from msgspec.structs import replace
 
-from tests.unit.machines.harness import until
+from tests.unit.machines.harness import PROCESS, until
 from tests.unit.record.record_samples import accounting_rows
 from vacnet.config.model import Model
 from vacnet.machines.driver import UnavailableError
@@ -161,3 +162,16 @@ async def test_an_engine_that_does_not_answer_is_named_and_nothing_is_concluded(
         frozenset(),
         {Model.PROCESS: "docker: connection refused"},
     )
+
+
+async def test_a_machine_with_a_long_grace_period_is_stopped_earlier_and_gets_all_of_it(harness):
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager, target=replace(PROCESS, grace_seconds=330))
+        home = harness.state / "machines" / machine_id
+        assert (home / "machinefeatures" / "grace_secs").read_text() == "330"
+        assert (home / "jobfeatures" / "grace_secs_job").read_text() == "330"
+        manager.lower_deadline(harness.clock.boot + 1000.0)
+        await until(lambda: _due(manager) == int(harness.clock.wall() + 700.0))
+        harness.clock.boot += 700.0
+        await harness.ended()
+    assert harness.engine.graces == [330]

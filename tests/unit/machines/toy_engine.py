@@ -28,6 +28,7 @@ class ToyEngine:
     objects: dict[str, ToyObject] = field(default_factory=dict)
     starts: list[str] = field(default_factory=list)
     stops: list[str] = field(default_factory=list)
+    graces: list[float] = field(default_factory=list)
     away: str = ""
     refusal: str = ""
     away_for_starts: str = ""
@@ -112,6 +113,7 @@ class ToyRuntime:
         await asyncio.sleep(0)
         self._answer()
         self.engine.stops.append(machine_id)
+        self.engine.graces.append(grace_seconds)
         found = self.engine.objects.get(machine_id)
         if found is not None and found.seen.running:
             self.engine.end(machine_id, exit_code=143)

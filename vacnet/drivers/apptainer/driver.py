@@ -82,18 +82,18 @@ class ApptainerDriver(ProcessDriver):
 
         `find_file` returns the image file that a target names.
         """
-        super().__init__(_without_sandbox(process), state_directory, factory)
+        super().__init__(process, state_directory, factory)
         self._images = ApptainerImages(state_directory / "apptainer", settings, find_file)
         self._program = ""
         self._gpus = gpus or GpuAllocator()
         self._gpus.add_engine(self._find_gpu_labels)
 
     def use(self, settings: Settings) -> None:
-        self._settings = _without_sandbox(settings.process)
+        super().use(settings)
         self._images.settings = settings.apptainer
 
-    async def _find_capabilities(self) -> Capabilities:
-        capabilities = await super()._find_capabilities()
+    async def _find_capabilities(self, settings: ProcessSettings) -> Capabilities:
+        capabilities = await super()._find_capabilities(replace(settings, sandbox="none"))  # it is one itself
         if not self._program:
             self._program = await find_program(capabilities.user)
         return capabilities
@@ -130,11 +130,6 @@ class ApptainerDriver(ProcessDriver):
         """End pulls and all watching. Machines keep running."""
         await self._images.close()
         await super().close()
-
-
-def _without_sandbox(process: ProcessSettings) -> ProcessSettings:
-    """Return process settings without a sandbox, because a container is already one."""
-    return replace(process, sandbox="none")
 
 
 async def find_program(user: User | None) -> str:

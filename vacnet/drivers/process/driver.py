@@ -22,7 +22,7 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Settings
+from vacnet.config.model import Model, Settings, Target
 from vacnet.config.sections import ProcessSettings
 from vacnet.drivers.base import FACTORY_LABEL, FailureLog, HangSafeReader, Locks, file_error
 from vacnet.drivers.host import check_directories
@@ -66,7 +66,9 @@ class ProcessDriver:
         self._state = state_directory
         self._factory = factory
         self._capabilities: Capabilities | None = None
-        self._found_for = settings
+        """What was found last. Its cgroups are the same for all targets."""
+        self._found: dict[ProcessSettings, Capabilities] = {}
+        self._targets_have_own = False
         self._fork_server = ForkServer()
         self._exits = Exits(self._describe)
         self._with_folder = set[str]()
@@ -81,22 +83,33 @@ class ProcessDriver:
 
     def use(self, settings: Settings) -> None:
         """Use new settings for later starts. The host is checked against them when that is needed."""
+        if self._settings != settings.process:
+            self._found.clear()
         self._settings = settings.process
+        self._targets_have_own = settings.has_own_process_settings
 
     async def probe(self) -> Problem | None:
-        """Return why machines cannot run on this engine, or None if they can."""
+        """Return why machines cannot run on this engine, or None if they can.
+
+        If targets have their own user or sandbox, a fault in either only fails the starts that it concerns.
+        """
         try:
-            await self._find_capabilities()
+            await self._find_capabilities(self._settings)
         except UnavailableError as error:
-            return error.problem
+            is_per_target = error.problem.code.startswith(("process-user.", "sandbox."))
+            return None if is_per_target and self._targets_have_own else error.problem
         return None
 
-    async def _find_capabilities(self) -> Capabilities:
-        settings = self._settings
-        if self._capabilities is None or self._found_for != settings:
+    async def _capabilities_for(self, target: Target) -> Capabilities:
+        prepare.check_own_user(target.process_user)
+        return await self._find_capabilities(target.process_settings(self._settings))
+
+    async def _find_capabilities(self, settings: ProcessSettings) -> Capabilities:
+        if settings not in self._found:
             self._capabilities = await prepare.find_capabilities(settings, self._state)
-            self._found_for = settings
+            self._found[settings] = self._capabilities
             log.info("process.means", details=list(map(str, self.details)))
+        self._capabilities = self._found[settings]
         return self._capabilities
 
     @property
@@ -113,7 +126,7 @@ class ProcessDriver:
             StartFailedError: its command cannot be executed here, or the host could not create a process.
             UnavailableError: the settings or the host do not allow process machines at the moment.
         """
-        capabilities = await self._find_capabilities()
+        capabilities = await self._capabilities_for(spec.target)
         async with self._locks.of(spec.id), _locked(spec.directory):
             folder = await _settle(spec.directory) if status.has_folder(str(spec.directory)) else None
             if folder is None:
@@ -141,7 +154,7 @@ class ProcessDriver:
         log.debug("process.by-hand", machine=spec.name, id=spec.id, command=prepare.equivalent_command(plan))
 
     async def _command(self, spec: Spec) -> Command:
-        capabilities = await self._find_capabilities()
+        capabilities = await self._capabilities_for(spec.target)
         place = f"the program or interpreter of target {spec.target.name}"
         return await self._files.run(place, lambda: prepare.build_command(spec, capabilities))
 

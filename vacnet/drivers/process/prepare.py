@@ -38,7 +38,6 @@ from vacnet.problems import Problem
 # --- what this host offers ------------------------------------------------------------------------
 
 PROBE_SECONDS = 10.0
-_SETTING = "[runtimes.process] process_user"
 
 
 class Capabilities(msgspec.Struct, frozen=True):
@@ -83,11 +82,11 @@ async def find_capabilities(settings: ProcessSettings, state_directory: Path) ->
         UnavailableError: an admin has to fix something first. The message says what.
     """
     user = choose_user(settings.process_user)
-    reason = "[runtimes.process] sandbox is 'none'"
+    reason = "sandbox is 'none'"
     if settings.sandbox != "none":
         reason = await _try_sandbox(user)
     if reason and settings.sandbox == "bwrap":
-        text = f"[runtimes.process] sandbox is 'bwrap', but {reason}"
+        text = f"sandbox is 'bwrap', but {reason}"
         raise UnavailableError("sandbox.required", text, "fix this, or set sandbox to 'auto' or 'none'")
     bwrap = "" if reason else shutil.which("bwrap") or ""
     return Capabilities(user, await asyncio.to_thread(limits.cgroup_trees), bwrap, reason, state_directory)
@@ -104,12 +103,26 @@ def choose_user(process_user: str) -> User | None:
     if not process_user:
         raise UnavailableError(
             "process-user.not-set",
-            f"{_SETTING} is not set, but this factory runs as root and must run processes and "
+            "process_user is not set, but this factory runs as root and must run processes and "
             "Apptainer containers as another user",
             "set process_user to an unprivileged user on this host (`useradd --system vacnet-process` "
             "creates one)",
         )
     return find_user(process_user)
+
+
+def check_own_user(process_user: str) -> None:
+    """Check that this factory can run machines as a target's own `process_user`, if it has one.
+
+    Raises:
+        UnavailableError: it cannot, and they would run as the factory's user without anybody noticing.
+    """
+    if process_user and os.geteuid() not in {0, find_user(process_user)["uid"]}:
+        raise UnavailableError(
+            "process-user.needs-root",
+            f"process_user is {process_user!r}, but only a factory that is root can change the user",
+            "run the factory as root, or remove process_user from the target",
+        )
 
 
 def find_user(process_user: str) -> User:
@@ -123,11 +136,11 @@ def find_user(process_user: str) -> User:
     except KeyError:
         raise UnavailableError(
             "process-user.unknown",
-            f"{_SETTING} is {process_user!r}, but this host has no such user",
+            f"process_user is {process_user!r}, but this host has no such user",
             f"create the user with `useradd --system {process_user}`, or choose another",
         ) from None
     if entry.pw_uid == 0:
-        text = f"{_SETTING} is {process_user!r}, but machines must not run as root (uid 0)"
+        text = f"process_user is {process_user!r}, but machines must not run as root (uid 0)"
         raise UnavailableError("process-user.root", text, "choose an unprivileged user")
     groups = [group for group in os.getgrouplist(process_user, entry.pw_gid) if group != 0]
     return {"uid": entry.pw_uid, "gid": entry.pw_gid, "groups": groups}
@@ -146,7 +159,7 @@ def check_reach(user: User | None, directory: Path) -> None:
             name = pwd.getpwuid(user["uid"]).pw_name
             raise UnavailableError(
                 "process-user.cannot-enter",
-                f"the user {name} ({_SETTING}) cannot enter {folder}, which is on the path to {directory}",
+                f"the user {name} (process_user) cannot enter {folder}, which is on the path to {directory}",
                 f"run `chmod a+x {shlex.quote(str(folder))}`",
             )
 
@@ -347,8 +360,8 @@ def _restrict_access(user: User, directory: Path) -> User:
     try:
         os.chown(directory, -1, group)
     except OSError:  # in a container, root may not be allowed to use this group id
-        directory.chmod(0o711)
-        return user
+        group = user["gid"]
+        os.chown(directory, -1, group)
     directory.chmod(0o710)
     return {**user, "groups": [*user["groups"], group]}
 
