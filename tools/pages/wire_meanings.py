@@ -18,7 +18,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "opener": ("name", "the factory that opened the window; empty for window 0"),
         "age": (_AGO, "time since the window was opened, rounded down"),
         "length": (_AGO, "duration of the back-off, which starts when the window is opened"),
-        "streak": ("count", "consecutive windows that ended without a proof, including this one"),
+        "streak": ("count", "consecutive windows that ended without a proof, including this one; 0 if woken"),
         "open": ("", "all tickets have been given out; never becomes false again"),
     },
     "Hold": {

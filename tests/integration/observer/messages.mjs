@@ -94,7 +94,8 @@ const targetRow = shape([
   ["error_code", u16], ["error_age", orNil(u32)], ["verdict_age", orNil(u32)],
   ["tried_hundredths", u32], ["failed_hundredths", u32], ["share_millionths", u32], ["digest", bytes(0, 16)],
   ["hold", orNil(hold), null], ["starts", u32, 0], ["found_hundredths", u32, 0],
-  ["successors", u32, 0],
+  ["successors", u32, 0], ["asking", whole(0, 255), 0], ["waiting", u32, 0], ["waiting_age", orNil(u32), null],
+  ["processors_awaited", u32, 0], ["processors_leaving", u32, 0],
 ]);
 
 const factoryRow = shape([

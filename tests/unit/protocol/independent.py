@@ -105,12 +105,15 @@ KEY, LINE, WORD = ("str", 0, 128), ("str", 0, 128), ("str", 0, 16)
 SOME_KEY: Spec = ("str", 1, 128)
 
 WINDOW: list[Spec] = [INT32, NAME, INT32, INT32, INT32, BOOL]
+HOLD: list[Spec] = [INT32, NAME, INT32, BOOL, TEXT]
 TARGET_ROW: list[Spec] = [
     ("str", 1, 63), VERSION, ("shape", WINDOW), BOOL,
     INT32, INT32, INT32, INT32, INT32, INT8, INT32, INT32, INT64, INT32, INT32,
     ("int", -2, 63), AGE_OR_NULL, INT16, AGE_OR_NULL, AGE_OR_NULL, AGE_OR_NULL, INT32, INT32, INT32,
     INT16, AGE_OR_NULL, AGE_OR_NULL, INT32, INT32, INT32, DIGEST,
+    ("shape", HOLD, "null"), INT32, INT32, INT32, INT8, INT32, AGE_OR_NULL, INT32, INT32,
 ]  # fmt: skip
+TARGET_ROW_REQUIRED = 31
 FACTORY_ROW: list[Spec] = [
     VERSION, TEXT, INSTANCE, INT32, INT32, INT32, INT16, AGE_OR_NULL, INT16, DIGEST, TEXT, INT32, INT64,
     INT64, AGE_OR_NULL,
@@ -188,7 +191,8 @@ def _field(value: Any, spec: Spec) -> None:
 
 
 def _shape(value: Any, specs: list[Spec]) -> None:
-    _check(isinstance(value, list) and len(value) >= len(specs))
+    required = TARGET_ROW_REQUIRED if specs is TARGET_ROW else len(specs)
+    _check(isinstance(value, list) and len(value) >= required)
     for one, spec in zip(value, specs, strict=False):
         _field(one, spec)
 
