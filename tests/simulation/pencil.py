@@ -23,7 +23,18 @@ def lot(target, window, factory, ticket):
     return f"{z ^ (z >> 31):016x}"
 
 
-def state(window):
+def state(window, queue):
+    plain = state_by_machines(window)
+    if queue is None or (queue["waiting"] is None and not queue["is_expected"]):
+        return plain
+    if queue["waiting"] is None:
+        return plain if plain == "back-off" else "empty"
+    if not queue["waiting"]:
+        return "empty"
+    return plain if plain == "back-off" or (plain == "probing" and window["streak"]) else "open"
+
+
+def state_by_machines(window):
     if window["open"] or (window["ends_in"] <= 0 and out(window) >= TICKETS):
         return "open"
     if window["ends_in"] > 0:
@@ -38,6 +49,8 @@ def out(window):
 def next_ticket(why):
     if why["window"]["state"] == "back-off":
         return 0
+    if why["window"]["state"] == "empty":
+        return -1
     gone = {ticket for has in why["has"] for ticket in [*has["tickets"], has["claim"]]}
     return min(set(range(out(why["window"]))) - gone, default=-1)
 
@@ -91,7 +104,7 @@ def startable(why):
         return max(0, math.ceil(missing))
     others = [has for has in why["has"] if has["factory"] != why["factory"]]
     gone = {ticket for has in why["has"] for ticket in has["tickets"]} | {has["claim"] for has in others}
-    return 0 if window["state"] == "back-off" else len(set(range(out(window))) - gone)
+    return 0 if window["state"] in {"back-off", "empty"} else len(set(range(out(window))) - gone)
 
 
 def _ends(weights):
@@ -104,12 +117,15 @@ def wrong(why):
     found = []
     for name in ("proofs", "noworks"):
         found += [name] if sum(has[name] for has in why["has"]) != window[name] else []
-    found += ["state"] if state(window) != window["state"] else []
+    found += ["state"] if state(window, why["queue"]) != window["state"] else []
     found += ["next_ticket"] if next_ticket(why) != why["next_ticket"] else []
     found += ["candidates"] if order(why) != why["candidates"] else []
     if growth:
         allowed = max(4, 0.05 * growth["processors"], window["gain"] * growth["proven"])
         chance = (allowed - growth["unproven"]) / max(1, growth["candidates"])
+        if (queue := why["queue"]) and queue["waiting"] is not None:
+            allowed = queue["waiting"]
+            chance = 4 * (allowed - growth["unproven"] - queue["claimed"]) / max(1, growth["candidates"])
         found += ["allowance"] if not math.isclose(allowed, growth["allowance"]) else []
         found += ["chance"] if not math.isclose(min(1.0, max(0.0, chance)), growth["chance"]) else []
     if why["kept"]:

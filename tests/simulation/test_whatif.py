@@ -55,6 +55,28 @@ def found(of, rule="vacnet", seed=0):
     return build_result(of, RULES[rule](of, seed, lambda _part: None), rule, seed, changes=(), assumed=())
 
 
+def workers(*changes, rule="vacnet"):
+    text = (SCENARIOS / "workers.toml").read_text(encoding="utf-8")
+    return {one.name: one for one in found(site(text, "hours = 0.2", *changes), rule).targets}
+
+
+def test_the_result_says_when_shares_were_reached_and_who_yielded():
+    targets = workers()
+    assert [targets[name].machines_asked_to_leave for name in ("rq", "celery", "dask")] == [9, 0, 0]
+    assert 360 + 60 < targets["dask"].reached_seconds < 360 + 240
+    without = workers("targets.rq.yield_seconds = 0")
+    assert (without["rq"].machines_asked_to_leave, without["dask"].reached_seconds) == (0, None)
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_workers_that_stay_take_many_jobs_and_are_not_useless_with_390(rule):
+    rq = workers("payloads.rq.jobs = [[0, 30]]", "payloads.rq.drained_code = 390", rule=rule)["rq"]
+    assert 0 < rq.machines_started - rq.machines_useless <= 12
+    with_200 = workers("payloads.rq.jobs = [[0, 30]]", "payloads.rq.drained_code = 200", rule=rule)["rq"]
+    assert rq.machines_useless <= with_200.machines_useless
+    assert rq.over_time[-1] < 1
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("rule", RULES)
 def test_the_same_seed_gives_the_same_result_and_another_one_another(rule):

@@ -57,7 +57,8 @@ def simulate(
     Example: vacnet simulate --from-live --set targets.X.target_share=30
 
     Args:
-        scenario: A TOML file, or a scenario that comes with vacnet: `queue-empties`, `rough` or `shares`.
+        scenario: A TOML file, or a scenario that comes with vacnet: `queue-empties`, `rough`, `shares` or
+            `workers`.
         from_live: Use the factories, targets and shares of the running space instead of a scenario.
         changes: Change a setting of the site, as in targets.lhcb.target_share=30; may be repeated.
         add_factories: Add this many factories, of the most common kind.
@@ -144,6 +145,9 @@ SIMULATED_OPTIONS = (
     "max_machines_running",
     "max_processors_running",
     "max_machines_per_factory",
+    "work_command",
+    "work_seconds",
+    "yield_seconds",
 )
 """The options of a target that affect a simulation."""
 DOUBLINGS_MAX = 3
@@ -251,7 +255,8 @@ def _payload(target: TargetState, machines: Sequence[MachineState]) -> tuple[dic
     """Return how machines of a target behave, judging by those that have ended here, and the assumptions."""
     worked = _lifetimes(machines, lambda machine: machine.outcome == "ok" or machine.proven)
     empty = _lifetimes(machines, lambda machine: machine.outcome == "nowork")
-    is_empty = bool(target.window_number) and target.state in {"back-off", "probing"}
+    found_none = bool(target.window_number) and target.state in {"back-off", "probing"}
+    is_empty = found_none or target.waiting == 0
     payload: dict[str, object] = {"empty_hours": [[0, 1000]]} if is_empty else {}
     assumed = ["its queue stays empty" if is_empty else "it always has work"]
     if worked:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from vacnet.console import model
 from vacnet.console.model import EMPTY, Bar, Cell, Column, Row, Table, Tone, View, cell
-from vacnet.quantities import plural
+from vacnet.quantities import duration, plural
 from vacnet.simulate.result import Result, TargetResult
 
 COLUMNS = (
@@ -18,9 +18,11 @@ COLUMNS = (
     Column(key="before", title="before", right=True, drop=1),
     Column(key="got", title="got", right=True),
     Column(key="bar", width=8, width_max=16),
+    Column(key="reached", title="reached", right=True, drop=2),
     Column(key="processors", title="procs", right=True, drop=4),
     Column(key="started", title="started", right=True),
     Column(key="useless", title="useless", right=True),
+    Column(key="yielded", title="yielded", right=True, drop=1),
     Column(key="failed", title="failed", right=True, drop=3),
     Column(key="windows", title="windows", right=True, drop=2),
     Column(key="probes", title="probes", right=True),
@@ -36,6 +38,8 @@ HOUR_LABELS = 4
 LEGEND = (
     "asked: the share set by target_share",
     "got, procs: share and processors used in the second half of the run",
+    "reached: when the target first had its share",
+    "yielded: machines that were asked to leave",
     "useless: machines that found no work",
     "windows: pauses after machines found no work or failed",
     "probes: average (and maximum) number of machines tried after each pause",
@@ -93,6 +97,10 @@ def _row(target: TargetResult, before: TargetResult | None, longest: float, high
             "processors": cell(f"{target.processors:.1f}"),
             "started": cell(target.machines_started),
             "useless": cell(target.machines_useless),
+            "reached": cell(
+                model.UNKNOWN if target.reached_seconds is None else duration(target.reached_seconds)
+            ),
+            "yielded": cell(target.machines_asked_to_leave or ""),
             "failed": cell(target.machines_failed),
             "windows": cell(target.windows),
             "probes": cell(probes),

@@ -32,6 +32,7 @@ STATES: Mapping[str, Tone] = {
     "growing": Tone.GOOD,
     "probing": Tone.STRONG,
     "back-off": Tone.WARN,
+    "empty": Tone.PLAIN,
     "no share": Tone.FAINT,
 }
 TARGET_LIST_COLUMNS = (
@@ -163,6 +164,7 @@ def without_repeats(target: TargetState, common: str = "") -> TargetState:
         or (target.held_here and target.here_rule == "hold.here")
         # `here` comes from the last decision, and the state is newer
         or (target.state, target.here_rule) in {("back-off", "window.back-off"), ("held", "hold.space")}
+        or (target.state == "empty" and target.here_rule.startswith("queue."))
     )
     return msgspec.structs.replace(
         target, words=target.detail or target.words, here="" if is_repeated else target.here

@@ -8,18 +8,19 @@ target. For each rule, `VERDICTS` says what it means, `STEPS_BY_RULE` which step
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Mapping, Sequence
 from textwrap import wrap
 from typing import TypeVar
 
 from vacnet.agent.events import Reason
 from vacnet.console import model
+from vacnet.console.why_room import room_lines, room_remedy
 from vacnet.decide.shares import Choice, Deficit
-from vacnet.decide.tickets import NO_CAP, RANK_SECONDS, RANKS_IN_TURN
+from vacnet.decide.tickets import CANDIDATES_PER_JOB, RANK_SECONDS, RANKS_IN_TURN
 from vacnet.factory.api.types import DecisionState
 from vacnet.quantities import duration, plural
-from vacnet.view.types import FactoryCounts, HoldFacts, RoomFacts, Why
+from vacnet.view.queues import describe_queue
+from vacnet.view.types import FactoryCounts, HoldFacts, Why
 
 INDENT = 9
 GAP = "  "
@@ -29,6 +30,7 @@ CANDIDATES_SHOWN = 3
 FACTORIES_SHOWN = 20
 OPEN = "open"
 BACK_OFF = "back-off"
+EMPTY = "empty"
 BACK_OFF_RULE = "window.back-off"
 HOLD_RULE = "hold.space"
 
@@ -60,11 +62,12 @@ def _steps(why: Why, width: int) -> list[tuple[str, Sequence[str]]]:
     return [
         ("Here", _here(why)),
         ("Hold", _hold(why)),
+        ("Queue", [model.clean(describe_queue(why.queue))] if why.queue else []),
         ("Window", _window(why)),
         ("Tickets", _tickets(why)),
         ("Next", _next_window(why)),
         ("Growth", _growth(why)),
-        ("Room", _room(why)),
+        ("Room", room_lines(why)),
         ("Runs", _runs(why, width - INDENT)),
         ("Share", _share(why)),
     ]
@@ -76,7 +79,7 @@ def _steps(why: Why, width: int) -> list[tuple[str, Sequence[str]]]:
 def _here(why: Why) -> list[str]:
     lines = [f"{model.clean(veto.words)} ({veto.rule})" for veto in why.vetoes]
     if _waits_without_room(why):
-        lines.append(_back_off(why))
+        lines.append(_back_off(why) if why.window.state == BACK_OFF else "no job is known to be waiting")
     # After the vetoes, `host.veto` would only repeat them.
     if why.reason is not None and not (lines and why.reason.rule == "host.veto"):
         lines.append(f"{_reason(why, why.reason)} ({why.reason.rule})")
@@ -96,9 +99,9 @@ def _back_off(why: Why) -> str:
 
 
 def _waits_without_room(why: Why) -> bool:
-    """Return whether the target lacks room here but is also in back-off, so that more room would not help."""
+    """Return whether the target lacks room here but also has no work, so that more room would not help."""
     lacks_room = why.reason is not None and why.reason.rule.startswith("fit")
-    return lacks_room and why.window.state == BACK_OFF and not why.vetoes
+    return lacks_room and why.window.state in {BACK_OFF, EMPTY} and not why.vetoes
 
 
 def _hold(why: Why) -> list[str]:
@@ -117,6 +120,11 @@ def _window(why: Why) -> list[str]:
     if not window.number:
         return [f"none yet: the target started with one ticket; its state is {window.state}"]
     opened = f"number {window.number}, opened {duration(window.opened_ago)} ago by {window.opener}"
+    if not (window.streak or window.length):
+        return [
+            opened,
+            f"no back-off, because the target was woken or its queue answered; state: {window.state}",
+        ]
     streak = f" ({window.streak} windows in a row without proof)" if window.streak > 1 else ""
     ends = (
         f"ends in {duration(window.ends_in)}"
@@ -139,7 +147,7 @@ def _last_of_opener(why: Why) -> str:
 
 def _tickets(why: Why) -> list[str]:
     window = why.window
-    if window.state == OPEN:
+    if window.state in {OPEN, EMPTY}:
         return []
     if window.state == BACK_OFF:
         return [f"none until the back-off ends, then one for the probe. {_candidates(why)}"]
@@ -190,66 +198,18 @@ def _growth(why: Why) -> list[str]:
         return []
     most = f"max(4, 5% of {growth.processors} processors, gain {why.window.gain} x {growth.proven} proven)"
     allowance = f"unproven machines: {growth.unproven} now, at most {most} = {growth.allowance:g}"
+    left = f"({growth.allowance:g} - {growth.unproven})"
+    if why.queue and why.queue.waiting is not None:
+        claimed = why.queue.claimed
+        allowance = (
+            f"jobs: {why.queue.waiting} counted, {growth.unproven} have a machine, {claimed} are claimed"
+        )
+        left = f"{CANDIDATES_PER_JOB} x ({why.queue.waiting} - {growth.unproven} - {claimed})"
     if not growth.candidates:
         return [allowance, "no factory can start a machine now"]
-    room = f"({growth.allowance:g} - {growth.unproven}) / {plural(growth.candidates, 'candidate')}"
+    room = f"{left} / {plural(growth.candidates, 'candidate')}"
     likely = f"each second, each candidate factory's chance of starting a machine is {growth.chance:.3g}"
     return [allowance, f"{likely}: {room}, kept between 0 and 1"]
-
-
-def _room(why: Why) -> list[str]:
-    return [*_holders(why), *_room_kept(why)]
-
-
-def _holders(why: Why) -> list[str]:
-    """Return which other targets take up the room that this one needs, and until when."""
-    if not why.holders:
-        return []
-    holders = [f"{one.target} with {plural(one.processors, 'processor')}" for one in why.holders]
-    until = f"; a machine will fit in {duration(why.room_in)} at the latest" if why.room_in else ""
-    return [f"taken by machines of {model.summarize_names(holders)}{until}"]
-
-
-def _room_kept(why: Why) -> list[str]:
-    kept = why.kept
-    if kept is None:
-        return []
-    quota = kept.quota
-    has = sum(one.running for one in quota.contenders if one.target == why.target)
-    share = sum(one.share for one in quota.contenders if one.target == why.target)
-    total = sum(one.share for one in quota.contenders)
-    wanted = share / total * quota.capacity if total else 0.0
-    due = f"due {share:g} / {total:g} x {quota.capacity:g} = {wanted:g} in the space, has {has:g}"
-    if has >= wanted:
-        return [f"the target is not below its share (processors x weight): {due}", _reservation(kept)]
-    group = ", capped at its group's shortfall" if kept.lack < wanted - has else ""
-    more = f", and the target's own limits allow {quota.left}" if quota.left < NO_CAP else ""
-    short = f"short of {plural(math.ceil(kept.lack / quota.size), 'machine')}"
-    how = f"{kept.lack:g} / {quota.size:g} per machine, rounded up"
-    allowed = f"so {plural(kept.allowed, 'factory')} may keep room"
-    return [
-        f"the target is below its share by {kept.lack:g} (processors x weight{group}): {due}",
-        f"{short} ({how}); the window allows {quota.startable} now{more}, {allowed}",
-        _reservation(kept),
-    ]
-
-
-def _reservation(kept: RoomFacts) -> str:
-    """Return whether this factory keeps room for the target, and when that begins or ends."""
-    if kept.processors and kept.ends_in is not None:
-        return (
-            f"this factory is keeping {plural(kept.processors, 'processor')} for the target, for up to "
-            f"{duration(kept.ends_in)}"
-        )
-    if kept.starved_for is None or not kept.allowed:
-        return "no room is being kept here for the target"
-    starved = f"the target has been short of machines for {duration(kept.starved_for)}"
-    if kept.begins_in is None:
-        return f"{starved}; no room is being kept for it here"
-    return (
-        f"{starved}; this factory will start keeping room in {duration(kept.begins_in)}, unless a machine "
-        "fits somewhere or another factory keeps room first"
-    )
 
 
 _COLUMNS: tuple[tuple[str, Callable[[FactoryCounts], object]], ...] = (
@@ -262,6 +222,8 @@ _COLUMNS: tuple[tuple[str, Callable[[FactoryCounts], object]], ...] = (
     ("noworks", lambda one: one.noworks),
     ("unproven", lambda one: one.unproven),
     ("kept", lambda one: one.kept),
+    ("awaited", lambda one: one.awaited),
+    ("leaving", lambda one: one.leaving),
     (
         "tickets",
         lambda one: (
@@ -271,7 +233,7 @@ _COLUMNS: tuple[tuple[str, Callable[[FactoryCounts], object]], ...] = (
     ),
     ("error", lambda one: one.error_code or ""),
 )
-_DROPPED = ("unproven", "tickets", "kept", "start", "error")
+_DROPPED = ("unproven", "tickets", "awaited", "leaving", "kept", "start", "error")
 """The columns that are dropped on a narrow terminal, in this order."""
 
 
@@ -373,6 +335,9 @@ VERDICTS: Mapping[str, str] = {
     "open.not-drawn": "a machine may start any second",
     "choice.pause": "a machine may start any second",
     "choice.kept": "a machine may start soon",
+    "queue.empty": "a machine starts when a job is waiting",
+    "queue.served": "all waiting jobs have a machine",
+    "room.awaited": "a machine starts when others have left",
     "share.other": "another target goes first",
 }
 """What a rule means for the target. With any other rule, no machine starts."""
@@ -382,6 +347,7 @@ STEPS_BY_RULE: Mapping[str, Sequence[str]] = {
     "window": ("Window",),
     "ticket": ("Tickets",),
     "open": ("Growth",),
+    "queue.served": ("Growth",),
     "cap": ("Runs",),
     "room": ("Room",),
     "fit.never": (),
@@ -410,12 +376,16 @@ REMEDIES: Mapping[str, str] = {
     "engine": "run `vacnet doctor`",
     "hold.space": "run `vacnet target release {target} --space`",
     "hold.here": "run `vacnet target release {target}`",
+    "local.drained": "",
     "local": _SEE_LOGS,
     "target": "`vacnet events --target {target}` lists previous attempts",
 }
 """What helps against a rule, by the rule or its first word. For other rules the reason itself says it."""
 MAYBE_HARMLESS: Mapping[str, str] = {
-    "window": f"nothing, if there is no work for the target; otherwise, on {{opener}}, {_SEE_LOGS}",
+    "window": (
+        "nothing, if there is no work for the target; if there is, `vacnet target wake {target}` ends the "
+        f"back-off; on {{opener}}, {_SEE_LOGS}"
+    ),
     "fit.never": (
         "nothing, if other hosts are larger; otherwise lower the target's requirements (min_processors, "
         "memory_per_processor, disk_gb_per_processor or gpus), or raise this host's limits in [factory]"
@@ -423,25 +393,20 @@ MAYBE_HARMLESS: Mapping[str, str] = {
     "fit": "nothing; `vacnet machines` shows what is using the host",
 }
 """Like `REMEDIES`, for rules that may need no action. This advice is given only for the deciding rule."""
-ROOM_IS_TAKEN = (
-    "wait, or end a machine of {holder} (`vacnet machines`, `vacnet stop`); to wait less in future, lower "
-    "max_wallclock_seconds of {holder} ({seconds} now), or set its max_machines_per_factory"
-)
-"""What helps against `fit.none` if machines of another target take up the room."""
 
 
 def answer(why: Why, width: int) -> str:
     """Return the deciding reason why machines are or are not starting, its explanation, and what helps."""
     rules = [reason.rule for reason in (*why.vetoes, why.reason) if reason is not None] or [""]
     if _waits_without_room(why):
-        rules.insert(0, BACK_OFF_RULE)
-    titles = {"Here", *(_lookup(STEPS_BY_RULE, rules[0]) or ())}
+        rules.insert(0, BACK_OFF_RULE if why.window.state == BACK_OFF else "queue.empty")
+    titles = {"Here", "Queue", *(_lookup(STEPS_BY_RULE, rules[0]) or ())}
     if why.window.state == BACK_OFF and not why.vetoes:
         titles.add("Window")
     steps = [
         *((title, lines) for title, lines in _steps(why, width) if title in titles),
         ("Space", [f"{_machines(why.has)}; {_able_factories(why.has)}"]),
-        ("Do", _remedies(why, rules)),
+        ("Do", [*_remedies(why, rules), *_queue_remedy(why)]),
         ("More", [f"`vacnet why {why.target} --full` shows every number"]),
     ]
     return _page(f"{why.target} on {why.factory}: {_verdict(why, rules[0])}", steps, width)
@@ -456,10 +421,15 @@ def _verdict(why: Why, rule: str) -> str:
 def _remedies(why: Why, rules: Sequence[str]) -> list[str]:
     """Return what helps against each rule; the first rule is the deciding one."""
     if why.holders and rules[0] == "fit.none":
-        first = why.holders[0]
-        return [ROOM_IS_TAKEN.format(holder=first.target, seconds=first.max_wallclock_seconds)]
+        return [room_remedy(why)]
     remedies = (_lookup(MAYBE_HARMLESS, rules[0]), *(_lookup(REMEDIES, rule) for rule in rules))
     return [remedy.format(target=why.target, opener=why.window.opener) for remedy in remedies if remedy]
+
+
+def _queue_remedy(why: Why) -> list[str]:
+    if why.queue is None or not why.queue.fails_on:
+        return []
+    return [f"on {why.queue.fails_on[0]}, `vacnet events --target {why.target}` shows why work_command fails"]
 
 
 _Value = TypeVar("_Value")

@@ -39,6 +39,7 @@ from vacnet.agent.events import (
     StartMachine,
     Woke,
 )
+from vacnet.config.model import Proof
 from vacnet.gossip.core import Datagram
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import Detail, QueryResult
@@ -109,9 +110,16 @@ class Network(msgspec.Struct):
             receive(data, source)
 
 
-def outcome_of(message: str, lived_seconds: float, fizzle_seconds: float, *, stopped: str = "") -> Outcome:
+def outcome_of(
+    message: str, lived_seconds: float, fizzle_seconds: float, *, stopped: str = "", showed_work: bool = False
+) -> Outcome:
     """Return a simulated machine's outcome by the rules for real ones; `stopped` says who stopped it."""
-    ending = Ending(lived_seconds=lived_seconds, message=message.encode() or None, stopped=stopped)
+    ending = Ending(
+        lived_seconds=lived_seconds,
+        message=message.encode() or None,
+        stopped=stopped,
+        showed_work=showed_work,
+    )
     return judge(ending, Policy(fizzle_seconds=fizzle_seconds))
 
 
@@ -251,7 +259,9 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
         if machine is None or machine.ended_at is not None:
             return
         lived = self.now - (machine.started_at or machine.created_at)
-        outcome = outcome_of(message, lived, fizzle_seconds, stopped=stopped)
+        by_age = {target.name for target in self.settings.targets if target.proof is Proof.FIZZLE}
+        showed_work = machine.proved_at is not None or (machine.target in by_age and lived >= fizzle_seconds)
+        outcome = outcome_of(message, lived, fizzle_seconds, stopped=stopped, showed_work=showed_work)
         event = MachineEnded(uuid, outcome, lived)
         self.watch(self.name, event, self.clock.now)
         self._change(uuid, event, ended_at=self.now, outcome=outcome)

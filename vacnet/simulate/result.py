@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from vacnet.agent.events import MachineEnded, PersistWindow, StartMachine
+from vacnet.agent.events import AskToLeave, MachineEnded, PersistWindow, StartMachine
 from vacnet.config.model import Target
 from vacnet.outcomes import Kind
 from vacnet.simulate.scenario import HOUR_SECONDS, Site
@@ -30,6 +30,7 @@ class Span(msgspec.Struct):
     """The window for which this machine was a probe: started before the result of the first one was known."""
     ended: float | None = None
     kind: Kind | None = None
+    was_asked_to_leave: bool = False
 
 
 class RunLog(msgspec.Struct):
@@ -48,6 +49,8 @@ class RunLog(msgspec.Struct):
             self.spans[what.uuid] = Span(what.target.name, what.processors, now, probe_of)
         elif isinstance(what, MachineEnded):
             self.end(what.uuid, what.outcome.kind, now)
+        elif isinstance(what, AskToLeave):
+            self.spans[what.uuid].was_asked_to_leave = True
         elif isinstance(what, PersistWindow) and what.window.number:
             self.open_window(what.target, what.window.number)
 
@@ -97,6 +100,9 @@ class TargetResult(msgspec.Struct, frozen=True, kw_only=True):
     probes_most: int
     over_time: tuple[float, ...]
     """Average processors in each step."""
+    machines_asked_to_leave: int = 0
+    reached_seconds: float | None = None
+    """When it first had as many machines as fit into its share, and at least one; None: never."""
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
@@ -135,7 +141,9 @@ def build_result(
     busy = [sum(step) for step in zip(*over_time.values(), strict=True)]
     ordered = sorted(defined, key=lambda target: (-target.target_share, target.name))
     targets = tuple(
-        _target_result(target, log, over_time[target.name], target.target_share / shares, _late_average(busy))
+        _target_result(
+            target, log, over_time[target.name], target.target_share / shares, _late_average(busy), site
+        )
         for target in ordered
     )
     return Result(
@@ -158,11 +166,12 @@ def build_result(
 
 
 def _target_result(
-    target: Target, log: RunLog, steps: list[float], asked: float, busy: float
+    target: Target, log: RunLog, steps: list[float], asked: float, busy: float, site: Site
 ) -> TargetResult:
     kinds = [span.kind for span in log.machines(target.name)]
     probes = log.probes(target.name)
     used = _late_average(steps)
+    due = max(1, int(round(asked * site.processors, 6) / target.min_processors))
     return TargetResult(
         name=target.name,
         group=target.group,
@@ -177,7 +186,24 @@ def _target_result(
         probes_mean=sum(probes) / len(probes) if probes else None,
         probes_most=max(probes, default=0),
         over_time=tuple(round(step, 3) for step in steps),
+        machines_asked_to_leave=sum(span.was_asked_to_leave for span in log.machines(target.name)),
+        reached_seconds=_first_time_with(log.machines(target.name), due * target.min_processors),
     )
+
+
+def _first_time_with(spans: Iterable[Span], processors: int) -> float | None:
+    """Return when machines first used this many processors together."""
+    changes = []
+    for span in spans:
+        changes.append((span.began, span.processors))
+        if span.ended is not None:
+            changes.append((span.ended, -span.processors))
+    used = 0
+    for at, change in sorted(changes):
+        used += change
+        if used >= processors:
+            return round(at, 3)
+    return None
 
 
 def course(spans: Iterable[Span], seconds: float) -> list[float]:

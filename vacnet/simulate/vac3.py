@@ -19,6 +19,8 @@ The simulation differs from the rule in these points:
 - With a lossy network, the number of rounds is drawn for all factories together. Factories that have not
   answered after six rounds are counted nevertheless.
 - Creating a machine takes no time.
+
+Vac 3 has no `work_command` and no `yield_seconds`, so these options have no effect.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ import msgspec
 from vacnet.config.model import Target
 from vacnet.simulate.agents import OnProgress, pass_time, run_agents
 from vacnet.simulate.node import START_SECONDS, Clock, outcome_of
-from vacnet.simulate.payloads import DEADLINE, workloads
+from vacnet.simulate.payloads import DEADLINE, Fate, workloads
 from vacnet.simulate.result import NO_WINDOW, RunLog, Span
 from vacnet.simulate.scenario import Hosts, Site
 
@@ -271,16 +273,26 @@ class Vac3Space:
         self.clock.after(START_SECONDS + self.workloads[name].trial_seconds, self._try_work, factory, machine)
 
     def _try_work(self, factory: Vac3Factory, machine: Vac3Machine) -> None:
+        self._live(machine, self.workloads[machine.target.name].try_work(factory.name, self.clock.now))
+
+    def _next_job(self, machine: Vac3Machine) -> None:
         now = self.clock.now
-        verdict = self.workloads[machine.target.name].try_work(factory.name, now)
-        left = machine.deadline_at - now
-        code = verdict.code if verdict.lives_on_seconds <= left else DEADLINE
-        self.clock.after(max(0.0, min(left, verdict.lives_on_seconds)), self._end, machine, code)
+        self._live(machine, self.workloads[machine.target.name].next_job(now, machine.deadline_at - now))
+
+    def _live(self, machine: Vac3Machine, fate: Fate) -> None:
+        left = machine.deadline_at - self.clock.now
+        if fate.lives_on_seconds > left:
+            self.clock.after(max(0.0, left), self._end, machine, DEADLINE)
+        elif fate.stays:
+            self.clock.after(fate.lives_on_seconds, self._next_job, machine)
+        else:
+            self.clock.after(fate.lives_on_seconds, self._end, machine, fate.code)
 
     def _end(self, machine: Vac3Machine, code: int) -> None:
         now, target = self.clock.now, machine.target
         machine.ended_at, machine.code = now, code
-        outcome = outcome_of(f"{code} toy", now - machine.created_at, target.fizzle_seconds)
+        # Only machines that worked end with 390 here. For Vac 3 that is an abort, but they were not useless.
+        outcome = outcome_of(f"{code} toy", now - machine.created_at, target.fizzle_seconds, showed_work=True)
         self.log.end(machine.uuid, outcome.kind, now)
         race = self.races[target.name]
         race.until = min(race.until, now)

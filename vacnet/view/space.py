@@ -26,15 +26,16 @@ from vacnet.agent.space_target import members_of
 from vacnet.config.model import Target
 from vacnet.config.text import format_address
 from vacnet.decide.backoff import WindowState
-from vacnet.decide.target_status import TargetReport, status_of
+from vacnet.decide.target_status import TargetReport, TargetTotals, status_of
 from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.core import RowsChanged
 from vacnet.gossip.observer import Observer
-from vacnet.gossip.rows import NO_HOLD, Flags, TargetRow, initial_window, merge_holds, merge_windows
+from vacnet.gossip.rows import NO_HOLD, Asking, Flags, TargetRow, initial_window, merge_holds, merge_windows
 from vacnet.gossip.table import Liveness, Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration, plural
 from vacnet.view.notices import differences, name_conflict
+from vacnet.view.queues import as_observed, describe_queue, queue_of
 from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
 from vacnet.view.types import FactoryState, OutcomeState, SpaceView, TargetState
@@ -179,6 +180,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             last_factory=last.factory if last else "",
             outcomes=outcomes,
             failing=state in _WITHOUT_PROOF and window.streak >= FAILING_STREAK and _all_failed(outcomes),
+            waiting=status.waiting,
         )
 
     def _outcomes(self, target: str) -> tuple[OutcomeState, ...]:
@@ -228,12 +230,16 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         if self._has_no_engine(target):
             away = f"no live factory has a working engine for machine_model {model}"
             return "no share", f"{away}, so other targets get this target's share"
-        state, words = target.status.state.value, self._explain_window(target)
+        queue = queue_of(target, self.scheduler.members(self.now).rule_version, self.now)
+        parts = (describe_queue(queue) if queue else "", self._explain_window(target), _taking_back(target))
+        state, words = target.status.state.value, "; ".join(filter(None, parts))
         held = self.scheduler.host.facts.holds.get(target.name, "")
         return state, f"{held}; state in the space: {state}, {words}" if held else words
 
     def _explain_window(self, target: ScheduledTarget) -> str:
         status = target.status
+        if status.state is WindowState.EMPTY:
+            return ""
         if status.state is WindowState.BACK_OFF:
             left = duration(max(0.0, status.window.ends_at() - self.now))
             who = first_in_line(status)
@@ -255,7 +261,17 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
     def _why_back_off(self, target: ScheduledTarget) -> str:
         outcomes = self._outcomes(target.name)
         failed = outcomes and outcomes[-1].kind == Kind.ERROR
-        return f"machines fail with code {outcomes[-1].code}" if failed else "no work"
+        if failed:
+            return f"machines fail with code {outcomes[-1].code}"
+        return "machines find no work" if target.status.waiting else "no work"
+
+
+def _taking_back(target: ScheduledTarget) -> str:
+    """Return how many processors are being taken back for a target, or from it."""
+    if awaited := target.awaited.processors + target.status.processors_awaited:
+        return f"taking back {plural(awaited, 'processor')} from other targets"
+    leaving = sum(one.row.processors_leaving for one in target.space.totals.reports.values() if one.live)
+    return f"machines with {plural(leaving, 'processor')} were asked to leave" if leaving else ""
 
 
 _WITHOUT_PROOF = frozenset({WindowState.BACK_OFF.value, WindowState.PROBING.value})
@@ -329,7 +345,7 @@ class ObserverView(msgspec.Struct):
             digest = table.factories[asked].row.settings_digest
             table.me.row = replace(table.me.row, settings_digest=digest)
         rows = self._rows(now)
-        definitions = tuple(Target(name=name, target_share=self._share(rows[name])) for name in sorted(rows))
+        definitions = tuple(self._definition(name, rows[name]) for name in sorted(rows))
         settings = AgentSettings(space=self.space, factory="", processors=0, targets=definitions)
         scheduler = Scheduler(Host(settings, now), table, Random(0))
         scheduler.set_settings(settings, now)
@@ -339,7 +355,9 @@ class ObserverView(msgspec.Struct):
                 lambda hold, report: merge_holds(report.row.target, hold, report.row.hold), reports, NO_HOLD
             )
             window = merge_windows(name, [initial_window(now), *(report.row.window for report in reports)])
-            target.space.status = status_of(target.definition, window, reports, now)
+            status = status_of(target.definition, window, reports, now)
+            target.space.totals = TargetTotals(window.identity, reports)
+            target.space.status = as_observed(status, reports, scheduler.members(now).rule_version, now)
         view = ViewBuilder(scheduler, self.activity, now).view()
         factories = tuple(factory for factory in view.factories if not factory.itself)
         targets = tuple(
@@ -361,6 +379,9 @@ class ObserverView(msgspec.Struct):
     def _asked(self) -> str:
         return self.observer.responder.name if self.observer.responder else ""
 
-    def _share(self, reports: list[TargetReport]) -> float:
+    def _definition(self, name: str, reports: list[TargetReport]) -> Target:
+        """Return what rows say about a target's options. They only say whether it has a command."""
         asked = [report.row.share for report in reports if report.factory == self._asked()]
-        return max(asked or [report.row.share for report in reports])
+        has_command = any(one.live and one.row.asking is not Asking.NO_COMMAND for one in reports)
+        share = max(asked or [report.row.share for report in reports])
+        return Target(name=name, target_share=share, work_command="unknown" if has_command else "")

@@ -244,6 +244,28 @@ class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
     last_ago: float | None
     error_code: int
     error_ago: float | None
+    awaited: int = 0
+    """Processors that the factory is taking back from other targets for this one."""
+    leaving: int = 0
+    """Processors of this target's machines that were asked to leave."""
+
+
+class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """What `work_command` says about the target's queue."""
+
+    is_used: bool
+    """False while a live factory follows older rules."""
+    is_expected: bool
+    """Whether the first answer is still to come. Until then no machine starts."""
+    waiting: int | None
+    """How many jobs wait; None: there is no recent answer."""
+    asked_by: str
+    asked_ago: float | None
+    """With `asked_by`, the newest answer, however old; None: there is none."""
+    claimed: int
+    """Machines that factories are about to start."""
+    fails_on: tuple[str, ...]
+    """Live factories on which the command failed the last time."""
 
 
 class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -288,7 +310,7 @@ class GrowthFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Machines that found work, and those that replaced one that had."""
     allowance: float
     unproven: int
-    """All other machines that may still find work."""
+    """All other machines that may still find work. If jobs are counted: the jobs that have a machine."""
     candidates: int
     chance: float
     """The probability that this factory starts a machine within a second."""
@@ -330,6 +352,8 @@ class RoomHolder(msgspec.Struct, frozen=True, kw_only=True):
     processors: int
     max_wallclock_seconds: int
     """How long each of them may run."""
+    yield_seconds: float = 0
+    """How long they get when they are asked to leave; 0: they are never asked."""
 
 
 class Why(msgspec.Struct, frozen=True, kw_only=True):
@@ -363,3 +387,5 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """If the target lacks room here: the targets that use the host, those with the most processors first."""
     room_in: float | None = None
     """Seconds until one of its machines fits here at the latest; None: it fits, or it is not known."""
+    queue: QueueFacts | None = None
+    """Only for targets with a `work_command`."""

@@ -15,6 +15,7 @@ from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import TargetReport, TargetStatus
 from vacnet.decide.tickets import allowance, chance, free_tickets, looking, priority, proven
 from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TICKETS, Hold
+from vacnet.view.queues import queue_of
 from vacnet.view.reasons import explain_target, explain_vetoes
 from vacnet.view.types import (
     Candidate,
@@ -61,6 +62,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         choice_ago=None if scheduler.choice is None else now - scheduler.chosen_at,
         holders=_holders(scheduler, name, now) if lacks_room else (),
         room_in=scheduler.capacity.room_in(target, now) if lacks_room else None,
+        queue=queue_of(target, scheduler.members(now).rule_version, now),
     )
 
 
@@ -89,6 +91,8 @@ def _counts(report: TargetReport, status: TargetStatus, now: float) -> FactoryCo
         last_ago=_ago(row.message_at, now),
         error_code=row.error_code,
         error_ago=_ago(row.error_at, now),
+        awaited=row.processors_awaited if report.live else 0,
+        leaving=row.processors_leaving if report.live else 0,
     )
 
 
@@ -180,6 +184,7 @@ def _holders(scheduler: Scheduler, name: str, now: float) -> tuple[RoomHolder, .
             machines=counts.unfinished,
             processors=counts.processors,
             max_wallclock_seconds=other.definition.max_wallclock_seconds,
+            yield_seconds=other.definition.yield_seconds,
         )
         for other, counts in others
         if counts.unfinished

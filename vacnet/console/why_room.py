@@ -1,0 +1,96 @@
+"""The step `Room` of `vacnet why`: who has the room that a target needs, and what is done about it."""
+
+from __future__ import annotations
+
+import math
+
+from vacnet.console import model
+from vacnet.decide.tickets import NO_CAP
+from vacnet.quantities import duration, plural
+from vacnet.view.types import RoomFacts, Why
+
+
+def room_remedy(why: Why) -> str:
+    """Return what helps if machines of other targets take up the room."""
+    holder = why.holders[0]
+    if holder.yield_seconds:
+        unseen = why.queue is None and why.window.state == "probing"
+        wake = f"; if it has work, run `vacnet target wake {why.target}`" if unseen else ""
+        return (
+            f"wait: if {why.target} has shown work and is below its share for a minute, machines of "
+            f"{holder.target} above its share are asked to leave within "
+            f"{duration(holder.yield_seconds)}{wake}"
+        )
+    return (
+        f"wait, or end a machine of {holder.target} (`vacnet machines`, `vacnet stop`); to wait less in "
+        f"future, lower max_wallclock_seconds of {holder.target} ({holder.max_wallclock_seconds} now), set "
+        "its max_machines_per_factory or, if its machines take job after job, its yield_seconds"
+    )
+
+
+def room_lines(why: Why) -> list[str]:
+    return [*_holders(why), *_taking_back(why), *_room_kept(why)]
+
+
+def _taking_back(why: Why) -> list[str]:
+    """Return where processors are being taken back for the target, and where from it."""
+    places = {
+        "processors being taken back from other targets": {one.factory: one.awaited for one in why.has},
+        "processors of its machines that were asked to leave": {one.factory: one.leaving for one in why.has},
+    }
+    return [
+        f"{what}: {model.summarize_names([f'{name} {count}' for name, count in counts.items() if count])}"
+        for what, counts in places.items()
+        if any(counts.values())
+    ]
+
+
+def _holders(why: Why) -> list[str]:
+    """Return which other targets take up the room that this one needs, and until when."""
+    if not why.holders:
+        return []
+    holders = [f"{one.target} with {plural(one.processors, 'processor')}" for one in why.holders]
+    until = f"; a machine will fit in {duration(why.room_in)} at the latest" if why.room_in else ""
+    return [f"taken by machines of {model.summarize_names(holders)}{until}"]
+
+
+def _room_kept(why: Why) -> list[str]:
+    kept = why.kept
+    if kept is None:
+        return []
+    quota = kept.quota
+    has = sum(one.running for one in quota.contenders if one.target == why.target)
+    share = sum(one.share for one in quota.contenders if one.target == why.target)
+    total = sum(one.share for one in quota.contenders)
+    wanted = share / total * quota.capacity if total else 0.0
+    due = f"due {share:g} / {total:g} x {quota.capacity:g} = {wanted:g} in the space, has {has:g}"
+    if has >= wanted:
+        return [f"the target is not below its share (processors x weight): {due}", _reservation(kept)]
+    group = ", capped at its group's shortfall" if kept.lack < wanted - has else ""
+    more = f", and the target's own limits allow {quota.left}" if quota.left < NO_CAP else ""
+    short = f"short of {plural(math.ceil(kept.lack / quota.size), 'machine')}"
+    how = f"{kept.lack:g} / {quota.size:g} per machine, rounded up"
+    allowed = f"so {plural(kept.allowed, 'factory')} may keep room"
+    return [
+        f"the target is below its share by {kept.lack:g} (processors x weight{group}): {due}",
+        f"{short} ({how}); the window allows {quota.startable} now{more}, {allowed}",
+        _reservation(kept),
+    ]
+
+
+def _reservation(kept: RoomFacts) -> str:
+    """Return whether this factory keeps room for the target, and when that begins or ends."""
+    if kept.processors and kept.ends_in is not None:
+        return (
+            f"this factory is keeping {plural(kept.processors, 'processor')} for the target, for up to "
+            f"{duration(kept.ends_in)}"
+        )
+    if kept.starved_for is None or not kept.allowed:
+        return "no room is being kept here for the target"
+    starved = f"the target has been short of machines for {duration(kept.starved_for)}"
+    if kept.begins_in is None:
+        return f"{starved}; no room is being kept for it here"
+    return (
+        f"{starved}; this factory will start keeping room in {duration(kept.begins_in)}, unless a machine "
+        "fits somewhere or another factory keeps room first"
+    )

@@ -1,0 +1,67 @@
+"""What is known about a target's queue, and how to say it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.queue import QueueWatch
+from vacnet.agent.scheduler import WORKERS_VERSION
+from vacnet.decide.target_status import NEVER, TargetReport, TargetStatus
+from vacnet.decide.tickets import claimed_machines
+from vacnet.gossip.rows import Asking
+from vacnet.quantities import duration, plural
+from vacnet.view.types import QueueFacts
+
+
+def queue_of(target: ScheduledTarget, rule_version: int, now: float) -> QueueFacts | None:
+    """Return what is known about a target's queue; None if it has no `work_command`."""
+    status, reports = target.status, target.space.totals.reports.values()
+    if not target.definition.work_command:
+        return None
+    at = status.answer.at
+    failing = (one.factory for one in reports if one.live and one.row.asking is Asking.FAILED)
+    return QueueFacts(
+        is_used=rule_version >= WORKERS_VERSION,
+        is_expected=status.waiting is None and now < target.local.queue.expires_at(status),
+        waiting=status.waiting,
+        asked_by=next((one.factory for one in reports if one.row.waiting_at == at), ""),
+        asked_ago=None if at == NEVER else max(0.0, now - at),
+        claimed=claimed_machines(status.target, status.claims),
+        fails_on=tuple(sorted(failing)),
+    )
+
+
+def describe_queue(queue: QueueFacts) -> str:
+    """Return what the queue says or why that is not known, and where the command fails."""
+    if not queue.is_used:
+        return "work_command is not used until all live factories are updated"
+    ago = duration(queue.asked_ago or 0.0)
+    if queue.waiting is not None:
+        jobs = plural(queue.waiting, "job") if queue.waiting else "no jobs"
+        words = f"{jobs} waiting ({queue.asked_by} asked {ago} ago)"
+    elif queue.is_expected:
+        words = "waiting for the first answer of work_command"
+    else:
+        since = "yet" if queue.asked_ago is None else f"for {ago}"
+        words = f"no answer from work_command {since}, so machines look for work"
+    if not queue.fails_on:
+        return words
+    first, *rest = queue.fails_on
+    return f"{words}; work_command fails on {first}" + (f" and {len(rest)} more" if rest else "")
+
+
+def as_observed(
+    status: TargetStatus, reports: Collection[TargetReport], rule_version: int, now: float
+) -> TargetStatus:
+    """Return the status with what the queue says, for an observer.
+
+    It does not know `work_seconds`, so the newest answer counts as long as a live factory can ask.
+    """
+    can_ask = any(one.live and one.row.asking is Asking.ABLE for one in reports)
+    if rule_version < WORKERS_VERSION or not can_ask or status.answer.at == NEVER:
+        return status
+    as_if_new = replace(status, answer=status.answer._replace(at=now))
+    return replace(QueueWatch(since=now).apply(as_if_new, now), answer=status.answer)
