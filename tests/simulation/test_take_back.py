@@ -3,6 +3,7 @@
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from tests.simulation.workers import ASKS, QUICK, Run, at_hour
 from vacnet.agent.events import AskToLeave, WakeOrdered
@@ -85,6 +86,31 @@ def test_one_large_machine_leaves_for_several_small_ones():
     large = options(1, "min_processors = 4")
     run = Run(1, 16, {"large": (large, STAYS), "small": (options(1), LATE)}).until(900)
     assert (run.processors(), len(run.asked_to_leave)) == ({"large": 8, "small": 8}, 2)
+
+
+@pytest.mark.parametrize(
+    ("limit", "expected"),
+    [("max_machines_per_factory = 1", {"a": 7, "b": 2, "c": 7}), ("min_processors = 9", {"a": 8, "c": 8})],
+)
+def test_what_a_target_cannot_use_goes_to_the_others(limit, expected):
+    run = Run(2, 8, {"a": (options(1), STAYS), "b": (options(6, limit), LATE), "c": (options(1), LATE)})
+    assert run.until(900).processors() == expected
+
+
+def test_machines_whose_jobs_take_longer_than_they_got_count_as_leaving():
+    long_jobs = "stays = true\nwork_seconds = 3000"
+    run = Run(2, 8, {"a": (options(1), long_jobs), "b": (options(1), LATE)}).until(1400)
+    assert len(run.asked_to_leave) == 8
+
+
+def test_a_target_gets_its_share_back_after_a_spell_of_failures():
+    run = Run(
+        2, 4, {"a": (options(1), STAYS), "b": (options(1), LATE + "\nerror_part = 1\nerror_code = 600")}
+    )
+    workload = run.until(700).nodes[0].workloads["b"]
+    assert run.processors()["b"] <= 1
+    workload.payload = replace(workload.payload, error_part=0.0)
+    assert run.until(1500).processors() == {"a": 4, "b": 4}
 
 
 def test_those_that_end_first_are_asked():

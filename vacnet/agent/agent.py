@@ -291,6 +291,7 @@ def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) ->
         deadline_at=saved.deadline_at,
         over=saved.over,
         silent=saved.silent,
+        is_leaving=saved.is_leaving,
     )
     began = saved.created_at if saved.started_at is None else saved.started_at
     until = max(saved.created_at, now if saved.ended_at is None else saved.ended_at)

@@ -172,6 +172,8 @@ class RestoredMachine(msgspec.Struct, frozen=True, kw_only=True):
     """Its engine shows that it has ended. Until the outcome is known, its age proves nothing."""
     silent: bool = False
     """As in `MachineStarted`."""
+    is_leaving: bool = False
+    """It was asked to leave."""
     definition: Target | None = None
     """For an unfinished machine: its target at the time it was created, if known."""
 

@@ -81,6 +81,8 @@ class LocalTarget(msgspec.Struct):
     """When a machine last showed that this host is sound."""
     drained_until: float = 0.0
     """Until when this host starts no machine, because one has found the queue empty after its work."""
+    processors_possible: int = 0
+    """How many processors this host could give to the target; only known if it takes any back."""
     queue: QueueWatch = msgspec.field(default_factory=QueueWatch)
     self_check: SelfCheck = msgspec.field(default_factory=SelfCheck)
     _counts: MachineCounts | None = None
@@ -194,8 +196,8 @@ class LocalTarget(msgspec.Struct):
         machine.silent = False
         self._invalidate_counts()
 
-    def ask_to_leave(self, machine: OwnMachine, leave_by: float) -> None:
-        machine.leave_by = leave_by
+    def ask_to_leave(self, machine: OwnMachine) -> None:
+        machine.is_leaving = True
         self._invalidate_counts()
 
     def prove(self, machine: OwnMachine, now: float, *, by_age: bool = False) -> None:
@@ -226,7 +228,7 @@ class LocalTarget(msgspec.Struct):
             self._end_without_work(machine, lived_seconds, now)
         elif kind in (EndKind.LOCAL_ERROR, EndKind.SILENT):
             self._end_badly(machine, outcome, now)
-        has_successor = kind is not EndKind.DRAINED and machine.leave_by is None
+        has_successor = kind is not EndKind.DRAINED and not machine.is_leaving
         if has_successor and machine.proved_at is not None and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
             self.open_vacancies(now).append(now + VACANCY_LIVES * lived_seconds)
         if machine.is_inconclusive(lived_seconds):
@@ -414,6 +416,7 @@ class LocalTarget(msgspec.Struct):
             asking=(Asking.FAILED if self.queue.has_failed else Asking.ABLE)
             if self.target.work_command
             else Asking.NO_COMMAND,
+            processors_possible=self.processors_possible,
             waiting=self.queue.waiting,
             waiting_at=self.queue.answered_at,
         )

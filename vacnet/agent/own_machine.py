@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import Ticket
 from vacnet.config.model import Proof, Target
-from vacnet.decide.placement import MARGIN_SECONDS
 from vacnet.decide.target_status import WindowIdentity
 from vacnet.gossip.rows import BackoffWindow, TargetRow
 from vacnet.outcomes import DRAINED, Blame, Kind, Outcome
@@ -56,16 +55,8 @@ class OwnMachine(msgspec.Struct):
     """When it must have ended; infinity if that is not known."""
     is_successor: bool = False
     """Whether it took the place of a machine that had found work."""
-    leave_by: float | None = None
-    """When it was asked to have left, to make room for another target."""
-
-    @property
-    def may_be_asked(self) -> bool:
-        return self.running and self.leave_by is None
-
-    def is_leaving(self, now: float) -> bool:
-        """Return whether it was asked to leave, and may still do so."""
-        return self.leave_by is not None and now < self.leave_by + MARGIN_SECONDS
+    is_leaving: bool = False
+    """Whether it was asked to leave. It counts as leaving until it ends, because its job may take longer."""
 
     @property
     def unfinished(self) -> bool:
@@ -166,9 +157,7 @@ def count_machines(
             running += 1
             processors_running += machine.processors
             proven_running += is_proven
-            if machine.leave_by is not None and machine.is_leaving(now):
-                leaving += machine.processors
-                changes_at = min(changes_at, machine.leave_by + MARGIN_SECONDS)
+            leaving += machine.processors * machine.is_leaving
             due_at = math.inf if is_proven else started_at + age_needed
             if good_until < (good_at := started_at + GOOD_VERDICT_SECONDS) < due_at:
                 due_at = good_at

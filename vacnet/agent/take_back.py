@@ -28,6 +28,8 @@ from vacnet.decide.shares import Contender, fair_shares
 from vacnet.gossip.rows import TICKETS
 
 _ROUNDING = 1e-6
+_LASTING = frozenset({"hold.here", "engine.away", "cvmfs.away", "credentials.away", "local.suspect"})
+"""While one of these constraints is not met, the target's share does not count on this host."""
 
 Leaver = tuple[ScheduledTarget, OwnMachine]
 
@@ -48,7 +50,9 @@ class TakeBack(msgspec.Struct, frozen=True):
         room, size, now = target.awaited, target.definition.min_processors, self.now
         check = StartCheck(target, self.capacity, now)
         short = int(-self.surplus[target.name] / (size * check.host.settings.weight) + _ROUNDING)
-        if short <= 0 or check.first_unmet() not in {None, *ROOM_CONSTRAINTS}:
+        unmet = check.first_unmet()
+        self._announce_possible(target, is_able=unmet not in _LASTING)
+        if short <= 0 or unmet not in {None, *ROOM_CONSTRAINTS}:
             room.reset()
         elif room.asked_at is not None:
             room.wait_for_starts(short * size, now, has_room=check.fits)
@@ -68,6 +72,16 @@ class TakeBack(msgspec.Struct, frozen=True):
                 soonest = min(other.definition.yield_seconds for other, _ in leavers)
                 wait = placement.reservation_wait_seconds(soonest, self.factories, self.rng)
                 room.has_turn, room.due = True, now + wait
+
+    def _announce_possible(self, target: ScheduledTarget, *, is_able: bool) -> None:
+        definition, whole = target.definition, self.capacity.whole()
+        machines = min(
+            placement.machines_that_fit(definition, whole), definition.max_machines_per_factory or math.inf
+        )
+        possible = int(min(whole.processors, machines * placement.fits(definition, whole))) * is_able
+        if possible != target.local.processors_possible:
+            target.local.processors_possible = possible
+            target.space.mark_changed()
 
     def _needed(self, target: ScheduledTarget, short: int) -> int:
         """Return for how many machines there is no room anywhere, and no other host goes first to make it."""
@@ -98,7 +112,7 @@ class TakeBack(msgspec.Struct, frozen=True):
         machines = [
             (other, one) for other in self.capacity.targets.values() for one in other.local.unfinished()
         ]
-        leaving = [pair for pair in machines if pair[1].is_leaving(self.now)]
+        leaving = [pair for pair in machines if pair[1].is_leaving]
         free = placement.freed(self.capacity.free(self.now, except_target=target.name), map(_uses, leaving))
 
         def fitting(leavers: list[Leaver]) -> int:
@@ -107,7 +121,9 @@ class TakeBack(msgspec.Struct, frozen=True):
 
         surplus, chosen = dict(self.surplus), list[Leaver]()
         willing = [
-            (other, one) for other, one in machines if other.definition.yield_seconds and one.may_be_asked
+            (other, one)
+            for other, one in machines
+            if other.definition.yield_seconds and one.running and not one.is_leaving
         ]
         while willing and fitting(chosen) < needed:
             missing = (
@@ -135,7 +151,7 @@ class TakeBack(msgspec.Struct, frozen=True):
         last = self.now
         for other, machine in leavers:
             leave_by = min(machine.deadline_at, self.now + other.definition.yield_seconds)
-            other.local.ask_to_leave(machine, leave_by)
+            other.local.ask_to_leave(machine)
             other.space.mark_changed()
             self.surplus[other.name] -= machine.processors * self.capacity.host.settings.weight
             last = max(last, leave_by)
@@ -168,7 +184,8 @@ def surplus_by_target(
             - sum(one.processors * one.weight for one in status.reservations)
         )
         contenders.append(Contender(name, target.group, target.definition.target_share, running))
-        demands[name] = running + _more_machines(target) * target.definition.min_processors * weight
+        wanted = running + _more_machines(target) * target.definition.min_processors * weight
+        demands[name] = max(running, min(wanted, status.work_possible))
     shares = fair_shares(contenders, demands, capacity)
     return {one.target: one.running - shares[one.target] for one in contenders}
 
@@ -179,5 +196,5 @@ def _more_machines(target: ScheduledTarget) -> float:
     if not target.has_share or target.local.hold.held or status.is_paused:
         return 0
     if status.state is WindowState.PROBING:
-        return int(status.window.is_woken and not status.taken)
+        return int((status.window.is_woken or bool(status.waiting)) and not status.taken)
     return min(placement.allowed_by_limits(status), math.inf if status.waiting is None else status.wanted)

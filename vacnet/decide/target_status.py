@@ -63,6 +63,7 @@ class Sums(NamedTuple):
     processors: int = 0
     work: float = 0.0
     work_leaving: float = 0.0
+    work_possible: float = 0.0
     processors_awaited: int = 0
     launched: int = 0
 
@@ -174,7 +175,7 @@ class TargetTotals:
 def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
     unproven = successors = proven = running = starting = processors = awaited = starts = 0
-    work = leaving = 0.0
+    work = leaving = possible = 0.0
     counted: list[TargetReport] = []
     for report in reports:
         row = report.row
@@ -189,6 +190,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
             starts += row.starts + row.machines_starting
             awaited += row.processors_awaited
             leaving += row.processors_leaving * report.weight
+            possible += row.processors_possible * report.weight
         processors += taken
         work += taken * report.weight
         if report.keeps_tickets and (row.proofs or row.noworks or row.uncontradicted):
@@ -206,6 +208,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         processors=processors,
         work=work,
         work_leaving=leaving,
+        work_possible=possible,
         processors_awaited=awaited,
         launched=starts,
     )
@@ -287,6 +290,8 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The same processors times the weight of their factories, which is what shares are measured in."""
     work_leaving: float
     """The part of `work` whose machines were asked to leave."""
+    work_possible: float
+    """How much `work` the live factories could give to the target at most."""
     processors_awaited: int
     """Processors that are being taken back for this target."""
     launched: int

@@ -149,6 +149,7 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         waiting_age=to_optional_age(row.waiting_at, now),
         processors_awaited=clamp(row.processors_awaited),
         processors_leaving=clamp(row.processors_leaving),
+        processors_possible=clamp(row.processors_possible),
     )
 
 
@@ -194,6 +195,7 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         waiting_at=from_optional_age(wire.waiting_age, now),
         processors_awaited=wire.processors_awaited,
         processors_leaving=wire.processors_leaving,
+        processors_possible=wire.processors_possible,
     )
 
 

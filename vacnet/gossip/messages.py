@@ -138,6 +138,7 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     waiting_age: Age | None = None
     processors_awaited: U32 = 0
     processors_leaving: U32 = 0
+    processors_possible: U32 = 0
 
 
 class WireFactory(Struct, array_like=True, frozen=True):

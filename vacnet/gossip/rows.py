@@ -263,6 +263,8 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Processors that this factory is taking back from other targets for this one."""
     processors_leaving: int = 0
     """Processors of machines that were asked to leave."""
+    processors_possible: int = 0
+    """Processors that this factory could give to the target if it had no other machines; 0 if not known."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):

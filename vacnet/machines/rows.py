@@ -120,6 +120,7 @@ def describe_unfinished(machine: Machine) -> RestoredMachine:
         deadline_at=spec.deadline_at,
         over=machine.end_seen,
         silent=machine.silent,
+        is_leaving=machine.spec.leave is not None,
         definition=spec.target,
     )
 
