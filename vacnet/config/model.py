@@ -266,8 +266,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     claim_wait_seconds: Annotated[float, Setting(number(0.1, 60))] = 1.0
     """How long a factory waits for competing claims before it uses a ticket."""
     work_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
-    """Program that prints how many jobs wait, such as `redis-cli llen default`; it runs without a shell.
-    Empty: machines are started to find out."""
+    """Program that prints how many jobs wait, such as `/usr/bin/redis-cli llen default`; it runs without a
+    shell. Empty: machines are started to find out."""
     work_seconds: Annotated[int, Setting(integer(2, 3600))] = 5
     """How often one factory of the space runs `work_command`."""
     yield_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
