@@ -118,7 +118,7 @@ def test_a_batch_of_tasks_is_done_once_each(start: StartExample, tasks: Path) ->
         (tasks / "new" / f"task-{number:02d}").write_text(f"echo {number} >>{tasks}/done/log\nsleep 0.1\n")
     (tasks / "new" / "task-bad").write_text("exit 1\n")
     factory = start("batch")
-    _wait_for(factory, "300 no more tasks")
+    _wait_for(factory, "290 ")
     log = (tasks / "done" / "log").read_text().split()
     assert sorted(map(int, log)) == list(range(20))
     assert [path.name for path in (tasks / "failed").iterdir()] == ["task-bad"]

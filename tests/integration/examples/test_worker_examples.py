@@ -1,0 +1,99 @@
+"""The examples for RQ, Celery, Dask and a directory of jobs, with the real programs on a real factory."""
+
+from __future__ import annotations
+
+import re
+import time
+
+import pytest
+
+from tests.integration.examples.jobs import Jobs
+from tests.integration.examples.queues import Batch, Celery, Dask, Rq
+from tests.integration.examples.site import Site
+from vacnet.factory.api.types import DrainOrder
+
+pytestmark = [pytest.mark.slow, pytest.mark.engine("workers")]
+needs_redis = pytest.mark.engine("redis")
+
+
+@pytest.fixture(params=[pytest.param(Rq, marks=needs_redis), pytest.param(Celery, marks=needs_redis), Dask, Batch])
+def queue(request, site):
+    return request.param(site)
+
+
+@pytest.fixture
+def jobs(site):
+    return Jobs(site)
+
+
+def _state(site: Site) -> str:
+    return site.factories[0].client().space().targets[0].state
+
+
+def _first_code(site: Site) -> str:
+    site.wait(lambda: any(one.outcome for one in site.machines()[:1]), "the first machine ends")
+    return site.machines()[0].message[:3]
+
+
+def _submit(queue, jobs: Jobs, count: int):
+    made = [jobs.new() for _ in range(count)]
+    for job in made:
+        queue.submit(job.command)
+    return made
+
+
+def test_one_machine_does_each_job_once_and_says_that_the_queue_is_empty(site, queue, jobs):
+    site.start(queue.settings, processors=1)
+    site.wait(lambda: _state(site) == "empty", "the queue is known to be empty")
+    made = _submit(queue, jobs, 3)
+    site.wait(lambda: any(one.proven for one in site.machines()), "the machine shows work")
+    jobs.let_end()
+    assert _first_code(site) == "290"
+    assert [(len(job.starts), len(job.ends)) for job in made] == [(1, 1)] * 3
+    site.wait(lambda: _state(site) == "empty", "the queue is empty again")
+
+
+def test_a_machine_that_finds_no_job_says_so(site, queue):
+    site.start(re.sub(r"work_command = .*", "", queue.settings), processors=1)
+    assert _first_code(site) == "300"
+
+
+def test_a_machine_with_an_earlier_shutdowntime_ends_its_job_and_begins_no_other(site, queue, jobs):
+    made = _submit(queue, jobs, 3)
+    site.start(queue.settings, processors=1)
+    site.wait(lambda: any(job.starts for job in made), "a job runs")
+    factory, soon = site.factories[0], time.time() + 200
+    factory.client().drain(DrainOrder(reason="a test", by=soon))
+    (told,) = factory.state.glob("machines/*/machinefeatures/shutdowntime")
+    site.wait(lambda: int(told.read_text()) <= soon, "the machine is told")
+    jobs.let_end()
+    assert _first_code(site) == "200"
+    assert sorted((len(job.starts), len(job.ends)) for job in made) == [(0, 0), (0, 0), (1, 1)]
+
+
+def test_the_job_of_a_stopped_machine_is_done_by_the_next(site, queue, jobs):
+    (job,) = _submit(queue, jobs, 1)
+    site.start(queue.settings, processors=1)
+    site.wait(lambda: job.starts, "the job runs")
+    site.stop(site.machines()[0])
+    assert _first_code(site) == "100"
+    jobs.let_end()
+    site.wait(lambda: job.ends, "the job is done")
+    assert (len(job.starts), len(job.ends)) == (2, 1)
+
+
+@needs_redis
+def test_rq_without_a_script_has_worked_if_it_ran_long_enough(site, jobs):
+    queue = Rq(site, "without-script.toml")
+    (job,) = _submit(queue, jobs, 1)
+    site.start(queue.settings, processors=1)
+    site.wait(lambda: job.starts and site.machines()[0].proven, "the machine is old enough")
+    jobs.let_end()
+    assert _first_code(site) == "290"
+    assert len(job.ends) == 1
+
+
+@needs_redis
+def test_rq_without_a_script_has_found_nothing_if_it_ends_at_once(site):
+    site.start(re.sub(r"work_command = .*", "", Rq(site, "without-script.toml").settings), processors=1)
+    assert _first_code(site) == "300"
