@@ -69,7 +69,9 @@ class Dask(_Client):
         changes = {"dask.example.org:8786": scheduler, "dask.example.org:8787": dashboard}
         self.settings = site.copy("dask", changes)
         setup = f"from distributed import Client, fire_and_forget; client = Client({scheduler!r})"
-        super().__init__(site, setup, "fire_and_forget(client.submit(subprocess.check_call, line, shell=True))")
+        super().__init__(
+            site, setup, "fire_and_forget(client.submit(subprocess.check_call, line, shell=True))"
+        )
 
 
 class Batch:

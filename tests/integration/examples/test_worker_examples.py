@@ -16,7 +16,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.engine("workers")]
 needs_redis = pytest.mark.engine("redis")
 
 
-@pytest.fixture(params=[pytest.param(Rq, marks=needs_redis), pytest.param(Celery, marks=needs_redis), Dask, Batch])
+@pytest.fixture(
+    params=[pytest.param(Rq, marks=needs_redis), pytest.param(Celery, marks=needs_redis), Dask, Batch]
+)
 def queue(request, site):
     return request.param(site)
 
@@ -35,10 +37,10 @@ def _first_code(site: Site) -> str:
     return site.machines()[0].message[:3]
 
 
-def _submit(queue, jobs: Jobs, count: int):
+def _submit(queue, jobs: Jobs, count: int, then: str = ""):
     made = [jobs.new() for _ in range(count)]
     for job in made:
-        queue.submit(job.command)
+        queue.submit(job.command + then)
     return made
 
 
@@ -59,7 +61,7 @@ def test_a_machine_that_finds_no_job_says_so(site, queue):
 
 
 def test_a_machine_with_an_earlier_shutdowntime_ends_its_job_and_begins_no_other(site, queue, jobs):
-    made = _submit(queue, jobs, 3)
+    made = _submit(queue, jobs, 3, "; sleep 1")  # Celery's and Dask's workers look ten times a second
     site.start(queue.settings, processors=1)
     site.wait(lambda: any(job.starts for job in made), "a job runs")
     factory, soon = site.factories[0], time.time() + 200
@@ -83,8 +85,8 @@ def test_the_job_of_a_stopped_machine_is_done_by_the_next(site, queue, jobs):
 
 
 @needs_redis
-def test_rq_without_a_script_has_worked_if_it_ran_long_enough(site, jobs):
-    queue = Rq(site, "without-script.toml")
+def test_rq_in_burst_mode_has_worked_if_it_ran_long_enough(site, jobs):
+    queue = Rq(site, "burst.toml")
     (job,) = _submit(queue, jobs, 1)
     site.start(queue.settings, processors=1)
     site.wait(lambda: job.starts and site.machines()[0].proven, "the machine is old enough")
@@ -94,6 +96,6 @@ def test_rq_without_a_script_has_worked_if_it_ran_long_enough(site, jobs):
 
 
 @needs_redis
-def test_rq_without_a_script_has_found_nothing_if_it_ends_at_once(site):
-    site.start(re.sub(r"work_command = .*", "", Rq(site, "without-script.toml").settings), processors=1)
+def test_rq_in_burst_mode_has_found_nothing_if_it_ends_at_once(site):
+    site.start(re.sub(r"work_command = .*", "", Rq(site, "burst.toml").settings), processors=1)
     assert _first_code(site) == "300"
