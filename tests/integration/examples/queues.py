@@ -1,4 +1,4 @@
-"""The real queues of the examples. Each has the example's `settings` for it, and can `submit` a line of shell."""
+"""The real queues of the examples. Each has its `settings`, and can `submit` a line of shell."""
 
 from __future__ import annotations
 

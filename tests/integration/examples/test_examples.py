@@ -119,6 +119,7 @@ def test_a_batch_of_tasks_is_done_once_each(start: StartExample, tasks: Path) ->
     (tasks / "new" / "task-bad").write_text("exit 1\n")
     factory = start("batch")
     _wait_for(factory, "290 ")
+    until(lambda: all(one.outcome for one in _machines(factory)), PATIENCE_SECONDS, "all machines end")
     log = (tasks / "done" / "log").read_text().split()
     assert sorted(map(int, log)) == list(range(20))
     assert [path.name for path in (tasks / "failed").iterdir()] == ["task-bad"]
