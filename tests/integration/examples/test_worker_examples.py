@@ -89,7 +89,7 @@ def test_rq_in_burst_mode_has_worked_if_it_ran_long_enough(site, jobs):
     queue = Rq(site, "burst.toml")
     (job,) = _submit(queue, jobs, 1)
     site.start(queue.settings, processors=1)
-    site.wait(lambda: job.starts and site.machines()[0].proven, "the machine is old enough")
+    site.wait(lambda: job.starts and time.time() > job.starts[0] + 11, "fizzle_seconds have passed")
     jobs.let_end()
     assert _first_code(site) == "290"
     assert len(job.ends) == 1
