@@ -107,6 +107,7 @@ WORDS: Mapping[str, str] = {
     "recording.failed": "a recording of gossip ended early; with its traceback",
     "target.held": "somebody held a target, here or in the space",
     "vacquery.unanswered": "a query from Vac 3 got no answer; `why` has the reason, once an hour",
+    "target.woken": "somebody ended a target's back-off; logged once in ten minutes for a target and user",
     "target.released": "somebody released a target",
     "override.gone": "the override of the settings has ended",
     "override.in-force": "`override.toml` takes precedence over the settings",

@@ -64,6 +64,7 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("stop", "Stopped"),
     ("target hold", "HoldState"),
     ("target release", "HoldState"),
+    ("target wake", "WakeState"),
     ("events", "EventLine"),
     ("logs", "EventLine"),
     ("logs MACHINE", "LogLine"),

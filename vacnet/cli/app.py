@@ -171,7 +171,7 @@ COMMANDS = {
         "Print a shell script that completes commands, options and names.",
     ),
     "man": ("completion:man", "Print a command's manual page, or write all manual pages to a directory."),
-    "target": ("orders:app", "Hold a target (start no new machines for it), or release it."),
+    "target": ("orders:app", "Hold a target (start no new machines), release it, or end its back-off."),
     "config": ("config:app", "Create, check and show the settings."),
     "pipe": ("pipe:app", "Check a pipe you publish, or print the JSON Schema for pipes."),
     "key": ("key:app", "Create and change a space's secret keys."),

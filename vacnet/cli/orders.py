@@ -1,4 +1,4 @@
-"""Orders to a factory: `vacnet drain`, `undrain`, `stop`, `target hold` and `target release`."""
+"""Orders to a factory: `vacnet drain`, `undrain`, `stop`, and `target hold`, `release` and `wake`."""
 
 from __future__ import annotations
 
@@ -194,6 +194,26 @@ def release(
         options: Whom to ask and how to print.
     """
     _hold(target, HoldOrder(held=False, space=space, reason=reason, who=sudo_user()), options)
+
+
+@app.command
+def wake(target: Annotated[str, TARGET], /, *, options: FactoryOptions = LOCAL) -> None:
+    """Try a target again now, on all hosts: it has work, or it has been mended.
+
+    This ends a back-off, and one machine looks for work; a target with a
+    work_command has its queue asked at once. Holds stay in force. A hook of a queue
+    may call this for every job.
+
+    Example: vacnet target wake atlas
+
+    Args:
+        target: Name of the target.
+        options: Whom to ask and how to print.
+    """
+    client = output.client_for(options)
+    with suggest_target(client, target):
+        state = client.wake(target, sudo_user())
+    output.print_result(state, orders.woken(state), options)
 
 
 def _hold(target: str, order: HoldOrder, options: FactoryOptions) -> None:

@@ -1,4 +1,4 @@
-"""The text that follows an order (drain, hold), and the progress of a space towards a goal.
+"""The text that follows an order (drain, hold, wake), and the progress of a space towards a goal.
 
 A drain is over only when no machine is left *and* every engine has answered. A silent factory never counts as
 idle, because nobody knows what it runs. A factory that has departed may have left machines behind, so its
@@ -16,7 +16,7 @@ import msgspec
 from vacnet import quantities
 from vacnet.console import model
 from vacnet.console.model import clean
-from vacnet.factory.api.types import DrainState, HoldState, SpaceState
+from vacnet.factory.api.types import DrainState, HoldState, SpaceState, WakeState
 from vacnet.problems import Problem
 from vacnet.view.types import FactoryState
 
@@ -99,11 +99,7 @@ def why_still_draining(state: DrainState) -> Problem:
 def held(state: HoldState) -> str:
     """Return the answer to an order to hold or release a target: the holds in force, and the one before."""
     name = clean(state.target)
-    lines = [
-        f"{name}: {clean(hold)}; to release it, run `vacnet target release {name}{option}`"
-        for hold, option in ((state.here, ""), (state.space, " --space"))
-        if hold
-    ]
+    lines = _holds_in_force(state)
     where = "across the space" if state.in_space else "on this host"
     if not state.changed:
         return "\n".join([f"{name} was not held {where}; nothing was changed", *lines])
@@ -113,6 +109,30 @@ def held(state: HoldState) -> str:
     elif not (state.space if state.in_space else state.here):
         lines.insert(0, f"{name} is no longer held {where}")
     return "\n".join([*lines, *([f"before: {clean(state.before)}"] if state.before else [])])
+
+
+def _holds_in_force(state: HoldState | WakeState) -> list[str]:
+    name = clean(state.target)
+    return [
+        f"{name}: {clean(hold)}; to release it, run `vacnet target release {name}{option}`"
+        for hold, option in ((state.here, ""), (state.space, " --space"))
+        if hold
+    ]
+
+
+WAKE_RESULTS = {
+    "back-off-ended": "its back-off has ended across the space",
+    "queue-asked": "its queue is asked now",
+    "pause-ended": "its pause on this host has ended",
+    "probing": "it is being probed; if a machine has looked too early, another one follows",
+    "nothing-to-end": "it has no back-off to end",
+}
+
+
+def woken(state: WakeState) -> str:
+    """Return the answer to an order to wake a target, and the holds that still keep it from starting."""
+    result = WAKE_RESULTS.get(state.result, clean(state.result))  # a newer factory may have more
+    return "\n".join([f"{clean(state.target)}: {result}", *_holds_in_force(state)])
 
 
 Goal = Literal["drained", "idle"]

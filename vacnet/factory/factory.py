@@ -175,7 +175,7 @@ class Factory:
             settings=lambda: self.settings,
             targets=self._targets.all,
             agent=lambda: self._agent,
-            hold_in_space=self._tell_agent,
+            tell_agent=self._tell_agent,
             changed=self._apply_orders,
             downtimes=self._downtimes,
         )

@@ -19,6 +19,7 @@ from vacnet.factory.api.types import (
     Machines,
     Peers,
     Stopped,
+    WakeState,
     WhyState,
 )
 from vacnet.view.types import Why
@@ -80,6 +81,15 @@ HOLDS: Mapping[str, HoldState] = {
     "back-off": replace(HELD, here="", before=HELD.here),
     "partitioned": replace(HELD, before="held on this host since 11:40: image (ada)"),
 }
+WOKEN = WakeState(
+    factory=HERE, time=scenes.NOW, target="lhcb-prod", result="nothing-to-end", here="", space=""
+)
+WAKES: Mapping[str, WakeState] = {
+    "one-silent": replace(WOKEN, result="probing", here=HELD.here, space=HOLDS["one-silent"].space),
+    "back-off": replace(WOKEN, result="back-off-ended"),
+    "partitioned": replace(WOKEN, result="queue-asked"),
+    "black-hole": replace(WOKEN, result="pause-ended"),
+}
 STOPPED = Stopped(
     factory=HERE,
     time=scenes.NOW,
@@ -120,6 +130,7 @@ def answers(state: str) -> dict[str, object]:
         "/v1/history": past.HISTORIES[state],
         "/v1/targets/lhcb-prod/why": NO_TARGET if empty else _why(state),
         "/v1/targets/lhcb-prod/hold": NO_TARGET if empty else HOLDS.get(state, HELD),
+        "/v1/targets/lhcb-prod/wake": NO_TARGET if empty else WAKES.get(state, WOKEN),
         "/v1/machines/vac01-00.example.org/stop": STOPPED if _machines(state).machines else NO_MACHINE,
         "/v1/machines/vac01-00.example.org/log": LOG if _machines(state).machines else NO_MACHINE,
         "/v1/drain": DRAINS.get(state, DRAIN),

@@ -170,6 +170,7 @@ POLL = 0.02
 TYPED = (
     ("vacnet why lh", "lhcb-prod"),
     ("vacnet target hold sk", "ska-sim"),
+    ("vacnet target wake sk", "ska-sim"),
     ("vacnet history lhcb-prod atl", "atlas-mcore"),
     ("vacnet events --target at", "atlas-mcore"),
     ("vacnet machines --factory vac03", "vac03.example.org"),

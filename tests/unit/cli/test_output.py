@@ -33,6 +33,7 @@ HELPS = (
     "undrain",
     "target hold",
     "target release",
+    "target wake",
     "config init",
     "config check",
     "config show",

@@ -328,3 +328,31 @@ def test_a_secret_in_a_closed_directory_is_not_open(vacnet, site):
     (site / "space.key").chmod(0o644)
     site.chmod(0o750)
     assert open_secrets(vacnet, site) == []
+
+
+@pytest.mark.parametrize("option", ["work_command", "token_command"])
+@pytest.mark.parametrize("opened", ["bin/ask", "bin"])
+def test_a_program_that_every_user_can_change_is_reported_and_not_run(
+    check, script, tmp_path, option, opened
+):
+    program = tmp_path / "bin/ask"
+    program.parent.mkdir()
+    program.write_text(f"#!/bin/sh\ntouch {tmp_path}/ran\necho 3\n")
+    program.chmod(0o755)
+    lines = f'{TARGET}user_data = "{script}"\n{option} = "{program} hunter2"\n'
+    (tmp_path / opened).chmod(0o757)
+    found = [one for one in check(lines) if one["key"] == f"targets.a.{option}"]
+    assert ([one["code"] for one in found], (tmp_path / "ran").exists()) == (["program.open"], False)
+    wording.check([found[0]["text"], found[0]["remedy"]])
+    (tmp_path / opened).chmod(0o755)
+    assert [one for one in check(lines) if one["key"] == f"targets.a.{option}"] == []
+    assert (tmp_path / "ran").exists()
+
+
+@pytest.mark.parametrize(
+    ("program", "code"), [("/no/such", "queue.cannot-run"), ("/bin/echo", "queue.no-number")]
+)
+def test_a_work_command_that_gives_no_answer_is_reported_without_its_arguments(check, script, program, code):
+    problems = check(f'{TARGET}user_data = "{script}"\nwork_command = "{program} hunter2"\n')
+    assert (6, "targets.a.work_command", code) in where(problems)
+    assert "hunter2" not in json.dumps(problems)

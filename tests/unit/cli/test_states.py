@@ -24,6 +24,7 @@ COMMANDS = {
     "stop": "stop vac01-00.example.org --reason firmware",
     "target-hold": "target hold lhcb-prod --reason firmware",
     "target-release": "target release lhcb-prod",
+    "target-wake": "target wake lhcb-prod",
     "logs-machine": "logs vac01-00.example.org",
     "logs": "logs",
     "events": "events --level warning",

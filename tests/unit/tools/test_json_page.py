@@ -37,6 +37,7 @@ ASKED = {
     "stop": "vac01-00.example.org --reason firmware",
     "target hold": "lhcb-prod --reason firmware",
     "target release": "lhcb-prod",
+    "target wake": "lhcb-prod",
     "events": "",
     "logs": "",
     "logs MACHINE": "vac01-00.example.org",

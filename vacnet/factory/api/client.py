@@ -40,6 +40,8 @@ from vacnet.factory.api.types import (
     StopOrder,
     Stopped,
     UndrainOrder,
+    WakeOrder,
+    WakeState,
     WhyState,
 )
 from vacnet.problems import Problem, ProblemError
@@ -147,6 +149,10 @@ class Client:
     def hold(self, target: str, order: HoldOrder) -> HoldState:
         """Hold or release a target, on this host or in the whole space."""
         return self._post(f"/v1/targets/{quote(target, safe='')}/hold", order, HoldState)
+
+    def wake(self, target: str, who: str = "") -> WakeState:
+        """End a target's back-off in the whole space, or have its queue asked now."""
+        return self._post(f"/v1/targets/{quote(target, safe='')}/wake", WakeOrder(who=who), WakeState)
 
     def log(self, machine: str, *, tail: int | None = None, follow: bool = False) -> Iterator[bytes]:
         """Yield the console log of a machine.

@@ -1,4 +1,4 @@
-"""The orders of admins: drain and undrain a host, hold and release a target, and stop a machine.
+"""The orders of admins: drain and undrain a host, hold, release and wake a target, and stop a machine.
 
 Drains and holds are stored in the record as JSON, before the order is answered. They stay in force after
 restarts, upgrades and reboots, except a drain that was ordered until the next reboot. They use wall time,
@@ -21,9 +21,10 @@ from http import HTTPStatus
 import msgspec
 
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import HoldOrdered, Notify, PersistHold
+from vacnet.agent.events import HoldOrdered, Notify, PersistHold, WakeOrdered
 from vacnet.config.model import Settings, Target
 from vacnet.config.sections import FactorySettings
+from vacnet.factory.api import wake
 from vacnet.factory.api.types import (
     DrainOrder,
     DrainState,
@@ -32,6 +33,7 @@ from vacnet.factory.api.types import (
     RefusedError,
     StopOrder,
     Stopped,
+    WakeState,
 )
 from vacnet.factory.host import boot_id, boot_seconds
 from vacnet.fetch.downtimes import Downtimes
@@ -45,6 +47,7 @@ from vacnet.machines.spec import machine_name
 from vacnet.quantities import plural
 from vacnet.record.rows import MachineRecord
 from vacnet.record.store import Record
+from vacnet.throttle import Throttle
 from vacnet.view.types import MachineState
 
 DRAIN_KEY = "drain"
@@ -224,12 +227,12 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     targets: Callable[[], tuple[Target, ...]]
     agent: Callable[[], Agent]
     downtimes: Downtimes
-    hold_in_space: Callable[[HoldOrdered], Awaitable[None]]
-    """Lets the agent announce a hold or release to the space."""
+    tell_agent: Callable[[HoldOrdered | WakeOrdered], Awaitable[None]]
     changed: Callable[[], None]
     """Called when `ordered_drain` or `holds` has changed."""
     ordered_drain: Drain | None = None
     holds: Holds = msgspec.field(default_factory=Holds)
+    _woken: Throttle = msgspec.field(default_factory=lambda: Throttle(wake.LOG_SECONDS))
 
     async def load(self) -> None:
         """Load drain and holds from the record."""
@@ -321,13 +324,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
     async def hold(self, target: str, order: HoldOrder, who: str) -> HoldState:
         """Hold a target or release it, on this host or across the space."""
-        if target not in {offered.name for offered in self.targets()}:
-            raise RefusedError(
-                HTTPStatus.NOT_FOUND,
-                "target.unknown",
-                f"this factory has no target {target!r}",
-                "`vacnet targets` lists all targets",
-            )
+        self._refuse_if_unknown(target)
         reason = _checked_reason(order.reason) if order.held or order.reason else ""
         here, space = self._describe_holds(target)
         before = space if order.space else here
@@ -347,9 +344,26 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             in_space=order.space,
         )
 
+    async def wake(self, target: str, who: str) -> WakeState:
+        """End a target's back-off across the space, or ask its queue now."""
+        self._refuse_if_unknown(target)
+        result = wake.effect_of_waking(self.agent(), target, boot_seconds())
+        await self.tell_agent(WakeOrdered(target))
+        if result == wake.BACK_OFF_ENDED and self._woken.is_due(target, who, boot_seconds()):
+            self.notify(Notify("target.woken", {"target": target, "who": who}))
+        factory, (here, space) = self.settings().factory.name, self._describe_holds(target)
+        return WakeState(
+            factory=factory, time=time.time(), target=target, result=result, here=here, space=space
+        )
+
+    def _refuse_if_unknown(self, target: str) -> None:
+        if target not in {offered.name for offered in self.targets()}:
+            text, remedy = f"this factory has no target {target!r}", "`vacnet targets` lists all targets"
+            raise RefusedError(HTTPStatus.NOT_FOUND, "target.unknown", text, remedy)
+
     async def _change_hold(self, target: str, order: HoldOrder, reason: str, who: str) -> None:
         if order.space:
-            await self.hold_in_space(HoldOrdered(target, order.held, _reason_for_space(reason, who)))
+            await self.tell_agent(HoldOrdered(target, order.held, _reason_for_space(reason, who)))
             return
         hold = HostHold(reason=reason, who=who, since=time.time()) if order.held else None
         self._store_holds(self.holds.with_here(target, hold))

@@ -37,6 +37,7 @@ from vacnet.factory.api.types import (
     RefusedError,
     StopOrder,
     UndrainOrder,
+    WakeOrder,
 )
 from vacnet.factory.connections import Bounds, ConnectionLimit
 from vacnet.factory.host import tick
@@ -79,7 +80,7 @@ BOUNDS = Bounds(
 _CREDENTIALS = struct.Struct("3i")
 """pid, uid, gid: struct ucred of unix(7)."""
 
-_Order = TypeVar("_Order", DrainOrder, UndrainOrder, StopOrder, HoldOrder)
+_Order = TypeVar("_Order", DrainOrder, UndrainOrder, StopOrder, HoldOrder, WakeOrder)
 JsonHandler = Callable[[web.Request], Awaitable[msgspec.Struct]]
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -263,11 +264,16 @@ class ControlServer:
             order = await _order(request, HoldOrder)
             return await orders.hold(request.match_info["target"], order, _client_user(request, order.who))
 
+        async def wake(request: web.Request) -> msgspec.Struct:
+            order = await _order(request, WakeOrder) if await request.read() else WakeOrder()
+            return await orders.wake(request.match_info["target"], _client_user(request, order.who))
+
         return {
             "/v1/drain": drain,
             "/v1/undrain": undrain,
             "/v1/machines/{machine}/stop": stop,
             "/v1/targets/{target}/hold": hold,
+            "/v1/targets/{target}/wake": wake,
         }
 
     async def _log(self, request: web.Request) -> web.StreamResponse:

@@ -236,6 +236,24 @@ class HoldState(Response, frozen=True, kw_only=True):
     """Whether the order was for the whole space."""
 
 
+class WakeOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """`POST /v1/targets/{target}/wake`. The body may be empty."""
+
+    who: str = ""
+
+
+class WakeState(Response, frozen=True, kw_only=True):
+    """The answer to `POST /v1/targets/{target}/wake`, which needs no body."""
+
+    target: str
+    result: str
+    """`back-off-ended`, `queue-asked`, `pause-ended` (on this host), `probing` or `nothing-to-end`."""
+    here: str
+    """This host's hold, which waking does not end; empty: none."""
+    space: str
+    """The space-wide hold."""
+
+
 class Flaw(msgspec.Struct, frozen=True, kw_only=True):
     """What is wrong with a target's definition, or with a pipe."""
 
