@@ -149,8 +149,7 @@ class Factory:
         self._decisions = decision_histogram()
         self._record_counts = RecordCounts(record.counts)
         self._use_settings_problems(problems)
-        if problems:
-            self._restrictions["settings"] = LAST_GOOD_SETTINGS
+        self._restrictions["settings"] = LAST_GOOD_SETTINGS if problems else ""
 
     def _make_manager(self, on_step: OnStep) -> MachineManager:
         return MachineManager(
