@@ -99,7 +99,7 @@ def suggest_target(client: Client, name: str) -> Iterator[None]:
     try:
         yield
     except ClientError as error:
-        if error.exit_code != Exit.NO_INPUT:
+        if error.exit_code != Exit.NO_INPUT or error.problem.code == "request.unknown-path":
             raise
         hint = suggest_similar(name, (target.name for target in client.space().targets))
         if not hint:

@@ -387,3 +387,10 @@ def test_a_factory_loads_no_colours_and_changes_nothing_for_what_is_imported_lat
         check=True,
     )
     assert done.stdout == "False /etc/own.pem\n"
+
+
+def test_no_name_is_suggested_if_the_factory_is_too_old_for_the_order(vacnet, short_path):
+    problem = Problem("request.unknown-path", "not supported", "restart the factory")
+    asked = {"/v1/targets/lhcb-prod/wake": ErrorAnswer(error=str(problem), problem=problem)}
+    with answering(short_path / "control.sock", {**answers(), **asked}) as socket:
+        assert vacnet("target", "wake", "lhcb-prod", socket=socket).stderr == f"vacnet: {problem}\n"
