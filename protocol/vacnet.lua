@@ -101,6 +101,7 @@ local SHAPES = {
         { "waiting_age", "int" },
         { "processors_awaited", "int" },
         { "processors_leaving", "int" },
+        { "processors_possible", "int" },
     },
     Announce = {
         { "start", "int" },

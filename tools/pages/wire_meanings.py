@@ -96,6 +96,10 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             "that this factory is taking back from other targets for this one",
         ),
         "processors_leaving": ("processors", "of this target's machines that were asked to leave"),
+        "processors_possible": (
+            "processors",
+            "that this factory could give to the target if it had no other machines; 0 if not known",
+        ),
     },
     "FactoryRow": {
         "version": ("version", "version of the factory at which it wrote this row"),

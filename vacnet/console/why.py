@@ -429,7 +429,7 @@ def _remedies(why: Why, rules: Sequence[str]) -> list[str]:
 def _queue_remedy(why: Why) -> list[str]:
     if why.queue is None or not why.queue.fails_on:
         return []
-    return [f"on {why.queue.fails_on[0]}, `vacnet events --target {why.target}` shows why work_command fails"]
+    return [f"on {why.queue.fails_on[0]}, `vacnet space` shows why work_command fails"]
 
 
 _Value = TypeVar("_Value")

@@ -95,7 +95,7 @@ const targetRow = shape([
   ["tried_hundredths", u32], ["failed_hundredths", u32], ["share_millionths", u32], ["digest", bytes(0, 16)],
   ["hold", orNil(hold), null], ["starts", u32, 0], ["found_hundredths", u32, 0],
   ["successors", u32, 0], ["asking", whole(0, 255), 0], ["waiting", u32, 0], ["waiting_age", orNil(u32), null],
-  ["processors_awaited", u32, 0], ["processors_leaving", u32, 0],
+  ["processors_awaited", u32, 0], ["processors_leaving", u32, 0], ["processors_possible", u32, 0],
 ]);
 
 const factoryRow = shape([
