@@ -56,6 +56,7 @@ TARGET = Target(
     target_share=1.0,
     user_data="https://example.org/?token=geheim",
     user_data_options={"password": "geheim"},
+    work_command="/bin/count --password geheim",
 )
 WHISPERED = (SECRET, OTHER, b"geheim")
 
