@@ -70,6 +70,7 @@ class Drivers:
                 for address, leftovers in machines_elsewhere(state, domains.name, domains.address).items()
             ),
         )
+        self.use(initial)
 
     def by_model(self) -> dict[Model, AnyDriver]:
         """Return the driver of each machine model. If several support it, the first one counts."""

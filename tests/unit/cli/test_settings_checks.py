@@ -356,3 +356,11 @@ def test_a_work_command_that_gives_no_answer_is_reported_without_its_arguments(c
     problems = check(f'{TARGET}user_data = "{script}"\nwork_command = "{program} hunter2"\n')
     assert (6, "targets.a.work_command", code) in where(problems)
     assert "hunter2" not in json.dumps(problems)
+
+
+def test_the_user_of_a_target_is_checked_in_place_of_that_of_the_host(check, script):
+    lines = (
+        TARGET.replace("nobody", "unused-user") + f'user_data = "{script}"\nprocess_user = "no-such-user"\n'
+    )
+    found = [one for one in where(check(lines)) if one[2].startswith("process-user.")]
+    assert found == [(6, "targets.a.process_user", "process-user.unknown")]

@@ -45,8 +45,8 @@ def test_a_time_that_is_near_is_reported_to_the_second():
 
 def test_a_machine_that_is_being_ended_does_not_last_until_its_deadline():
     now = time.time()
-    running = SimpleNamespace(state="running", deadline=now + 86_400)
-    stopping = SimpleNamespace(state="stopping", deadline=now + 86_400)
+    running = SimpleNamespace(grace_seconds=30.0, state="running", deadline=now + 86_400)
+    stopping = SimpleNamespace(grace_seconds=30.0, state="stopping", deadline=now + 86_400)
     assert orders.ends_by(running) == running.deadline
     assert now < orders.ends_by(stopping) < now + 3_600
 

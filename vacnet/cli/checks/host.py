@@ -21,6 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.config.model import Model, Settings
+from vacnet.config.sections import ProcessSettings
 from vacnet.console.health import Finding, Status, bad, good, warning
 from vacnet.drivers.host import (
     CVMFS,
@@ -365,7 +366,8 @@ def _check_cvmfs(host: InspectedHost) -> Iterator[Finding]:
 
 def check_processes(settings: Settings) -> Iterator[Finding]:
     """Yield how process machines are isolated and limited on this host, if any target needs them."""
-    if not any(target.machine_model is Model.PROCESS for target in settings.targets):
+    targets = [target for target in settings.targets if target.machine_model is Model.PROCESS]
+    if not targets:
         return
     state = Path(settings.state_directory)
     # The permissions of another user say nothing about those of the factory.
@@ -373,8 +375,13 @@ def check_processes(settings: Settings) -> Iterator[Finding]:
         text = "process machines were not checked: the factory runs as another user"
         yield warning("process.other-user", text, "run `vacnet doctor` as that user")
         return
+    variants = dict.fromkeys(target.process_settings(settings.process) for target in targets)
+    yield from dict.fromkeys(found for process in variants for found in _check_isolation(process, state))
+
+
+def _check_isolation(process: ProcessSettings, state: Path) -> Iterator[Finding]:
     try:
-        capabilities = asyncio.run(prepare.find_capabilities(settings.process, state))
+        capabilities = asyncio.run(prepare.find_capabilities(process, state))
         if state.exists():
             prepare.check_reach(capabilities.user, state)
     except UnavailableError as error:

@@ -132,13 +132,23 @@ def _check_accounting(settings: Settings) -> Iterator[FileProblem]:
         yield at_setting(settings, "accounting.spool", problem)
 
 
-def _process_user(settings: Settings) -> Iterator[FileProblem]:
-    name = settings.process.process_user
-    if name and _targets_with(settings, *OWN_USER_MODELS):
-        try:
-            prepare.find_user(name)
-        except UnavailableError as error:
-            yield at_setting(settings, "runtimes.process.process_user", error.problem)
+def _process_users(settings: Settings) -> Iterator[FileProblem]:
+    targets, name = _targets_with(settings, *OWN_USER_MODELS), settings.process.process_user
+    if name and not all(target.process_user for target in targets) and (problem := _check_user(name)):
+        yield at_setting(settings, "runtimes.process.process_user", problem)
+    for target in targets:
+        if target.process_user and (problem := _check_user(target.process_user, is_own=True)):
+            yield _at_target(target, "process_user", _with_effect(problem, _NO_START))
+
+
+def _check_user(name: str, *, is_own: bool = False) -> Problem | None:
+    try:
+        prepare.find_user(name)
+        if is_own:
+            prepare.check_own_user(name)
+    except UnavailableError as error:
+        return error.problem
+    return None
 
 
 # --- secrets ----------------------------------------------------------------------------------------
@@ -240,18 +250,20 @@ def _check_credentials(targets: list[Target]) -> Iterator[FileProblem]:
 
 
 def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
-    files, no_sandbox = HangSafeReader(), ""
+    files, no_sandbox = HangSafeReader(), {}
     targets = [target for target in settings.targets if target.mounts]
-    if any(target.machine_model is Model.PROCESS for target in targets) and not any(_process_user(settings)):
+    processes = (target for target in targets if target.machine_model is Model.PROCESS)
+    for process in {target.process_settings(settings.process) for target in processes}:
         with suppress(UnavailableError):  # reported with the setting that is wrong
-            state = Path(settings.state_directory)
-            no_sandbox = asyncio.run(prepare.find_capabilities(settings.process, state)).no_sandbox_reason
+            found = asyncio.run(prepare.find_capabilities(process, Path(settings.state_directory)))
+            no_sandbox[process] = found.no_sandbox_reason
 
     async def check(target: Target) -> Problem | None:
         try:
             await check_directories(target, files)
             if target.machine_model is Model.PROCESS:
-                await files.run(f"{target.name}'s mounts", lambda: check_mounts(target, no_sandbox))
+                reason = no_sandbox.get(target.process_settings(settings.process), "")
+                await files.run(f"{target.name}'s mounts", lambda: check_mounts(target, reason))
         except UnavailableError as error:
             return error.problem
         return _check_mount_points(target)
@@ -336,13 +348,15 @@ def _check_docker(settings: Settings) -> Iterator[FileProblem]:
 
 
 def _check_apptainer(settings: Settings) -> Iterator[FileProblem]:
-    targets = _targets_with(settings, Model.APPTAINER)
-    if not targets or any(_process_user(settings)):  # the user does not exist, so there is nothing to check
-        return
-    try:
-        asyncio.run(find_program(prepare.choose_user(settings.process.process_user)))
-    except UnavailableError as error:
-        yield _at_target(targets[0], "machine_model", error.problem)
+    targets = reversed(_targets_with(settings, Model.APPTAINER))
+    first_by_user = {target.process_settings(settings.process).process_user: target for target in targets}
+    for name, target in first_by_user.items():
+        if name and _check_user(name):  # reported with the user
+            continue
+        try:
+            asyncio.run(find_program(prepare.choose_user(name)))
+        except UnavailableError as error:
+            yield _at_target(target, "machine_model", error.problem)
 
 
 def _check_libvirt(settings: Settings) -> Iterator[FileProblem]:
@@ -392,7 +406,7 @@ _CHECKS: tuple[Callable[[Settings], Iterator[FileProblem]], ...] = (
     _machine_names,
     _advertised_address,
     _check_accounting,
-    _process_user,
+    _process_users,
     _check_targets,
     _check_pipes,
     lambda settings: _check_sources(settings.targets),

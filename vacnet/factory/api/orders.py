@@ -41,7 +41,7 @@ from vacnet.fetch.gocdb import Outage
 from vacnet.gossip.constants import TEXT_BYTES_MAX
 from vacnet.gossip.rows import Hold
 from vacnet.machines.lifecycle import GRACE_SECONDS
-from vacnet.machines.machine import HEARTBEAT_REASONS
+from vacnet.machines.machine import VERDICT_REASONS
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.spec import machine_name
 from vacnet.quantities import plural
@@ -406,7 +406,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             name=found.name,
             id=found.id,
             state=found.state,
-            grace_seconds=GRACE_SECONDS,
+            grace_seconds=found.grace_seconds,
         )
 
     def _refuse_if_ending(self, machine: MachineState) -> None:
@@ -444,8 +444,8 @@ def _checked_reason(given: str) -> str:
     if not reason or not reason.isprintable() or len(reason) > REASON_CHARACTERS_MAX:
         text = f"reason {given[:40]!r}: expected 1 to {REASON_CHARACTERS_MAX} printable characters"
         raise RefusedError(HTTPStatus.BAD_REQUEST, "reason.invalid", text)
-    if reason in HEARTBEAT_REASONS:
-        text = f"reason {reason!r}: vacnet uses this text for missed heartbeats"
+    if reason in VERDICT_REASONS:
+        text = f"reason {reason!r}: vacnet uses this text for machines that it stops itself"
         raise RefusedError(HTTPStatus.BAD_REQUEST, "reason.reserved", text, "give a different reason")
     return reason
 
@@ -475,7 +475,7 @@ def _check_by(order: DrainOrder, now: float) -> None:
 def ends_by(machine: MachineState) -> float:
     """Return when a machine must end, in Unix seconds. One that is being stopped is soon killed."""
     stopping = machine.state == "stopping"
-    return min(machine.deadline, time.time() + GRACE_SECONDS) if stopping else machine.deadline
+    return min(machine.deadline, time.time() + machine.grace_seconds) if stopping else machine.deadline
 
 
 def _describe_end(row: MachineRecord) -> str:

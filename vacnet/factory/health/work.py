@@ -38,8 +38,8 @@ USELESS_ENDS = 6
 """Within `USELESS_SECONDS`, one of this many machines should find work or report that there is none."""
 SETTLING_SECONDS = 600.0
 """More than enough to receive all rows after a start: a minute in a space of thousands."""
-ENDING_SECONDS = 90.0
-"""Three times the grace period of a machine that is stopped, so it was killed long ago."""
+KILLED_SECONDS = 60.0
+"""A machine that is stopped is killed after its grace period, and should end long before this much more."""
 STARTING_SECONDS = 3600.0
 """Long enough to download an image of many gigabytes."""
 DONE = "done"
@@ -162,7 +162,7 @@ def _stuck_warning(machine: MachineState, state: str, seconds: float) -> Problem
     """Return a warning if a machine has been in a state for too long."""
     blocked = f"so {plural(machine.processors, 'processor')} cannot be used"
     stop = f"`vacnet stop {machine.id} --reason ...`"
-    if state == State.STOPPING and seconds > ENDING_SECONDS:
+    if state == State.STOPPING and seconds > machine.grace_seconds + KILLED_SECONDS:
         return Problem(
             "machine.stuck-stopping",
             f"machine {machine.id} does not end ({machine.message}) although it was killed, {blocked}",
