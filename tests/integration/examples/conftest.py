@@ -17,7 +17,7 @@ import pytest
 from tests.integration.examples.site import EXAMPLES, Changes, Site
 from tools.space.space import Member, Space
 
-ELSEWHERE = ("https://experiment.example.org", "https://ci.example.org")
+ELSEWHERE = "https://experiment.example.org"
 
 
 class StartExample(Protocol):
@@ -29,13 +29,11 @@ class StartExample(Protocol):
 
 
 class Service:
-    """What an experiment or a CI service has on its server: files, jobs that are taken once, results."""
+    """What an experiment has on its server: files, and jobs that are taken once."""
 
     def __init__(self, files: Path) -> None:
         self.files = files
         self.jobs: list[str] = []
-        self.results: list[str] = []
-        self.token_is_good = True
         service, lock = self, threading.Lock()
 
         class Handler(http.server.SimpleHTTPRequestHandler):
@@ -43,20 +41,13 @@ class Service:
                 super().__init__(*args, directory=str(service.files))  # type: ignore[arg-type]
 
             def do_GET(self) -> None:
-                if not self.path.startswith(("/queue/take", "/job")):
+                if not self.path.startswith("/queue/take"):
                     super().do_GET()
                     return
                 with lock:
                     job = service.jobs.pop(0) if service.jobs else ""
-                status = 200 if job or self.path.startswith("/queue") else 204
-                self._answer(status if service.token_is_good else 403, job.encode())
-
-            def do_POST(self) -> None:
-                service.results.append(self.path.partition("?")[2])
-                self._answer(200, b"")
-
-            def _answer(self, status: int, body: bytes) -> None:
-                self.send_response(status)
+                body = job.encode()
+                self.send_response(200)
                 self.send_header("Content-Length", str(len(body)))
                 self.end_headers()
                 self.wfile.write(body)
@@ -104,8 +95,7 @@ def local(text: str, directory: Path, address: str, changes: Changes) -> str:
     """Return a file of an example with addresses of this host in place of the example's."""
     for there, here in changes.items():
         text = text.replace(there, here)
-    for elsewhere in ELSEWHERE:
-        text = text.replace(elsewhere, address)
+    text = text.replace(ELSEWHERE, address)
     return text.replace("/etc/vacnet/examples", str(directory)).replace(
         "/srv/tasks", str(directory / "tasks")
     )

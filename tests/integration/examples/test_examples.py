@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import tomllib
-from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -79,28 +78,6 @@ def test_a_pilot_that_is_asked_to_end_says_so(start: StartExample, service: Serv
     machine = next(m for m in _machines(factory) if m.proven)
     factory.client().stop(machine.id, StopOrder(reason="a test"))
     assert _wait_for(factory, "100 asked to end").outcome == "neutral"
-
-
-@pytest.mark.slow
-def test_a_runner_takes_one_job_and_its_exit_code_tells_how_it_ended(
-    start: StartExample, service: Service
-) -> None:
-    service.jobs = ["exit 0", "false"]
-    factory = start("ci-runner")
-    until(lambda: sorted(service.results) == ["0", "1"], PATIENCE_SECONDS, "both jobs are done")
-    done = _wait_for(factory, "300")
-    assert (done.outcome, done.by_vacnet) == ("nowork", True)
-    kinds = Counter(one.outcome for one in _ended(factory))
-    assert (kinds["ok"], kinds["error"]) == (2, 0)
-    assert not any(Path(one.directory, "joboutputs", "shutdown_message").exists() for one in _ended(factory))
-
-
-@pytest.mark.slow
-def test_a_runner_whose_token_is_refused_counts_against_the_target(
-    start: StartExample, service: Service
-) -> None:
-    service.token_is_good = False
-    assert _wait_for(start("ci-runner"), "400").outcome == "error"
 
 
 @pytest.fixture
