@@ -51,6 +51,12 @@ def test_shares_are_reached_in_the_promised_time_and_then_nobody_is_asked(hosts,
     assert min(at for at, _ in run.asked_to_leave) >= 360
 
 
+def test_all_room_that_is_made_for_two_targets_at_once_is_kept_for_them():
+    run = three(3, 4).until(420)
+    targets = [target for node in run.nodes for target in node.agent.scheduler.targets.values()]
+    assert sum(target.awaited.processors for target in targets) == len(run.asked_to_leave) == 9
+
+
 def test_by_default_nobody_is_asked():
     run = three(3, 4, yields=0).until(1200)
     assert (run.processors(), run.asked_to_leave) == ({"rq": 12}, [])

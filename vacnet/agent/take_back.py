@@ -105,7 +105,10 @@ class TakeBack(msgspec.Struct, frozen=True):
         return wanted - awaited - sum(report.row.can_start for report in others)
 
     def _choose(self, target: ScheduledTarget, needed: int) -> tuple[int, list[Leaver]]:
-        """Return for how many machines this host can make room, and the fewest that must leave for it."""
+        """Return for how many machines this host can make room, and which must leave for it.
+
+        Those are the ones that are leaving anyway, and the fewest others.
+        """
         definition, weight = target.definition, self.capacity.host.settings.weight
         if most := definition.max_machines_per_factory:
             needed = min(needed, most - target.local.counts(self.now).unfinished)
@@ -140,7 +143,7 @@ class TakeBack(msgspec.Struct, frozen=True):
         for pair in chosen[::-1]:  # some may free nothing that is missing, such as a GPU
             if fitting(rest := [other for other in chosen if other is not pair]) == count:
                 chosen = rest
-        return (count, chosen) if chosen else (0, [])
+        return (count, [*chosen, *leaving]) if chosen or leaving else (0, [])
 
     def _may_take(self, target: ScheduledTarget, other: ScheduledTarget) -> bool:
         """Return whether `other` is in the same group, or in one that is above its share."""
@@ -151,10 +154,12 @@ class TakeBack(msgspec.Struct, frozen=True):
         last = self.now
         for other, machine in leavers:
             leave_by = min(machine.deadline_at, self.now + other.definition.yield_seconds)
+            last = max(last, leave_by)
+            if machine.is_leaving:
+                continue
             other.local.ask_to_leave(machine)
             other.space.mark_changed()
             self.surplus[other.name] -= machine.processors * self.capacity.host.settings.weight
-            last = max(last, leave_by)
             yield AskToLeave(machine.uuid, leave_by, target.name)
         target.awaited.begin(self.now, last + placement.MARGIN_SECONDS)
 
