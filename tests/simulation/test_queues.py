@@ -176,6 +176,30 @@ def test_a_hook_that_wakes_all_the_time_does_not_hold_up_growth():
     assert run.processors()["t"] == 12
 
 
+@pytest.mark.parametrize("options", [QUICK, ASKS])
+def test_a_hook_does_not_turn_off_the_back_off_of_a_broken_target(options):
+    run = in_back_off(options, "error_part = 1\nerror_code = 600")
+    for quarter in range(1200):
+        run.until(100 + quarter / 4).nodes[0].tell(WakeOrdered("t"))
+    assert 4 <= len(run.machines("t", since=100)) <= 10
+    assert run.status("t").window.streak >= 6
+
+
+def test_a_shorter_interval_counts_at_once():
+    run = Run(3, 4, {"t": (SHARE + ASKS + "work_seconds = 3600", jobs((200, 2), seconds=600))}).until(100)
+    for node in run.nodes:
+        (target,) = node.settings.targets
+        node.tell(SettingsChanged(replace(node.settings, targets=(replace(target, work_seconds=5),))))
+    assert (run.until(210).processors()["t"], run.useless("t")) == (2, 0)
+
+
+def test_hosts_that_emptied_the_queue_start_again_when_it_counts_jobs():
+    payload = jobs((0, 12), (100, 12), seconds=30) + "\nstays = true\ndrained_code = 290"
+    run = Run(3, 4, {"t": (SHARE + ASKS + "work_seconds = 300", payload)}).until(100)
+    run.nodes[0].tell(WakeOrdered("t"))
+    assert run.until(115).processors()["t"] == 12
+
+
 def test_waking_in_vain_costs_one_probe_and_begins_with_the_shortest_back_off():
     run = in_back_off(payload=jobs((0, 0))).until(2000)
     assert run.status("t").window.length_seconds > 600

@@ -59,6 +59,11 @@ class QueueWatch(msgspec.Struct):
         self.since, self.due = (now, now) if is_enabled else (None, math.inf)
         return True
 
+    def restart(self, now: float) -> None:
+        """Begin again, because the command or its interval may have been edited."""
+        if self.since is not None:
+            self.since, self.due, self.has_failed = now, now, False
+
     def ask_soon(self, now: float) -> None:
         if self.since is not None:
             self.is_wanted_now, self.due = True, min(self.due, max(now, self._asked_at + 1.0))

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import AgentSettings, AskQueue, PersistHold, PersistWindow
 from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.waking import WakeOrders
 from vacnet.decide import backoff
 from vacnet.decide.backoff import Scale, WindowState
 from vacnet.decide.host_failures import fails_on_most_hosts
@@ -168,8 +169,7 @@ class SpaceTarget(msgspec.Struct):
     """When the next update is needed; `mark_changed` makes it at once."""
     _members: CountedMembers | None = None
     _scale: Scale = backoff.ANY_SCALE
-    _woken_at: float | None = None
-    """When somebody said that there is work, if no machine has been free to look for it since."""
+    _orders: WakeOrders = msgspec.field(default_factory=WakeOrders)
     _new_windows: list[BackoffWindow] = msgspec.field(default_factory=list)
 
     def mark_changed(self) -> None:
@@ -182,14 +182,14 @@ class SpaceTarget(msgspec.Struct):
         self.due = CHANGED
 
     def wake(self, now: float) -> None:
-        """End the back-off at the next update. A probe that is already running may have looked too early."""
-        self._woken_at, self.due = now, CHANGED
-        self.local.end_pauses()
+        """End the back-off and this host's pauses at the next update, and ask the queue."""
+        self._orders.ordered_at, self.due = now, CHANGED
         self.local.queue.ask_soon(now)
 
     def edited(self, now: float) -> None:
         """End the back-off after an edit of the target, on the first and on the last host that gets it."""
         self.local.end_pauses()
+        self.local.queue.restart(now)
         has_it = {report.row.digest == self.local.digest for report in self.others() if report.live}
         if self.status.state is WindowState.BACK_OFF and len(has_it) <= 1:
             self.wake(now)
@@ -215,7 +215,7 @@ class SpaceTarget(msgspec.Struct):
             yield AskQueue(local.target)
         ends = [claim.expires_at for claim in status.claims]
         ends += [kept.kept_at + RESERVATION_SECONDS_MAX for kept in status.reservations]
-        ends += [at] if (at := local.queue.expires_at(status)) > now else []
+        ends += [at for at in (local.queue.expires_at(status), self._orders.due(status, now)) if at > now]
         self.due = min((members.changes_at, local.next_change(now), *ends))
         if _has_changed(window, local.window):
             yield PersistWindow(local.target.name, local.window)
@@ -276,8 +276,9 @@ class SpaceTarget(msgspec.Struct):
         status = self._count(settings, now)
         if self._learn(status, now):
             status = self._count(settings, now)
-        if self._must_wake(status):
-            local.adopt(backoff.woken_window(local.window, self.factory, now))
+        if woken := self._orders.carry_out(status, self.factory, now):
+            local.adopt(woken)
+            local.end_pauses()
             status = self._count(settings, now)
         if status.state is WindowState.OPEN and status.waiting is None and not local.window.open:
             local.window = replace(local.window, open=True)
@@ -299,18 +300,6 @@ class SpaceTarget(msgspec.Struct):
             )
         return self._count(settings, now)
 
-    def _must_wake(self, status: TargetStatus) -> bool:
-        """Return whether an order to wake needs a new window now; forget the order once it is served."""
-        if self._woken_at is None:
-            return False
-        has_no_probe = status.state is WindowState.PROBING and not status.taken
-        has_found_work = (status.proof_started_at or -math.inf) > self._woken_at
-        if status.is_paused or has_no_probe or has_found_work or status.waiting is not None:
-            self._woken_at = None
-        return status.state is WindowState.BACK_OFF or (
-            has_no_probe and not (status.window.is_woken or status.claims)
-        )
-
     def _count(self, settings: AgentSettings, now: float) -> TargetStatus:
         """Return the status, with this factory's own machines counted again."""
         self.totals.set_window(self.local.window.identity)
@@ -326,6 +315,8 @@ class SpaceTarget(msgspec.Struct):
         )
         passed = local.pass_time(now)
         local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)
+        if status.waiting and status.answer.at > local.drained_until - local.target.work_seconds:
+            local.drained_until = 0.0  # the queue has filled again
         excused = status.waiting == 0 and local.excuse_noworks(status.answer.at)
         return learned or passed or excused or local.window is not window
 

@@ -142,11 +142,6 @@ def next_window(
     )
 
 
-def woken_window(window: BackoffWindow, opener: str, now: float) -> BackoffWindow:
-    """Return the next window without a back-off. If its probe finds no work, the shortest follows."""
-    return BackoffWindow(window.number + 1, opener, now, length_seconds=0.0, streak=0)
-
-
 def shortened_after_split(
     window: BackoffWindow, target: Target, proof_started_at: float | None
 ) -> BackoffWindow:

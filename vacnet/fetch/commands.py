@@ -12,12 +12,16 @@ import os
 import re
 import shlex
 import signal
+import stat
 from asyncio.subprocess import DEVNULL, PIPE
 from contextlib import suppress
+from pathlib import Path
+from urllib.parse import unquote
 
 from vacnet.config.text import clean
 from vacnet.config.values import HIDDEN
 from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
 
 BYTES_MAX = 1 << 16
 KILL_SECONDS = 0.5
@@ -129,17 +133,43 @@ def program_of(line: str) -> str:
     return shlex.split(line)[0]
 
 
+def check_writers(path: Path) -> Problem | None:
+    """Return `program.open` if other users can change or replace a program that the factory runs.
+
+    A missing file is no problem here.
+    """
+    try:
+        real = path.resolve(strict=True)
+        found = {one: one.stat() for one in (real, *real.parents, *path.parents)}
+    except (OSError, RuntimeError):  # a loop of links
+        return None
+    for one, status in found.items():
+        mode, name = status.st_mode, shlex.quote(str(one))
+        if mode & stat.S_IWOTH and not (stat.S_ISDIR(mode) and mode & stat.S_ISVTX):
+            text = f"every user can write to {one}, and so run anything as the factory's user"
+            return Problem("program.open", text, f"run `chmod o-w {name}`")
+        if status.st_uid not in {0, os.geteuid()}:
+            text = f"{one} belongs to user {status.st_uid}, who could run anything as the factory's user"
+            return Problem("program.open", text, f"run `chown root {name}`")
+    return None
+
+
 def secrets_in(line: str) -> set[str]:
     """Return the arguments of a command, and their parts that may be a password, as in a URL or `-pWORD`."""
     arguments = shlex.split(line)[1:]
     parts = {part for argument in arguments for part in re.split(r"[\s=:@/&?,;'\"]", argument)}
     values = {part[2:] for part in parts if re.match(r"-\w", part)}
-    return {part for part in (*arguments, *parts, *values) if len(part) >= SECRET_CHARACTERS_MIN}
+    return {
+        part
+        for part in (*arguments, *parts, *values, *map(unquote, parts))
+        if len(part) >= SECRET_CHARACTERS_MIN
+    }
 
 
 def quote_output(output: bytes | bytearray, line: str) -> str:
     """Return the last line that a command printed, shortened, and without anything from its arguments."""
     text = output.decode(errors="replace").strip().rpartition("\n")[2]
+    text = re.sub(r"(?<=://)[^/\s]*@", f"{HIDDEN}@", text)  # a script may have a password of its own
     if secrets := sorted(secrets_in(line), key=len, reverse=True):
         text = re.sub("|".join(map(re.escape, secrets)), HIDDEN, text)
     return clean(text[-QUOTE_CHARACTERS_MAX:])

@@ -52,7 +52,7 @@ class BackoffWindow(msgspec.Struct, frozen=True, gc=False):
     @property
     def is_woken(self) -> bool:
         """Whether its back-off was cancelled, by `vacnet target wake` or by an answer of the queue."""
-        return self.number > 0 and not self.streak
+        return self.number > 0 and not self.length_seconds
 
     def ends_at(self) -> float:
         """Return when its back-off ends."""

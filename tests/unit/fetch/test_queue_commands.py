@@ -74,3 +74,18 @@ async def test_a_command_never_runs_twice_at_once(tmp_path):
     line = command(tmp_path, f"set -e; mkdir {tmp_path}/lock; sleep 0.05; rmdir {tmp_path}/lock; echo 1")
     counter = JobCounter()
     assert await asyncio.gather(*(counter.count(line) for _ in range(3))) == [1, 1, 1]
+
+
+async def test_a_program_that_others_can_change_is_not_run(tmp_path):
+    line = command(tmp_path, f"touch {tmp_path}/ran; echo 1")
+    (tmp_path / "count").chmod(0o777)
+    with wording.raises(UnavailableError, "program.open"):
+        await JobCounter().count(line)
+    assert not (tmp_path / "ran").exists()
+
+
+async def test_a_password_of_the_scripts_own_is_not_quoted(tmp_path):
+    with pytest.raises(UnavailableError) as caught:
+        await JobCounter().count(command(tmp_path, "echo redis://:S3cret@there:6379 refused >&2; exit 1"))
+    assert "S3cret" not in str(caught.value)
+    assert "there:6379" in str(caught.value)

@@ -34,10 +34,10 @@ from vacnet.drivers.libvirt import driver as libvirt_driver
 from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import check_mounts
-from vacnet.factory.health.checks import at_setting, check_open_secret, check_program, startup_obstacles
+from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles
 from vacnet.factory.settings import factory_resources
 from vacnet.fetch import http, image_checks, x509_proxy
-from vacnet.fetch.commands import program_of
+from vacnet.fetch.commands import check_writers, program_of
 from vacnet.fetch.credentials import CredentialSource
 from vacnet.fetch.http import read_file
 from vacnet.fetch.image_checks import inspect_image
@@ -225,7 +225,7 @@ def _check_sources(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
 
 def _open_programs(target: Target) -> Iterator[FileProblem]:
     for option, line in (("token_command", target.token_command), ("work_command", target.work_command)):
-        if line and (problem := check_program(Path(program_of(line)))):
+        if line and (problem := check_writers(Path(program_of(line)))):
             yield _at_target(target, option, problem)
 
 
