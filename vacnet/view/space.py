@@ -35,6 +35,7 @@ from vacnet.gossip.table import Liveness, Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration, plural
 from vacnet.view.notices import differences, name_conflict
+from vacnet.view.processors import count_processors
 from vacnet.view.queues import as_observed, describe_queue, queue_of
 from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
@@ -62,9 +63,13 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
 
     def view(self) -> SpaceView:
         members = sorted(self._members, key=lambda member: member.name)
+        factories = tuple(map(self._factory, members))
+        counts = count_processors(factories)
+        usable = sum(self._processors.values()) + counts.idle
         return SpaceView(
-            factories=tuple(map(self._factory, members)),
-            targets=tuple(self._target(target) for _, target in sorted(self.scheduler.targets.items())),
+            factories=factories,
+            targets=tuple(self._target(one, usable) for _, one in sorted(self.scheduler.targets.items())),
+            processors=counts,
             starts_last_minute=self.activity.starts_last_minute(self.now),
             rule_version=self._announced.lowest,
         )
@@ -107,6 +112,11 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             note=f"{state.value}: {absence}" if absence else self._note(member, differ=differ),
             detail=absence,
             rule_version=row.rule_version if member.row_version else NONE_ANNOUNCED,
+            processors_by_target={
+                name: processors
+                for name, target in member.targets.items()
+                if (processors := target.processors_running + target.processors_starting)
+            },
         )
 
     def _note(self, member: Member, *, differ: bool) -> str:
@@ -142,7 +152,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
 
     # --- targets --------------------------------------------------------------------------------------------
 
-    def _target(self, target: ScheduledTarget) -> TargetState:
+    def _target(self, target: ScheduledTarget, usable: int) -> TargetState:
         name, definition, status = target.name, target.definition, target.status
         window = status.window
         back_off = max(0.0, window.ends_at() - self.now) if status.state is WindowState.BACK_OFF else 0.0
@@ -151,15 +161,17 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         state, words = self._state(target)
         reason = explain_target(self.scheduler, target, self.now)
         here = f"; here: {reason.words}" if reason and _nobody_can_probe(target, state) else ""
+        share = _fraction(self._share(target), map(self._share, self.scheduler.targets.values()))
         return TargetState(
             name=name,
             model=definition.machine_model.value,
             origin=definition.origin,
-            share=_fraction(self._share(target), map(self._share, self.scheduler.targets.values())),
+            share=share,
+            due=round(share * usable),
             got=_fraction(self._processors[name], self._processors.values()),
             machines_running=status.machines_running,
             machines_starting=status.machines_starting,
-            processors=status.processors,
+            processors=self._processors[name],
             state=state,
             words=words + here,
             detail=words if here else "",

@@ -35,6 +35,7 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     machines_running: int
     machines_starting: int
     processors: int
+    """Those of its running and starting machines, also on silent hosts."""
     state: str
     """`back-off`, `probing`, `growing`, `open`, `empty`, `held` or `no share`."""
     words: str
@@ -65,6 +66,8 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     """The rule behind `here`, such as `window.back-off`."""
     waiting: int | None = None
     """How many jobs wait, as `work_command` says; null: no command, or no recent answer."""
+    due: int | None = None
+    """Its share of the processors that machines have or could have now; null: from an older release."""
 
 
 class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
@@ -96,6 +99,22 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     """The newest version of the decision rules it supports; 0: unknown."""
     detail: str = ""
     """`note` without the name of the state, if it begins with that; otherwise empty."""
+    processors_by_target: dict[str, int] | None = None
+    """Those of its running and starting machines, for targets that have any; null: not known."""
+
+
+class ProcessorCounts(msgspec.Struct, frozen=True, kw_only=True):
+    """The processors of a space. `total` is the sum of the others."""
+
+    total: int
+    in_use: int
+    """Those of running and starting machines."""
+    idle: int
+    """Free on hosts that may start machines."""
+    drained: int
+    """Free on hosts that drain, have left, or start nothing for another reason."""
+    silent: int
+    """All processors of silent hosts."""
 
 
 class MachineState(msgspec.Struct, frozen=True, kw_only=True):
@@ -144,6 +163,7 @@ class SpaceView(msgspec.Struct, frozen=True, kw_only=True):
     starts_last_minute: int
     rule_version: int
     """Version of the rules by which the space decides: the lowest that a live factory announces."""
+    processors: ProcessorCounts | None = None
 
 
 class EventState(msgspec.Struct, frozen=True, kw_only=True):

@@ -173,6 +173,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             targets=view.targets,
             starts_last_minute=view.starts_last_minute,
             rule_version=view.rule_version,
+            processors=view.processors,
             warnings=(
                 *filter(None, reasons),
                 *map(str, self.warnings.current()),

@@ -39,12 +39,14 @@ from vacnet.factory.api.types import (
     SpaceState,
     StopOrder,
     Stopped,
+    TimelineState,
     UndrainOrder,
     WakeOrder,
     WakeState,
     WhyState,
 )
 from vacnet.problems import Problem, ProblemError
+from vacnet.view.timeline import Timeline
 
 ANSWER_BYTES_MAX = 64 << 20
 """Far more than any factory sends: 10,000 machines and a thousand factories take 10 MB."""
@@ -179,6 +181,11 @@ class Client:
         milliseconds = max(0, math.ceil(at * 1000))  # rounded up, to include a snapshot of that moment
         query = {"at": milliseconds, "before": max(0, -step), "after": max(0, step)}
         return self._get("/v1/past", PastState, **query)
+
+    def timeline(self, since: float, until: float, points: int) -> Timeline:
+        """Return the processors of the space between two times (Unix seconds), in at most 1,000 points."""
+        query = {"since": max(1, math.floor(since)), "until": max(2, math.ceil(until)), "points": points}
+        return self._get("/v1/timeline", TimelineState, **query).timeline
 
     def log_tail(self, machine: str, lines: int) -> bytes:
         """Return the last lines of the console log of a machine."""

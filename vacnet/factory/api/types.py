@@ -10,12 +10,14 @@ import msgspec
 
 from vacnet.agent.events import Decision
 from vacnet.problems import Problem, ProblemError
+from vacnet.view.timeline import Timeline
 from vacnet.view.types import (
     AccountedMachine,
     AccountingOwner,
     EventState,
     FactoryState,
     MachineState,
+    ProcessorCounts,
     TallyState,
     TargetState,
     Why,
@@ -288,6 +290,8 @@ class SpaceState(msgspec.Struct, frozen=True, kw_only=True):
     """Currently unavailable pipes."""
     flawed: tuple[Flaw, ...] = ()
     """Problems in the definitions of targets that are offered."""
+    processors: ProcessorCounts | None = None
+    """null: the factory is an older release."""
 
 
 HISTORY_SECONDS_MAX = 92 * 86_400
@@ -332,6 +336,15 @@ class PastState(Response, frozen=True, kw_only=True):
     space: SpaceState | None = None
     machines: tuple[MachineState, ...] = ()
     """This factory's machines that had not ended at that time, if the record still has them."""
+
+
+class TimelineState(Response, frozen=True, kw_only=True):
+    """`GET /v1/timeline?since=UNIX&until=UNIX&points=N`: the processors of the space over time.
+
+    By default, the last day in 100 points.
+    """
+
+    timeline: Timeline
 
 
 class PeerState(msgspec.Struct, frozen=True, kw_only=True):

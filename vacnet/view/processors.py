@@ -1,0 +1,74 @@
+"""Counts the processors of a space: in use, idle, drained and silent.
+
+Old snapshots and the answers of older factories lack these counts, so they are estimated from the rest.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Protocol
+
+from vacnet.view.types import FactoryState, ProcessorCounts, TargetState
+
+_STARTS_NOTHING = frozenset({"draining", "veto"})
+
+
+class Space(Protocol):
+    """A `SpaceView`, or the answer of `/v1/space`."""
+
+    @property
+    def factories(self) -> tuple[FactoryState, ...]: ...
+
+    @property
+    def targets(self) -> tuple[TargetState, ...]: ...
+
+    @property
+    def processors(self) -> ProcessorCounts | None: ...
+
+
+def processors_of(space: Space) -> ProcessorCounts:
+    """Return the counts of a space, whichever release described it."""
+    return space.processors or count_processors(space.factories)
+
+
+def count_processors(factories: Iterable[FactoryState]) -> ProcessorCounts:
+    """Return the counts of some factories.
+
+    A host whose limit was lowered below what its machines use counts with all that they use.
+    """
+    in_use = idle = drained = silent = 0
+    for factory in factories:
+        by_target, total = factory.processors_by_target, factory.processors_total
+        used = max(0, total - factory.processors_free) if by_target is None else sum(by_target.values())
+        if factory.state == "silent":
+            silent += max(total, used)
+            continue
+        in_use += used
+        if factory.state == "live" and _STARTS_NOTHING.isdisjoint(factory.flags):
+            idle += max(0, total - used)
+        else:
+            drained += max(0, total - used)
+    total = in_use + idle + drained + silent
+    return ProcessorCounts(total=total, in_use=in_use, idle=idle, drained=drained, silent=silent)
+
+
+def in_use_by_target(space: Space) -> dict[str, float]:
+    """Return the processors in use by target, without those of silent hosts. None of the values is 0."""
+    if space.processors is None:
+        counted = sum(target.processors for target in space.targets)  # with claims and silent hosts
+        scale = min(1.0, processors_of(space).in_use / counted) if counted else 0.0
+        return {one.name: one.processors * scale for one in space.targets if one.processors * scale}
+    used: Counter[str] = Counter()
+    for factory in space.factories:
+        if factory.state != "silent":
+            used.update(factory.processors_by_target)
+    return dict(used)
+
+
+def due_of(space: Space, target: TargetState) -> int:
+    """Return a target's `due`, whichever release described the space."""
+    if target.due is not None:
+        return target.due
+    counts = processors_of(space)
+    return round(target.share * (counts.in_use + counts.idle))
