@@ -1,0 +1,26 @@
+"""Short and naturally sorted names of hosts."""
+
+from __future__ import annotations
+
+import pytest
+
+from vacnet.console.host_names import common_domain, natural_key, short_name
+
+
+def test_2_comes_before_10() -> None:
+    names = ["10", "a", "vac02", "vac2", "vac10", "vac10b"]
+    assert sorted(names[::-1], key=natural_key) == names
+
+
+@pytest.mark.parametrize(
+    ("names", "short"),
+    [
+        ([], []),
+        (["a.example.org"], ["a"]),
+        (["a.x.example.org", "a.y.example.org"], ["a.x", "a.y"]),
+        (["a.example.org", "b"], ["a.example.org", "b"]),
+        (["a.example.org", "192.0.2.1", "[::1]:995"], ["a", "192.0.2.1", "[::1]:995"]),
+    ],
+)
+def test_only_the_domain_of_all_is_left_out(names: list[str], short: list[str]) -> None:
+    assert [short_name(name, common_domain(names)) for name in names] == short
