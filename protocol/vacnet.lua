@@ -44,6 +44,7 @@ local SHAPES = {
         { "disk_free_mib", "int" },
         { "departed_age", "int" },
         { "common_digest", "bytes" },
+        { "note", "str" },
     },
     Window = {
         { "number", "int" },

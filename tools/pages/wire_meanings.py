@@ -124,6 +124,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             "hash",
             "hash of the settings that all factories of a space should share; empty if not given",
         ),
+        "note": ("", "why it drains, starts nothing or holds a target; printable, only shown to people"),
     },
     "Announce": {
         "start": ("version", "the span is (start, end]"),

@@ -269,7 +269,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     crashes: str = ""
     """Why the host waits before it takes new work: it crashes again and again."""
     trouble: str = ""
-    """What is wrong with the host or its machines; other factories only learn that something is."""
+    """What is wrong with the host or its machines."""
     settings_bad: str = ""
     """Why nothing may start: the settings in force are a last good copy read at start."""
 

@@ -142,7 +142,26 @@ class Host(msgspec.Struct):
             load=facts.load,
             memory_free_bytes=facts.memory_free_bytes,
             disk_free_bytes=facts.disk_free_bytes,
+            note=self._note(suspect=suspect),
         )
+
+    def _note(self, *, suspect: bool) -> str:
+        """Return what other hosts show about this one. It has no measurements: each change is sent to all."""
+        facts = self.facts
+        notes = [facts.draining, *(_NOTES.get(veto, "") for veto in self.vetoes), facts.trouble]
+        notes += [_SUSPECT] if suspect else []
+        notes += [f"{name} is {why}" for name, why in sorted(facts.holds.items())]
+        return "; ".join(filter(None, notes))
 
 
 _FLAGS = {"host.draining": Flags.DRAINING, "host.settling": Flags.SETTLING, "host.conflict": Flags.CONFLICT}
+_NOTES = {
+    "host.settings": "its settings have an error",
+    "host.conflict": "another running factory has its name",
+    "host.deadline": "its shutdown_time has passed",
+    "host.crashes": "it keeps crashing",
+    "host.overload": "its load is too high (overload_per_processor)",
+    "host.memory": "too little memory is free (memory_free_min)",
+    "host.disk": "its disk is nearly full or cannot be written (disk_free_min)",
+}
+_SUSPECT = "a target's machines fail or find no work only on this host"

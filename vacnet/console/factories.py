@@ -168,10 +168,11 @@ def _note(factory: FactoryState) -> str:
 
 
 def _with_status(factory: FactoryState, status: FactoryStatus, text: str) -> Cell:
-    """Return a text after the name of the status, unless that is `live` or our own note names it."""
+    """Return a text after the name of the status, unless that is `live` or the note names it."""
     if status is LIVE:
         return cell(text)
-    if factory.itself and factory.note and status.flag in {"draining", "settling", "isolated"}:
+    is_named = factory.itself or factory.note.startswith(status.flag)
+    if is_named and factory.note and status.flag in {"draining", "settling", "isolated"}:
         return cell(text, status.tone)
     return Cell((Span(status.name, status.tone), Span(f": {text}" if text else "")))
 

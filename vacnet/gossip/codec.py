@@ -48,6 +48,12 @@ def truncate(text: str, max_bytes: int = constants.TEXT_BYTES_MAX) -> str:
     return text.encode()[:max_bytes].decode(errors="ignore")
 
 
+def printable(text: str, max_bytes: int) -> str:
+    """Return as much of a text as fits, with `?` for each character that a receiver would refuse."""
+    shown = (character if character.isprintable() else "?" for character in text[:max_bytes])
+    return truncate("".join(shown), max_bytes)
+
+
 def to_age(at: float, now: float) -> int:
     """Return the deciseconds since `at`, rounded down; 0 if it is in the future."""
     return clamp((now - at) * 10)
@@ -218,6 +224,7 @@ def factory_to_wire(row: FactoryRow, version: int, departed_at: float | None, no
         disk_free_mib=clamp(row.disk_free_bytes // MIB, constants.U64_MAX // MIB),
         departed_age=to_optional_age(departed_at, now),
         common_digest=row.settings_digest[: constants.DIGEST_BYTES_MAX],
+        note=printable(row.note, constants.LINE_BYTES_MAX),
     )
 
 
@@ -238,4 +245,5 @@ def factory_from_wire(wire: WireFactory, name: str, now: float) -> FactoryRow:
         load=wire.load_hundredths / 100,
         memory_free_bytes=wire.memory_free_mib * MIB,
         disk_free_bytes=wire.disk_free_mib * MIB,
+        note=wire.note,
     )

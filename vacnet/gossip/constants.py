@@ -49,7 +49,7 @@ TEXT_BYTES_MAX: Final = 64
 ITEM_KEY_BYTES_MAX: Final = 128
 """The name of a detail, or a machine's id: 10 digits for the time, the target (up to 63 bytes), a number."""
 LINE_BYTES_MAX: Final = 128
-"""How a machine ended, cut to one line. Up to 1 KiB of `shutdown_message` is read."""
+"""How a machine ended, or a factory's note, cut to one line. Up to 1 KiB of `shutdown_message` is read."""
 WORD_BYTES_MAX: Final = 16
 """A state, kind or outcome. The longest has ten bytes."""
 DETAIL_BYTES_MAX: Final = 256

@@ -72,6 +72,10 @@ class Topic(enum.IntEnum):
     """Machines that have ended, latest first; `after` is the last one that the asker has received."""
     DETAILS = 3
     """Facts about the factory, ordered by name."""
+    WHY = 4
+    """A document: what the decision on a target is based on."""
+    HISTORY = 5
+    """A document: how the factory's machines have ended."""
 
 
 class WireWindow(Struct, array_like=True, frozen=True, gc=False):
@@ -164,6 +168,7 @@ class WireFactory(Struct, array_like=True, frozen=True):
     disk_free_mib: U64
     departed_age: Age | None
     common_digest: DigestBytes = b""
+    note: Line = ""
 
 
 TargetList = Annotated[list[WireTarget], Meta(max_length=constants.ROWS_MAX)]

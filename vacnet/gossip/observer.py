@@ -308,7 +308,8 @@ class QueryClient:
         self._topic = topic
         self._address = address
         self._rng = rng
-        self._after = ""
+        self.after = ""
+        """The last item received; before the first, the subject of a document."""
         self._nonce = 0
         self._ask_at = now
         self._out: list[Datagram] = []
@@ -321,7 +322,7 @@ class QueryClient:
         if self.done or self._ask_at > now:
             return
         self._nonce = self._rng.getrandbits(64) or 1
-        query = Query(self._nonce, self._topic, self._after)
+        query = Query(self._nonce, self._topic, self.after)
         self._out.append(self._session.seal(Type.QUERY, query, self._address))
         self._ask_at = now + RETRY_SECONDS
 
@@ -350,5 +351,5 @@ class QueryClient:
         self.details += details
         keys = [*(item.id for item in machines), *(item.name for item in details)]
         self.done = not message.more or not keys
-        self._after = keys[-1] if keys else self._after
+        self.after = keys[-1] if keys else self.after
         self._ask_at = now

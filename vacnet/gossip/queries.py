@@ -24,7 +24,7 @@ from uuid import UUID
 
 from vacnet.gossip import codec, constants, messages, replication
 from vacnet.gossip.anti_entropy import AntiEntropy
-from vacnet.gossip.codec import MIB, clamp, truncate
+from vacnet.gossip.codec import MIB, clamp, printable, truncate
 from vacnet.gossip.core import Core, QueryReceived
 from vacnet.gossip.datagram_checks import RateLimiter, ReceivedDatagram
 from vacnet.gossip.handshake import Handshake
@@ -118,7 +118,7 @@ def encode_answer(query: PendingQuery, result: QueryResult, now: float) -> bytes
     details = [
         WireDetail(
             truncate(item.name, constants.ITEM_KEY_BYTES_MAX),
-            _printable(item.value, constants.DETAIL_BYTES_MAX),
+            printable(item.value, constants.DETAIL_BYTES_MAX),
         )
         for item in result.details[: constants.ROWS_MAX]
     ]
@@ -150,7 +150,7 @@ def machine_to_wire(item: MachineItem, now: float) -> WireMachine:
         proven=item.proven,
         ticket=min(max(item.ticket, -2), 63),
         outcome=truncate(item.outcome, constants.WORD_BYTES_MAX),
-        message=_printable(item.message, constants.LINE_BYTES_MAX),
+        message=printable(item.message, constants.LINE_BYTES_MAX),
         by_vacnet=item.by_vacnet,
     )
 
@@ -190,11 +190,6 @@ def detail_from_wire(detail: WireDetail) -> Detail:
 def _check_texts(*texts: str) -> None:
     if not all(messages.is_printable(text, constants.DETAIL_BYTES_MAX) for text in texts):
         raise Rejected(Reject.DECODE)
-
-
-def _printable(text: str, max_bytes: int) -> str:
-    printable = (character if character.isprintable() else "?" for character in text[:max_bytes])
-    return truncate("".join(printable), max_bytes)
 
 
 def _to_thousandths(share: float | None) -> int | None:

@@ -86,12 +86,14 @@ def _has_valid_texts(span: Span) -> bool:
     texts = [hold.reason for hold in holds]
     if span.factory is not None:
         texts += [span.factory.advertise, span.factory.software_version]
-    joined = "".join(targets + names + texts)
+    notes = [] if span.factory is None else [span.factory.note]
+    joined = "".join(targets + names + texts + notes)
     if joined.isascii() or not joined.isprintable():
         return joined.isprintable()  # decoding has checked the length of ASCII texts
     bounds = (
         (targets, constants.TARGET_NAME_BYTES_MAX),
         (names, constants.FACTORY_NAME_BYTES_MAX),
+        (notes, constants.LINE_BYTES_MAX),
         (texts, constants.TEXT_BYTES_MAX),
     )
     return all(len(text.encode()) <= most for some, most in bounds for text in some)

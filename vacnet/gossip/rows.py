@@ -186,6 +186,8 @@ class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
     """One-minute load average. Only shown to people."""
     memory_free_bytes: int = 0
     disk_free_bytes: int = 0
+    note: str = ""
+    """Why it drains, starts nothing or holds a target. Only shown to people; older releases send none."""
 
 
 class Asking(enum.IntEnum):

@@ -17,6 +17,7 @@ from random import Random
 import msgspec
 from msgspec.structs import replace
 
+from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.events import AgentSettings
@@ -42,8 +43,9 @@ from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announc
 from vacnet.view.types import FactoryState, OutcomeState, SpaceView, TargetState
 from vacnet.view.why import first_in_line
 
+TOO_OLD = "too old to say why: run `vacnet space` there"
 WHY_THERE = "run `vacnet space` there to see why"
-"""Gossip carries only the flags of a factory, not the reasons behind them."""
+"""For a factory of this release whose row was passed on by an older one, which leaves out the note."""
 _EXPLAINED_THERE = Flags.DRAINING | Flags.CONFLICT | Flags.VETO | Flags.SUSPECT | Flags.TROUBLE
 FAILING_STREAK = 6
 """After this many back-offs in a row, failures count as lasting. By default that takes over four minutes."""
@@ -135,8 +137,10 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
     def _flags_note(self, member: Member) -> str:
         if conflict := name_conflict(member, self.now):
             return str(conflict)
-        flags = member.row.flags
-        return WHY_THERE if flags & _EXPLAINED_THERE and not flags & Flags.SETTLING else ""
+        row = member.row
+        if row.note or not row.flags & _EXPLAINED_THERE or row.flags & Flags.SETTLING:
+            return row.note
+        return WHY_THERE if row.software_version == __version__ else TOO_OLD
 
     def _failing(self, member: Member) -> Iterator[str]:
         """Yield the targets that fail on a factory, starting with those that seem to fail only here."""

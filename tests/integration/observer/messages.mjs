@@ -104,6 +104,7 @@ const factoryRow = shape([
   ["deadline_in", orNil(u32)], ["rule_version", u16], ["settings_digest", bytes(0, 16)],
   ["software_version", shown(0, 64)], ["load_hundredths", u32], ["memory_free_mib", u64],
   ["disk_free_mib", u64], ["departed_age", orNil(u32)], ["common_digest", bytes(0, 16), null],
+  ["note", shown(0, 128), null],
 ]);
 
 function span(read) {

@@ -9,7 +9,7 @@ from vacnet.console.host_names import common_domain, natural_key, short_name
 
 def test_2_comes_before_10() -> None:
     names = ["10", "a", "vac02", "vac2", "vac10", "vac10b"]
-    assert sorted(names[::-1], key=natural_key) == names
+    assert sorted(set(names), key=natural_key) == names
 
 
 @pytest.mark.parametrize(

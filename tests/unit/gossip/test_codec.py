@@ -76,6 +76,7 @@ FACTORIES = st.builds(
     rule_version=st.integers(1, 9),
     settings_digest=st.binary(max_size=16),
     software_version=NAMES,
+    note=NAMES,
     load=STEPS,
     memory_free_bytes=COUNTS.map(lambda mib: mib << 20),
     disk_free_bytes=COUNTS.map(lambda mib: mib << 20),
@@ -254,7 +255,9 @@ def test_entries_and_evidence_are_packed_and_a_torn_rest_is_none():
 
 
 def _table_of_longest(count):
-    table = Table(FactoryRow(name="f" * 253, advertise="a" * 64, software_version="v" * 64), 1, NOW)
+    table = Table(
+        FactoryRow(name="f" * 253, advertise="a" * 64, software_version="v" * 64, note="n" * 200), 1, NOW
+    )
     for number in range(count):
         target = f"{number:03}" + "t" * 60
         table.me.targets[target] = structs.replace(LONGEST, target=target)

@@ -30,7 +30,7 @@ from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.constants import CONFLICT_SECONDS
 from vacnet.gossip.core import NameConflict
 from vacnet.gossip.rows import BackoffWindow, FactoryRow, Flags, TargetRow
-from vacnet.view.space import WHY_THERE, ViewBuilder, view_of
+from vacnet.view.space import TOO_OLD, ViewBuilder, view_of
 
 NOW = 1000.0
 OPEN = BackoffWindow(number=1, opened_at=NOW - 60.0, length_seconds=10.0, streak=1, opener="f1", open=True)
@@ -61,16 +61,16 @@ def _view(table, now, *targets, facts=CALM, window=OPEN):
     ("flags", "note"),
     [
         (Flags.NONE, ""),
-        (Flags.VETO, WHY_THERE),
-        (Flags.VETO | Flags.DRAINING, WHY_THERE),
-        (Flags.VETO | Flags.CONFLICT, WHY_THERE),
+        (Flags.VETO, TOO_OLD),
+        (Flags.VETO | Flags.DRAINING, TOO_OLD),
+        (Flags.VETO | Flags.CONFLICT, TOO_OLD),
         (Flags.VETO | Flags.SETTLING, ""),
-        (Flags.VETO | Flags.ISOLATED, WHY_THERE),
+        (Flags.VETO | Flags.ISOLATED, TOO_OLD),
         (Flags.ISOLATED, ""),
-        (Flags.TROUBLE, WHY_THERE),
+        (Flags.TROUBLE, TOO_OLD),
     ],
 )
-def test_of_a_host_that_starts_nothing_it_is_said_where_the_reason_stands(flags, note):
+def test_an_older_host_that_starts_nothing_is_too_old_to_say_why(flags, note):
     assert _seen(flags).note == note
 
 
