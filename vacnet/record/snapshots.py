@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import sqlite3
 import threading
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import msgspec
 
 from vacnet.record.database_file import file_identity
+from vacnet.record.timeline import TABLES, TimelineTables
 
 BYTES_MAX = 128 << 20
 """For three factories and three targets, a snapshot has 4 kB. One every 10 s for three days makes 104 MB."""
@@ -62,9 +64,12 @@ class SnapshotLog:
         except sqlite3.OperationalError:
             raise
         except sqlite3.DatabaseError:  # the file is damaged
-            for suffix in ("", "-wal", "-shm", "-journal"):
-                path.with_name(path.name + suffix).unlink(missing_ok=True)
-            self._open()
+            self._replace()
+
+    def _replace(self) -> None:
+        for suffix in ("", "-wal", "-shm", "-journal"):
+            self._path.with_name(self._path.name + suffix).unlink(missing_ok=True)
+        self._open()
 
     def _open(self) -> None:
         self._connection, self._bytes = _open(self._path)
@@ -92,6 +97,20 @@ class SnapshotLog:
                     total -= row[1]
                 connection.execute("INSERT INTO pictures (time, body) VALUES (?, ?)", (time, body))
             self._bytes = total  # only after it was written
+
+    @contextmanager
+    def timeline(self) -> Iterator[TimelineTables]:
+        """Return the timeline's tables for one transaction. A file that proves damaged is replaced."""
+        with self._lock:
+            try:
+                with self._connection as connection:
+                    yield TimelineTables(connection)
+            except sqlite3.DatabaseError as error:
+                if type(error) is sqlite3.DatabaseError:  # its subclasses have other causes
+                    self._connection.close()
+                    self._file = None  # `add` opens it again if this fails
+                    self._replace()
+                raise
 
     def find(self, at: float, step: int = 0) -> Snapshot | None:
         """Return the last snapshot at or before `at`; None if there is none.
@@ -125,7 +144,8 @@ def _open(path: Path) -> tuple[sqlite3.Connection, int]:
         for pragma in ("journal_mode = WAL", "synchronous = OFF", "cache_size = -256"):
             connection.execute(f"PRAGMA {pragma}")
         with connection:
-            connection.execute(_TABLE)
+            for table in (_TABLE, *TABLES):
+                connection.execute(table)
             connection.execute("CREATE INDEX IF NOT EXISTS pictures_by_time ON pictures (time)")
         (total,) = connection.execute("SELECT total(length(body)) FROM pictures").fetchone()
     except sqlite3.Error:

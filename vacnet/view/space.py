@@ -40,7 +40,7 @@ from vacnet.view.processors import count_processors
 from vacnet.view.queues import as_observed, describe_queue, queue_of
 from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
-from vacnet.view.types import FactoryState, OutcomeState, SpaceView, TargetState
+from vacnet.view.types import FactoryState, MachineState, OutcomeState, SpaceView, TargetState
 from vacnet.view.why import first_in_line
 
 TOO_OLD = "too old to say why: run `vacnet space` there"
@@ -54,6 +54,13 @@ FAILING_STREAK = 6
 def view_of(agent: Agent, now: float) -> SpaceView:
     """Return the space as this factory sees it now."""
     return ViewBuilder(agent.scheduler, agent.activity, now).view()
+
+
+def with_proofs(machines: Iterable[MachineState], agent: Agent) -> list[MachineState]:
+    """Return a factory's machines with those marked that are proven by age, which only its agent knows."""
+    own = (machine for target in agent.scheduler.targets.values() for machine in target.local.unfinished())
+    proven = {machine.uuid for machine in own if machine.proved_at is not None}
+    return [replace(machine, proven=True) if machine.uuid in proven else machine for machine in machines]
 
 
 class ViewBuilder(msgspec.Struct, frozen=True, dict=True):

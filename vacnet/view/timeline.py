@@ -203,8 +203,13 @@ def mark_of(time: float, kind: str, names: Iterable[str], version: str = "") -> 
     return Mark(time, kind, text.format(who=who, version=version), about, version)
 
 
-def marks_between(before: Space, after: Space, time: float) -> Iterator[Mark]:
-    """Yield what has happened between two views of a space; `time` is that of the second."""
+def marks_between(
+    before: Space, after: Space, time: float, versions: Mapping[str, str] | None = None
+) -> Iterator[Mark]:
+    """Yield what has happened between two views of a space; `time` is that of the second.
+
+    `versions` has the last known version of each factory, also of those that `before` lacks.
+    """
     hosts = {factory.name: factory for factory in before.factories if factory.version}
     pairs = [(hosts[factory.name], factory) for factory in after.factories if factory.name in hosts]
     earlier = {target.name: target for target in before.targets}
@@ -220,14 +225,14 @@ def marks_between(before: Space, after: Space, time: float) -> Iterator[Mark]:
         ],
         HOLD: [new.name for old, new in targets if new.state == "held" != old.state],
     }
-    yield from _updates(hosts, after.factories, time)
+    yield from _updates(versions or {name: one.version for name, one in hosts.items()}, after.factories, time)
     yield from (mark_of(time, kind, names) for kind, names in found.items() if names)
 
 
-def _updates(before: Mapping[str, FactoryState], after: Iterable[FactoryState], time: float) -> list[Mark]:
+def _updates(before: Mapping[str, str], after: Iterable[FactoryState], time: float) -> list[Mark]:
     """Return a mark for each version that hosts changed to."""
     updated = defaultdict(list)
     for factory in after:
-        if factory.version and before.get(factory.name, factory).version != factory.version:
+        if factory.version and before.get(factory.name, factory.version) != factory.version:
             updated[factory.version].append(factory.name)
     return [mark_of(time, UPDATE, names, version) for version, names in sorted(updated.items())]

@@ -157,7 +157,7 @@ def test_a_target_has_got_what_its_machines_have_and_not_what_is_claimed():
         _row("free", processors_claimed=2),
     )
     assert (seen["capped"].got, seen["free"].got) == (1.0, 0.0)
-    assert seen["free"].processors == 2
+    assert (seen["capped"].processors, seen["free"].processors) == (2, 0)
 
 
 def test_the_end_of_a_conflict_is_told_once():

@@ -42,6 +42,7 @@ from vacnet.factory.api.types import (
     Peers,
     RefusedError,
     SpaceState,
+    TimelineState,
     WhyState,
 )
 from vacnet.factory.host import boot_seconds
@@ -63,7 +64,7 @@ from vacnet.view.notices import (
 )
 from vacnet.view.reasons import host_conditions
 from vacnet.view.rule_versions import rule_version_trouble
-from vacnet.view.space import view_of
+from vacnet.view.space import view_of, with_proofs
 from vacnet.view.types import FactoryState
 from vacnet.view.why import why_of
 
@@ -81,6 +82,8 @@ CONDITIONS = (
 """The names of all conditions."""
 ACCOUNTED_MAX = 5000
 """How many machines one answer may have, which is about 2 MB."""
+TIMELINE_SECONDS = 86_400
+TIMELINE_POINTS = 100
 DROPPED_SECONDS = 3600.0
 """Longer than the few minutes between two checks of a monitor, so that it misses no loss."""
 
@@ -196,7 +199,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
                 ended_machine_state(row := rows.pop(), name, str(home / row.id)) for _ in range(len(rows))
             ]
         )
-        return Machines(factory=name, time=time.time(), machines=(*self.manager.live(), *last))
+        live = with_proofs(self.manager.live(), self.agent)
+        return Machines(factory=name, time=time.time(), machines=(*live, *last))
 
     async def machines_of(self, factory: str, ended: int) -> Machines:
         member = self.remote.find(factory)
@@ -324,8 +328,25 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         try:
             return await self.snapshots.past(self.settings().factory.name, time.time(), at, step)
         except sqlite3.Error as error:
-            what = f"the snapshots in {self.settings().state_directory} cannot be read"
-            raise RefusedError(HTTPStatus.NOT_FOUND, disk_problem(error).about(what)) from error
+            raise self._unreadable(error) from error
+
+    async def timeline(self, since: int, until: int, points: int) -> TimelineState:
+        """Return the timeline; for a number that is 0, the default is used."""
+        now = time.time()
+        end = until or now
+        begin = since or end - TIMELINE_SECONDS
+        if begin >= end:
+            text = f"since={since}: expected a time before until={end:.0f}"
+            raise RefusedError(HTTPStatus.BAD_REQUEST, "request.bad-number", text)
+        try:
+            timeline = await self.snapshots.timeline(begin, end, points or TIMELINE_POINTS, now)
+        except sqlite3.Error as error:
+            raise self._unreadable(error) from error
+        return TimelineState(factory=self.settings().factory.name, time=now, timeline=timeline)
+
+    def _unreadable(self, error: sqlite3.Error) -> RefusedError:
+        what = f"the snapshots in {self.settings().state_directory} cannot be read"
+        return RefusedError(HTTPStatus.NOT_FOUND, disk_problem(error).about(what))
 
     async def recording(self, seconds: int) -> AsyncGenerator[bytes]:
         """Yield a recording of the agent for a number of seconds (0: endless)."""

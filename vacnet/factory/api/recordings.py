@@ -30,18 +30,22 @@ from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Effect, Event
 from vacnet.factory.api import recording_format as recording
+from vacnet.factory.api.timeline import condense, read_timeline
 from vacnet.factory.api.types import Machines, PastState, SpaceState
 from vacnet.factory.event_loop import EventLoop
 from vacnet.factory.logs import log_event, log_failure
 from vacnet.problems import Problem
 from vacnet.record.disk_full import disk_problem
 from vacnet.record.snapshots import Snapshot, SnapshotLog, interval_seconds
+from vacnet.view.timeline import Timeline, timeline_of
 from vacnet.view.types import MachineState
 
 FILE = "pictures.db"
 UNPACKED_BYTES_MAX = 64 << 20
 FIRST_SECONDS = 1.0
 """The time from the start to the first snapshot. By then the first peers have been heard."""
+CONDENSE_SECONDS = 300.0
+"""How often new snapshots are added to the timeline if nobody asks for it."""
 
 # --- snapshots ------------------------------------------------------------------------------------------
 
@@ -71,6 +75,7 @@ class Snapshots:
         self._warn = warn
         self._log: SnapshotLog | None = None
         self._task: asyncio.Task[None] | None = None
+        self._timeline_lock = asyncio.Lock()  # however many ask, the timeline takes one thread
         self._last_error = ""
         try:
             self._log = SnapshotLog(state_directory / FILE)
@@ -117,9 +122,30 @@ class Snapshots:
             machines=content.machines,
         )
 
+    async def timeline(self, since: float, until: float, points: int, now: float) -> Timeline:
+        """Return the timeline between two times (Unix seconds).
+
+        Raises:
+            sqlite3.Error: the file cannot be read.
+        """
+        if self._log is None:
+            return timeline_of((), since, until, points)
+        await self._condense(self._log)
+        async with self._timeline_lock:
+            return await asyncio.to_thread(read_timeline, self._log, since, until, points, now)
+
+    async def _condense(self, log: SnapshotLog) -> bool:
+        """Add some snapshots to the timeline, and return whether more are left."""
+        try:
+            async with self._timeline_lock:
+                return await asyncio.to_thread(condense, log, _space_of)
+        except Exception as error:  # noqa: BLE001 (the snapshots stay, so the next call may succeed)
+            self._report(error)
+            return False
+
     async def _run(self, source: SnapshotSource) -> None:
         await asyncio.sleep(FIRST_SECONDS)
-        size_bytes = 0
+        size_bytes, condense_in = 0, 0.0
         while self._log is not None:
             try:
                 space, machines = await source.space(), await source.machines(0)
@@ -129,6 +155,9 @@ class Snapshots:
                 self._warn(())
             except Exception as error:  # noqa: BLE001 (the next snapshot may succeed)
                 self._report(error)
+            while condense_in <= 0:
+                condense_in = 0.0 if await self._condense(self._log) else CONDENSE_SECONDS
+            condense_in -= interval_seconds(size_bytes)
             await asyncio.sleep(interval_seconds(size_bytes))
 
     def _report(self, error: Exception) -> None:
@@ -157,6 +186,13 @@ def unpacked(stored: Snapshot) -> SnapshotContent:
     """
     body = zlib.decompressobj().decompress(stored.body, UNPACKED_BYTES_MAX)
     return msgspec.msgpack.decode(body, type=SnapshotContent)
+
+
+def _space_of(stored: Snapshot) -> SpaceState | None:
+    try:
+        return unpacked(stored).space
+    except (msgspec.MsgspecError, zlib.error):
+        return None
 
 
 # --- recordings -----------------------------------------------------------------------------------------

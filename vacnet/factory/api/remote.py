@@ -36,7 +36,7 @@ from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
 from vacnet.quantities import duration
 from vacnet.record.store import Record
-from vacnet.view.space import view_of
+from vacnet.view.space import view_of, with_proofs
 from vacnet.view.types import MachineState
 
 PATIENCE_SECONDS = 3.0
@@ -261,7 +261,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
         self.feed(QuestionAnswered(query, await gather(query.after) if gather else QueryResult()))
 
     async def _machines(self, after: str) -> QueryResult:
-        live = (machine for machine in self.manager.live() if machine.id > after)
+        live = (machine for machine in with_proofs(self.manager.live(), self.agent()) if machine.id > after)
         return _page(sorted(live, key=lambda machine: machine.id))
 
     async def _ended_machines(self, after: str) -> QueryResult:

@@ -44,6 +44,7 @@ from vacnet.factory.host import tick
 from vacnet.factory.logs import log_failure
 from vacnet.problems import Problem, ProblemError
 from vacnet.record.rows import RecordError
+from vacnet.view.timeline import POINTS_MAX
 
 
 def _raw_response(status: str, body: bytes) -> bytes:
@@ -241,6 +242,11 @@ class ControlServer:
             "/v1/past": lambda request: answers.past(
                 _number(request, "at", 0, 1 << 50) / 1000,
                 _number(request, "after", 0, STEPS_MAX) - _number(request, "before", 0, STEPS_MAX),
+            ),
+            "/v1/timeline": lambda request: answers.timeline(
+                _number(request, "since", 0, 1 << 40),
+                _number(request, "until", 0, 1 << 40),
+                _number(request, "points", 0, POINTS_MAX),
             ),
             "/v1/drain": lambda _request: self._orders.drain_state(),
         }

@@ -88,20 +88,3 @@ def check_open_secret(path: Path) -> Problem | None:
     """Like `check_secret`, but a file may be shared with a group."""
     problem = check_secret(path)
     return problem if problem and problem.code == "secret.open" else None
-
-
-def check_program(path: Path) -> Problem | None:
-    """Return `program.open` if other users can change or replace a program that the factory runs.
-
-    A missing file is no problem here.
-    """
-    try:
-        real = path.resolve(strict=True)
-        modes = {one: one.stat().st_mode for one in (real, *real.parents, *path.parents)}
-    except (OSError, RuntimeError):  # a loop of links
-        return None
-    for one, mode in modes.items():
-        if mode & stat.S_IWOTH and not (stat.S_ISDIR(mode) and mode & stat.S_ISVTX):
-            text = f"every user can write to {one}, and so run anything as the factory's user"
-            return Problem("program.open", text, f"run `chmod o-w {quote(str(one))}`")
-    return None
