@@ -29,6 +29,7 @@ from vacnet.machines.lifecycle import State
 from vacnet.outcomes import Kind
 from vacnet.record.machines import COUNTED_AS_ENDED, NOT_MADE, STARTED
 from vacnet.record.rows import Count, RecordError
+from vacnet.view.processors import due_of, in_use_by_target, processors_of
 from vacnet.view.types import FactoryState, MachineState
 
 GONE_SECONDS = 3600.0
@@ -36,6 +37,7 @@ GONE_SECONDS = 3600.0
 MACHINE_STATES = (State.CREATED, State.STARTING, State.RUNNING, State.STOPPING)
 TARGET_STATES = (*map(str, WindowState), "held", "no share")
 FACTORY_STATES = ("live", "silent", "departed", "unknown")
+PROCESSOR_STATES = ("in_use", "idle", "drained", "silent")
 
 
 class Scrape(msgspec.Struct, frozen=True, kw_only=True):
@@ -165,6 +167,21 @@ def _space_machines(scrape: Scrape) -> Samples:
     for target in scrape.space.targets:
         yield (target.name, "running"), target.machines_running
         yield (target.name, "starting"), target.machines_starting
+
+
+def _space_processors(scrape: Scrape) -> Samples:
+    counts = processors_of(scrape.space)
+    return [((state,), getattr(counts, state)) for state in PROCESSOR_STATES]
+
+
+def _space_processors_used(scrape: Scrape) -> Samples:
+    used = dict.fromkeys((target.name for target in scrape.space.targets), 0.0)
+    return [((name,), processors) for name, processors in (used | in_use_by_target(scrape.space)).items()]
+
+
+def _target_positions(scrape: Scrape) -> Samples:
+    names = sorted(target.name for target in scrape.space.targets)
+    return [((name,), position) for position, name in enumerate(names, 1)]
 
 
 def _target_states(scrape: Scrape) -> Samples:
@@ -309,8 +326,33 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     _per_target(
         "vacnet_space_processors",
-        "Processors in use by the target's machines across the space.",
+        "Processors of the target's running and starting machines across the space, also on silent hosts.",
         "processors",
+    ),
+    MetricSpec(
+        "vacnet_space_processors_used",
+        "The same without silent hosts. Together they are `in_use` of `vacnet_space_processors_by_state`.",
+        _space_processors_used,
+        ("target",),
+    ),
+    MetricSpec(
+        "vacnet_space_processors_due",
+        "The target's share of the processors that machines have or could have now.",
+        lambda scrape: [((one.name,), due_of(scrape.space, one)) for one in scrape.space.targets],
+        ("target",),
+    ),
+    MetricSpec(
+        "vacnet_space_processors_by_state",
+        "All processors of the space: in_use, idle, drained (free on hosts that drain or start nothing) and "
+        "silent (all those of silent hosts).",
+        _space_processors,
+        ("state",),
+    ),
+    MetricSpec(
+        "vacnet_space_target_position",
+        "The target's position by name, from 1. It gives the target its colour in Grafana.",
+        _target_positions,
+        ("target",),
     ),
     _per_target(
         "vacnet_space_share_ratio",

@@ -136,7 +136,7 @@ def test_the_page_lists_all_that_is_told_and_no_more(factory: Member) -> None:
     for row in METRICS:
         labels = {frozenset(sample.labels) for sample in told[row.name].samples}
         assert labels <= {frozenset(row.labels)}, row.name
-        assert labels or row.name == "vacnet_deadline_timestamp_seconds"
+        assert labels or row.name in {"vacnet_deadline_timestamp_seconds", "vacnet_space_jobs_waiting"}
 
 
 def _queries() -> Iterator[str]:
@@ -285,3 +285,32 @@ def test_promtool_sees_each_alert_fire_when_it_should_and_not_else(tmp_path: Pat
             [promtool, *words], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
         )
         assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.engine("promtool")
+def test_the_stack_is_what_the_factory_that_hears_most_sees(tmp_path: Path) -> None:
+    series = {}
+    for instance, live, scale in (("isolated", 1, 100), ("a", 2, 1), ("b", 2, 1)):
+        series[f'vacnet_space_factories{{instance="{instance}",state="live"}}'] = live
+        for number in range(1, 10):
+            labels = f'{{instance="{instance}",target="t{number}"}}'
+            series[f"vacnet_space_target_position{labels}"] = number
+            series[f"vacnet_space_processors_used{labels}"] = number * scale
+        for number, state in enumerate(("idle", "drained", "silent"), 10):
+            labels = f'{{instance="{instance}",state="{state}"}}'
+            series[f"vacnet_space_processors_by_state{labels}"] = number * scale
+    queries = [
+        {
+            "expr": query["expr"].replace("$factory", ".+"),
+            "eval_time": "1m",
+            "exp_samples": [{"labels": f'{{target="t{number}"}}' if number < 10 else "{}", "value": number}],
+        }
+        for number, query in enumerate(BOARD["panels"][0]["targets"], 1)
+    ]
+    inputs = [{"series": name, "values": f"{value}x2"} for name, value in series.items()]
+    case = {"interval": "1m", "input_series": inputs, "promql_expr_test": queries}
+    (tmp_path / "test.yml").write_text(json.dumps({"tests": [case]}))
+    command = ["promtool", "test", "rules", "test.yml"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr

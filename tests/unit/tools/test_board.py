@@ -11,6 +11,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+from vacnet.console.plot.colours import COLOURS, GREY
 from vacnet.factory.metrics import TARGET_STATES
 from vacnet.outcomes import Kind
 
@@ -54,7 +55,7 @@ def test_each_panel_says_what_it_is_and_in_which_unit() -> None:
     for panel in PANELS:
         assert panel["type"] in KINDS
         assert panel["fieldConfig"]["defaults"]["unit"] in UNITS
-        assert [one["refId"] for one in panel["targets"]] == list("ABCDEFG"[: len(panel["targets"])])
+        assert [one["refId"] for one in panel["targets"]] == list("ABCDEFGHIJKL"[: len(panel["targets"])])
         assert all(one["legendFormat"] and one["expr"] for one in panel["targets"])
         assert all(one["datasource"] == panel["datasource"] for one in panel["targets"])
     assert len({panel["title"] for panel in PANELS}) == len(PANELS)
@@ -84,8 +85,15 @@ def test_what_finds_nothing_in_good_times_says_so() -> None:
         assert ("noValue" in panel["fieldConfig"]["defaults"]) == may_be_empty, panel["title"]
 
 
+def test_the_stack_has_the_colours_of_the_terminal() -> None:
+    overrides = PANELS[0]["fieldConfig"]["overrides"]
+    assert [one["matcher"]["options"] for one in overrides] == [one["refId"] for one in PANELS[0]["targets"]]
+    colours = [one["properties"][0]["value"]["fixedColor"] for one in overrides]
+    assert colours[:-3] == [colour.full for colour in (*COLOURS, GREY)]
+
+
 def test_every_outcome_and_state_has_its_colour() -> None:
-    (overrides,) = (found for panel in PANELS if (found := panel["fieldConfig"]["overrides"]))
+    (overrides,) = (found for panel in PANELS[1:] if (found := panel["fieldConfig"]["overrides"]))
     assert {one["matcher"]["options"] for one in overrides} == set(Kind)
     assert all(one["properties"][0]["value"]["fixedColor"] for one in overrides)
     (timeline,) = (panel for panel in PANELS if panel["type"] == "state-timeline")
