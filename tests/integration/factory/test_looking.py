@@ -255,3 +255,17 @@ def _made(client: Client, step: int = 0) -> float:
     """Return when the first picture was made, or so many after it."""
     first = client.past(client.space().time).first or 0.0
     return client.past(first, step).made or 0.0
+
+
+@pytest.mark.slow
+def test_a_factory_draws_its_timeline_from_its_pictures(observed: Space) -> None:
+    client = observed.member(1).client()
+    until(lambda: client.past(client.space().time).space is not None, PATIENCE_SECONDS, "one is kept")
+    now = client.space().time
+    before, recent = client.timeline(now - 86_400, now, 2).points
+    assert before is None
+    assert recent is not None
+    assert recent.total > 0
+    with pytest.raises(ClientError) as refused:
+        client.timeline(now, now - 60, 2)
+    assert refused.value.problem.code == "request.bad-number"

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from tests import wording
+from tests.unit.console.builders import make_machine
 from tests.unit.gossip.net import space
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
@@ -30,7 +31,7 @@ from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.constants import CONFLICT_SECONDS
 from vacnet.gossip.core import NameConflict
 from vacnet.gossip.rows import BackoffWindow, FactoryRow, Flags, TargetRow
-from vacnet.view.space import TOO_OLD, ViewBuilder, view_of
+from vacnet.view.space import TOO_OLD, ViewBuilder, view_of, with_proofs
 
 NOW = 1000.0
 OPEN = BackoffWindow(number=1, opened_at=NOW - 60.0, length_seconds=10.0, streak=1, opener="f1", open=True)
@@ -226,3 +227,15 @@ def test_an_engine_that_is_away_for_a_while_takes_no_share_from_what_was_made_wi
     model = starts[0].target.machine_model
     agent.handle(HostChanged(HostFacts(engines_away={model: "docker is restarting"})), now)
     assert targets(agent, now)[starts[0].target.name].share > 0
+
+
+def test_a_machine_that_is_proven_by_age_is_shown_so():
+    agent, now = agent_with({}), NOW
+    while not (starts := [effect for effect in agent.effects() if isinstance(effect, StartMachine)]):
+        now = max(now + 0.1, agent.next_timer())
+        agent.handle(HostChanged(HostFacts()), now)
+    agent.handle(MachineStarted(starts[0].uuid), now)
+    shown = [make_machine(1, starts[0].target.name, "running", uuid=starts[0].uuid, proven=False)]
+    assert not with_proofs(shown, agent)[0].proven
+    agent.handle(Woke(0.0), now + starts[0].target.fizzle_seconds + 1)
+    assert with_proofs(shown, agent)[0].proven
