@@ -31,6 +31,7 @@ from tools.bench import (
     sites,
     start_up,
     vm_start,
+    workers,
 )
 from tools.bench.baseline import compare, print_ratios
 from tools.bench.figure import Figure
@@ -55,6 +56,7 @@ BENCHES: dict[str, Callable[[float], Iterator[Figure]]] = {
     "gossip-real": gossip_real.measure,
     "large-space": large_space.measure,
     "sites": sites.measure,
+    "workers": workers.measure,
 }
 
 

@@ -1,0 +1,122 @@
+"""RQ, Celery, Dask, Buildbot and Slurm side by side on three real factories, by the examples alone.
+
+Needs root. The programs are those of the tests; with `ENGINES=install`, missing ones are installed.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+
+from tests.engines.bring import missing
+from tests.integration.examples.buildbot_server import Buildbot
+from tests.integration.examples.jobs import Job, Jobs
+from tests.integration.examples.queues import Celery, Dask, Rq
+from tests.integration.examples.site import Site
+from tests.integration.examples.slurm_server import Slurm
+from tools.bench.figure import Figure, quantile
+
+FACTORIES = 3
+ROUNDS = 3
+BURST = 6
+"""Jobs for each system at once: together more than the site's twelve processors."""
+JOB_SECONDS = 3
+WORK_SECONDS = 5
+"""The default, which the examples keep."""
+PAUSE_SECONDS = 0.2
+"""Asking the factories more often would take the processors from what is measured."""
+
+Submitters = Mapping[str, Callable[[str], object]]
+
+
+def measure(_seconds: float) -> Iterator[Figure]:
+    """Run single jobs, then many, then stop machines in mid-job."""
+    if problem := missing("redis") or missing("slurm") or missing("workers"):
+        yield Figure("workers", math.nan, "", None, f"not measured: {problem}")
+        return
+    with Site() as site:
+        queues: dict[str, Rq | Celery | Dask | Buildbot | Slurm] = {
+            "rq": Rq(site),
+            "celery": Celery(site),
+            "dask": Dask(site),
+            "buildbot": Buildbot(site),
+            "slurm": Slurm(site, FACTORIES),
+        }
+        site.start("\n".join(queue.settings for queue in queues.values()), FACTORIES)
+        submitters = {name: queue.submit for name, queue in queues.items()}
+        jobs = Jobs(site)
+        for part in (_starts, _running_dry, _stops):
+            yield from part(site, jobs, submitters)
+
+
+def _starts(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
+    """Submit one job at a time, each to a target that has no machine."""
+    seconds: dict[str, list[float]] = {name: [] for name in submitters}
+    for _ in range(ROUNDS):
+        site.wait(lambda: _is_idle(site), "the site is idle")
+        for name, submit in submitters.items():
+            time.sleep(random.uniform(0, WORK_SECONDS))  # out of step with the questions
+            job, submitted = jobs.new(), time.time()
+            job.may_end.set()
+            submit(f"{job.command} && sleep 1")
+            site.wait(job.starts.__len__, f"a job of {name} starts")
+            seconds[name].append(job.starts[0] - submitted)
+    for name, taken in seconds.items():
+        how = f"median of {ROUNDS}: {min(taken):.1f} to {max(taken):.1f}"
+        yield Figure(f"{name}: submitted to started", quantile(taken, 0.5), "s", None, how)
+
+
+def _running_dry(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
+    """Count the machines that find no work, beside what the queue said when the first of them was made."""
+    site.wait(lambda: _is_idle(site), "the site is idle")
+    began, made = time.time(), []
+    for submit in [*submitters.values()] * BURST:
+        made.append(jobs.new())
+        submit(f"sleep {JOB_SECONDS} && {made[-1].command}")
+    jobs.let_end()
+    answers: list[tuple[str, float, int]] = []
+
+    def is_over() -> bool:
+        time.sleep(PAUSE_SECONDS)
+        targets = site.factories[0].client().space().targets
+        answers.extend((one.name, time.time(), one.waiting) for one in targets if one.waiting)
+        return all(job.ends for job in made) and _is_idle(site)
+
+    site.wait(is_over, "all jobs are done")
+    for name in submitters:
+        machines = [one for one in site.machines(name) if one.created >= int(began)]
+        useless = [one.created for one in machines if one.outcome != "ok"]
+        # `created` has whole seconds, so of two answers in that second the larger one counts.
+        since = useless[0] if useless else math.inf
+        said = [(at, waiting) for target, at, waiting in answers if target == name]
+        answer = max((waiting for at, waiting in said if since <= at < since + 1), default=said[-1][1])
+        how = f"of {len(machines)} for {BURST} jobs; at most the queue's last answer before them"
+        yield Figure(f"{name}: useless machines", len(useless), "", answer, how)
+
+
+def _stops(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
+    """Stop each system's machine in mid-job, and see whether the job runs again."""
+    running: dict[str, Job] = {name: jobs.new() for name in submitters}
+    for name, job in running.items():
+        submitters[name](job.command)
+    site.wait(lambda: all(job.starts for job in running.values()), "all jobs run")
+    stopped = time.time()
+    for machine in site.machines():
+        if not machine.outcome:
+            site.stop(machine)
+    with suppress(TimeoutError):
+        site.wait(lambda: all(job.starts[1:] for job in running.values()), "all jobs run again")
+    for name, job in running.items():
+        again, how = (job.starts[1], "it ran again") if job.starts[1:] else (math.nan, "the job was LOST")
+        yield Figure(f"{name}: stopped to started again", again - stopped, "s", None, how)
+    jobs.let_end()
+    site.wait(lambda: _is_idle(site), "the site is idle")
+
+
+def _is_idle(site: Site) -> bool:
+    time.sleep(PAUSE_SECONDS)
+    targets = site.factories[0].client().space().targets
+    return all(one.state == "empty" for one in targets) and all(one.outcome for one in site.machines())
