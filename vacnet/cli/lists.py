@@ -24,7 +24,15 @@ from vacnet.console.model import clean
 from vacnet.console.targets import targets_view
 from vacnet.exits import Exit
 from vacnet.factory.api.client import Client, ClientError
-from vacnet.factory.api.types import ENDED_MAX, HISTORY_SECONDS_MAX, REMOTE_ENDED_MAX, Machines, SpaceState
+from vacnet.factory.api.types import (
+    ENDED_MAX,
+    HISTORY_SECONDS_MAX,
+    REMOTE_ENDED_MAX,
+    History,
+    Machines,
+    SpaceState,
+    WhyState,
+)
 from vacnet.problems import Problem
 from vacnet.view.types import FactoryState
 
@@ -101,7 +109,8 @@ def suggest_target(client: Client, name: str) -> Iterator[None]:
     except ClientError as error:
         if error.exit_code != Exit.NO_INPUT or error.problem.code == "request.unknown-path":
             raise
-        hint = suggest_similar(name, (target.name for target in client.space().targets))
+        known = [target.name for target in client.space().targets]
+        hint = "" if name in known else suggest_similar(name, known)
         if not hint:
             raise
         raise CommandError(error.problem.code, error.problem.text, hint, exit_code=Exit.NO_INPUT) from error
@@ -192,8 +201,7 @@ def machines(
     """
     if factory is not None and remote.peer:
         raise UsageError("usage.conflict", "use --factory or --peer, not both")
-    if factory == "":
-        raise UsageError("usage.empty", "--factory is empty", "`vacnet factories` lists the names")
+    _check_factory(factory)
     output.check_remote(remote)
     ended = ENDED_MAX if every else ended
     with output.WaitingLine(f"asking {factory or 'the factory'}"):
@@ -207,6 +215,11 @@ def machines(
             answer = output.client_for(options).machines(ended)
     _warn_if_truncated(answer, ended, is_remote=bool(factory or remote.peer))
     output.print_table(answer, lambda state: machines_view(state, time.time()), options)
+
+
+def _check_factory(factory: str | None) -> None:
+    if factory == "":
+        raise UsageError("usage.empty", "--factory is empty", "`vacnet factories` lists the names")
 
 
 def _warn_if_truncated(answer: Machines, wanted: int, *, is_remote: bool) -> None:
@@ -225,6 +238,13 @@ def _warn_if_truncated(answer: Machines, wanted: int, *, is_remote: bool) -> Non
         )
 
 
+def space_history(client: Client, begin: float, end: float, by: str, *, json: bool) -> History:
+    """Return how machines ended on all live factories, in no more detail than is shown."""
+    until = int(min(end, time.time() + 1))
+    hours, factories = json or by in {"hour", "day"}, json or by == "factory"
+    return client.space_history(int(begin), until, hours=hours, factories=factories)
+
+
 NO_TARGET = (
     "this factory has no targets; add a [targets.NAME] or [pipes.PREFIX] section to its settings, then run "
     "`vacnet config check`"
@@ -239,9 +259,10 @@ def why(
     *,
     full: bool = False,
     at: str = "",
+    factory: Annotated[str | None, FACTORY] = None,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Explain why this factory is or is not starting machines, and what would help.
+    """Explain why a factory is or is not starting machines, and what would help.
 
     It shows the deciding reason first. Without TARGET, it explains every target.
 
@@ -249,37 +270,67 @@ def why(
 
     Example: vacnet why lhcb-prod --at 03:10
 
+    Example: vacnet why lhcb-prod --factory vac02
+
     Args:
         target: Name of the target.
         full: Show every number, and how it was calculated.
         at: Show the last decision before this time: 03:10, 2026-11-24T03:10, or 2h for two hours ago.
+        factory: Name of another factory, or the first part of it; default: this one.
         options: Whom to ask and how to print.
     """
-    client = output.client_for(options)
+    _check_factory(factory)
+    if at and factory:
+        remedy = f"run `vacnet why --at {at}` on {factory}, which alone records its decisions"
+        raise UsageError("usage.conflict", "use --at or --factory, not both", remedy)
+    client = output.client_for(options, REMOTE_ANSWER_SECONDS) if factory else output.client_for(options)
     if at:
         _explain_past(client, target, at, options)
         return
-    if target:
-        _explain(client, target, options, full=full)
-        return
     state = client.space()
+    if target:
+        with suggest_target(client, target):
+            _explain(client, _ask_why(client, factory, target), state, options, full=full)
+        return
+    missing = [] if factory else [one.words for one in state.bad_pipes]
+    missing += [] if factory else [f"{one.name} cannot be used: {one.words}" for one in state.refused]
     for each in state.targets:
-        _explain(client, each.name, options, full=full)
-    missing = [one.words for one in state.bad_pipes]
-    missing += [f"{one.name} cannot be used: {one.words}" for one in state.refused]
+        try:
+            _explain(client, _ask_why(client, factory, each.name), state, options, full=full)
+        except ClientError as error:
+            if error.problem.code != "target.unknown":
+                raise
+            missing.append(error.problem.text)
     for line in missing or ([] if state.targets else [NO_TARGET]):
         (output.print_message if options.json else print)(clean(line))  # only JSON may go to stdout
 
 
-def _explain(client: Client, target: str, options: FactoryOptions, *, full: bool) -> None:
-    from vacnet.console import why as reasons  # late: it imports the decision rules
+def _ask_why(client: Client, factory: str | None, target: str) -> WhyState:
+    return client.why_of(factory, target) if factory else client.why(target)
 
-    with suggest_target(client, target):
-        state = client.why(target)
+
+def _first_end(client: Client, state: WhyState, space: SpaceState) -> float | None:
+    """Return when the first machine must end (Unix seconds) on a factory that has no room for a target."""
+    if state.why.reason is None or state.why.reason.rule != "fit.none":
+        return None
+    found = client.machines(0) if state.factory == space.factory else client.machines_of(state.factory)
+    return min((machine.deadline for machine in found.machines), default=None)
+
+
+def _explain(
+    client: Client, state: WhyState, space: SpaceState, options: FactoryOptions, *, full: bool
+) -> None:
+    from vacnet.console.why import proof  # late, like the next: they import the decision rules
+    from vacnet.console.why_answer import answer
+
     if options.json:
         output.print_json(state)
         return
-    text = (reasons.proof if full else reasons.answer)(state.why, _width())
+    text = (
+        proof(state.why, _width())
+        if full
+        else answer(state.why, _width(), space, _first_end(client, state, space))
+    )
     for paragraph in (text, *map(clean, state.flaws)):
         print(paragraph, end="\n\n")
 

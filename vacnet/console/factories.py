@@ -12,6 +12,7 @@ import msgspec
 
 from vacnet import quantities
 from vacnet.console import model
+from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.model import STALE_SECONDS, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.factory.api.types import SpaceState
 from vacnet.view.types import FactoryState
@@ -76,13 +77,13 @@ FACTORY_LIST_COLUMNS = (
     Column(key="heard", title="heard", right=True),
     Column(key="processors", title="processors", right=True),
     Column(key="running", title="run", right=True),
-    Column(key="starting", title="start", right=True, drop=6),
-    Column(key="load", title="load", right=True, drop=1),
-    Column(key="memory", title="memory free", right=True, drop=3),
-    Column(key="disk", title="disk free", right=True, drop=4),
-    Column(key="version", title="version", drop=7),
+    Column(key="starting", title="start", right=True, drop=7),
+    Column(key="load", title="load", right=True, drop=3),
+    Column(key="memory", title="memory free", right=True, drop=5),
+    Column(key="disk", title="disk free", right=True, drop=6),
+    Column(key="version", title="version", drop=4),
     Column(key="address", title="address", drop=8),
-    Column(key="meaning", title="note", drop=10, below=True, width=30),
+    Column(key="meaning", title="note", drop=1, below=True, width=30),
 )
 NO_FACTORIES = "No factories are known yet."
 
@@ -100,8 +101,8 @@ def status_rank(factory: FactoryState) -> int:
     return RANKS[status_of(factory).name]
 
 
-def factory_row(factory: FactoryState, late_seconds: float) -> Row:
-    """Return a factory's row, with the cells that any view needs. `late_seconds` is the answer's age."""
+def factory_row(factory: FactoryState, late_seconds: float, domain: str = "") -> Row:
+    """Return a factory's row for any view, its name without `domain`. `late_seconds` is the answer's age."""
     status, known = status_of(factory), factory.state == "live"
     total, used = factory.processors_total, factory.processors_total - factory.processors_free
     heard = factory.heard_seconds
@@ -115,8 +116,9 @@ def factory_row(factory: FactoryState, late_seconds: float) -> Row:
     else:
         processors = f"{used if known else '?'}/{total}"
         running = f"{factory.machines_running}{'' if known else '?'}"
+    name = model.clean(short_name(factory.name, domain))
     cells = {
-        "name": Cell((Span(status.glyph, status.tone), Span(f" {model.clean(factory.name)}", Tone.STRONG))),
+        "name": Cell((Span(status.glyph, status.tone), Span(f" {name}", Tone.STRONG))),
         "state": cell(status.name, status.tone),
         "processors": cell(processors),
         "bar": Cell(bar=Bar(used / total) if known and total else None),
@@ -133,7 +135,7 @@ def factory_row(factory: FactoryState, late_seconds: float) -> Row:
         "address": cell(model.clean(factory.address)),
         "version": cell(model.clean(factory.version)),
     }
-    return Row(cells=cells, stale=not known or late_seconds > STALE_SECONDS)
+    return Row(cells=cells, stale=factory.state == "departed" or late_seconds > STALE_SECONDS)
 
 
 def describe(factory: FactoryState) -> str:
@@ -185,12 +187,13 @@ def _with_deadline(text: str, factory: FactoryState) -> str:
 
 
 def by_name(factories: Iterable[FactoryState]) -> list[FactoryState]:
-    return sorted(factories, key=lambda factory: factory.name)
+    return sorted(factories, key=lambda factory: natural_key(factory.name))
 
 
 def factories_table(state: SpaceState, columns: tuple[Column, ...], now: float) -> Table:
     late = model.late_by(state.time, now)
-    rows = tuple(factory_row(factory, late) for factory in by_name(state.factories))
+    domain = common_domain(factory.name for factory in state.factories)
+    rows = tuple(factory_row(factory, late, domain) for factory in by_name(state.factories))
     return Table(columns=columns, rows=rows, empty=NO_FACTORIES)
 
 
@@ -209,11 +212,13 @@ def status_counts(factories: Collection[FactoryState]) -> list[Cell]:
 
 def factories_view(state: SpaceState, now: float) -> View:
     """Return the view of all factories; `now` is in Unix seconds."""
+    domain = common_domain(factory.name for factory in state.factories)
     return View(
         facts=(
             model.title("factories of space", state.space),
             *status_counts(state.factories),
-            model.seen_by(state.factory, state.time),
+            *([cell(f"in {model.clean(domain[1:])}", Tone.FAINT)] if domain else []),
+            model.seen_by(short_name(state.factory, domain), state.time),
         ),
         warnings=model.staleness(state.factory, state.time, now),
         tables=(factories_table(state, FACTORY_LIST_COLUMNS, now),),

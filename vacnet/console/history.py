@@ -14,9 +14,10 @@ import msgspec
 
 from vacnet import quantities
 from vacnet.console import model
+from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.model import EMPTY, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
-from vacnet.factory.api.types import History, SpaceState
+from vacnet.factory.api.types import History, SpaceHistory, SpaceState
 from vacnet.outcomes import means
 from vacnet.view.types import TallyState
 
@@ -30,6 +31,13 @@ NOTHING_ENDED = (
     "No machines ended in this period. `vacnet machines` shows what is running; if nothing is, run `vacnet "
     "why TARGET`."
 )
+NOT_COUNTED: Mapping[str, str] = {
+    "remote.too-old": "too old to say",
+    "remote.silent": "silent",
+    "remote.too-much": "too many counts; ask for a shorter time",
+}
+"""Why a factory's machines are missing from the history of a space, by the code of the problem."""
+NAMED_MAX = 10
 
 
 class Slot(msgspec.Struct, frozen=True):
@@ -48,7 +56,6 @@ class Dimension(msgspec.Struct, frozen=True):
     columns: tuple[Column, ...]
     time_format: str = ""
     """The format of hours or days; their rows have no gaps. Empty: the rows do not stand for times."""
-    heading: str = "history of"
 
 
 _COUNTS = tuple(
@@ -88,9 +95,7 @@ DIMENSIONS: Mapping[str, Dimension] = {
     "outcome": Dimension("OUTCOME", _outcome, _BY_ENDING),
     "code": Dimension("CODE", _code, _BY_ENDING),
     "kind": Dimension("KIND", lambda tally: tally.kind or model.UNKNOWN, _BY_ORIGIN),
-    "factory": Dimension(
-        "FACTORY", lambda tally: tally.factory, (_ENDED, *_COUNTS, _LAST), heading="outcomes known to"
-    ),
+    "factory": Dimension("FACTORY", lambda tally: tally.factory, _BY_ORIGIN),
 }
 
 
@@ -111,11 +116,11 @@ def history_view(state: History, now: float, by: str, asked: float, until: float
     ends = f", until {model.date_time(end)}" if end < state.time else ""
     return View(
         facts=(
-            model.title(dimension.heading, state.factory),
+            model.title("history of", _whose(state)),
             cell(f"since {model.date_time(state.since)}{begins}{ends}"),
             model.machine_count(ended, " ended"),
         ),
-        warnings=model.staleness(state.factory, state.time, now),
+        warnings=(*model.staleness(state.factory, state.time, now), *_not_counted(state)),
         tables=(
             Table(
                 columns=(Column(key="name", title=dimension.title), *dimension.columns),
@@ -126,10 +131,29 @@ def history_view(state: History, now: float, by: str, asked: float, until: float
     )
 
 
+def _whose(state: History) -> str:
+    if not isinstance(state, SpaceHistory):
+        return state.factory
+    of = f"{state.counted} of " if state.missing else ""
+    return of + quantities.plural(state.counted + len(state.missing), "factory")
+
+
+def _not_counted(state: History) -> Iterator[Cell]:
+    """Yield which factories are missing from the history of a space, with a line for each reason."""
+    names: dict[str, list[str]] = {}
+    for name, code in state.missing.items() if isinstance(state, SpaceHistory) else ():
+        names.setdefault(NOT_COUNTED.get(code, "no answer"), []).append(name)
+    for reason, some in sorted(names.items()):
+        more = f" and {len(some) - NAMED_MAX} more (see --json)" if len(some) > NAMED_MAX else ""
+        named = ", ".join(sorted(some, key=natural_key)[:NAMED_MAX])
+        yield model.warning(f"not counted ({reason}): {named}{more}")
+
+
 def _rows(state: History, dimension: Dimension, now: float, end: float) -> Iterator[Row]:
     groups: dict[str, list[TallyState]] = {}
+    domain = common_domain({tally.factory for tally in state.tallies}) if dimension.title == "FACTORY" else ""
     for tally in state.tallies:
-        groups.setdefault(dimension.key(tally), []).append(tally)
+        groups.setdefault(short_name(dimension.key(tally), domain), []).append(tally)
     if dimension.time_format:
         slots = list(_slots(state.since, end, dimension.time_format))
     else:
@@ -157,7 +181,9 @@ def _slots(since: float, until: float, format_: str) -> Iterator[Slot]:
 def _sort_names(names: Iterable[str]) -> list[str]:
     """Sort names alphabetically, but outcomes in the same order as in all tables."""
     known = [sign.name for sign in OUTCOMES.values()]
-    return sorted(names, key=lambda name: (known.index(name) if name in known else len(known), name))
+    return sorted(
+        names, key=lambda name: (known.index(name) if name in known else len(known), natural_key(name))
+    )
 
 
 def _row(slot: Slot, tallies: list[TallyState], total: int, most: int, now: float) -> Row:

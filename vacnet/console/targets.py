@@ -7,8 +7,10 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from vacnet.console import model
+from vacnet.console.host_names import common_domain, short_name
 from vacnet.console.model import STALE_SECONDS, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.factory.api.types import SpaceState
+from vacnet.view.processors import due_of
 from vacnet.view.types import OutcomeState, TargetState
 
 
@@ -39,8 +41,8 @@ TARGET_LIST_COLUMNS = (
     Column(key="name", title="TARGET"),
     Column(key="model", title="model", drop=3),
     Column(key="share", title="share", right=True),
-    Column(key="got", title="got", right=True),
-    Column(key="processors", title="procs", right=True, drop=1),
+    Column(key="processors", title="has", right=True),
+    Column(key="due", title="due", right=True),
     Column(key="running", title="run", right=True),
     Column(key="starting", title="start", right=True, drop=2),
     Column(key="window", title="window", right=True, drop=2),
@@ -88,6 +90,7 @@ def target_row(target: TargetState, scale: float, late_seconds: float) -> Row:
         "state": target_state(target),
         "model": cell(model.clean(target.model)),
         "processors": cell(target.processors),
+        "due": cell(model.UNKNOWN if target.due is None else target.due),
         "window": cell(target.window_number or model.UNKNOWN),
         "streak": cell(target.streak or ""),
         "tickets": cell(f"{target.tickets_taken}/{target.tickets_available}"),
@@ -137,7 +140,15 @@ def targets_view(state: SpaceState, now: float) -> View:
     late = model.late_by(state.time, now)
     note = own_note(state)
     common = note if any(target.here == note for target in state.targets) else ""
-    targets = (without_repeats(target, common) for target in by_share(state.targets))
+    domain = common_domain(factory.name for factory in state.factories)
+    targets = (
+        msgspec.structs.replace(
+            without_repeats(target, common),
+            due=due_of(state, target),
+            last_factory=short_name(target.last_factory, domain),
+        )
+        for target in by_share(state.targets)
+    )
     warnings = (
         *([f"no machines will start here: {common}"] if common else []),
         *(pipe.words for pipe in state.bad_pipes),

@@ -1,22 +1,25 @@
-"""`vacnet why`: why machines of a target are or are not starting here, as a short answer or a full proof.
+"""`vacnet why --full` and `--at`: the proof of why machines of a target are or are not starting on a factory.
 
-`proof` can be checked by hand: it shows how each number was calculated, and `docs/why.md` has the rules.
-`answer` shows only the deciding reason: the first veto of the host or, if there is none, the reason of the
-target. For each rule, `VERDICTS` says what it means, `STEPS_BY_RULE` which steps of the proof explain it, and
-`REMEDIES` what helps.
+It can be checked by hand: it shows how each number was calculated, and `docs/why.md` has the rules.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from textwrap import wrap
-from typing import TypeVar
 
 from vacnet.agent.events import Reason
 from vacnet.console import model
-from vacnet.console.why_room import room_lines, room_remedy
+from vacnet.console.why_room import room_lines
+from vacnet.decide.backoff import MACHINES_PER_NOWORK, PROOFS_PER_NOWORK, UNCONTRADICTED_MIN, WindowState
 from vacnet.decide.shares import Choice, Deficit
-from vacnet.decide.tickets import CANDIDATES_PER_JOB, RANK_SECONDS, RANKS_IN_TURN
+from vacnet.decide.tickets import (
+    ALLOWANCE_MIN,
+    ALLOWANCE_PART,
+    CANDIDATES_PER_JOB,
+    RANK_SECONDS,
+    RANKS_IN_TURN,
+)
 from vacnet.factory.api.types import DecisionState
 from vacnet.quantities import duration, plural
 from vacnet.view.queues import describe_queue
@@ -28,24 +31,21 @@ GAP = "  "
 TICKETS_SHOWN = 4
 CANDIDATES_SHOWN = 3
 FACTORIES_SHOWN = 20
-OPEN = "open"
-BACK_OFF = "back-off"
-EMPTY = "empty"
 BACK_OFF_RULE = "window.back-off"
 HOLD_RULE = "hold.space"
 
 
 def proof(why: Why, width: int) -> str:
     """Return the full proof for one target, in lines of at most `width` characters."""
-    return _page(f"{why.target} on {why.factory}", _steps(why, width), width)
+    return as_page(f"{why.target} on {why.factory}", proof_steps(why, width), width)
 
 
-def _page(head: str, steps: Sequence[tuple[str, Sequence[str]]], width: int) -> str:
+def as_page(head: str, steps: Sequence[tuple[str, Sequence[str]]], width: int) -> str:
     """Return a heading and the steps that are not empty, each next to its title."""
     room = max(20, width - INDENT)
-    page = [head]
+    page = [model.clean(head)]  # any text may come from another factory
     for title, lines in steps:
-        parts = [part for line in lines if line for part in _wrap(line, room)]
+        parts = [part for line in lines if line for part in _wrap(model.clean(line), room)]
         page += [f"{'' if number else title:<{INDENT}}{part}" for number, part in enumerate(parts)]
     return "\n".join(page)
 
@@ -57,7 +57,7 @@ def _wrap(line: str, room: int) -> list[str]:
     return wrap(line, room, subsequent_indent=" ", break_long_words=False, break_on_hyphens=False)
 
 
-def _steps(why: Why, width: int) -> list[tuple[str, Sequence[str]]]:
+def proof_steps(why: Why, width: int) -> list[tuple[str, Sequence[str]]]:
     """Return the steps of the proof, each with its title."""
     return [
         ("Here", _here(why)),
@@ -78,8 +78,10 @@ def _steps(why: Why, width: int) -> list[tuple[str, Sequence[str]]]:
 
 def _here(why: Why) -> list[str]:
     lines = [f"{model.clean(veto.words)} ({veto.rule})" for veto in why.vetoes]
-    if _waits_without_room(why):
-        lines.append(_back_off(why) if why.window.state == BACK_OFF else "no job is known to be waiting")
+    if waits_without_room(why):
+        lines.append(
+            _back_off(why) if why.window.state == WindowState.BACK_OFF else "no job is known to be waiting"
+        )
     # After the vetoes, `host.veto` would only repeat them.
     if why.reason is not None and not (lines and why.reason.rule == "host.veto"):
         lines.append(f"{_reason(why, why.reason)} ({why.reason.rule})")
@@ -88,7 +90,7 @@ def _here(why: Why) -> list[str]:
 
 def _reason(why: Why, reason: Reason) -> str:
     """Return the text of a reason; times in it are updated, because it comes from the last decision."""
-    if reason.rule == BACK_OFF_RULE and why.window.state == BACK_OFF:
+    if reason.rule == BACK_OFF_RULE and why.window.state == WindowState.BACK_OFF:
         return _back_off(why)
     return _describe_hold(why.hold) if reason.rule == HOLD_RULE and why.hold else model.clean(reason.words)
 
@@ -98,10 +100,10 @@ def _back_off(why: Why) -> str:
     return f"back-off ends in {duration(window.ends_in)}; {window.opener} opened window {window.number}"
 
 
-def _waits_without_room(why: Why) -> bool:
+def waits_without_room(why: Why) -> bool:
     """Return whether the target lacks room here but also has no work, so that more room would not help."""
     lacks_room = why.reason is not None and why.reason.rule.startswith("fit")
-    return lacks_room and why.window.state in {BACK_OFF, EMPTY} and not why.vetoes
+    return lacks_room and why.window.state in {WindowState.BACK_OFF, WindowState.EMPTY} and not why.vetoes
 
 
 def _hold(why: Why) -> list[str]:
@@ -147,9 +149,9 @@ def _last_of_opener(why: Why) -> str:
 
 def _tickets(why: Why) -> list[str]:
     window = why.window
-    if window.state in {OPEN, EMPTY}:
+    if window.state in {WindowState.OPEN, WindowState.EMPTY}:
         return []
-    if window.state == BACK_OFF:
+    if window.state == WindowState.BACK_OFF:
         return [f"none until the back-off ends, then one for the probe. {_candidates(why)}"]
     count = 1 + (window.gain + 1) * window.proofs
     out = f"1 + (gain {window.gain} + 1) x {plural(window.proofs, 'proof')} = {plural(count, 'ticket')}"
@@ -176,16 +178,21 @@ def _candidates(why: Why) -> str:
 
 def _next_window(why: Why) -> list[str]:
     window = why.window
-    if window.state == "probing":
+    if window.state == WindowState.PROBING:
         return ["the next back-off begins if the probe finds no work"]
-    if window.state == "growing":
+    if window.state == WindowState.GROWING:
         count = f"machines with tickets that found no work: {window.noworks}"
-        limit = f"{plural(window.proofs, 'proof')} / 8 = {window.proofs / 8:g}"
+        limit = (
+            f"{plural(window.proofs, 'proof')} / {PROOFS_PER_NOWORK} = {window.proofs / PROOFS_PER_NOWORK:g}"
+        )
         return [f"{count}; the next back-off begins when this number exceeds {limit}"]
-    if window.state == OPEN:
+    if window.state == WindowState.OPEN:
         machines = sum(one.machines_running + one.machines_starting for one in why.has)
-        most = max(2.0, window.unproven / 8, machines / 16)
-        limit = f"max(2, {window.unproven} unproven / 8, {plural(machines, 'machine')} / 16) = {most:g}"
+        most = max(UNCONTRADICTED_MIN, window.unproven / PROOFS_PER_NOWORK, machines / MACHINES_PER_NOWORK)
+        limit = (
+            f"max({UNCONTRADICTED_MIN}, {window.unproven} unproven / {PROOFS_PER_NOWORK}, "
+            f"{plural(machines, 'machine')} / {MACHINES_PER_NOWORK}) = {most:g}"
+        )
         noworks = window.uncontradicted
         count = f"machines that found no work since the newest proven machine started: {noworks}"
         return [f"{count}; the next back-off begins when this number reaches {limit}"]
@@ -196,7 +203,10 @@ def _growth(why: Why) -> list[str]:
     growth = why.growth
     if growth is None:
         return []
-    most = f"max(4, 5% of {growth.processors} processors, gain {why.window.gain} x {growth.proven} proven)"
+    most = (
+        f"max({ALLOWANCE_MIN}, {ALLOWANCE_PART:.0%} of {growth.processors} processors, "
+        f"gain {why.window.gain} x {growth.proven} proven)"
+    )
     allowance = f"unproven machines: {growth.unproven} now, at most {most} = {growth.allowance:g}"
     left = f"({growth.allowance:g} - {growth.unproven})"
     if why.queue and why.queue.waiting is not None:
@@ -319,142 +329,4 @@ def past(state: DecisionState, target: str, width: int) -> str:
         ("Share", _choice_lines(decision.choice) if decision.choice else []),
     ]
     head = f"decision by {state.factory} at {model.date_time(state.made)}, valid until the next one"
-    return _page(head, steps, width)
-
-
-# --- the short answer --------------------------------------------------------------------------------------
-
-VERDICTS: Mapping[str, str] = {
-    "": "nothing has been decided yet",
-    "chosen": "a machine is being started",
-    "ticket.waiting": "a machine may start soon",
-    "ticket.ready-to-claim": "a machine may start soon",
-    "ticket.claimed": "a machine is about to start",
-    "ticket.ready-to-start": "a machine is about to start",
-    "cap.claimed": "a machine is about to start",
-    "open.not-drawn": "a machine may start any second",
-    "choice.pause": "a machine may start any second",
-    "choice.kept": "a machine may start soon",
-    "queue.empty": "a machine starts when a job is waiting",
-    "queue.served": "all waiting jobs have a machine",
-    "room.awaited": "a machine starts when others have left",
-    "share.other": "another target goes first",
-}
-"""What a rule means for the target. With any other rule, no machine starts."""
-NO_START = "no machines will start for now"
-
-STEPS_BY_RULE: Mapping[str, Sequence[str]] = {
-    "window": ("Window",),
-    "ticket": ("Tickets",),
-    "open": ("Growth",),
-    "queue.served": ("Growth",),
-    "cap": ("Runs",),
-    "room": ("Room",),
-    "fit.never": (),
-    "fit": ("Room",),
-    "choice": ("Share",),
-    "share": ("Share",),
-    "chosen": ("Share",),
-}
-"""The steps of the proof that explain a rule, by the rule or its first word. Back-off adds the window."""
-
-_SEE_LOGS = "`vacnet events --target {target}` lists recent machines, and `vacnet logs ID` shows their output"
-REMEDIES: Mapping[str, str] = {
-    "host.draining": (
-        "unless this is a downtime, run `vacnet undrain` or remove `draining = true` from [factory]"
-    ),
-    "host.settings": "run `vacnet config check`",
-    "host.crashes": "once the cause is found, run `systemctl restart vacnet`",
-    "host.overload": (
-        "wait for the load to drop (hung disks add to it), or raise overload_per_processor in [factory]"
-    ),
-    "host.memory": "find out what is using the memory, or lower memory_free_min in [factory]",
-    "host.disk": (
-        "if the state directory's disk is nearly full, enlarge it, delete files on it that are not vacnet's, "
-        "or stop a machine that fills it; disk_free_min in [factory] sets how much must stay free"
-    ),
-    "engine": "run `vacnet doctor`",
-    "hold.space": "run `vacnet target release {target} --space`",
-    "hold.here": "run `vacnet target release {target}`",
-    "local.drained": "",
-    "local": _SEE_LOGS,
-    "target": "`vacnet events --target {target}` lists previous attempts",
-}
-"""What helps against a rule, by the rule or its first word. For other rules the reason itself says it."""
-MAYBE_HARMLESS: Mapping[str, str] = {
-    "window": (
-        "nothing, if there is no work for the target; if there is, `vacnet target wake {target}` ends the "
-        f"back-off; on {{opener}}, {_SEE_LOGS}"
-    ),
-    "fit.never": (
-        "nothing, if other hosts are larger; otherwise lower the target's requirements (min_processors, "
-        "memory_per_processor, disk_gb_per_processor or gpus), or raise this host's limits in [factory]"
-    ),
-    "fit": "nothing; `vacnet machines` shows what is using the host",
-}
-"""Like `REMEDIES`, for rules that may need no action. This advice is given only for the deciding rule."""
-
-
-def answer(why: Why, width: int) -> str:
-    """Return the deciding reason why machines are or are not starting, its explanation, and what helps."""
-    rules = [reason.rule for reason in (*why.vetoes, why.reason) if reason is not None] or [""]
-    if _waits_without_room(why):
-        rules.insert(0, BACK_OFF_RULE if why.window.state == BACK_OFF else "queue.empty")
-    titles = {"Here", "Queue", *(_lookup(STEPS_BY_RULE, rules[0]) or ())}
-    if why.window.state == BACK_OFF and not why.vetoes:
-        titles.add("Window")
-    steps = [
-        *((title, lines) for title, lines in _steps(why, width) if title in titles),
-        ("Space", [f"{_machines(why.has)}; {_able_factories(why.has)}"]),
-        ("Do", [*_remedies(why, rules), *_queue_remedy(why)]),
-        ("More", [f"`vacnet why {why.target} --full` shows every number"]),
-    ]
-    return _page(f"{why.target} on {why.factory}: {_verdict(why, rules[0])}", steps, width)
-
-
-def _verdict(why: Why, rule: str) -> str:
-    """Return what will happen next. An open target with too many unproven machines cannot start any."""
-    has_no_chance = rule == "open.not-drawn" and why.growth is not None and why.growth.chance <= 0
-    return NO_START if has_no_chance else VERDICTS.get(rule, NO_START)
-
-
-def _remedies(why: Why, rules: Sequence[str]) -> list[str]:
-    """Return what helps against each rule; the first rule is the deciding one."""
-    if why.holders and rules[0] == "fit.none":
-        return [room_remedy(why)]
-    remedies = (_lookup(MAYBE_HARMLESS, rules[0]), *(_lookup(REMEDIES, rule) for rule in rules))
-    return [remedy.format(target=why.target, opener=why.window.opener) for remedy in remedies if remedy]
-
-
-def _queue_remedy(why: Why) -> list[str]:
-    if why.queue is None or not why.queue.fails_on:
-        return []
-    return [f"on {why.queue.fails_on[0]}, `vacnet space` shows why work_command fails"]
-
-
-_Value = TypeVar("_Value")
-
-
-def _lookup(table: Mapping[str, _Value], rule: str) -> _Value | None:
-    """Return the entry for a rule or, if there is none, for its first word."""
-    return table.get(rule, table.get(rule.partition(".")[0]))
-
-
-def _machines(counts: Sequence[FactoryCounts]) -> str:
-    machines = {one.factory: one.machines_running + one.machines_starting for one in counts}
-    names = sorted(
-        (name for name, count in machines.items() if count), key=lambda name: (-machines[name], name)
-    )
-    if not names:
-        return "no machines"
-    where = model.summarize_names([f"{name} {machines[name]}" for name in names])
-    return f"{plural(sum(machines.values()), 'machine')}: {where}"
-
-
-def _able_factories(counts: Sequence[FactoryCounts]) -> str:
-    able = [one.factory for one in counts if one.live and one.can]
-    return (
-        f"able to start a machine: {model.summarize_names(able)}"
-        if able
-        else "no factory is able to start a machine"
-    )
+    return as_page(head, steps, width)

@@ -29,10 +29,10 @@ def room_remedy(why: Why) -> str:
 
 
 def room_lines(why: Why) -> list[str]:
-    return [*_holders(why), *_taking_back(why), *_room_kept(why)]
+    return [*holder_lines(why), *taking_back_lines(why), *_room_kept(why)]
 
 
-def _taking_back(why: Why) -> list[str]:
+def taking_back_lines(why: Why) -> list[str]:
     """Return where processors are being taken back for the target, and where from it."""
     places = {
         "processors being taken back from other targets": {one.factory: one.awaited for one in why.has},
@@ -45,7 +45,7 @@ def _taking_back(why: Why) -> list[str]:
     ]
 
 
-def _holders(why: Why) -> list[str]:
+def holder_lines(why: Why) -> list[str]:
     """Return which other targets take up the room that this one needs, and until when."""
     if not why.holders:
         return []

@@ -11,7 +11,8 @@ from tests.simulation.test_queues import break_command
 from tests.simulation.test_take_back import three
 from tests.simulation.workers import ASKS, Run
 from vacnet.agent.readiness import Host
-from vacnet.console.why import answer, proof
+from vacnet.console.why import proof
+from vacnet.console.why_answer import answer
 from vacnet.gossip.observer import Observer
 from vacnet.gossip.security import KeyRing
 from vacnet.simulate.agents import SECRET, SPACE, address_of

@@ -43,7 +43,7 @@ def test_a_machine_that_never_started_ran_for_no_time_also_if_the_clock_was_set_
 
 def test_numbers_of_a_silent_factory_are_marked_as_the_last_heard():
     row = factory_row(scenes.SILENT_04, 0.0)
-    assert row.stale
+    assert not row.stale  # the worst line must not be the faintest
     assert (row.cells["processors"].text, row.cells["running"].text) == ("?/16", "16?")
     assert row.cells["bar"].bar is None
 

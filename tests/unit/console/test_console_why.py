@@ -7,19 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.console.scenes import NOW
+from tests.unit.console.scenes import HEALTHY, NOW
 from vacnet.agent.claims import ClaimStep
 from vacnet.agent.events import Decision, Reason
-from vacnet.console.why import (
-    MAYBE_HARMLESS,
-    NO_START,
-    REMEDIES,
-    STEPS_BY_RULE,
-    VERDICTS,
-    answer,
-    past,
-    proof,
-)
+from vacnet.console.why import past, proof
+from vacnet.console.why_answer import MAYBE_HARMLESS, NO_START, REMEDIES, ROOM_RULES, VERDICTS, answer
 from vacnet.decide.shares import Choice, Contender, Deficit, Quota
 from vacnet.decide.tickets import NO_CAP
 from vacnet.factory.api.types import DecisionState
@@ -265,19 +257,19 @@ def test_lack_of_room_names_the_targets_that_use_it():
 
 
 @pytest.mark.parametrize(
-    ("rule", "may_start", "step"),
+    ("rule", "has_verdict"),
     [
-        ("ticket.claimed", True, "Tickets"),
-        ("ticket.none-free", False, "Tickets"),
-        ("share.other", True, "Share"),
-        ("cap.space", False, "Runs"),
-        ("local.back-off", False, ""),
+        ("ticket.claimed", True),
+        ("ticket.none-free", False),
+        ("share.other", True),
+        ("cap.space", True),
+        ("local.back-off", False),
     ],
 )
-def test_a_rule_has_a_verdict_and_a_step_that_explains_it(rule, may_start, step):
+def test_a_rule_has_a_verdict_and_leaves_calculations_to_the_proof(rule, has_verdict):
     text = answer(replace(GROWING, vetoes=(), reason=Reason("worker", rule, "so")), 100)
-    assert text.splitlines()[0].endswith(VERDICTS[rule] if may_start else NO_START)
-    assert steps(text).keys() - {"Here", "Space", "Do", "More"} == ({step} if step else set())
+    assert text.splitlines()[0].endswith(VERDICTS[rule] if has_verdict else NO_START)
+    assert steps(text).keys() <= {"Here", "Space", "Do", "More"}
 
 
 def test_every_rule_of_the_tables_exists():
@@ -286,7 +278,7 @@ def test_every_rule_of_the_tables_exists():
     rules = {rule for rule in re.findall(r'"([a-z]+(?:\.[a-z-]+)?)"', sources) if rule}
     rules |= {f"ticket.{step.value.replace(' ', '-')}" for step in ClaimStep}
     words = {rule.partition(".")[0] for rule in rules if "." in rule}
-    assert {*VERDICTS, *STEPS_BY_RULE, *REMEDIES, *MAYBE_HARMLESS} <= rules | words | {""}
+    assert {*VERDICTS, *ROOM_RULES, *REMEDIES, *MAYBE_HARMLESS} <= rules | words | {""}
 
 
 def test_many_factories_are_counted_and_not_named():
@@ -307,3 +299,13 @@ def test_the_page_shows_what_is_printed():
     blocks = PAGE.read_text(encoding="utf-8").split("```")[1::2]
     assert blocks[0].strip("\n") == f"$ vacnet why idle\n{answer(IDLE, 100)}"
     assert blocks[1].strip("\n") == f"$ vacnet why idle --full\n{proof(IDLE, 100)}"
+
+
+@pytest.mark.parametrize(("processors", "is_well"), [(6, True), (5, False)])
+def test_a_target_with_its_share_on_a_full_host_needs_nothing(processors, is_well):
+    target = replace(HEALTHY.targets[0], name=IDLE.target, processors=processors, due=6)
+    window = replace(IDLE.window, state="open")
+    why = replace(IDLE, window=window, reason=Reason(IDLE.target, "fit.none", "no room"))
+    text = answer(why, 100, replace(HEALTHY, targets=(target,)), NOW + 600)
+    assert ("Next" in steps(text), "Here" in steps(text)) == (is_well, not is_well)
+    wording.check(text)

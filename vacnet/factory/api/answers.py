@@ -28,6 +28,7 @@ from vacnet.factory.accounting_export import accounting_owner
 from vacnet.factory.api.orders import unknown_machine
 from vacnet.factory.api.recordings import Recorder, Snapshots, console_pieces
 from vacnet.factory.api.remote import RemoteFactories
+from vacnet.factory.api.space_history import Period
 from vacnet.factory.api.types import (
     HISTORY_SECONDS_MAX,
     Accounting,
@@ -41,6 +42,7 @@ from vacnet.factory.api.types import (
     PastState,
     Peers,
     RefusedError,
+    SpaceHistory,
     SpaceState,
     TimelineState,
     WhyState,
@@ -317,6 +319,13 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             raise RefusedError(HTTPStatus.NOT_FOUND, self.targets.why_missing(target))
         flaws = tuple(flaw.words for flaw in self.targets.flawed() if flaw.name == target)
         return WhyState(factory=self.settings().factory.name, time=time.time(), why=why, flaws=flaws)
+
+    async def why_of(self, factory: str, target: str) -> WhyState:
+        member = self.remote.find(factory)
+        return await (self.why(target) if member.itself else self.remote.why(member, target))
+
+    async def space_history(self, period: Period, *, by_factory: bool) -> SpaceHistory:
+        return await self.remote.history(self.record, period, by_factory=by_factory)
 
     async def decision(self, at: int) -> DecisionState:
         made, decision = await self.record.decision_at(at) or (None, None)

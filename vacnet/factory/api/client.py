@@ -36,6 +36,7 @@ from vacnet.factory.api.types import (
     Machines,
     PastState,
     Peers,
+    SpaceHistory,
     SpaceState,
     StopOrder,
     Stopped,
@@ -120,6 +121,11 @@ class Client:
         """Return how many of this factory's machines have ended since a time (Unix seconds), by outcome."""
         return self._get("/v1/history", History, since=since)
 
+    def space_history(self, since: int, until: int, *, hours: bool, factories: bool) -> SpaceHistory:
+        """Return the same for all live factories, with `hours` and `factories` kept apart or added up."""
+        apart = {"hours": int(hours), "factories": int(factories)}
+        return self._get("/v1/space/history", SpaceHistory, since=since, until=until, **apart)
+
     def accounting(self, since: int, until: int) -> Iterator[Accounting]:
         """Yield the machines that ended between two times (Unix seconds), in several answers if necessary."""
         after, more = 0, True
@@ -171,6 +177,12 @@ class Client:
     def why(self, target: str) -> WhyState:
         """Return everything on which the decision about a target is based."""
         return self._get(f"/v1/targets/{quote(target, safe='')}/why", WhyState)
+
+    def why_of(self, factory: str, target: str) -> WhyState:
+        """Return the same for another factory, which this factory asks over the network."""
+        return self._get(
+            f"/v1/factories/{quote(factory, safe='')}/targets/{quote(target, safe='')}/why", WhyState
+        )
 
     def decision(self, at: int) -> DecisionState:
         """Return the last decision made until `at` (Unix seconds)."""

@@ -1,4 +1,4 @@
-"""Queries between factories: asks another factory for its machines, and answers such queries.
+"""Queries between factories: asks others for their machines, reasons and history, and answers them.
 
 Queries and answers use the gossip port, so no other port must be open in a firewall. They are QUERY messages
 sealed with this factory's key, and their answers are not passed to the agent. Silent factories are asked too,
@@ -15,17 +15,19 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from random import SystemRandom
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
 from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Event, GatherAnswer, QuestionAnswered
-from vacnet.factory.api.types import REMOTE_ENDED_MAX, Machines, RefusedError
+from vacnet.factory.api.documents import PIECES_MAX, SUBJECT, Documents, unpack
+from vacnet.factory.api.space_history import NO_ANSWER, Period, own_history, parse_period, space_history
+from vacnet.factory.api.types import REMOTE_ENDED_MAX, History, Machines, RefusedError, SpaceHistory, WhyState
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
-from vacnet.gossip.constants import ROWS_MAX
+from vacnet.gossip.constants import ROWS_MAX, TARGET_NAME_BYTES_MAX
 from vacnet.gossip.messages import Address, Topic, Type
 from vacnet.gossip.observer import QueryClient
 from vacnet.gossip.protocol import Gossip
@@ -37,7 +39,8 @@ from vacnet.machines.rows import ended_machine_state
 from vacnet.quantities import duration
 from vacnet.record.store import Record
 from vacnet.view.space import view_of, with_proofs
-from vacnet.view.types import MachineState
+from vacnet.view.types import MachineState, Why
+from vacnet.view.why import why_of
 
 PATIENCE_SECONDS = 3.0
 """How long to wait without any progress. A query is repeated six times in this time."""
@@ -46,6 +49,7 @@ ITEMS_MAX = 1 << 20
 ANSWERS_AT_ONCE_MAX = 16
 """How many queries are answered at a time. Others are ignored, and the sender repeats them."""
 
+_Answer = TypeVar("_Answer")
 _ADVICE = {
     Liveness.LIVE: (
         "its last message came {ago} ago, so it may be overloaded or have just stopped; try again in a minute"
@@ -158,12 +162,23 @@ class QuerySender:
         machines = tuple(_machine_state(item, name, now - boot, now) for item in items)
         return Machines(factory=name, time=now, machines=machines, age_seconds=boot - began)
 
+    async def read_document(self, key: Key, address: Address, topic: Topic, subject: str) -> list[Detail]:
+        """Return the pieces of a document; none if the factory does not know the topic.
+
+        Raises:
+            TimeoutError: the factory sent nothing new for `PATIENCE_SECONDS`.
+        """
+        query = QueryClient(key, topic, address, SystemRandom(), boot_seconds())
+        query.after = SUBJECT + subject
+        await self._run(query, PIECES_MAX, PATIENCE_SECONDS)
+        return query.details
+
     async def _run(self, query: QueryClient, most: int, patience_seconds: float) -> None:
-        """Ask until the answer is complete or has `most` machines."""
+        """Ask until the answer is complete or has `most` items."""
         progress = self._open[query] = asyncio.Event()
         until = boot_seconds() + patience_seconds
         try:
-            while not query.done and len(query.machines) < most:
+            while not query.done and len(query.machines) + len(query.details) < most:
                 if (now := boot_seconds()) >= until:
                     raise TimeoutError
                 progress.clear()
@@ -196,7 +211,7 @@ class RemoteFactories(QuerySender):
         factories = self._gossip().table.factories
         if name in factories:
             return factories[name]
-        found = [member for member in factories.values() if member.name.partition(".")[0] == name]
+        found = [member for member in factories.values() if member.name.startswith(f"{name}.")]
         if len(found) == 1:
             return found[0]
         code, why = "factory.unknown", "no known factory has this name"
@@ -208,6 +223,52 @@ class RemoteFactories(QuerySender):
 
     async def machines(self, member: Member, ended: int) -> Machines:
         """Return the machines of a factory; raise RefusedError if it cannot be asked or does not answer."""
+        return await self._ask(
+            member,
+            lambda key, address: self.read_machines(key, address, ended, PATIENCE_SECONDS, member.name),
+        )
+
+    async def why(self, member: Member, target: str) -> WhyState:
+        """Return what a factory's decision on a target is based on; raise RefusedError if it does not say."""
+        why = None
+        if len(target.encode(errors="replace")) <= TARGET_NAME_BYTES_MAX and target.isprintable():
+            why = await self._document(member, Topic.WHY, target, Why | None)
+        if why is None:
+            text = f"{member.name} has no target {target!r}"
+            remedy = "`vacnet targets` on its host lists its targets, and those that cannot be used"
+            raise RefusedError(HTTPStatus.NOT_FOUND, "target.unknown", text, remedy)
+        return WhyState(factory=member.name, time=time.time(), why=why)
+
+    async def history(self, record: Record, period: Period, *, by_factory: bool) -> SpaceHistory:
+        """Return how machines ended here, according to `record`, and on all other live factories."""
+        table, now = self._gossip().table, boot_seconds()
+        live = {one.name: one for one in table.others() if one.liveness(now) is Liveness.LIVE}
+        silent = {one.name: "remote.silent" for one in table.others() if one.liveness(now) is Liveness.SILENT}
+        own = await own_history(record, table.me.name, period, time.time())
+        history = await space_history(
+            own,
+            live,
+            lambda name: self._document(live[name], Topic.HISTORY, str(period), History),
+            period,
+            by_factory=by_factory,
+        )
+        return msgspec.structs.replace(history, time=time.time(), missing={**history.missing, **silent})
+
+    async def _document(self, member: Member, topic: Topic, subject: str, kind: Any) -> Any:
+        pieces = await self._ask(
+            member, lambda key, address: self.read_document(key, address, topic, subject)
+        )
+        if not pieces:
+            text = f"{member.name} is too old to say: it runs vacnet {member.row.software_version}"
+            remedy = f"run `vacnet {topic.name.lower()}` on its host, or update it"
+            raise RefusedError(HTTPStatus.CONFLICT, "remote.too-old", text, remedy)
+        try:
+            return unpack(pieces, kind)
+        except ValueError:
+            text = f"the answer of {member.name} is incomplete or cannot be read"
+            raise RefusedError(HTTPStatus.GATEWAY_TIMEOUT, "remote.incomplete", text, "try again") from None
+
+    async def _ask(self, member: Member, read: Callable[[Key, Address], Awaitable[_Answer]]) -> _Answer:
         key = self._gossip().keys.sealing
         if key is None:
             text = "this factory has no member key, so it cannot query other factories"
@@ -216,12 +277,12 @@ class RemoteFactories(QuerySender):
             text = f"the address of {member.name} is not known yet"
             raise RefusedError(HTTPStatus.CONFLICT, "remote.no-address", text, "try again in a minute")
         try:
-            return await self.read_machines(key, member.address, ended, PATIENCE_SECONDS, member.name)
+            return await read(key, member.address)
         except TimeoutError:
             now = boot_seconds()
             text = f"{member.name} did not answer within {PATIENCE_SECONDS:g} s"
             advice = _ADVICE[member.liveness(now)].format(ago=duration(member.silence(now)))
-            raise RefusedError(HTTPStatus.GATEWAY_TIMEOUT, "remote.no-answer", text, advice) from None
+            raise RefusedError(HTTPStatus.GATEWAY_TIMEOUT, NO_ANSWER, text, advice) from None
 
 
 # --- answering ------------------------------------------------------------------------------------------
@@ -238,6 +299,10 @@ class QueryResponder(msgspec.Struct, kw_only=True):
     feed: Callable[[Event], None]
     started_at: float
     _tasks: set[asyncio.Task[None]] = msgspec.field(default_factory=set)
+    _documents: dict[int, Documents] = msgspec.field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self._documents = {Topic.WHY: Documents(self._why), Topic.HISTORY: Documents(self._history)}
 
     def gather(self, effect: GatherAnswer) -> None:
         """Collect the answer to a query and pass it to the agent, unless there are too many queries."""
@@ -256,6 +321,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
             Topic.MACHINES: self._machines,
             Topic.ENDED: self._ended_machines,
             Topic.DETAILS: self._details,
+            **{topic: documents.page for topic, documents in self._documents.items()},
         }
         gather = topics.get(query.topic)
         self.feed(QuestionAnswered(query, await gather(query.after) if gather else QueryResult()))
@@ -270,6 +336,14 @@ class QueryResponder(msgspec.Struct, kw_only=True):
         if after:
             rows = rows[ids.index(after) + 1 :] if after in ids else []
         return _page([ended_machine_state(row, "", "") for row in rows[: ROWS_MAX + 1]])
+
+    async def _why(self, target: str) -> Why | None:
+        return why_of(self.agent(), target, boot_seconds())
+
+    async def _history(self, subject: str) -> History | None:
+        if (period := parse_period(subject)) is None:
+            return None
+        return await own_history(self.record, self.agent().settings.factory, period, time.time())
 
     async def _details(self, after: str) -> QueryResult:
         now, agent = boot_seconds(), self.agent()

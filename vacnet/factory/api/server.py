@@ -29,6 +29,7 @@ from aiohttp import web
 from vacnet.config.patterns import SOCKET_PATH_MAX, UNFINISHED_SOCKET_SUFFIX
 from vacnet.factory.api.answers import FactoryAnswers
 from vacnet.factory.api.orders import AdminOrders
+from vacnet.factory.api.space_history import Period
 from vacnet.factory.api.types import (
     ENDED_MAX,
     DrainOrder,
@@ -238,6 +239,17 @@ class ControlServer:
             ),
             "/v1/health": lambda _request: answers.health(),
             "/v1/targets/{target}/why": lambda request: answers.why(request.match_info["target"]),
+            "/v1/factories/{factory}/targets/{target}/why": lambda request: answers.why_of(
+                request.match_info["factory"], request.match_info["target"]
+            ),
+            "/v1/space/history": lambda request: answers.space_history(
+                Period(
+                    _number(request, "since", 0, 1 << 40),
+                    _number(request, "until", 1 << 40, 1 << 40),
+                    hours=bool(_number(request, "hours", 0, 1)),
+                ),
+                by_factory=bool(_number(request, "factories", 0, 1)),
+            ),
             "/v1/decisions": lambda request: answers.decision(_number(request, "at", 0, 1 << 40)),
             "/v1/past": lambda request: answers.past(
                 _number(request, "at", 0, 1 << 50) / 1000,

@@ -312,6 +312,18 @@ class History(Response, frozen=True, kw_only=True):
     tallies: tuple[TallyState, ...]
 
 
+class SpaceHistory(History, frozen=True, kw_only=True):
+    """`GET /v1/space/history?since=UNIX&until=UNIX&hours=1&factories=1`: the same for all live factories.
+
+    Counts of different hours and factories are added up, unless `hours` or `factories` is 1.
+    """
+
+    counted: int
+    """How many factories were counted, including this one."""
+    missing: dict[str, str]
+    """Factories that were not counted, each with why: `remote.too-old`, `remote.no-answer` and the like."""
+
+
 class Accounting(Response, frozen=True, kw_only=True):
     """`GET /v1/accounting?after=SERIAL&since=UNIX&until=UNIX`: machines that ran and ended between two times.
 
