@@ -173,7 +173,7 @@ def _with_status(factory: FactoryState, status: FactoryStatus, text: str) -> Cel
     """Return a text after the name of the status, unless that is `live` or the note names it."""
     if status is LIVE:
         return cell(text)
-    is_named = factory.itself or factory.note.startswith(status.flag)
+    is_named = factory.itself or status.flag == "draining"
     if is_named and factory.note and status.flag in {"draining", "settling", "isolated"}:
         return cell(text, status.tone)
     return Cell((Span(status.name, status.tone), Span(f": {text}" if text else "")))

@@ -147,7 +147,8 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         row = member.row
         if row.note or not row.flags & _EXPLAINED_THERE or row.flags & Flags.SETTLING:
             return row.note
-        return WHY_THERE if row.software_version == __version__ else TOO_OLD
+        unknown = WHY_THERE if row.software_version == __version__ else TOO_OLD
+        return f"draining, {unknown}" if row.flags & Flags.DRAINING else unknown  # a drain's note names it
 
     def _failing(self, member: Member) -> Iterator[str]:
         """Yield the targets that fail on a factory, starting with those that seem to fail only here."""

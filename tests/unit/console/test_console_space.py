@@ -59,10 +59,10 @@ def test_an_empty_table_of_targets_says_why_it_is_empty(flaw):
     wording.check(drawn(targets_view(state, scenes.NOW), 160))
 
 
-def test_the_own_note_of_a_draining_factory_is_not_preceded_by_its_status():
+def test_the_note_of_a_draining_factory_is_not_preceded_by_its_status():
     own = replace(scenes.VAC01, flags=("draining",), note="NOTE")
     assert factory_row(own, 0.0).cells["note"].text == "NOTE"
-    assert factory_row(replace(own, itself=False), 0.0).cells["note"].text == "draining: NOTE"
+    assert factory_row(replace(own, itself=False), 0.0).cells["note"].text == "NOTE"
 
 
 def test_every_kind_of_outcome_has_a_sign_of_its_own():

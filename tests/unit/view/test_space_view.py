@@ -63,7 +63,7 @@ def _view(table, now, *targets, facts=CALM, window=OPEN):
     [
         (Flags.NONE, ""),
         (Flags.VETO, TOO_OLD),
-        (Flags.VETO | Flags.DRAINING, TOO_OLD),
+        (Flags.VETO | Flags.DRAINING, f"draining, {TOO_OLD}"),
         (Flags.VETO | Flags.CONFLICT, TOO_OLD),
         (Flags.VETO | Flags.SETTLING, ""),
         (Flags.VETO | Flags.ISOLATED, TOO_OLD),
