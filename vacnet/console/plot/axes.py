@@ -53,6 +53,14 @@ def moment_label(timeline: Timeline, at: float, *, elapsed: bool) -> str:
     return time.strftime("%d %b %H:%M", time.localtime(at)).lstrip("0")
 
 
+def period(timeline: Timeline, *, elapsed: bool) -> str:
+    """Return the time that a timeline covers."""
+    if elapsed:
+        return _elapsed(round(seconds_of(timeline)))
+    first, last = (moment_label(timeline, at, elapsed=False) for at in (timeline.since, timeline.until))
+    return f"{first} to {last}"
+
+
 def _elapsed(seconds: float) -> str:
     if seconds % HOUR == 0:
         return f"{seconds / HOUR:.0f}h"

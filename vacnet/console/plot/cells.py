@@ -14,7 +14,7 @@ from rich.text import Text
 from vacnet.console import model
 from vacnet.console.plot import axes
 from vacnet.console.plot.colours import Depth, Palette
-from vacnet.console.plot.stack import By, Layer, Stack, stack_of
+from vacnet.console.plot.stack import NO_DATA, By, Layer, Stack, stack_of
 from vacnet.view.timeline import UPDATE, Mark, Timeline
 
 IDLE = model.NEUTRAL
@@ -32,7 +32,6 @@ LABEL_WIDTH = 12
 MARKS_HEIGHT = 6
 """From this height, marks have a line of their own."""
 MARK_TEXT_MIN = 10
-NO_DATA = "no data"
 FAINT = "dim"
 
 Cell = tuple[str, str]
@@ -92,7 +91,7 @@ def legend(stack: Stack, *, ascii_signs: bool = False) -> list[Text]:
             sign = stack.palette.swatch(layer.name, ascii_signs=ascii_signs)
         else:
             sign = _text([(SIGNS[layer.label], FAINT)], ascii_signs=ascii_signs)
-        entries.append(Text.assemble(sign, sign, f" {layer.label} {stack.part(layer)}"))
+        entries.append(Text.assemble(sign, sign, f" {stack.caption(layer)}"))
     return entries
 
 

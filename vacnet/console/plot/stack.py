@@ -17,6 +17,7 @@ KINDS = {"VM": "virtual machines", "DC": "docker", "SC": "apptainer", "PR": "pro
 OTHERS = "others"
 UNUSED = ("idle", "drained", "silent")
 """The layers above the machines, from the bottom."""
+NO_DATA = "no data"
 LABEL_MAX = 24
 
 
@@ -40,10 +41,10 @@ class Stack(msgspec.Struct, frozen=True):
     """The height of the highest column, and at least 1."""
     palette: Palette
 
-    def part(self, layer: Layer) -> str:
-        """Return a layer's part of all processors over the whole time, in percent."""
+    def caption(self, layer: Layer) -> str:
+        """Return the name of a layer, and its part of all processors over the whole time."""
         part = sum(layer.values) / sum(sum(one.values) for one in self.layers)
-        return model.percent(part).replace("0%", "<1%") if part < 1 / 200 else model.percent(part)
+        return f"{layer.label} {model.percent(part) if round(100 * part) else '<1%'}"
 
 
 def stack_of(timeline: Timeline, palette: Palette, by: By, columns: int) -> Stack:
