@@ -19,9 +19,11 @@ from vacnet.cli.lists import unknown_target
 from vacnet.config.sections import AccountingFormat
 from vacnet.console.accounting import accounting_view
 from vacnet.console.history import HOUR, heard, history_view
-from vacnet.factory.api.client import Client
-from vacnet.factory.api.types import HISTORY_SECONDS_MAX, SCHEMA
+from vacnet.exits import Exit
+from vacnet.factory.api.client import Client, ClientError
+from vacnet.factory.api.types import HISTORY_SECONDS_MAX, SCHEMA, TimelineState
 from vacnet.quantities import plural
+from vacnet.view.timeline import OTHERS, Point, Timeline
 from vacnet.view.types import AccountedMachine, AccountingOwner
 
 By = Literal["target", "hour", "day", "outcome", "code", "kind", "factory"]
@@ -36,6 +38,9 @@ def history(
     since: str = "24h",
     until: str = "",
     by: By = "target",
+    plot: bool = False,
+    svg: Path | None = None,
+    dark: bool = False,
     options: FactoryOptions = LOCAL,
 ) -> None:
     """Summarise how this factory's machines ended, and how long they ran.
@@ -47,7 +52,12 @@ def history(
     With --json the counts are always by target, hour and code, unless you give
     `--by factory`. Exit code 66 if there is no such target.
 
+    With --plot or --svg it draws the processors of the whole space over time instead,
+    by target or by kind; --json then gives the numbers of the plot.
+
     Example: vacnet history --since 7d --by day
+
+    Example: vacnet history --plot --since 30d
 
     Example: vacnet history lhcb-prod --by code
 
@@ -56,12 +66,24 @@ def history(
         since: Count from this time: 2026-11-24, or 7d for seven days ago; at most 92d [default: 24h].
         until: Count up to this time, rounded up to a full hour; default: now.
         by: What each row stands for.
+        plot: Draw the processors of the space over time.
+        svg: Save the plot in this file, as SVG.
+        dark: Give the SVG a dark background.
         options: Whom to ask and how to print.
     """
     begin = output.time_option("--since", since)
     if time.time() - begin > HISTORY_SECONDS_MAX + 1:
         days = HISTORY_SECONDS_MAX // 86_400
         raise UsageError("time.too-old", f"--since {since!r} is too long ago: the limit is {days} days")
+    picture = SvgFile.from_options(svg, dark=dark)
+    if plot or picture:
+        end = output.time_option("--until", until) if until else time.time()
+        _plot(target, (begin, end), by, picture, options)
+    else:
+        _count(target, begin, until, by, options)
+
+
+def _count(target: tuple[str, ...], begin: float, until: str, by: By, options: FactoryOptions) -> None:
     client = output.client_for(options, ANSWER_SECONDS)
     with output.WaitingLine("counting ended machines"):
         if by == "factory":
@@ -86,6 +108,88 @@ def _check_targets(names: tuple[str, ...], recorded: set[str], client: Client) -
     for name in names:
         if name not in known:
             raise unknown_target(name, known)
+
+
+# --- the plot -----------------------------------------------------------------------------------------
+
+
+class SvgFile(msgspec.Struct, frozen=True):
+    """What --svg and --dark ask for."""
+
+    path: Path
+    dark: bool
+
+    @classmethod
+    def from_options(cls, svg: Path | None, *, dark: bool) -> SvgFile | None:
+        if dark and svg is None:
+            raise UsageError("usage.needs-option", "--dark needs --svg")
+        return None if svg is None else cls(svg, dark)
+
+    def write(self, picture: str) -> None:
+        try:
+            self.path.write_text(picture, encoding="utf-8")
+        except OSError as error:
+            text = f"--svg {self.path}: {error.strerror}"
+            raise CommandError("svg.unwritable", text, "choose another file") from error
+        output.print_message(f"vacnet: wrote the plot to {self.path}")
+
+
+def _plot(
+    targets: tuple[str, ...],
+    period: tuple[float, float],
+    by: By,
+    file: SvgFile | None,
+    options: FactoryOptions,
+) -> None:
+    from vacnet.console import table  # late, like the next: counting for --json needs no rich
+    from vacnet.console.plot import cells, colours, printed, svg
+
+    if by not in ("target", "kind"):
+        raise UsageError(
+            "usage.conflict", f"a plot cannot be drawn --by {by}", "use --by target or --by kind"
+        )
+    if targets and by == "kind":
+        raise UsageError("usage.conflict", "a plot --by kind always shows all targets", "name no target")
+    if period[1] < period[0] + 1:
+        raise UsageError("time.empty-period", "--until must be later than --since")
+    client, console = output.client_for(options, ANSWER_SECONDS), table.console_for()
+    points = (
+        svg.POINTS if file or options.json else min(svg.POINTS, cells.points_for(printed.width_of(console)))
+    )
+    with output.WaitingLine("reading the timeline"):
+        space, timeline = client.space(), _timeline(client, period, points)
+    shares = {target.name: target.share for target in space.targets}
+    palette = colours.palette_for(shares, timeline, colours.depth_of(console))
+    if targets:
+        _check_targets(targets, {name for one in timeline.points if one for name in one.by_target}, client)
+        timeline = msgspec.structs.replace(
+            timeline, points=tuple(point and _with_only(targets, point) for point in timeline.points)
+        )
+        if not set(targets) <= set(palette.names):
+            palette = colours.palette_for({}, timeline, palette.depth)
+    if file:
+        file.write(svg.plot_svg(timeline, palette, space.space, by=by, dark=file.dark))
+    if options.json:
+        output.print_json(TimelineState(factory=space.factory, time=space.time, timeline=timeline))
+    elif not file:
+        printed.print_plot(timeline, palette, space.space, console, by=by, ascii_signs=options.ascii)
+
+
+def _timeline(client: Client, period: tuple[float, float], points: int) -> Timeline:
+    try:
+        return client.timeline(*period, points)
+    except ClientError as error:
+        if error.exit_code is not Exit.NO_INPUT:
+            raise
+        text = "the running factory is of an older release, which keeps no timeline"
+        raise CommandError("history.no-timeline", text, "restart it with this release") from error
+
+
+def _with_only(targets: tuple[str, ...], point: Point) -> Point:
+    """Return a point in which all but some targets are added up as `OTHERS`."""
+    named = {name: used for name, used in point.by_target.items() if name in targets}
+    others = sum(used for name, used in point.by_target.items() if name not in targets)
+    return msgspec.structs.replace(point, by_target=named | {OTHERS: round(others, 3)})
 
 
 # --- accounting ---------------------------------------------------------------------------------------

@@ -21,15 +21,20 @@ from msgspec.structs import replace
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import load_config, read_scenario_file
+from vacnet.cli.history import SvgFile
 from vacnet.cli.output import SimulationProgress, client_for, print_message, print_table
 from vacnet.config.model import Settings, Target
 from vacnet.config.toml import SourceFile
+from vacnet.console import table
+from vacnet.console.plot.colours import depth_of, palette_for
+from vacnet.console.plot.printed import print_plot
+from vacnet.console.plot.svg import POINTS, plot_svg
 from vacnet.console.simulate import simulate_view
 from vacnet.exits import Exit
 from vacnet.factory.api.client import Client
 from vacnet.factory.api.types import SpaceState
 from vacnet.quantities import duration, plural
-from vacnet.simulate.result import build_result
+from vacnet.simulate.result import RunLog, build_result, timeline_of_run
 from vacnet.simulate.scenario import FACTORIES_MAX, Site, read_site
 from vacnet.simulate.vac3 import RULES
 from vacnet.view.types import MachineState, TargetState
@@ -45,6 +50,8 @@ def simulate(
     compare: bool = False,
     rule: Literal["vacnet", "vac3"] = "vacnet",
     seed: int = 0,
+    svg: Path | None = None,
+    dark: bool = False,
     options: FactoryOptions = LOCAL,
 ) -> None:
     """Simulate a site: target shares, idle processors, and machines that find no work.
@@ -65,10 +72,13 @@ def simulate(
         compare: Also simulate the site without the changes, and show what each target got before.
         rule: Decide by the rules of vacnet, or of Vac 3.
         seed: Seed of the random numbers; the same seed gives the same result.
+        svg: Also save the plot in this file, as SVG.
+        dark: Give the SVG a dark background.
         options: Whom to ask and how to print.
     """
     if (scenario is None) is not from_live:
         raise UsageError("simulation.no-scenario", "use either a scenario or --from-live")
+    picture = SvgFile.from_options(svg, dark=dark)
     assumed: tuple[str, ...] = ()
     if scenario is not None:
         file = read_scenario_file(scenario)
@@ -81,12 +91,26 @@ def simulate(
     if compare:  # both run for the same time, because a different length is not a change to the site
         runs.append((replace(build_site([file]), seconds=site.seconds), ()))
     with SimulationProgress(len(runs)) as progress:
-        result, *before = (
-            build_result(one, RULES[rule](one, seed, progress), rule, seed, changes=made, assumed=assumed)
-            for one, made in runs
-        )
+        logs = [RULES[rule](one, seed, progress) for one, _ in runs]
+    result, *before = (
+        build_result(one, log, rule, seed, changes=made, assumed=assumed)
+        for (one, made), log in zip(runs, logs, strict=True)
+    )
     answer = replace(result, before=before[0] if before else None)
     print_table(answer, simulate_view, options)
+    _plot(site, logs[0], picture, options)
+
+
+def _plot(site: Site, log: RunLog, file: SvgFile | None, options: FactoryOptions) -> None:
+    """Print the plot of a run, unless JSON is wanted, and save it if there is a file."""
+    timeline, console = timeline_of_run(site, log, POINTS), table.console_for()
+    shares = {target.name: target.target_share for target in site.targets_at(site.seconds)}
+    palette, title = palette_for(shares, depth=depth_of(console)), f"simulation of {site.name}"
+    if not options.json:
+        console.print()
+        print_plot(timeline, palette, title, console, ascii_signs=options.ascii, elapsed=True)
+    if file:
+        file.write(plot_svg(timeline, palette, title, dark=file.dark, elapsed=True))
 
 
 def _toml_line(change: str) -> str:

@@ -99,7 +99,8 @@ def space(
     if timeout is not None and until is None:
         raise UsageError("usage.needs-option", "--timeout needs --until")
     if web:
-        _serve(listen, _visitor_command(simulate, pace, remote, options), write=write)
+        local = None if simulate or remote.peer else options
+        _serve(listen, _visitor_command(simulate, pace, remote, options), local, write=write)
     elif simulate is not None:
         _open_simulated(simulate, pace, options)
     elif _on_screen() and not once and not until and not options.json:
@@ -225,7 +226,7 @@ def open_dashboard(
         table.print_view(view, table.console_for(), ascii_signs=ascii_signs)
 
 
-def _serve(listen: str, command: list[str], *, write: bool) -> None:
+def _serve(listen: str, command: list[str], local: FactoryOptions | None, *, write: bool) -> None:
     if write:
         raise UsageError(
             "usage.conflict", "--web cannot be used with --write, because the web page has no password"
@@ -242,7 +243,7 @@ def _serve(listen: str, command: list[str], *, write: bool) -> None:
         text = f"--web needs extra packages ({error})"
         raise CommandError("web.not-installed", text, f"run `{install}`", exit_code=Exit.NO_DAEMON) from error
     try:
-        serve(*address, command)
+        serve(*address, command, output.client_for(local) if local else None)
     except OSError as error:  # its own text would repeat the address
         why = resolver_problem(error) if isinstance(error, gaierror) else os.strerror(error.errno or 0)
         text = f"--listen {listen}: cannot listen on this TCP address ({why})"

@@ -1,4 +1,4 @@
-"""The result of `vacnet simulate`: the share that each target got, and a chart of busy processors.
+"""The result of `vacnet simulate`: the share that each target got, and what its machines did.
 
 Assumptions are shown above the figures, so that nobody overlooks them.
 """
@@ -29,12 +29,6 @@ COLUMNS = (
     Column(key="over_time", title="processors over time", drop=5),
 )
 OVER_TIME_WIDTH = 30
-CHART_COLUMNS = (
-    Column(key="label", title="BUSY", right=True),
-    Column(key="over_time", title="processors over time (blank: idle)"),
-)
-CHART_LINES = 6
-HOUR_LABELS = 4
 LEGEND = (
     "asked: the share set by target_share",
     "got, procs: share and processors used in the second half of the run",
@@ -50,7 +44,7 @@ def simulate_view(result: Result) -> View:
     return View(
         facts=_facts(result),
         warnings=tuple(cell(f"assumed: {text}", Tone.FAINT) for text in result.assumed),
-        tables=(_targets(result), _chart(result)),
+        tables=(_targets(result),),
         legend=tuple(cell(text, Tone.FAINT) for text in LEGEND),
     )
 
@@ -113,23 +107,3 @@ def _averages(values: Sequence[float], count: int) -> list[float]:
     """Divide values into `count` equal parts, and return the average of each."""
     size = len(values) // count
     return [sum(values[at : at + size]) / size for at in range(0, size * count, size)]
-
-
-def _chart(result: Result) -> Table:
-    """Return a chart of busy processors, with the hours below it."""
-    busy = [result.processors - idle for idle in result.idle_over_time]
-    lines = model.area(busy, result.processors, CHART_LINES)
-    labels = [f"{result.processors}", *[""] * (CHART_LINES - 2), "0"]
-    axis, end = "", f"{result.hours:g}h"
-    for label in range(HOUR_LABELS):
-        axis = axis.ljust(label * len(busy) // HOUR_LABELS) + f"{result.hours * label / HOUR_LABELS:g}h"
-    rows = [
-        *((label, cell(line, Tone.BAR)) for label, line in zip(labels, lines, strict=True)),
-        ("", cell(axis.ljust(len(busy) - len(end)) + end, Tone.FAINT)),
-    ]
-    return Table(
-        columns=CHART_COLUMNS,
-        rows=tuple(
-            Row(cells={"label": cell(label, Tone.FAINT), "over_time": over_time}) for label, over_time in rows
-        ),
-    )

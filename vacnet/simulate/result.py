@@ -16,6 +16,7 @@ from vacnet.agent.events import AskToLeave, MachineEnded, PersistWindow, StartMa
 from vacnet.config.model import Target
 from vacnet.outcomes import Kind
 from vacnet.simulate.scenario import HOUR_SECONDS, Site
+from vacnet.view.timeline import Point, Timeline
 
 NO_WINDOW = -1
 
@@ -206,13 +207,25 @@ def _first_time_with(spans: Iterable[Span], processors: int) -> float | None:
     return None
 
 
-def course(spans: Iterable[Span], seconds: float) -> list[float]:
-    """Return the average number of processors that machines used in each of `STEPS` equal steps."""
-    step = seconds / STEPS
-    sums = [0.0] * STEPS
+def timeline_of_run(site: Site, log: RunLog, points: int) -> Timeline:
+    """Return the processors of a run over time. There are no kinds, and all unused ones count as idle."""
+    targets = site.targets_at(site.seconds)
+    courses = [course(log.machines(target.name), site.seconds, points) for target in targets]
+    made = []
+    for used in zip(*courses, strict=True):
+        by_target = {target.name: processors for target, processors in zip(targets, used, strict=True)}
+        idle = max(0.0, round(site.processors - sum(used), 3))
+        made.append(Point(by_target=by_target, idle=idle))
+    return Timeline(since=0.0, step_seconds=site.seconds / points, points=tuple(made))
+
+
+def course(spans: Iterable[Span], seconds: float, steps: int = STEPS) -> list[float]:
+    """Return the average number of processors that machines used in each of some equal steps."""
+    step = seconds / steps
+    sums = [0.0] * steps
     for span in spans:
         ended = seconds if span.ended is None else span.ended
-        for number in range(int(span.began / step), min(STEPS, int(ended / step) + 1)):
+        for number in range(int(span.began / step), min(steps, int(ended / step) + 1)):
             part = min(ended, (number + 1) * step) - max(span.began, number * step)
             sums[number] += part * span.processors
     return [total / step for total in sums]

@@ -16,8 +16,8 @@ from urllib.parse import parse_qs, urlparse
 
 import msgspec
 
-from tests.unit.console import past, scenes
-from vacnet.factory.api.types import Accounting, ErrorAnswer, Events, SpaceState
+from tests.unit.console import past, scenes, timelines
+from vacnet.factory.api.types import Accounting, ErrorAnswer, Events, SpaceState, TimelineState
 
 MISSING = ErrorAnswer(error="there is no such machine")
 LOG = b"first line\nsecond \x1b[31mline\nno end of line"
@@ -33,6 +33,7 @@ def answers(scene: str = "healthy", machines: str = "working") -> dict[str, obje
         "/v1/events": past.EVENTS,
         "/v1/health": past.HEALTHS.get(scene, past.HEALTHS["empty"]),
         "/v1/history": past.HISTORIES.get(scene, past.HISTORIES["empty"]),
+        "/v1/timeline": TimelineState(factory="vac01", time=0.0, timeline=timelines.eventful(points=60)),
         "/v1/machines/vac01-03.example.org/log": LOG,
     }
 

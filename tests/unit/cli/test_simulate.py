@@ -55,7 +55,7 @@ def test_a_table_a_chart_and_what_the_figures_mean(vacnet, scenario):
         ["one", "75.0%"],
         ["two", "25.0%"],
     ]
-    assert any("\u2588" in line for line in lines)
+    assert any("ooo one ooo" in line for line in lines)
     assert LEGEND[-1] in done.stdout
 
 
@@ -230,3 +230,9 @@ def test_a_long_run_tells_how_far_it_is(monkeypatch, stream, patience, last):
         progress(0.5)
         assert "simulated 50%" in stream.getvalue()
     assert stream.getvalue().endswith(last)
+
+
+def test_the_plot_is_saved_beside_json(vacnet, scenario, tmp_path):
+    done = vacnet("simulate", scenario, "--json", "--svg", tmp_path / "plot.svg")
+    assert json.loads(done.stdout)["processors"] == 8
+    assert ">one<" in (tmp_path / "plot.svg").read_text()

@@ -9,7 +9,10 @@ import pytest
 from aiohttp import ClientSession, WSMsgType, web
 
 from tests import wording
+from tests.unit.cli.canned import answering, answers
 from vacnet.cli.web import VISITORS_MAX, DashboardServer, serve
+from vacnet.console.plot.svg import DARK, LIGHT
+from vacnet.factory.api.client import Client
 
 PATIENCE_SECONDS = 120.0
 
@@ -20,9 +23,15 @@ def free_port():
         return int(probe.getsockname()[1])
 
 
+@pytest.fixture
+def client(tmp_path):
+    with answering(tmp_path / "s", answers()) as path:
+        yield Client(path, PATIENCE_SECONDS)
+
+
 @asynccontextmanager
-async def served(*words):
-    site = DashboardServer("127.0.0.1", free_port(), words)
+async def served(*words, client=None):
+    site = DashboardServer("127.0.0.1", free_port(), words, client)
     runner = web.AppRunner(await site._make_app())
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", site.port).start()
@@ -41,9 +50,9 @@ async def served(*words):
         ({"Origin": "http://evil.example.org"}, 403),
     ],
 )
-async def test_requests_from_other_sites_are_refused(headers, status):
-    async with served("--help") as site, ClientSession() as browser:
-        for path in ("/", "/static/js/textual.js"):
+async def test_requests_from_other_sites_are_refused(headers, status, client):
+    async with served("--help", client=client) as site, ClientSession() as browser:
+        for path in ("/", "/static/js/textual.js", "/plot.svg"):
             async with browser.get(site.address + path, headers=headers) as answer:
                 assert answer.status == status
 
@@ -86,13 +95,14 @@ async def test_the_page_fetches_nothing_from_elsewhere():
 async def test_a_visitor_sees_the_screen_and_its_process_ends_when_it_leaves():
     words = ("space", "--simulate", "conf/scenarios/queue-empties.toml")
     async with served(*words) as site, ClientSession() as browser, asyncio.timeout(PATIENCE_SECONDS):
-        async with browser.ws_connect(f"{site.address}/ws?width=100&height=30") as visit:
+        async with browser.ws_connect(f"{site.address}/ws/light?width=100&height=30") as visit:
             seen = b""
             while b"Targets" not in seen:
                 message = await visit.receive()
                 assert message.type in {WSMsgType.BINARY, WSMsgType.TEXT}, message
                 seen += message.data if isinstance(message.data, bytes) else message.data.encode()
             assert site.visitors == 1
+            assert f"\x1b]11;{LIGHT.paper}\a".encode() in seen
         while site.visitors:  # noqa: ASYNC110 (there is no event)
             await asyncio.sleep(0.01)
 
@@ -125,3 +135,27 @@ def test_an_invalid_listen_address_is_refused(vacnet):
     done = vacnet("space", "--web", "--listen", "not an address")
     assert done.returncode == 2
     assert "--listen" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("query", "status", "part"),
+    [
+        ("range=30d", 200, ">atlas<"),
+        ("by=kind", 200, ">docker<"),
+        ("scheme=dark", 200, DARK.paper),
+        ("width=99999&height=0", 200, 'viewBox="0 0 4000 320"'),
+        ("range=1000d", 400, "90d"),
+    ],
+)
+async def test_the_plot_is_drawn_as_it_is_asked_for(client, query, status, part):
+    async with served("--help", client=client) as site, ClientSession() as browser:
+        answer = await browser.get(f"{site.address}/plot.svg?{query}")
+        assert answer.status == status
+        assert part in await answer.text()
+
+
+async def test_the_plot_says_that_no_factory_answers(tmp_path):
+    async with served("--help", client=Client(tmp_path / "s", 1)) as site, ClientSession() as browser:
+        answer = await browser.get(f"{site.address}/plot.svg")
+        assert answer.status == 503
+        assert str(tmp_path) in await answer.text()

@@ -1,6 +1,7 @@
 """The plot in a terminal: its colours, areas, axes and marks."""
 
 import time
+from xml.etree import ElementTree as ET
 
 import pytest
 from rich.console import Console
@@ -11,6 +12,7 @@ from vacnet.console.plot import axes
 from vacnet.console.plot.cells import GUTTER, plot_lines, points_for
 from vacnet.console.plot.colours import COLOURS, GREY, Depth, Palette, palette_for
 from vacnet.console.plot.stack import stack_of
+from vacnet.console.plot.svg import plot_svg
 from vacnet.view.timeline import OTHERS, UPDATE, Mark, Point, Timeline
 
 MANY = {f"target-{number:03}": 1 + number for number in range(200)}
@@ -104,3 +106,21 @@ def test_labels_stay_round_when_summer_time_ends():
     timeline = Timeline(since=1_792_879_200, step_seconds=3600, points=(None,) * 25)
     labels = [(round(25 * at), text) for at, text in axes.time_labels(timeline, 5, elapsed=False)]
     assert labels == [(0, "25 Oct"), (7, "06:00"), (13, "12:00"), (19, "18:00"), (25, "26 Oct")]
+
+
+@pytest.mark.parametrize("size", [(320, 320), (1100, 480)])
+def test_svg_is_well_formed_whatever_the_names_and_the_data(size):
+    name = '<b a="&">'
+    odd = steady(Point(by_target={name: 8}), marks=(Mark(SINCE + 9, UPDATE, f"{name}\x00\uffff"),))
+    empty = Timeline(since=SINCE, step_seconds=0, points=())
+    for timeline in (eventful(shares=MANY), steady(None), steady(Point()), empty, odd):
+        picture = ET.fromstring(plot_svg(timeline, palette_for({}, timeline), name, size=size))  # noqa: S314 (our own)
+        assert not picture.findall(".//{*}b")
+    assert f"{name} 100%" in picture.itertext()
+
+
+def test_svg_leaves_a_gap_open():
+    point = Point(by_target={"a": 8})
+    timeline = Timeline(since=SINCE, step_seconds=60, points=(point, None, point))
+    picture = ET.fromstring(plot_svg(timeline, palette_for({"a": 1}), "site"))  # noqa: S314 (our own)
+    assert picture.find(f"{{*}}path[@fill='{COLOURS[0].full}']").get("d").count("M") == 2

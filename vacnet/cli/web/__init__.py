@@ -4,6 +4,7 @@ textual-serve provides the page and the WebSocket, and each visitor gets a separ
 process of `vacnet space`. There is no password, so visitors cannot give orders.
 Requests under another host name, or from the page of another site, are refused (DNS
 rebinding; RFC 6455 section 10.2). Fonts and code come from this host.
+The plot is drawn here, as SVG, from the timeline of this host's factory.
 """
 
 from __future__ import annotations
@@ -18,12 +19,16 @@ from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import aiohttp_jinja2
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 from textual_serve.app_service import AppService
 from textual_serve.server import Server
 
 from vacnet.cli.output import print_message
+from vacnet.cli.web.plot import RANGES, PlotHandler
+from vacnet.console.plot.svg import DARK, LIGHT
+from vacnet.factory.api.client import Client
 
 TEMPLATES = Path(__file__).parent / "page"
 PROGRAM = "from vacnet.cli import main; main()"
@@ -33,11 +38,16 @@ HEARTBEAT_SECONDS = 15.0
 EXIT_SECONDS = 5.0
 CELLS_MAX = 1_000
 ANY_ADDRESS = frozenset({"0.0.0.0", "::", ""})  # noqa: S104 (the question is whether an admin chose it)
+TERMINAL_COLOURS = {
+    "dark": {"10": DARK.ink, "11": DARK.paper, "4;1": "#ff7b72", "4;2": "#56c271", "4;3": "#e3b341"},
+    "light": {"10": LIGHT.ink, "11": LIGHT.paper, "4;1": "#c4202c", "4;2": "#1a7f37", "4;3": "#8a5d00"},
+}
+"""By the numbers of xterm's OSC sequences: text, background, red, green and yellow."""
 
 
-def serve(host: str, port: int, command: Sequence[str]) -> None:
+def serve(host: str, port: int, command: Sequence[str], client: Client | None = None) -> None:
     """Serve until Ctrl-C or SIGTERM; print the address as soon as the port is open."""
-    server = DashboardServer(host, port, command)
+    server = DashboardServer(host, port, command, client)
     text = f"vacnet: showing the space at {server.address}; press Ctrl-C to stop"
     web.run_app(server._make_app(), host=host, port=port, print=lambda _: print_message(text))  # noqa: SLF001
 
@@ -45,17 +55,24 @@ def serve(host: str, port: int, command: Sequence[str]) -> None:
 class DashboardServer(Server):
     """Runs a command for each visitor, and shows its dashboard in their browser."""
 
-    def __init__(self, host: str, port: int, command: Sequence[str]) -> None:
-        """Prepare to listen at an address."""
+    def __init__(self, host: str, port: int, command: Sequence[str], client: Client | None = None) -> None:
+        """Prepare to listen at an address. Without a client, the page has only the dashboard."""
         program = shlex.join([sys.executable, "-c", PROGRAM, *command])
         name = os.uname().nodename if host in ANY_ADDRESS else host
         self.address = f"http://{f'[{name}]' if ':' in name else name}:{port}"
         super().__init__(program, host, port, title="vacnet space", templates_path=str(TEMPLATES))
         self.visitors = 0
+        self._client = client
 
     async def _make_app(self) -> web.Application:
         application: web.Application = await super()._make_app()
         application.middlewares.append(_refuse_other_sites(self.host, self.address))
+        application.router.add_get("/ws/{scheme:dark|light}", self.handle_websocket)
+        if self._client is not None:
+            application.router.add_get("/plot.svg", PlotHandler(self._client).answer)
+        aiohttp_jinja2.get_env(application).globals.update(
+            ranges=list(RANGES) if self._client else [], light=LIGHT, dark=DARK
+        )
         return application
 
     async def on_startup(self, app: web.Application) -> None:
@@ -80,9 +97,18 @@ class DashboardServer(Server):
         async def close() -> None:
             await socket.close()
 
+        colours = TERMINAL_COLOURS[request.match_info.get("scheme", "dark")]
+        unsent = [f"\x1b]{number};{colour}\a".encode() for number, colour in colours.items()]
+
+        async def write(data: bytes) -> None:
+            """Send the colours with the first output, because any output ends the page's notice."""
+            data = b"".join([*unsent, data])
+            unsent.clear()
+            await socket.send_bytes(data)
+
         visitor = VisitorProcess(
             self.command,
-            write_bytes=socket.send_bytes,
+            write_bytes=write,
             write_str=socket.send_str,
             close=close,
             download_manager=self.download_manager,

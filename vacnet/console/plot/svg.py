@@ -30,6 +30,7 @@ class Theme(msgspec.Struct, frozen=True):
 LIGHT = Theme("#ffffff", "#1f2328", "#59636e", "#e9ecef")
 DARK = Theme("#101418", "#e6e8eb", "#9aa4ae", "#272d34")
 
+NAMESPACE, FONTS = "http://www.w3.org/2000/svg", "Helvetica, Arial, sans-serif"
 WIDTH, HEIGHT = 1100, 480
 POINTS = 360
 """How many points suit the usual width."""
@@ -74,8 +75,6 @@ def plot_svg(
     frame = msgspec.structs.replace(frame, top=HEADER + LINE * len(marks))
     period = axes.period(timeline, elapsed=elapsed)
     parts = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" role="img"'
-        f' viewBox="0 0 {width} {height}" font-family="Helvetica, Arial, sans-serif" font-size="{FONT}">',
         f"<title>{_safe(title)}: processors by {by}, {period}</title>",
         _hatchings(theme),
         _tag("rect", width=width, height=height, fill=theme.paper),
@@ -86,9 +85,9 @@ def plot_svg(
         *_marks(timeline, marks, frame, theme),
         *_names(stack, frame, theme),
         *_legend(stack, entries, frame, theme),
-        "</svg>\n",
     ]
-    return "\n".join(parts)
+    root = {"xmlns": NAMESPACE, "width": width, "height": height, "viewBox": f"0 0 {width} {height}"}
+    return _tag("svg", "\n".join(parts), **root, role="img", font_family=FONTS, font_size=FONT) + "\n"
 
 
 def _safe(text: str) -> str:
@@ -96,7 +95,7 @@ def _safe(text: str) -> str:
     return escape(model.clean(text)).encode("ascii", "xmlcharrefreplace").decode()
 
 
-def _tag(name: str, content: str = "", **attributes: object) -> str:
+def _tag(name: str, content: str = "", /, **attributes: object) -> str:
     written = "".join(f' {key.replace("_", "-")}="{value}"' for key, value in attributes.items())
     return f"<{name}{written}>{content}</{name}>" if content else f"<{name}{written}/>"
 
@@ -161,7 +160,9 @@ def _names(stack: Stack, frame: Frame, theme: Theme) -> Iterator[str]:
     column_width = (frame.right - frame.left) / count
     for layer, lower, upper in _edges(stack):
         span = int((len(layer.label) + 2) * CHARACTER / column_width) + 1
-        boxes = [(max(lower[at : at + span]), min(upper[at : at + span]), at) for at in range(count - span + 1)]
+        boxes = [
+            (max(lower[at : at + span]), min(upper[at : at + span]), at) for at in range(count - span + 1)
+        ]
         if not boxes:
             continue
         low, high, at = max(boxes, key=lambda box: (round(box[1] - box[0], 2), -abs(box[2] - count / 2)))
@@ -173,7 +174,9 @@ def _names(stack: Stack, frame: Frame, theme: Theme) -> Iterator[str]:
             yield _text(x, y, layer.label, ink, text_anchor="middle", font_weight="bold")
             continue
         if layer.label != "idle":
-            yield _tag("rect", x=round(x - 27), y=round(y - FONT), width=54, height=17, rx=3, fill=theme.paper)
+            yield _tag(
+                "rect", x=round(x - 27), y=round(y - FONT), width=54, height=17, rx=3, fill=theme.paper
+            )
         yield _text(x, y, layer.label, theme.faint, text_anchor="middle")
     for gap in _stretches(stack, known=False):
         if len(gap) * column_width > len(NO_DATA) * CHARACTER:
@@ -226,7 +229,10 @@ def _marks(
         y = frame.top - 9 - LINE * number
         for at, (left, _) in line.items():
             mark = timeline.marks[at]
-            x, ink = frame.x(axes.place(timeline, mark.time)), theme.ink if mark.kind == UPDATE else theme.faint
+            x, ink = (
+                frame.x(axes.place(timeline, mark.time)),
+                theme.ink if mark.kind == UPDATE else theme.faint,
+            )
             dashes = {"stroke_dasharray": "3 3", "stroke_opacity": 0.7}
             yield _tag("path", d=f"M{x} {y - FONT + 2}V{frame.bottom}", stroke=ink, **dashes)
             offset, anchor = (5, "start") if left == x else (-5, "end")
@@ -247,7 +253,9 @@ def _legend_lines(stack: Stack, width: int) -> list[list[tuple[float, Layer]]]:
     return lines
 
 
-def _legend(stack: Stack, lines: list[list[tuple[float, Layer]]], frame: Frame, theme: Theme) -> Iterator[str]:
+def _legend(
+    stack: Stack, lines: list[list[tuple[float, Layer]]], frame: Frame, theme: Theme
+) -> Iterator[str]:
     for number, line in enumerate(lines):
         y = frame.bottom + LINE * (number + 2) + 12
         for x, layer in line:
