@@ -15,10 +15,10 @@ from vacnet.accounting.sums import Sum, as_csv, sums
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, TARGET, FactoryOptions
 from vacnet.cli.errors import CommandError, UsageError
-from vacnet.cli.lists import unknown_target
+from vacnet.cli.lists import space_history, unknown_target
 from vacnet.config.sections import AccountingFormat
 from vacnet.console.accounting import accounting_view
-from vacnet.console.history import HOUR, heard, history_view
+from vacnet.console.history import HOUR, history_view
 from vacnet.exits import Exit
 from vacnet.factory.api.client import Client, ClientError
 from vacnet.factory.api.types import HISTORY_SECONDS_MAX, SCHEMA, TimelineState
@@ -30,7 +30,6 @@ By = Literal["target", "hour", "day", "outcome", "code", "kind", "factory"]
 
 ANSWER_SECONDS = 30.0
 """How long to wait for an answer: on a slow disk, counting the machines of months takes seconds."""
-HEARD_ONLY = "--by factory counts only the last 24 outcomes per target, and shows no messages or run times"
 
 
 def history(
@@ -38,6 +37,7 @@ def history(
     since: str = "24h",
     until: str = "",
     by: By = "target",
+    space: bool = False,
     plot: bool = False,
     svg: Path | None = None,
     dark: bool = False,
@@ -46,11 +46,11 @@ def history(
     """Summarise how this factory's machines ended, and how long they ran.
 
     The kinds are VM, DC (docker), SC (apptainer) and PR (process). `--by code` uses
-    the codes of shutdown messages. `--by factory` counts only the latest outcomes,
-    but across the space.
+    the codes of shutdown messages. With --space or `--by factory`, all live
+    factories are asked for up to 20 s, and those that are not counted are named.
 
-    With --json the counts are always by target, hour and code, unless you give
-    `--by factory`. Exit code 66 if there is no such target.
+    With --json the counts are always by target, hour and code and, across the
+    space, by factory. Exit code 66 if there is no such target.
 
     With --plot or --svg it draws the processors of the whole space over time instead,
     by target or by kind; --json then gives the numbers of the plot.
@@ -66,6 +66,7 @@ def history(
         since: Count from this time: 2026-11-24, or 7d for seven days ago; at most 92d [default: 24h].
         until: Count up to this time, rounded up to a full hour; default: now.
         by: What each row stands for.
+        space: Count the machines of all live factories.
         plot: Draw the processors of the space over time.
         svg: Save the plot in this file, as SVG.
         dark: Give the SVG a dark background.
@@ -80,20 +81,20 @@ def history(
         end = output.time_option("--until", until) if until else time.time()
         _plot(target, (begin, end), by, picture, options)
     else:
-        _count(target, begin, until, by, options)
+        end = math.ceil(output.time_option("--until", until) / HOUR) * HOUR if until else math.inf
+        _count(target, (begin, end), by, options, space=space)
 
 
-def _count(target: tuple[str, ...], begin: float, until: str, by: By, options: FactoryOptions) -> None:
+def _count(
+    target: tuple[str, ...], period: tuple[float, float], by: By, options: FactoryOptions, *, space: bool
+) -> None:
+    begin, end = period
     client = output.client_for(options, ANSWER_SECONDS)
     with output.WaitingLine("counting ended machines"):
-        if by == "factory":
-            counted = heard(client.space(), begin)
-            output.print_message(HEARD_ONLY)
+        if space or by == "factory":
+            counted = space_history(client, begin, end, by, json=options.json)
         else:
             counted = client.history(int(begin))
-    end = math.inf
-    if until:
-        end = math.ceil(output.time_option("--until", until) / HOUR) * HOUR
     _check_targets(target, {tally.target for tally in counted.tallies}, client)
     chosen = (one for one in counted.tallies if one.hour < end and (not target or one.target in target))
     answer = msgspec.structs.replace(counted, tallies=tuple(chosen))

@@ -17,7 +17,7 @@ from vacnet.console import model
 from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.model import EMPTY, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
-from vacnet.factory.api.types import History, SpaceHistory, SpaceState
+from vacnet.factory.api.types import History, SpaceHistory
 from vacnet.outcomes import means
 from vacnet.view.types import TallyState
 
@@ -222,29 +222,3 @@ def _last(tallies: list[TallyState], now: float) -> Cell:
     newest = max(tallies, key=lambda tally: tally.last)
     message = f'"{newest.code} {newest.words}"' if newest.words else str(newest.code)
     return Cell((Span(f"{model.age(now - newest.last)} ago: ", Tone.FAINT), Span(model.clean(message))))
-
-
-def heard(state: SpaceState, since: float) -> History:
-    """Return how machines ended across the space since a time in Unix seconds, as far as this factory knows.
-
-    It knows only the last 24 outcomes of each target, without their messages and run times.
-    """
-    ends = (
-        TallyState(
-            target=target.name,
-            kind="",
-            outcome=end.kind,
-            code=end.code,
-            hour=(state.time - end.ago_seconds) // HOUR * HOUR,
-            ended=1,
-            ran=0,
-            lived_seconds=0.0,
-            last=state.time - end.ago_seconds,
-            words="",
-            factory=end.factory,
-        )
-        for target in state.targets
-        for end in target.outcomes
-    )
-    tallies = tuple(end for end in ends if end.last >= since)
-    return History(factory=state.factory, time=state.time, since=since, tallies=tallies)

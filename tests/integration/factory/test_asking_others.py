@@ -83,6 +83,8 @@ def test_the_history_of_the_space_is_that_of_all_who_answer(space: Space) -> Non
     apart = client.space_history(0, NEVER, hours=True, factories=True)
     assert {one.factory: one.ended for one in apart.tallies} == {one.name: 1 for one in space.members}
     assert (apart.counted, apart.missing) == (3, {})
+    shown = vacnet("history", "--space", "--json", "--socket", space.member(2).socket)
+    assert sum(one["ended"] for one in json.loads(shown.stdout)["tallies"]) == 3
     os.kill(last.pid, signal.SIGSTOP)
     try:
         together = client.space_history(0, NEVER, hours=False, factories=False)

@@ -32,6 +32,7 @@ def answers(scene: str = "healthy", machines: str = "working") -> dict[str, obje
         "/v1/peers": scenes.PEERS["one-silent"],
         "/v1/events": past.EVENTS,
         "/v1/health": past.HEALTHS.get(scene, past.HEALTHS["empty"]),
+        "/v1/space/history": past.SPACE_HISTORY,
         "/v1/history": past.HISTORIES.get(scene, past.HISTORIES["empty"]),
         "/v1/timeline": TimelineState(factory="vac01", time=0.0, timeline=timelines.eventful(points=60)),
         "/v1/machines/vac01-03.example.org/log": LOG,

@@ -127,6 +127,7 @@ def answers(state: str) -> dict[str, object]:
         "/v1/peers": replace(_peers(state), time=later),
         "/v1/events": Events(factory=HERE, time=scenes.NOW, events=past.HAPPENED[state]),
         "/v1/health": past.HEALTHS[state],
+        "/v1/space/history": past.SPACE_HISTORY,
         "/v1/history": past.HISTORIES[state],
         "/v1/targets/lhcb-prod/why": NO_TARGET if empty else _why(state),
         "/v1/targets/lhcb-prod/hold": NO_TARGET if empty else HOLDS.get(state, HELD),

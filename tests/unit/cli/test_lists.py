@@ -16,7 +16,7 @@ from tests.unit.console import scenes
 from tests.unit.console.test_console_why import IDLE
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.errors import UsageError
-from vacnet.cli.history import HEARD_ONLY, history
+from vacnet.cli.history import history
 from vacnet.exits import Exit
 from vacnet.factory.api.types import Accounting, Flaw, WhyState
 
@@ -108,10 +108,10 @@ def test_a_machine_that_has_just_ended_is_accounted_for(vacnet, short_path):
     assert [one["name"] for one in json.loads(done.stdout)["machines"]] == [MACHINE.name]
 
 
-def test_by_factory_warns_that_it_counts_only_recent_outcomes(vacnet, daemon):
-    done = vacnet("history", "--by", "factory", "--json", socket=daemon)
-    assert HEARD_ONLY in done.stderr
-    assert {tally["factory"] for tally in json.loads(done.stdout)["tallies"]} == {"vac01", "vac02", "vac03"}
+@pytest.mark.parametrize("flag", ["--by=factory", "--space"])
+def test_the_history_of_the_space_says_who_is_missing(vacnet, daemon, flag):
+    done = vacnet("history", flag, "--json", socket=daemon)
+    assert json.loads(done.stdout)["missing"]["vac3.example.org"] == "remote.too-old"
 
 
 def test_a_moment_of_another_day_is_reported_with_its_date(vacnet, daemon):

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from tests.unit.console.builders import GIB, NOW
-from vacnet.factory.api.types import Condition, Events, Health, HealthNumbers, History
+from vacnet.factory.api.types import Condition, Events, Health, HealthNumbers, History, SpaceHistory
 from vacnet.view.reasons import ISOLATED
 from vacnet.view.types import EventState, TallyState
 
@@ -87,6 +89,15 @@ def history(*tallies, hours=24.0):
 WORK = tuple(tally("lhcb-prod", 200, 20 + n, hours_ago=n) for n in (0, 1, 2, 4))
 NO_WORK = tuple(tally("ska-sim", 300, 4, n, kind="PR") for n in (0, 1))
 ERRORS = (tally("atlas-mcore", 600, 3, 1, kind="DC", words="Software is broken"),)
+
+SPACE_HISTORY = SpaceHistory(
+    factory="vac01.example.org",
+    time=NOW,
+    since=NOW - 5 * HOUR,
+    tallies=tuple(replace(one, factory=f"vac{n}.example.org") for one in WORK for n in (10, 2)),
+    counted=2,
+    missing={"vac3.example.org": "remote.too-old", "vac4.example.org": "remote.no-answer"},
+)
 
 HISTORIES: dict[str, History] = {
     "healthy": history(*WORK, *NO_WORK, *ERRORS, tally("atlas-mcore", 200, 31, 2, kind="DC")),

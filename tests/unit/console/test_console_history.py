@@ -6,7 +6,7 @@ import pytest
 from tests import wording
 from tests.unit.console import past, scenes
 from tests.unit.console.builders import drawn
-from vacnet.console.history import DIMENSIONS, HOUR, heard, history_view
+from vacnet.console.history import DIMENSIONS, HOUR, history_view
 from vacnet.console.machines import event_line
 from vacnet.console.model import date_time
 from vacnet.console.table import log_lines
@@ -29,8 +29,8 @@ def test_recorded_history_by_other_dimensions(by):
     wording.check_named(f"history-by-{by}-80", screen("healthy", by))
 
 
-def test_a_history_by_factory_comes_from_gossip():
-    view = history_view(heard(scenes.HEALTHY, DAY_AGO), scenes.NOW, "factory", DAY_AGO)
+def test_a_history_of_the_space_names_who_is_not_counted():
+    view = history_view(past.SPACE_HISTORY, scenes.NOW, "factory", DAY_AGO)
     wording.check_named("history-by-factory-80", drawn(view, 80))
 
 
@@ -40,10 +40,6 @@ def test_recorded_events(scene):
         line.plain for event in past.HAPPENED[scene] for line in log_lines(event_line(event), 80, full=False)
     ]
     wording.check_named(f"events-{scene}-80", "".join(f"{line}\n" for line in lines))
-
-
-def test_outcomes_before_the_requested_time_are_left_out():
-    assert len(heard(scenes.HEALTHY, scenes.NOW - 11).tallies) == 2 * len(scenes.TARGETS)
 
 
 def test_an_hour_in_which_nothing_ended_is_a_row_too():
