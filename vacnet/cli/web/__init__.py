@@ -39,10 +39,12 @@ EXIT_SECONDS = 5.0
 CELLS_MAX = 1_000
 ANY_ADDRESS = frozenset({"0.0.0.0", "::", ""})  # noqa: S104 (the question is whether an admin chose it)
 TERMINAL_COLOURS = {
-    "dark": {"10": DARK.ink, "11": DARK.paper, "4;1": "#ff7b72", "4;2": "#56c271", "4;3": "#e3b341"},
-    "light": {"10": LIGHT.ink, "11": LIGHT.paper, "4;1": "#c4202c", "4;2": "#1a7f37", "4;3": "#8a5d00"},
+    "dark": (DARK, {1: "#ff7b72", 2: "#56c271", 3: "#e3b341", 6: "#39b5c2"}),
+    "light": (LIGHT, {1: "#c4202c", 2: "#1a7f37", 3: "#8a5d00", 6: "#1b7c83"}),
 }
-"""By the numbers of xterm's OSC sequences: text, background, red, green and yellow."""
+"""Text and background, and the terminal's red, green, yellow and cyan."""
+BRIGHT = 8
+"""What is added to the number of a colour for bold text."""
 
 
 def serve(host: str, port: int, command: Sequence[str], client: Client | None = None) -> None:
@@ -97,8 +99,7 @@ class DashboardServer(Server):
         async def close() -> None:
             await socket.close()
 
-        colours = TERMINAL_COLOURS[request.match_info.get("scheme", "dark")]
-        unsent = [f"\x1b]{number};{colour}\a".encode() for number, colour in colours.items()]
+        unsent = [_colour_sequences(request.match_info.get("scheme", "dark"))]
 
         async def write(data: bytes) -> None:
             """Send the colours with the first output, because any output ends the page's notice."""
@@ -135,6 +136,13 @@ class VisitorProcess(AppService):
         if process is not None and process.returncode is None:
             process.kill()
             await process.wait()
+
+
+def _colour_sequences(scheme: str) -> bytes:
+    """Return xterm's OSC sequences that give the browser's terminal the colours of the page."""
+    theme, colours = TERMINAL_COLOURS[scheme]
+    palette = (f"4;{number + more};{colour}" for number, colour in colours.items() for more in (0, BRIGHT))
+    return "".join(f"\x1b]{one}\a" for one in (f"10;{theme.ink}", f"11;{theme.paper}", *palette)).encode()
 
 
 def _cells(request: web.Request, name: str, default: int) -> int:

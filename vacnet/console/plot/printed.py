@@ -35,6 +35,7 @@ def print_plot(
     width, ascii_signs = width_of(console), ascii_signs or not table.knows_unicode(console.file)
     about = f": processors by {by}, {axes.period(timeline, elapsed=elapsed)}"
     entries = legend(stack_of(timeline, palette, by, points_for(width)), ascii_signs=ascii_signs)
+    entries += [Text("(of all processors in this time)", FAINT)] if entries else []
     heading = table.wrap(Text.assemble((model.clean(title), "bold"), about), width)
     lines = [
         *(table.finish(line, ascii_signs=ascii_signs) for line in heading),

@@ -244,7 +244,7 @@ def _legend_lines(stack: Stack, width: int) -> list[list[tuple[float, Layer]]]:
     lines: list[list[tuple[float, Layer]]] = [[]]
     x: float = LEFT
     for layer in stack.layers:
-        length = len(stack.caption(layer)) * CHARACTER + 26
+        length = len(stack.caption(layer)) * CHARACTER + 32
         if x + length > width and lines[-1]:
             lines.append([])
             x = LEFT
