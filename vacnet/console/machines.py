@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from vacnet import quantities
 from vacnet.console import model
-from vacnet.console.host_names import common_domain, natural_key, short_name
+from vacnet.console.host_names import natural_key
 from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
 from vacnet.factory.api.types import Machines
@@ -63,10 +63,9 @@ def machines_view(state: Machines, now: float) -> View:
     """Return the view of a factory's machines; `now` is in Unix seconds."""
     counts = Counter(machine.state for machine in state.machines)
     any_ended = any(machine.ended is not None for machine in state.machines)
-    domain = common_domain([state.factory, *(machine.name for machine in state.machines)])
     live = sorted((one for one in state.machines if one.ended is None), key=lambda one: natural_key(one.name))
     machines = (*live, *(one for one in state.machines if one.ended is not None))
-    rows = tuple(machine_row(replace(one, name=short_name(one.name, domain)), now) for one in machines)
+    rows = tuple(machine_row(one, now) for one in machines)
     asked = ""
     if state.asked_by:
         asked = f", as reported to {model.clean(state.asked_by)} {model.age(state.age_seconds)} ago"
