@@ -20,7 +20,8 @@ from vacnet.problems import Problem
 from vacnet.simulate.agents import AgentSpace
 from vacnet.simulate.scenario import HOUR_SECONDS, Site
 from vacnet.view.reasons import explain_decision
-from vacnet.view.space import view_of
+from vacnet.view.space import view_of, with_proofs
+from vacnet.view.timeline import Mark, Sample, Timeline, marks_between, point_of, timeline_of
 from vacnet.view.types import EventState, MachineState
 from vacnet.view.why import why_of
 
@@ -35,6 +36,7 @@ SLOW_PART = 0.8
 """A simulation below this part of its pace counts as too slow."""
 SNAPSHOT_SECONDS = 10.0
 SNAPSHOTS_MAX = 2_000
+SAMPLES_MAX = 20_000
 EVENTS_MAX = 2_000
 MEMORY_BYTES = 2 << 30
 """Memory of a simulated machine, for each of its processors."""
@@ -55,6 +57,8 @@ class SimulatedSource:
         self._events: deque[EventState] = deque(maxlen=EVENTS_MAX)
         self._serials = count(1)
         self._snapshots: deque[types.SpaceState] = deque(maxlen=SNAPSHOTS_MAX)
+        self._samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
+        self._marks: deque[Mark] = deque(maxlen=EVENTS_MAX)
         self._decision: tuple[float | None, Decision | None] = None, None
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._simulate, name="simulation", daemon=True)
@@ -98,7 +102,9 @@ class SimulatedSource:
         """Return the running machines of a factory, then its last `ended` machines that have ended."""
         with self._lock:
             found = [one for node in self._nodes if node.name == factory for one in node.machines.values()]
-        states = [self._machine(factory, number, machine) for number, machine in enumerate(found)]
+            states = [self._machine(factory, number, machine) for number, machine in enumerate(found)]
+            agent = next((node.agent for node in self._nodes if node.name == factory), None)
+            states = with_proofs(states, agent) if agent else states
         live = [state for state in states if state.ended is None]
         past = sorted((state for state in states if state.ended), key=lambda state: state.ended or 0.0)
         chosen = (*live, *past[max(0, len(past) - ended) :])
@@ -140,6 +146,11 @@ class SimulatedSource:
             return types.PastState(factory=here, time=now, first=first)
         snapshot = kept[max(0, min(len(kept) - 1, place + step))]
         return types.PastState(factory=here, time=now, first=first, made=snapshot.time, space=snapshot)
+
+    def timeline(self, since: float, until: float, points: int) -> Timeline:
+        with self._lock:
+            samples, marks = list(self._samples), list(self._marks)
+        return timeline_of(samples, since, until, points, marks)
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
         raise ClientError("simulation.read-only", "a simulated space cannot be changed")
@@ -183,7 +194,13 @@ class SimulatedSource:
 
     def _keep_snapshot(self) -> None:
         if not self._snapshots or self.clock() - self._snapshots[-1].time >= SNAPSHOT_SECONDS:
-            self._snapshots.append(self._space())
+            state = self._space()
+            before = self._snapshots[-1] if self._snapshots else state
+            self._snapshots.append(state)
+            self._samples.append(
+                Sample(before.time, state.time - before.time + SNAPSHOT_SECONDS, point_of(state))
+            )
+            self._marks.extend(marks_between(before, state, state.time))
 
     def _space(self) -> types.SpaceState:
         view, warnings = view_of(self._agent, self._clock.now), tuple(map(str, self.warnings()))

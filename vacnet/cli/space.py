@@ -54,7 +54,7 @@ def space(
     remote: RemoteOptions = NO_PEERS,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Show the whole space: targets with their shares and outcomes, factories with their load.
+    """Show the whole space: how full it is, what needs you, its targets and its hosts.
 
     On a terminal it fills the screen until q or Ctrl-C; ? shows the keys. Elsewhere
     it is printed once. With --peer, another host answers over the network: this one
@@ -206,6 +206,7 @@ def open_dashboard(
     from vacnet.console import table
     from vacnet.console.dashboard.app import Dashboard  # late: it imports textual
     from vacnet.console.dashboard.screen import DashboardOptions
+    from vacnet.console.dashboard.terminal import ending_with_terminal
 
     ascii_signs = options.ascii or not table.knows_unicode(sys.stdout)
     dashboard_options = DashboardOptions(
@@ -220,10 +221,11 @@ def open_dashboard(
     )
     dashboard = Dashboard(source, first, dashboard_options)
     gc.freeze()  # otherwise each collection scans all imported modules: 40 ms without an answer to a key
-    dashboard.run()
-    if sys.stdout.isatty():
-        view = space_view(dashboard.live.space, (clock or time.time)(), trouble=dashboard.live.trouble)
-        table.print_view(view, table.console_for(), ascii_signs=ascii_signs)
+    with ending_with_terminal(dashboard.leave_soon):
+        dashboard.run()
+        if sys.stdout.isatty():
+            view = space_view(dashboard.live.space, (clock or time.time)(), trouble=dashboard.live.trouble)
+            table.print_view(view, table.console_for(), ascii_signs=ascii_signs)
 
 
 def _serve(listen: str, command: list[str], local: FactoryOptions | None, *, write: bool) -> None:

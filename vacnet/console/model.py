@@ -26,6 +26,10 @@ class Tone(enum.StrEnum):
     GOOD = "good"
     WARN = "warn"
     BAD = "bad"
+    ALARM = "alarm"
+    """For a sign: like `BAD`, but reversed."""
+    CAUTION = "caution"
+    """For a sign: like `WARN`, but reversed."""
     FAINT = "faint"
     BAR = "bar"
 
@@ -73,7 +77,7 @@ def title(label: str, name: str) -> Cell:
 
 
 def warning(problem: Problem | str) -> Cell:
-    return Cell((Span("! ", Tone.WARN), Span(clean(str(problem)), Tone.WARN)))
+    return Cell((Span("! ", Tone.WARN), Span(clean(str(problem)), Tone.STRONG)))
 
 
 def machine_count(count: int, suffix: str) -> Cell:
@@ -163,6 +167,10 @@ LEVELS = " \u2581\u2582\u2583\u2584\u2585\u2586\u2587\u2588"
 _TO_ASCII = str.maketrans(
     dict(zip(OK + NOWORK + ERROR + NEUTRAL + LIVE + DRAINING + SILENT, "o-x.*%_", strict=True))
     | dict(zip(MARK + ELLIPSIS + RULE + FULL, "|~-#", strict=True))
+    | {
+        "\N{BOX DRAWINGS LIGHT DIAGONAL UPPER RIGHT TO LOWER LEFT}": "/",
+        "\N{BOX DRAWINGS LIGHT DIAGONAL CROSS}": "x",
+    }
     | dict(zip(EIGHTHS, "    ####", strict=True))
     | dict(zip(LEVELS, " __--==##", strict=True))
 )

@@ -1,19 +1,24 @@
 """The overview of a space: `vacnet space`.
 
-Totals count only live factories. The machines of silent factories are shown next to them, never included.
+The processors and machines of silent factories are shown next to the others, never as in use.
 """
 
 from __future__ import annotations
+
+import functools
 
 import msgspec
 
 from vacnet import quantities
 from vacnet.console import model
-from vacnet.console.factories import factories_table, factory_legend, status_counts
+from vacnet.console.factories import NO_FACTORIES, factory_legend, factory_row, status_counts, status_rank
+from vacnet.console.host_names import common_domain, natural_key
 from vacnet.console.model import Cell, Column, Span, Table, Tone, View, cell
 from vacnet.console.targets import bar_scale, by_share, own_note, target_legend, target_row, why_no_targets
 from vacnet.factory.api.types import SpaceState
 from vacnet.problems import Problem
+from vacnet.view.processors import processors_of
+from vacnet.view.types import FactoryState, ProcessorCounts, TargetState
 
 TARGET_COLUMNS = (
     Column(key="name", title="TARGETS"),
@@ -33,20 +38,25 @@ FACTORY_COLUMNS = (
     Column(key="running", title="run", right=True),
     Column(key="starting", title="start", right=True, drop=2),
     Column(key="heard", title="heard", right=True),
-    Column(key="note", title="note", drop=9, below=True, width=28),
+    Column(key="note", title="note", drop=1, below=True, width=28),
 )
 
 
 def space_view(state: SpaceState, now: float, *, trouble: Problem | None = None) -> View:
     """Return the view of a space; `now` is in Unix seconds, and `trouble` says why the data is old."""
-    late, scale = model.late_by(state.time, now), bar_scale(state.targets)
+    late, measured = model.late_by(state.time, now), of_whole_space(state)
+    scale, domain = bar_scale(measured), common_domain(factory.name for factory in state.factories)
+    factories = sorted(state.factories, key=trouble_first)
     note = own_note(state)  # shown in this factory's row, so the targets need not repeat it
     targets = (
         msgspec.structs.replace(one, words=one.detail) if one.detail and one.here == note else one
-        for one in by_share(state.targets)
+        for one in by_share(measured)
     )
     return View(
-        facts=header_facts(state),
+        facts=(
+            *header_facts(state),
+            *([cell(f"hosts: *{model.clean(domain)}", Tone.FAINT)] if domain else []),
+        ),
         warnings=(
             *model.staleness(state.factory, state.time, now),
             *([model.warning(trouble)] if trouble else []),
@@ -58,23 +68,48 @@ def space_view(state: SpaceState, now: float, *, trouble: Problem | None = None)
                 rows=tuple(target_row(target, scale, late) for target in targets),
                 empty=why_no_targets(state),
             ),
-            factories_table(state, FACTORY_COLUMNS, now),
+            Table(
+                columns=FACTORY_COLUMNS,
+                rows=tuple(factory_row(factory, late, domain) for factory in factories),
+                empty=NO_FACTORIES,
+            ),
         ),
         legend=(*(target_legend() if state.targets else ()), *factory_legend(state.factories)),
     )
 
 
+def of_whole_space(state: SpaceState) -> list[TargetState]:
+    """Return the targets with `got` as a fraction of all processors, not only of those in use."""
+    total = max(1, processors_of(state).total, sum(target.processors for target in state.targets))
+    return [msgspec.structs.replace(target, got=target.processors / total) for target in state.targets]
+
+
+def trouble_first(factory: FactoryState) -> tuple[int, bool, object]:
+    """Return a key that sorts the worst factories first, and the rest by name."""
+    return status_rank(factory), not factory.note, name_key(factory.name)
+
+
+name_key = functools.lru_cache(maxsize=1 << 14)(natural_key)
+"""The dashboard sorts thousands of names every second."""
+
+
+def unused(counts: ProcessorCounts) -> list[tuple[str, int]]:
+    """Return the idle processors, and the drained and silent ones if there are any."""
+    others = {"drained": counts.drained, "silent": counts.silent}
+    return [("idle", counts.idle), *((what, count) for what, count in others.items() if count)]
+
+
 def header_facts(state: SpaceState) -> tuple[Cell, ...]:
     """Return the header: the name of the space, the totals, and which factory's view this is."""
     live = [factory for factory in state.factories if factory.state == "live"]
-    total = sum(factory.processors_total for factory in live)
-    used = total - sum(factory.processors_free for factory in live)
+    counts = processors_of(state)
+    rest = "".join(f", {count} {what}" for what, count in unused(counts))
     running = sum(factory.machines_running for factory in live)
     silent = sum(factory.machines_running for factory in state.factories) - running
     return (
         model.title("space", state.space),
         *status_counts(state.factories),
-        Cell((Span(f"{used}/{total}", Tone.STRONG), Span(" processors used"))),
+        Cell((Span(f"{counts.in_use}/{counts.total}", Tone.STRONG), Span(f" processors used{rest}"))),
         model.machine_count(running, f" (perhaps {silent} more on silent hosts)" if silent else ""),
         cell(f"{quantities.plural(state.starts_last_minute, 'start')}/min"),
         model.seen_by(state.factory, state.time),

@@ -36,7 +36,9 @@ STYLES: dict[Tone, str] = {
     Tone.STRONG: "bold",
     Tone.GOOD: "green",
     Tone.WARN: "not dim bold yellow",
-    Tone.BAD: "not dim bold red",
+    Tone.BAD: "not dim bold bright_red",
+    Tone.ALARM: "not dim bold bright_white on red",
+    Tone.CAUTION: "not dim black on bright_yellow",
     Tone.FAINT: "dim",
     Tone.BAR: "cyan",
 }
@@ -109,7 +111,11 @@ def _rich_console() -> Console:
 def finish(line: Text, *, ascii_signs: bool) -> Text:
     """Return the line without spaces at its end, and with `ascii_signs` in ASCII."""
     line.rstrip()
-    if not ascii_signs or line.plain.isascii():
+    return in_ascii(line) if ascii_signs else line
+
+
+def in_ascii(line: Text) -> Text:
+    if line.plain.isascii():
         return line
     parts = Text.assemble(line).render(_rich_console())
     return Text.assemble(*((model.ascii_only(part.text), part.style or "") for part in parts))
@@ -233,7 +239,9 @@ def _with_title(row: Row, column: Column) -> Cell:
 
 
 def _dim_if_stale(line: Text, row: Row) -> Text:
-    if row.stale:
+    """Dim a row that is out of date, unless it begins with a bad sign: the worst must not be the faintest."""
+    first = next(iter(row.cells.values()), EMPTY)
+    if row.stale and not any(span.tone is Tone.BAD for span in first.spans):
         line.stylize_before(STALE_STYLE)
         line.spans = [span for span in line.spans if span.style != STYLES[Tone.STRONG]]
     return line
@@ -294,7 +302,10 @@ def knows_unicode(stream: IO[str]) -> bool:
     """Return whether our signs can be printed: the encoding has them, and the locale is not C or POSIX.
 
     Python writes UTF-8 in the C locale too (PEP 538, PEP 540), but people who set that locale want ASCII.
+    The fonts of the Linux console lack most of the signs.
     """
+    if os.environ.get("TERM") == "linux":
+        return False
     encoding = (getattr(stream, "encoding", None) or "").lower().replace("-", "")
     named = (os.environ.get(name, "") for name in ("LC_ALL", "LC_CTYPE", "LANG"))
     return encoding.startswith("utf") and next(filter(None, named), "") not in {"C", "POSIX"}

@@ -62,6 +62,17 @@ class Terminal:
         """Change the window's size, which the kernel tells by SIGWINCH."""
         ioctl(self.descriptor, termios.TIOCSWINSZ, struct.pack("HHHH", lines, columns, 0, 0))
 
+    def hang_up(self) -> None:
+        """Close the terminal, as a lost connection does."""
+        with Path(os.devnull).open("rb") as nothing:
+            os.dup2(nothing.fileno(), self.descriptor)
+
+    def stop_output(self) -> None:
+        """Make every write to the terminal wait, as a stalled connection does."""
+        theirs = os.open(f"/proc/{self.process.pid}/fd/1", os.O_RDWR | os.O_NOCTTY)
+        termios.tcflow(theirs, termios.TCOOFF)
+        os.close(theirs)
+
     def code(self) -> int:
         """Read on until the command has ended and return its exit code."""
         while self.read():
@@ -75,8 +86,10 @@ IN_TERMINAL = f"import os; os.open(os.ttyname(0), os.O_RDWR); {PROGRAM}"
 
 
 @contextmanager
-def terminal(socket: Path, patience_seconds: float = PATIENCE_SECONDS, **more: str) -> Iterator[Terminal]:
-    """Run `vacnet space` in a terminal."""
+def terminal(
+    socket: Path, patience_seconds: float = PATIENCE_SECONDS, *, controlling: bool = True, **more: str
+) -> Iterator[Terminal]:
+    """Run `vacnet space` in a terminal; only a `controlling` one sends it signals."""
     environment = {
         "PYTHONPATH": str(ROOT),
         "VACNET_SOCKET": str(socket),
@@ -85,7 +98,7 @@ def terminal(socket: Path, patience_seconds: float = PATIENCE_SECONDS, **more: s
         **more,
     }
     ours, theirs = pty.openpty()
-    command = [sys.executable, "-c", IN_TERMINAL, "space"]
+    command = [sys.executable, "-c", IN_TERMINAL if controlling else PROGRAM, "space"]
     with subprocess.Popen(
         command, stdin=theirs, stdout=theirs, stderr=theirs, env=environment, start_new_session=True
     ) as process:

@@ -101,6 +101,31 @@ def test_quitting_restores_the_screen(daemon, way):
     assert "lhcb-prod" in rest.rpartition(SCREEN_GIVEN_BACK)[2]
 
 
+@pytest.mark.parametrize("hears_of_it", [True, False])
+def test_the_dashboard_ends_when_its_terminal_is_closed(daemon, hears_of_it):
+    with terminal(daemon, controlling=hears_of_it) as shown:
+        shown.wait_for("q quit")
+        shown.hang_up()
+        assert shown.process.wait(shown.patience_seconds) == 0
+
+
+@pytest.mark.slow
+def test_sigterm_ends_a_dashboard_whose_terminal_takes_no_output(daemon):
+    with terminal(daemon) as shown:
+        shown.wait_for("q quit")
+        shown.stop_output()
+        shown.process.terminate()
+        assert shown.process.wait(shown.patience_seconds) == 0
+
+
+def test_the_linux_console_gets_only_ascii(daemon):
+    with terminal(daemon, TERM="linux") as shown:
+        shown.wait_for("q quit")
+        shown.type("q")
+        assert shown.code() == 0
+    assert shown.seen.isascii()
+
+
 @pytest.mark.turns
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "<&- >&-", "2>&-", "</dev/null"])
 def test_without_a_screen_or_a_keyboard_it_takes_no_screen(daemon, closed):
@@ -131,6 +156,7 @@ def test_the_dashboard_respects_no_color(daemon):
 def test_a_wider_window_shows_more(daemon):
     with terminal(daemon) as shown:
         shown.wait_for("q quit")
+        shown.type("1")
         shown.resize(160, 50)
         shown.wait_for(rows.EVENTS.title)
         shown.type("q")

@@ -97,7 +97,7 @@ async def test_a_visitor_sees_the_screen_and_its_process_ends_when_it_leaves():
     async with served(*words) as site, ClientSession() as browser, asyncio.timeout(PATIENCE_SECONDS):
         async with browser.ws_connect(f"{site.address}/ws/light?width=100&height=30") as visit:
             seen = b""
-            while b"Targets" not in seen:
+            while b"q quit" not in seen:
                 message = await visit.receive()
                 assert message.type in {WSMsgType.BINARY, WSMsgType.TEXT}, message
                 seen += message.data if isinstance(message.data, bytes) else message.data.encode()

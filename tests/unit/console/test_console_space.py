@@ -48,9 +48,9 @@ def test_numbers_of_a_silent_factory_are_marked_as_the_last_heard():
     assert row.cells["bar"].bar is None
 
 
-def test_the_totals_count_only_live_factories():
+def test_only_processors_of_live_factories_count_as_used():
     header = drawn(space_view(scenes.ONE_SILENT, scenes.NOW), 160).splitlines()[0]
-    assert {"34/48", "34", "16"} <= set(header.split())
+    assert {"34/64", "34", "16"} <= set(header.split())
 
 
 @pytest.mark.parametrize("flaw", ["refused", "bad_pipes"])

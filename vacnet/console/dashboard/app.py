@@ -18,8 +18,9 @@ from textual.widgets import Input
 from vacnet.console import factories, model, targets, why
 from vacnet.console.dashboard import keys, rows
 from vacnet.console.dashboard.data import MachinesAnswer, Scope
-from vacnet.console.dashboard.pane import LinePopup, Pane, TextPopup
-from vacnet.console.dashboard.screen import SpaceScreen, warnings
+from vacnet.console.dashboard.needs import SIGNS, needs_of
+from vacnet.console.dashboard.pane import OVERVIEW, LinePopup, Pane, TextPopup
+from vacnet.console.dashboard.screen import SpaceScreen, alarms, domain_of
 from vacnet.factory.api.client import ClientError
 from vacnet.view.types import EventState, FactoryState, MachineState, TargetState
 
@@ -40,6 +41,7 @@ class Dashboard(SpaceScreen):
         Binding("ctrl+c", "leave", "end", show=False, priority=True),
     ]
     _came_from = "factories"
+    _came_from_overview = False
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
         """Return whether a key does anything in this pane at the moment."""
@@ -57,18 +59,73 @@ class Dashboard(SpaceScreen):
     def action_pane(self, name: str) -> None:
         if name != self.active:
             self._close_filter()
+        if self.on_overview:
+            self._came_from, self._came_from_overview = self.active, True
+        elif name in OVERVIEW:
+            self._came_from_overview = False
         self.active = name
+        self.show_panes()
         self.poll_machines()
         self.draw()
+
+    def action_overview(self) -> None:
+        """Go to the first screen, which has neither filters nor an enlarged pane."""
+        self._close_filter()
+        for name in OVERVIEW:
+            self.panes[name].listing.set_filter("")
+        self.on_overview, self.enlarged = True, False
+        self.active = self.active if self.active in OVERVIEW else self._came_from
+        self.update_panes()
 
     def action_next_pane(self, by: int) -> None:
         """Go to the next pane, or to the previous one."""
         names = list(self.panes)
-        self.action_pane(names[(names.index(self.active) + by) % len(names)])
+        if self.on_overview:
+            self.active = OVERVIEW[1 - OVERVIEW.index(self.active)]
+            self.update_panes()
+        else:
+            self.action_pane(names[(names.index(self.active) + by) % len(names)])
 
     def action_move(self, by: int) -> None:
-        self.pane.listing.move(by)
+        if self.on_overview and self.active == "factories":
+            self._move_in_map(by * self.overview.grid.columns * self.overview.grid.hosts_per_tile)
+        else:
+            self.pane.listing.move(by)
         self.draw_active()
+
+    def action_sideways(self, by: int) -> None:
+        """Move the cursor of the plot by one column or, in the present, that of the map by one host."""
+        if self._is_past():
+            self.action_jump(by * self.history.seconds // max(1, self.history.points))
+        elif self.on_overview and self.active == "factories":
+            self._move_in_map(by)
+            self.draw()
+
+    def _move_in_map(self, by: int) -> None:
+        hosts, host = self.overview.hosts, self.pane.listing.selected
+        if host is not None and (index := self.overview.index_of(host.name)) is not None:
+            self._select_host(hosts[max(0, min(len(hosts) - 1, index + by))])
+
+    def _select_host(self, host: FactoryState) -> None:
+        self.active = "factories"
+        listing = self.pane.listing
+        listing.put(self.snapshot.space.factories)
+        listing.select([one.name for one in listing.shown].index(host.name))
+
+    def on_click(self, event: events.Click) -> None:
+        """Select the target or host of the first screen that was clicked; a second click opens it."""
+        if event.widget is None or event.widget.id != "overview":
+            return
+        if host := self.overview.host_at(event.x, event.y):
+            self._select_host(host)
+        elif (row := self.overview.target_at(event.y)) is not None:
+            self.active = "targets"
+            self.pane.listing.select(self.pane.listing.top + row)
+        else:
+            return
+        self.draw()
+        if event.chain > 1:
+            self.action_into()
 
     def action_page(self, by: int) -> None:
         self.action_move(by * max(1, self.pane.size.height - 3))
@@ -92,7 +149,7 @@ class Dashboard(SpaceScreen):
         elif shown != scope:
             leave = "press t to return to the present" if self._is_past() else "press z to unfreeze"
             self.show_message(f"this snapshot shows only {shown}'s machines; for others, {leave}")
-        self._came_from = self.active
+        self._came_from, self._came_from_overview = self.active, False
         self.action_pane("machines")
         self.update_panes()
 
@@ -102,20 +159,25 @@ class Dashboard(SpaceScreen):
             self.pane.listing.set_filter("")
         elif self.enlarged:
             self.enlarged = False
-        elif self.active in {"machines", "events"}:
+        elif self.active in OVERVIEW or self._came_from_overview:
+            self.action_overview()
+        else:
             self.active = self._came_from
         self.draw()
 
     def action_enlarge(self) -> None:
         """Give the pane the whole screen, or show the other panes again."""
         self.enlarged = not self.enlarged
+        self.show_panes()
         self.draw()
 
     def action_sort(self) -> None:
+        self.show_panes()
         self.pane.listing.sort()
         self.draw()
 
     def action_reverse(self) -> None:
+        self.show_panes()
         self.pane.listing.reverse()
         self.draw()
 
@@ -141,6 +203,7 @@ class Dashboard(SpaceScreen):
 
     def action_filter(self) -> None:
         """Open the line in which a filter is typed."""
+        self.show_panes()
         line = self.query_one("#filter", Input)
         line.value = self.pane.listing.filter
         line.add_class("open")
@@ -223,9 +286,15 @@ class Dashboard(SpaceScreen):
             self._open_text(self.pane.kind.name_of(item), text)
 
     def action_warnings(self) -> None:
-        """Show all warnings in full, because the header has room for only two."""
-        cells = warnings(self.snapshot, self.mode, self.options.clock())
-        self._open_text("Warnings", "\n\n".join(cell.text for cell in cells) or "There are no warnings.")
+        """Show all needs in full, because the screen has room for only a few."""
+        state = self.snapshot.space
+        needs = (
+            *alarms(self.snapshot, self.mode, self.options.clock()),
+            *needs_of(state, domain_of(state), folded=False),
+        )
+        text = "\n\n".join(model.clean(f"{SIGNS[one.urgency].text} {one.who}: {one.text}") for one in needs)
+        text = model.ascii_only(text) if self.options.ascii_signs else text
+        self._open_text("What needs you", text or "Nothing needs you.")
 
     def action_copy(self) -> None:
         """Copy the name of the selected item."""
@@ -286,8 +355,12 @@ class Dashboard(SpaceScreen):
         self.run_travel(lambda: self.travel.go(at))
 
     def action_step(self, by: int) -> None:
-        """Show the next or the previous snapshot."""
-        self.run_travel(lambda: self.travel.step(by))
+        """Show the next or the previous snapshot or, in the present, plot a shorter or longer time."""
+        if self._is_past():
+            self.run_travel(lambda: self.travel.step(by))
+        elif self.on_overview:
+            self.history.zoom(-by)
+            self.draw()
 
     def action_jump(self, seconds: int) -> None:
         """Show the snapshot that is a number of seconds later or earlier."""
@@ -370,6 +443,7 @@ class Dashboard(SpaceScreen):
 
 def _legend() -> Iterator[str]:
     """Yield the meaning of each symbol in the panes."""
+    yield f"{'needs':<12}{model.ERROR} broken   ! look at it   {model.DRAINING} intended, or passes by itself"
     yield f"{'targets':<12}{'   '.join(cell.text for cell in targets.target_legend())}"
     names: dict[str, list[str]] = {}
     for status in reversed(factories.STATUSES):

@@ -137,21 +137,24 @@ class KeyBinding(msgspec.Struct, frozen=True):
 
 
 KEYS = (
+    KeyBinding("0", "0", "overview", "go to the first screen"),
     KeyBinding("1", "1", "pane('targets')", "go to the targets"),
     KeyBinding("2", "2", "pane('factories')", "go to the factories"),
     KeyBinding("3", "3", "pane('machines')", "go to the machines"),
-    KeyBinding("4", "4", "pane('events')", "go to decisions and events", "1-4 pane"),
-    KeyBinding("tab", "Tab", "next_pane(1)", "next pane"),
+    KeyBinding("4", "4", "pane('events')", "go to decisions and events", "1-4 lists"),
+    KeyBinding("tab", "Tab", "next_pane(1)", "next pane; on the first screen, targets or hosts"),
     KeyBinding("shift+tab", "Shift-Tab", "next_pane(-1)", "previous pane"),
     KeyBinding("down,j", "Down j", "move(1)", "next line"),
     KeyBinding("up,k", "Up k", "move(-1)", "previous line"),
+    KeyBinding("left", "Left", "sideways(-1)", "previous host in the map; in the past, earlier"),
+    KeyBinding("right", "Right", "sideways(1)", "next host in the map; in the past, later"),
     KeyBinding("pagedown", "PgDn", "page(1)", "page down"),
     KeyBinding("pageup", "PgUp", "page(-1)", "page up"),
     KeyBinding("home", "Home", "move(-1000000)", "first line"),
     KeyBinding("end", "End", "move(1000000)", "last line"),
     KeyBinding("enter", "Enter", "into", "show the machines, log or full event for the selected line",
-        "Enter in"),
-    KeyBinding("escape", "Esc", "out", "back, or clear the filter", "Esc out"),
+        "Enter open"),
+    KeyBinding("escape", "Esc", "out", "back, or clear the filter", "Esc back"),
     KeyBinding("slash", "/", "filter", "filter lines by word; !word hides lines with that word", "/ filter"),
     KeyBinding("s", "s", "sort", "sort by the next column", "s sort"),
     KeyBinding("S", "S", "reverse", "reverse the order"),
@@ -159,10 +162,12 @@ KEYS = (
     KeyBinding("w", "w", "why", "show why a target's machines do or do not start", "w why"),
     KeyBinding("l", "l", "log", "show the machine's console log", "l log", pane="machines"),
     KeyBinding("e", "e", "ended", "show or hide ended machines", "e ended", pane="machines"),
-    KeyBinding("exclamation_mark", "!", "warnings", "show all warnings in full"),
+    KeyBinding("exclamation_mark", "!", "warnings", "show everything that needs you, in full"),
     KeyBinding("y", "y", "raw", "show everything about the selected line as JSON"),
     KeyBinding("c", "c", "copy", "copy the name of the selected line", "c copy"),
     KeyBinding("z", "z", "freeze", "freeze or unfreeze the screen", "z freeze"),
+    KeyBinding("left_square_bracket", "[", "step(-1)", "plot a longer time, up to 90 days", past=False),
+    KeyBinding("right_square_bracket", "]", "step(1)", "plot a shorter time, down to an hour", past=False),
     KeyBinding("t", "t", "travel", "go back in time", "t time", past=False),
     KeyBinding("t", "t", "travel", "return to the present", "t now", past=True),
     KeyBinding("left_square_bracket", "[", "step(-1)", "previous snapshot", "[ ] step", past=True),
@@ -190,14 +195,17 @@ def active(pane: str, *, past: bool) -> Iterator[KeyBinding]:
             yield key
 
 
-def footer(pane: str, *, past: bool, write: bool, in_force: str = "") -> Iterator[str]:
+def footer(
+    pane: str, *, past: bool, write: bool, in_force: str = "", on_overview: bool = False
+) -> Iterator[str]:
     """Yield the texts of the footer, the most important first, because the footer is cut at its end.
 
     `in_force` is the order that is in force for the selected item, which its key would undo.
     """
     here = [key for key in active(pane, past=past) if key.brief and (write or not key.orders)]
     for key in sorted(here, key=_rank):
-        yield key.undoing if key.name == in_force else key.brief
+        if not on_overview or key.name not in {"out", "sort", "copy"}:
+            yield key.undoing if key.name == in_force else key.brief
 
 
 def help_lines(pane: str, *, past: bool) -> Iterator[str]:
@@ -212,6 +220,6 @@ def _is_special(key: KeyBinding) -> bool:
 
 def _rank(key: KeyBinding) -> int:
     """Sort `?` and `q` first, then the keys that are special to this pane, then the most useful ones."""
-    order = ("?", "q", "special", "w", "/", "Enter", "t")
+    order = ("?", "q", "special", "w", "Enter", "Esc", "t", "4", "/")
     name = key.label if key.label in order or not _is_special(key) else "special"
     return order.index(name) if name in order else len(order)

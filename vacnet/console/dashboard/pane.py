@@ -18,6 +18,7 @@ from textual import events
 from textual.app import ComposeResult
 from textual.binding import Binding, BindingType
 from textual.containers import Vertical, VerticalScroll
+from textual.geometry import Region
 from textual.message import Message
 from textual.screen import ModalScreen
 from textual.strip import Strip
@@ -32,8 +33,8 @@ from vacnet.console.table import (
     STYLES,
     ColumnLayout,
     below_line,
-    finish,
     fit_columns,
+    in_ascii,
     natural_width,
     row_line,
     title_line,
@@ -277,11 +278,19 @@ class Lines(Widget):
         super().__init__(id=name)
         self._ascii_signs = ascii_signs
         self._strips: list[Strip] = []
+        self._lines: list[object] = []
 
     def show(self, lines: list[Text]) -> None:
-        console = self.app.console
-        self._strips = [Strip(finish(line, ascii_signs=self._ascii_signs).render(console)) for line in lines]
-        self.refresh()
+        """Show other lines; only those that have changed are painted again."""
+        if len(lines) != len(self._lines):
+            self._lines, self._strips = [None] * len(lines), [Strip([])] * len(lines)
+            self.refresh()
+        for y, line in enumerate(lines):
+            if self._lines[y] != (line, line.style):
+                self._lines[y] = line, line.style
+                finished = Text.assemble(in_ascii(line) if self._ascii_signs else line)
+                self._strips[y] = Strip(finished.render(self.app.console))
+                self.refresh(Region(0, y, self.size.width, 1))
 
     def render_line(self, y: int) -> Strip:
         """Return a line in the form that textual needs."""

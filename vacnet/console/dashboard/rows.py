@@ -13,8 +13,11 @@ from typing import Any, cast
 
 import msgspec
 
+from vacnet import quantities
 from vacnet.console import factories, machines, model, space, targets
+from vacnet.console.dashboard import story
 from vacnet.console.dashboard.listing import Listing, SortOrder
+from vacnet.console.host_names import short_name
 from vacnet.console.model import Cell, Column, Row, Span, Tone, cell
 from vacnet.factory.api.types import DecisionState
 from vacnet.view.types import EventState, FactoryState, MachineState, TargetState
@@ -29,6 +32,8 @@ class RowContext(msgspec.Struct, frozen=True, kw_only=True):
     """How old the answer is."""
     scale: float = 1.0
     """The share that fills the bar of a target."""
+    domain: str = ""
+    """What the names of all hosts end with."""
 
 
 class PaneKind(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,7 +53,7 @@ class PaneKind(msgspec.Struct, frozen=True, kw_only=True):
 
 def _ascending(name: str, key: Callable[[Any], Any]) -> SortOrder[Any]:
     """Return an order with the smallest value first; equal items are sorted by name."""
-    return SortOrder(name, lambda item: (key(item), item.name))
+    return SortOrder(name, lambda item: (key(item), space.name_key(item.name)))
 
 
 def _descending(name: str, key: Callable[[Any], float]) -> SortOrder[Any]:
@@ -56,7 +61,7 @@ def _descending(name: str, key: Callable[[Any], float]) -> SortOrder[Any]:
     return _ascending(name, lambda item: -key(item))
 
 
-_BY_NAME: SortOrder[Any] = SortOrder("name", lambda item: item.name)
+_BY_NAME: SortOrder[Any] = SortOrder("name", lambda item: space.name_key(item.name))
 
 
 def _summarize_target(target: TargetState) -> str:
@@ -113,20 +118,20 @@ FACTORIES = PaneKind(
         Column(key="name"),
         Column(key="processors", title="procs", right=True),
         Column(key="bar", width=8, width_max=16, drop=5),
-        Column(key="load", title="load", right=True),
+        Column(key="load", title="load", right=True, drop=3),
         Column(key="memory", title="mem free", right=True, drop=6),
         Column(key="disk", title="disk free", right=True, drop=7),
         Column(key="running", title="run", right=True),
         Column(key="starting", title="start", right=True, drop=4),
         Column(key="heard", title="heard", right=True),
-        Column(key="note", title="note", drop=1, below=True, width=12),
+        Column(key="note", title="note", drop=1, below=True, width=36),
     ),
-    row_of=lambda factory, context: factories.factory_row(factory, context.late_seconds),
+    row_of=lambda factory, context: factories.factory_row(factory, context.late_seconds, context.domain),
     summarize=_summarize_factory,
     empty=factories.NO_FACTORIES,
     listing=lambda: Listing(
         orders=(
-            _ascending("trouble, name", factories.status_rank),
+            SortOrder("trouble, name", space.trouble_first),
             _BY_NAME,
             _descending("free processors", lambda factory: factory.processors_free),
             _descending("load", lambda factory: factory.load),
@@ -223,12 +228,17 @@ def event_text(event: EventState, width: int) -> str:
     return "\n".join((model.date_time(event.time), "", *(part for parts in wrapped for part in parts)))
 
 
-def _event_row(event: EventState, _context: RowContext) -> Row:
-    sign = Span("! " if event.warning else "  ", Tone.WARN)
+def _event_row(event: EventState, context: RowContext) -> Row:
+    sign = Span("! " if story.is_trouble(event) else "  ", Tone.WARN)
+    who, what = short_name(story.subject(event), context.domain), story.sentence(event)
+    if isinstance(folded := event.fields.get(story.FOLDED), list):
+        who = quantities.plural(len(folded), event.name.partition(".")[0])
+    if not what or not who:
+        who, what = event.name, what or _summarize_fields(event)
     cells = {
         "time": cell(model.clock(event.time), Tone.FAINT),
-        "event": Cell((sign, Span(model.clean(event.name), Tone.STRONG))),
-        "what": cell(_summarize_fields(event)),
+        "event": Cell((sign, Span(model.clean(who), Tone.STRONG))),
+        "what": cell(model.clean(what)),
     }
     return Row(cells=cells)
 
@@ -238,7 +248,7 @@ EVENTS = PaneKind(
     title="Decisions and events",
     columns=(
         Column(key="time"),
-        Column(key="event", title="event"),
+        Column(key="event", title="who"),
         Column(key="what", title="what", below=True, width=20),
     ),
     row_of=_event_row,

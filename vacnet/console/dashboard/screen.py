@@ -7,9 +7,8 @@ header begins with LIVE, FROZEN, PAST or PLAYING, so that nobody takes an old sn
 from __future__ import annotations
 
 import asyncio
-import signal
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, ClassVar
 
@@ -22,6 +21,10 @@ from vacnet import quantities
 from vacnet.console import model, space, table, targets
 from vacnet.console.dashboard import keys
 from vacnet.console.dashboard.data import MachinesAnswer, Poller, Scope, ScreenData, Source, TimeTravel
+from vacnet.console.dashboard.history import History
+from vacnet.console.dashboard.host_map import host_names
+from vacnet.console.dashboard.needs import Need, Urgency
+from vacnet.console.dashboard.overview import Overview, Scene
 from vacnet.console.dashboard.pane import (
     HEADING_LINES,
     HIGH_SCREEN_LINES,
@@ -32,7 +35,9 @@ from vacnet.console.dashboard.pane import (
     panes_shown,
 )
 from vacnet.console.dashboard.rows import KINDS, PaneKind, RowContext
+from vacnet.console.dashboard.story import story
 from vacnet.console.model import Cell, Span, Tone, View
+from vacnet.console.plot.colours import Depth, depth_of
 from vacnet.factory.api.types import SpaceState
 from vacnet.problems import Problem, ProblemError
 
@@ -77,13 +82,16 @@ def _header(snapshot: ScreenData, mode: Mode, now: float) -> View:
 
 def warnings(snapshot: ScreenData, mode: Mode, now: float) -> tuple[Cell, ...]:
     """Return all warnings. If live data is out of date, the first ones say how old it is, and why."""
-    state, trouble = snapshot.space, snapshot.trouble
-    is_live = mode == LIVE
-    return (
-        *(model.staleness(state.factory, state.time, now) if is_live else ()),
-        *((model.warning(trouble),) if is_live and trouble else ()),
-        *map(model.warning, state.warnings),
+    return tuple(
+        map(model.warning, (*(one.text for one in alarms(snapshot, mode, now)), *snapshot.space.warnings))
     )
+
+
+def alarms(snapshot: ScreenData, mode: Mode, now: float) -> list[Need]:
+    """Return how old live data is, and why, if it is out of date."""
+    late = model.staleness(snapshot.here, snapshot.space.time, now)
+    texts = (*(cell.spans[-1].text for cell in late), str(snapshot.trouble or ""))
+    return [Need(Urgency.BROKEN, "no answer", text) for text in texts if text and mode == LIVE]
 
 
 def _mode(mode: Mode, answered: float, now: float) -> Cell:
@@ -93,7 +101,7 @@ def _mode(mode: Mode, answered: float, now: float) -> Cell:
         return model.cell(name, Tone.BAD if late else Tone.GOOD)
     ago = quantities.duration(now - mode.since)
     text = f"{name} {model.date_time(mode.since)}, {ago} ago"
-    return Cell((Span(text, Tone.WARN), Span(f" ({RETURN_HINTS[mode.name]})", Tone.FAINT)))
+    return Cell((Span(text, Tone.CAUTION), Span(f" ({RETURN_HINTS[mode.name]})", Tone.FAINT)))
 
 
 def _milliseconds(seconds: float) -> str:
@@ -106,33 +114,38 @@ def _milliseconds(seconds: float) -> str:
 def _summary_line(kind: PaneKind, item: Any, trouble: Problem | None, width: int) -> Text:
     """Return the selected item in full or, if its pane is out of date, the reason."""
     if trouble:
-        line = Text(model.warning(trouble).text, style=table.STYLES[Tone.WARN])
+        line = Text(model.warning(trouble).text, style=table.STYLES[Tone.STRONG])
     else:
         line = Text("" if item is None else f"  {model.clean(kind.summarize(item))}", style="italic")
     line.truncate(max(1, width), overflow="ellipsis")
     return line
 
 
-def _keys_line(kind: PaneKind, item: Any, width: int, *, past: bool, write: bool) -> Text:
+def _keys_line(texts: Iterable[str], width: int, *, write: bool) -> Text:
     """Return the footer: as many keys as fit, and whether orders can be given."""
     right = "orders allowed" if write else "read-only"
     margins, line = 5, ""  # at both ends, and between the keys and the text on the right
-    for key in keys.footer(kind.name, past=past, write=write, in_force=keys.order_in_force(item)):
+    for key in texts:
         longer = f"{line}   {key}" if line else key
         if not line or len(longer) <= width - len(right) - margins:
             line = longer
-    return Text.assemble(
-        (f" {line}".ljust(max(0, width - len(right) - 1)), "reverse"), (f"{right} ", "reverse dim")
-    )
+    return Text.assemble((f" {line}".ljust(max(0, width - len(right) - 1)), "dim"), (f"{right} ", "dim"))
 
 
 def _pane_status(name: str, snapshot: ScreenData, age_of: Callable[[float], str]) -> str:
     """Return the status of a pane's data for its heading; `age_of` turns a time into an age as text."""
+    if name == "factories":
+        return f"*{domain}" if (domain := domain_of(snapshot.space)) else ""
     if name != "machines":
         return str(_pane_trouble(name, snapshot) or "")
     answer = snapshot.machines
     age = "asked now" if answer.asked_at is None else age_of(answer.asked_at)
     return "  ".join(filter(None, (f"of {answer.scope}", age, str(answer.trouble or ""))))
+
+
+def domain_of(state: SpaceState) -> str:
+    """Return what the names of all hosts end with."""
+    return host_names(tuple(factory.name for factory in state.factories)).domain
 
 
 def _empty_text(name: str, snapshot: ScreenData) -> str:
@@ -178,8 +191,6 @@ MACHINES_SECONDS = 3.0
 DELAY_SECONDS = 10.0
 THREADS_MAX = 32
 """More than the number of requests at any time, so that none waits for a slow answer to another."""
-QUIT_SIGNALS = (signal.SIGTERM, signal.SIGHUP)
-"""Signals that quit the dashboard and restore the terminal. Ctrl-C is not among them: it arrives as a key."""
 WARNING_LINES = 2
 """How many lines a warning may take if the screen is high or there is only one; `!` shows them in full."""
 FRAME_LINES = 4
@@ -220,6 +231,15 @@ class SpaceScreen(App[None]):
         self.poller = Poller(source, self.live, options.clock)
         self.travel = TimeTravel(source)
         self.active = "targets"
+        self.on_overview = True
+        """Whether the first screen is shown, rather than the panes."""
+        self.history = History(source, options.clock)
+        depth = Depth.NONE if self.no_color else depth_of(self.console)
+        self.overview = Overview(history=self.history, depth=depth, ascii_signs=options.ascii_signs)
+        self._event_loop: asyncio.AbstractEventLoop | None = None
+        self._rows_context = RowContext(now=first.time)
+        self._put: dict[str, object] = {}
+        """What each pane's items were made from."""
         self.enlarged = False
         """Whether the active pane has the whole screen."""
         self._heights: dict[str, int] = {}
@@ -229,7 +249,9 @@ class SpaceScreen(App[None]):
             kind.name: Pane(kind, number, ascii_signs=signs) for number, kind in enumerate(KINDS.values(), 1)
         }
         # Not queried from textual, because an answer may arrive after it has removed the widgets.
-        self._lines = {name: Lines(ascii_signs=signs, name=name) for name in ("head", "summary", "foot")}
+        self._lines = {
+            name: Lines(ascii_signs=signs, name=name) for name in ("overview", "head", "summary", "foot")
+        }
 
     @property
     def snapshot(self) -> ScreenData:
@@ -253,6 +275,7 @@ class SpaceScreen(App[None]):
         return self.panes[self.active]
 
     def compose(self) -> ComposeResult:
+        yield self._lines["overview"]
         yield self._lines["head"]
         yield from self.panes.values()
         yield self._lines["summary"]
@@ -261,17 +284,17 @@ class SpaceScreen(App[None]):
 
     def on_mount(self) -> None:
         """Draw the first data, and start to ask for more."""
-        loop = asyncio.get_running_loop()
+        loop = self._event_loop = asyncio.get_running_loop()
         loop.set_default_executor(ThreadPoolExecutor(THREADS_MAX))
-        for number in QUIT_SIGNALS:
-            loop.add_signal_handler(number, self.exit)
         self.update_panes()
         self.set_interval(REFRESH_SECONDS, self.poll)
         self.set_interval(MACHINES_SECONDS, self.poll_machines)
         self.set_interval(DELAY_SECONDS, self._poll_delay)
-        self.poll_machines()
-        self._poll_delay()
-        self._poll(self.poller.events)
+
+    def leave_soon(self) -> None:
+        """Quit; this may be called by a signal handler."""
+        if self._event_loop and not self._event_loop.is_closed():
+            self._event_loop.call_soon_threadsafe(self.exit)
 
     def on_resize(self) -> None:
         self.draw()
@@ -291,10 +314,20 @@ class SpaceScreen(App[None]):
             self.run_travel(self.travel.play_next)
         # Also while the past is shown: otherwise the live data would be out of date on the return.
         self._poll(self.poller.space)
-        self._poll(self.poller.events)
+        if not self.on_overview:
+            self._poll(self.poller.events)
 
     def _poll_delay(self) -> None:
-        self._poll(self.poller.delay)
+        if not self.on_overview:
+            self._poll(self.poller.delay)
+
+    def show_panes(self) -> None:
+        """Leave the first screen, and ask for what only the panes show."""
+        if self.on_overview:
+            self.on_overview = False
+            self.update_panes()
+            self._poll_delay()
+            self._poll(self.poller.events)
 
     def poll_machines(self) -> None:
         """Ask for machines if their pane is shown."""
@@ -310,6 +343,7 @@ class SpaceScreen(App[None]):
                     await step()
             except ProblemError as error:
                 self.show_message(error.problem)
+            self.history.include(self.travel.made if self.travel.snapshot else self.options.clock())
             self.update_panes()
 
         self.run_worker(run(), group="travel")
@@ -323,14 +357,27 @@ class SpaceScreen(App[None]):
     def update_panes(self) -> None:
         """Put the snapshot into the panes, and draw them."""
         snapshot = self.snapshot
-        self.panes["targets"].listing.put(snapshot.space.targets)
-        self.panes["factories"].listing.put(snapshot.space.factories)
+        self.history.see(self.live.space)
+        if self._is_new("targets", snapshot.space):
+            self.panes["targets"].listing.put(space.of_whole_space(snapshot.space))
+        if not self.on_overview or self.active == "factories":
+            self.panes["factories"].listing.put(snapshot.space.factories)
         self.panes["machines"].listing.put(snapshot.machines.machines)
-        self.panes["events"].listing.put(snapshot.events)
+        if self._is_new("events", snapshot.events):
+            self.panes["events"].listing.put(story(snapshot.events))
         self.draw()
+
+    def _is_new(self, pane: str, data: object) -> bool:
+        before, self._put[pane] = self._put.get(pane), data
+        return before is not data
 
     def draw(self) -> None:
         width, height = self.size
+        self._lines["overview"].display = self.on_overview
+        self._lines["head"].display = self._lines["summary"].display = not self.on_overview
+        if self.on_overview:
+            self._draw_overview(width, height)
+            return
         head = self._head(width)[: max(1, height // 2)]
         foot_lines = FOOT_LINES if height >= LOW_SCREEN_LINES else 0
         self._lines["head"].styles.height = len(head)
@@ -342,9 +389,34 @@ class SpaceScreen(App[None]):
 
     def draw_active(self) -> None:
         """Draw only the active pane and the footer, which is enough when another line is selected."""
-        width, _ = self.size
-        self._draw_pane(self.active, self._row_context(), width)
+        width, height = self.size
+        if self.on_overview:
+            self._draw_overview(width, height)
+            return
+        self._draw_pane(self.active, self._rows_context, width)
         self._draw_foot(width)
+
+    def _draw_overview(self, width: int, height: int) -> None:
+        snapshot, mode, now = self.snapshot, self.mode, self.options.clock()
+        self._heights = {}
+        for pane in self.panes.values():
+            pane.display = False
+        host = self.panes["factories"].listing.selected if self.active == "factories" else None
+        scene = Scene(
+            state=snapshot.space,
+            mode=_mode(mode, snapshot.space.time, now),
+            alarms=alarms(snapshot, mode, now),
+            targets=self.panes["targets"].listing,
+            host=host.name if host else None,
+            cursor=None if mode.name == "LIVE" else mode.since,
+        )
+        foot_lines = int(height >= LOW_SCREEN_LINES)
+        self._lines["foot"].styles.height = foot_lines
+        self._lines["overview"].styles.height = height - foot_lines
+        self._lines["overview"].show(self.overview.lines(scene, width, height - foot_lines))
+        self._draw_foot(width)
+        if self.history.is_due() and not self.frozen:
+            self._poll(lambda: self.history.renew(self.live.space))
 
     def _head(self, width: int) -> list[Text]:
         view = _header(self.snapshot, self.mode, self.options.clock())
@@ -355,7 +427,8 @@ class SpaceScreen(App[None]):
         return [*facts, *(line for lines in wrapped for line in lines)]
 
     def _draw_panes(self, width: int, lines: int) -> None:
-        context, before = self._row_context(), self._heights
+        context = self._rows_context = self._row_context()
+        before = self._heights
         # Count the items that a filter hides too: otherwise panes would appear and disappear during typing.
         wanted = sum(
             HEADING_LINES + self.panes[name].lines_wanted(context, width, filtered=False) for name in OVERVIEW
@@ -390,13 +463,17 @@ class SpaceScreen(App[None]):
         trouble = _pane_trouble(self.active, self.snapshot)
         past = self.travel.snapshot is not None
         self._lines["summary"].show([_summary_line(kind, item, trouble, width)])
-        self._lines["foot"].show([_keys_line(kind, item, width, past=past, write=self.options.write)])
+        write, in_force = self.options.write, keys.order_in_force(item)
+        texts = keys.footer(
+            kind.name, past=past, write=write, in_force=in_force, on_overview=self.on_overview
+        )
+        self._lines["foot"].show([_keys_line(texts, width, write=write)])
 
     def _row_context(self) -> RowContext:
         state = self.snapshot.space
         now = self.options.clock() if self.mode == LIVE else state.time
-        late, scale = model.late_by(state.time, now), targets.bar_scale(state.targets)
-        return RowContext(now=now, late_seconds=late, scale=scale)
+        late, scale = model.late_by(state.time, now), targets.bar_scale(self.panes["targets"].listing.all)
+        return RowContext(now=now, late_seconds=late, scale=scale, domain=domain_of(state))
 
     def _format_age(self, at: float) -> str:
         return f"{model.age(self.options.clock() - at)} old" if self.mode.name == "LIVE" else ""

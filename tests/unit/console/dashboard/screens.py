@@ -104,12 +104,14 @@ def options(**changes):
 
 
 @asynccontextmanager
-async def opened(source=None, size=SMALL, **changes):
-    """Open the dashboard at a size, and wait until its first questions are answered."""
+async def opened(source=None, size=SMALL, *, overview=False, **changes):
+    """Open the panes or the first screen at a size, and wait until the first questions are answered."""
     source = source or FakeSource()
     app = Dashboard(source, source.state, options(**changes))
     app.NOTIFICATION_TIMEOUT = 2 * DEADLINE_SECONDS  # a word that goes after a few seconds may never be seen
     async with app.run_test(size=size, notifications=True) as pilot:
         shown = OpenDashboard(app, source, pilot)
         await shown.settled()
+        if not overview:
+            await shown.press("1")
         yield shown

@@ -1,0 +1,150 @@
+"""The first screen: what it says, and where its keys lead."""
+
+import pytest
+from rich.cells import cell_len
+
+from tests import wording
+from tests.unit.console import scenes
+from tests.unit.console.builders import NOW
+from tests.unit.console.dashboard.screens import SMALL, opened
+from tests.unit.console.dashboard.sources import GONE, SNAPSHOTS, FakeSource
+from tests.unit.console.past import event
+from tools.pages.sites import DRAINING, OVERLOADED, SILENT, Site, SiteSource
+from vacnet.console.dashboard import history, story
+from vacnet.console.dashboard.needs import Urgency, needs_of
+from vacnet.console.space import space_view
+from vacnet.factory.api.client import ClientError
+
+TROUBLED = Site(name="vac{}.example.org", troubles={3: DRAINING, 40: SILENT, 12: OVERLOADED})
+
+
+class RecordingSource(FakeSource):
+    """A source that has a timeline, or fails with the code in `failing`."""
+
+    def timeline(self, since, until, points):
+        self.asked["timeline"] += 1
+        if code := self.failing.get("timeline"):
+            raise ClientError(code, "no")
+        return SiteSource(TROUBLED).timeline(since, until, points)
+
+
+def of(site=TROUBLED, **changes):
+    return RecordingSource(state=SiteSource(site).space(), **changes)
+
+
+@pytest.mark.parametrize("scene", scenes.SPACES)
+async def test_recorded_first_screen_of_an_older_factory(scene):
+    async with opened(FakeSource(state=scenes.SPACES[scene]), overview=True) as shown:
+        wording.check_named(f"first-screen-{scene}", shown.text)
+
+
+async def test_recorded_first_screen_of_sixty_hosts_in_ascii():
+    async with opened(of(), overview=True, ascii_signs=True) as shown:
+        assert shown.text.isascii()
+        assert "\\" not in shown.text
+        wording.check_named("first-screen-sixty", shown.text)
+
+
+@pytest.mark.parametrize("size", [(1, 1), (20, 5), (40, 12), SMALL, (60, 50), (200, 50)])
+@pytest.mark.parametrize("hosts", [1, 700])
+async def test_it_fits_any_terminal(size, hosts):
+    async with opened(of(Site(hosts=hosts, troubles={1: DRAINING})), size, overview=True) as shown:
+        text = await shown.press("tab", "down", "right")
+        assert text.strip()
+        assert max(map(cell_len, text.splitlines())) <= size[0]
+
+
+def test_the_worst_comes_first_and_nothing_when_all_is_well():
+    needs = needs_of(of().state, ".example.org")
+    assert [(one.who, one.urgency) for one in needs] == list(
+        zip(("vac40", "vac12", "vac3"), Urgency, strict=True)
+    )
+    assert needs_of(of(Site()).state, "") == []
+
+
+def test_many_hosts_alike_share_a_line_until_all_are_asked_for():
+    state = of(Site(troubles=dict.fromkeys(range(2, 22), SILENT))).state
+    assert (len(needs_of(state, "")), len(needs_of(state, "", folded=False))) == (1, 20)
+
+
+def test_printed_once_trouble_is_first_and_2_is_before_10():
+    rows = space_view(of().state, NOW).tables[1].rows
+    assert [row.cells["name"].text[2:] for row in rows[:6]] == [
+        "vac40",
+        "vac3",
+        "vac12",
+        "vac1",
+        "vac2",
+        "vac4",
+    ]
+
+
+def test_got_is_a_part_of_all_processors():
+    site = Site(hosts=10, shares={"a": 1.0}, troubles=dict.fromkeys(range(1, 11), OVERLOADED))
+    assert space_view(of(site).state, NOW).tables[0].rows[0].cells["got"].text == "38%"
+
+
+async def test_enter_goes_deeper_and_escape_comes_back():
+    async with opened(of(), overview=True) as shown:
+        await shown.press("tab", "right", "enter")
+        assert (shown.app.on_overview, shown.app.live.machines.scope.factory) == (False, "vac41.example.org")
+        for keys in (["escape"], ["4", "escape"], ["1", "escape"], ["slash", "x", "enter", "0"]):
+            await shown.press(*keys)
+            assert shown.app.on_overview
+
+
+async def test_a_click_selects_a_host_or_a_target():
+    async with opened(of(), overview=True) as shown:
+        for line, name in ((20, "vac2.example.org"), (15, "cms")):
+            await shown.pilot.click("#overview", offset=(5, line))
+            await shown.settled()
+            assert shown.app.pane.listing.selected.name == name
+
+
+async def test_the_range_goes_from_an_hour_to_ninety_days():
+    async with opened(of(), overview=True) as shown:
+        for key, seconds in (
+            ("right_square_bracket", history.HOUR),
+            ("left_square_bracket", 90 * history.DAY),
+        ):
+            await shown.press(*[key] * len(history.RANGES))
+            assert shown.app.history.timeline.since == NOW - seconds
+
+
+async def test_the_cursor_makes_the_screen_that_of_its_moment():
+    async with opened(of(snapshots=SNAPSHOTS), overview=True) as shown:
+        await shown.press("t", "left")
+        assert shown.app.snapshot.space is SNAPSHOTS[1].space
+        assert "vac04" in shown.text
+
+
+@pytest.mark.parametrize(("code", "is_recorded"), [("control.refused", False), ("test.failed", True)])
+async def test_only_an_older_factory_is_not_asked_for_its_timeline_again(code, is_recorded):
+    async with opened(of(failing={"timeline": code}), overview=True) as shown:
+        past = shown.app.history
+        assert (past.is_recorded, bool(past.trouble), past.timeline is None) == (is_recorded,) * 3
+
+
+async def test_a_factory_that_goes_is_the_first_need():
+    async with opened(of(), overview=True) as shown:
+        shown.source.failing = {"space": GONE}
+        shown.app.poll()
+        await shown.settled()
+        assert "control.sock" in shown.text.splitlines()[2]
+
+
+def test_a_story_has_one_line_a_machine_and_folds_all_but_trouble():
+    def life(number, outcome):
+        machine = {"machine": f"m{number}", "id": f"{number}"}
+        yield event(0, 0, "machine.started", target="a", **machine)
+        yield event(0, 0, "machine.ended", outcome=outcome, **machine)
+
+    events = [one for number, end in enumerate(("ok", "ok", "error", "error")) for one in life(number, end)]
+    lines = story.story([*events, event(0, 0, "decision")])
+    assert [line.fields.get(story.FOLDED) or story.subject(line) for line in lines] == [
+        ["m0", "m1"],
+        "m2",
+        "m3",
+        "",
+    ]
+    assert lines[1].fields["target"] == "a"

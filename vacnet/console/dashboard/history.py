@@ -1,0 +1,129 @@
+"""The timeline of the first screen: the factory's or, if it has none, what the dashboard has seen itself."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from typing import Protocol, runtime_checkable
+
+from vacnet.factory.api.client import ClientError
+from vacnet.factory.api.types import SpaceState
+from vacnet.view.timeline import POINTS_MAX, Mark, Sample, Timeline, marks_between, point_of, timeline_of
+
+HOUR, DAY = 3600, 86_400
+RANGES = {
+    HOUR: "hour",
+    6 * HOUR: "6 hours",
+    DAY: "24 hours",
+    3 * DAY: "3 days",
+    7 * DAY: "7 days",
+    30 * DAY: "30 days",
+    90 * DAY: "90 days",
+}
+SAMPLE_SECONDS = 10.0
+SAMPLES_MAX = 8_640
+"""A day."""
+MARKS_MAX = 1_000
+RENEW_SECONDS = 60.0
+"""The timeline is asked for again after this long, or sooner if its steps are short."""
+OLDER_RELEASE = ("request.unknown-path", "control.refused")
+"""The codes with which factories without a timeline answer."""
+
+
+@runtime_checkable
+class TimelineSource(Protocol):
+    """A source that keeps a history."""
+
+    def timeline(self, since: float, until: float, points: int) -> Timeline:
+        """Return the processors of the space between two times, in Unix seconds."""
+
+
+class History:
+    """Keeps the timeline up to date, for the range that the user has chosen."""
+
+    def __init__(self, source: object, clock: Callable[[], float]) -> None:
+        """Ask `source` if it is a `TimelineSource`; `clock` returns the time in Unix seconds."""
+        self._source, self._clock = source if isinstance(source, TimelineSource) else None, clock
+        self.timeline: Timeline | None = None
+        self.seconds = DAY
+        self.points = 0
+        """How many points the screen has room for."""
+        self.trouble = ""
+        """Why the timeline is out of date."""
+        self._is_chosen = self._is_busy = False
+        self._asked = (0, 0, 0.0)
+        self._samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
+        self._marks: deque[Mark] = deque(maxlen=MARKS_MAX)
+        self._seen: SpaceState | None = None
+
+    @property
+    def is_recorded(self) -> bool:
+        """Return whether the timeline reaches back to before the dashboard was opened."""
+        return self._source is not None
+
+    def zoom(self, by: int) -> None:
+        """Choose the next longer range, or the next shorter one."""
+        ranges = list(RANGES)
+        self.seconds = ranges[max(0, min(len(ranges) - 1, ranges.index(self.seconds) + by))]
+        self._is_chosen = True
+
+    def include(self, at: float) -> None:
+        """Lengthen the range until it includes a time."""
+        while self._clock() - self.seconds > at and self.seconds < max(RANGES):
+            self.zoom(1)
+
+    def see(self, state: SpaceState) -> None:
+        """Remember the space, if nobody else does."""
+        before = self._seen
+        if self.is_recorded or (before and 0 <= state.time - before.time < SAMPLE_SECONDS):
+            return
+        self._seen = state
+        self._samples.append(Sample(state.time - SAMPLE_SECONDS, 2 * SAMPLE_SECONDS, point_of(state)))
+        self._marks.extend(marks_between(before, state, state.time) if before else ())
+
+    def is_due(self) -> bool:
+        """Return whether `renew` should be called."""
+        seconds, points, at = self._asked
+        if self._is_busy or not self.points:
+            return False
+        is_old = abs(self._clock() - at) >= min(RENEW_SECONDS, self.seconds / self.points / 4)
+        return is_old or (seconds, points) != (self.seconds, self.points)
+
+    async def renew(self, state: SpaceState) -> None:
+        """Fetch the timeline. Until the user chooses a range, it is no longer than the history, or a day."""
+        if not self.is_due():
+            return
+        self._is_busy, self.trouble = True, ""
+        self._asked = (self.seconds, self.points, self._clock())
+        try:
+            timeline = await self._fetch(state)
+            if not self._is_chosen and (seconds := _fitting_range(timeline)) != self.seconds:
+                self.seconds, self._asked = seconds, (seconds, *self._asked[1:])
+                timeline = await self._fetch(state)
+            self.timeline = timeline
+        except ClientError as error:
+            self.trouble = str(error)
+        finally:
+            self._is_busy = False
+
+    async def _fetch(self, state: SpaceState) -> Timeline:
+        now = self._clock()
+        wanted = now - self.seconds, now, min(POINTS_MAX, self.points)
+        if self._source:
+            try:
+                return await asyncio.to_thread(self._source.timeline, *wanted)
+            except ClientError as error:
+                if error.problem.code not in OLDER_RELEASE:
+                    raise
+                self._source = None
+        self.see(state)
+        return timeline_of(self._samples, *wanted, self._marks)
+
+
+def _fitting_range(timeline: Timeline) -> int:
+    """Return the shortest range, up to a day, that shows all of a timeline and leaves room to grow."""
+    points = timeline.points
+    first = next((index for index, point in enumerate(points) if point), len(points))
+    known = (len(points) - first + 1) * timeline.step_seconds
+    return next((seconds for seconds in RANGES if known <= seconds < DAY), DAY)

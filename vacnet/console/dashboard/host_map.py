@@ -1,0 +1,169 @@
+"""All hosts as a map, coloured by the targets whose machines they run.
+
+A host gets its name and a bar if there is room, else one cell, else a cell together with its neighbours.
+"""
+
+from __future__ import annotations
+
+import bisect
+import functools
+import itertools
+import math
+import operator
+import os
+from collections.abc import Mapping, Sequence
+
+import msgspec
+from rich.cells import cell_len
+from rich.text import Text
+
+from vacnet.console import model
+from vacnet.console.dashboard.needs import SIGNS, Urgency, host_urgency
+from vacnet.console.host_names import common_domain, natural_key, short_name
+from vacnet.console.plot.cells import DRAINED, IDLE, SILENT
+from vacnet.console.plot.colours import Palette
+from vacnet.console.table import STYLES
+from vacnet.view.processors import count_processors
+from vacnet.view.types import FactoryState
+
+BAR_WIDTHS = (16, 12, 10, 8, 6, 5, 4, 3, 2)
+NARROW_BAR = 2
+"""Up to this width, the sign of a host that needs somebody covers the start of its bar."""
+BLOCK = model.LEVELS[6]
+"""Lower than a line, so that the bars of two lines stay apart."""
+SHORT_LABEL = 8
+"""Names up to this length are shown in full if there is room."""
+
+Ink = tuple[str, str]
+"""A character and its style."""
+IN_USE: Ink = (BLOCK, "dim")
+"""For processors whose target is not known."""
+
+
+class HostNames(msgspec.Struct, frozen=True):
+    """What follows from the names of all hosts."""
+
+    domain: str
+    order: tuple[int, ...]
+    """The indexes of the names, sorted for people."""
+    prefix: str
+    """What all names begin with."""
+    longest: int
+    """The width of the longest name without the domain."""
+
+
+@functools.lru_cache(maxsize=2)
+def host_names(names: tuple[str, ...]) -> HostNames:
+    domain = common_domain(names)
+    short = [model.clean(short_name(name, domain)) for name in names]
+    prefix = os.path.commonprefix(short).rstrip("0123456789") if len(short) > 1 else ""  # noqa: RUF071 (no paths)
+    order = sorted(range(len(names)), key=lambda index: natural_key(names[index]))
+    return HostNames(domain, tuple(order), prefix, max(map(cell_len, short), default=0))
+
+
+class Grid(msgspec.Struct, frozen=True):
+    """How the hosts are arranged."""
+
+    columns: int
+    lines: int
+    bar: int = 0
+    """The width of a host's bar; 0: single cells without names."""
+    label: int = 0
+    prefix: str = ""
+    """What the labels leave out."""
+    hosts_per_tile: int = 1
+
+    @property
+    def tile_width(self) -> int:
+        return _tile_width(self.label, self.bar) if self.bar else 1
+
+
+def _tile_width(label: int, bar: int) -> int:
+    return label + (bar > NARROW_BAR) + bar + 1
+
+
+def grid_for(names: HostNames, width: int, lines_max: int) -> Grid:
+    """Return the most detailed grid that fits."""
+    count = max(1, len(names.order))
+    for bar in (*BAR_WIDTHS, 1):
+        is_whole = names.longest <= SHORT_LABEL and bar >= SHORT_LABEL
+        for prefix in ("", names.prefix) if is_whole else (names.prefix,):
+            label = names.longest - cell_len(prefix)
+            columns = width // _tile_width(label, bar)
+            if columns * lines_max >= count:
+                return Grid(columns, math.ceil(count / columns), bar, label, prefix)
+    per_tile = math.ceil(count / (width * lines_max))
+    return Grid(width, math.ceil(count / per_tile / width), hosts_per_tile=per_tile)
+
+
+def ink_of(palette: Palette, target: str, *, ascii_signs: bool) -> Ink:
+    """Return what a target's processors are drawn with."""
+    colour = palette.colour(target)
+    return (BLOCK if colour and not ascii_signs else palette.letter(target)), colour
+
+
+def map_lines(
+    hosts: Sequence[FactoryState], grid: Grid, domain: str, inks: Mapping[str, Ink], selected: int | None
+) -> list[Text]:
+    """Return the lines of the map; `selected` is the index of the host with the cursor."""
+    tiles = []
+    for start in range(0, len(hosts), grid.hosts_per_tile):
+        has_cursor = selected is not None and start <= selected < start + grid.hosts_per_tile
+        if grid.bar:
+            tiles.append(_tile(hosts[start], grid, domain, inks, has_cursor=has_cursor))
+        else:
+            tiles.append(
+                [("@", "reverse") if has_cursor else _cell(hosts[start : start + grid.hosts_per_tile], inks)]
+            )
+    rows = (tiles[start : start + grid.columns] for start in range(0, len(tiles), grid.columns))
+    return [_joined([ink for tile in row for ink in tile]) for row in rows]
+
+
+def _joined(inks: Sequence[Ink]) -> Text:
+    runs = itertools.groupby(inks, key=operator.itemgetter(1))
+    return Text.assemble(*(("".join(text for text, _ in run), style) for style, run in runs))
+
+
+def _tile(
+    host: FactoryState, grid: Grid, domain: str, inks: Mapping[str, Ink], *, has_cursor: bool
+) -> list[Ink]:
+    label, urgency = model.clean(short_name(host.name, domain)).removeprefix(grid.prefix), host_urgency(host)
+    style = "bold reverse" if has_cursor else "dim" if urgency is None else "bold"
+    sign = (" ", "") if urgency is None else _sign(urgency)
+    blanks = " " * (grid.label - cell_len(label))
+    bar = _bar(host, grid.bar, inks) if grid.bar > 1 else [_cell([host], inks)]
+    if grid.bar > NARROW_BAR or urgency is not None:
+        bar = [sign, *bar[grid.bar <= NARROW_BAR :]]
+    return [(blanks, ""), (label, style), *bar, (" ", "")]
+
+
+def _sign(urgency: Urgency) -> Ink:
+    """Return the sign of a need. A warning has no colour here, because yellow stands for a target."""
+    sign = SIGNS[urgency]
+    return sign.text, "bold reverse" if urgency is Urgency.WARNING else STYLES[sign.tone]
+
+
+def _cell(hosts: Sequence[FactoryState], inks: Mapping[str, Ink]) -> Ink:
+    """Return the sign of the worst host or, if all are well, the largest part of the first."""
+    troubled = (host for host in hosts if host.note or host.flags or host.state != "live")
+    urgency = min((one for one in map(host_urgency, troubled) if one is not None), default=None)
+    if urgency is not None:
+        return _sign(urgency)
+    host = hosts[0]
+    if not (used := host.processors_by_target):
+        return _bar(host, 1, inks)[0]
+    target = max(used, key=used.__getitem__)
+    return inks.get(target, IN_USE) if used[target] >= host.processors_free else (IDLE, "dim")
+
+
+def _bar(host: FactoryState, width: int, inks: Mapping[str, Ink]) -> list[Ink]:
+    """Return `width` cells, each for the processors in its middle."""
+    counts, used = count_processors([host]), host.processors_by_target
+    if not counts.total:
+        return [(" ", "")] * width
+    parts = [(inks.get(name, IN_USE), count) for name, count in sorted((used or {}).items())]
+    if used is None or counts.silent:
+        parts = [(IN_USE, counts.in_use)]
+    parts += [((IDLE, "dim"), counts.idle), ((DRAINED, "dim"), counts.drained), ((SILENT, ""), counts.silent)]
+    ends = list(itertools.accumulate(count for _, count in parts))
+    return [parts[bisect.bisect(ends, (cell + 0.5) * ends[-1] / width)][0] for cell in range(width)]
