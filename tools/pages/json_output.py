@@ -58,6 +58,7 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("why", "WhyState"),
     ("why --at TIME", "DecisionState"),
     ("history", "History"),
+    ("history --space", "SpaceHistory"),
     ("accounting", "Accounted"),
     ("drain", "DrainState"),
     ("undrain", "DrainState"),

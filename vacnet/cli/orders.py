@@ -40,7 +40,7 @@ def drain(
     Example: vacnet drain --reason "new DIMMs" --by 18:00 --wait
 
     Args:
-        reason: Why the host is drained; shown on this host, in logs and in machines' messages.
+        reason: Why the host is drained; shown on all hosts, in logs and in machines' messages.
         by: Deadline for running machines: 18:00, 2h or 2026-11-24T18:00. The machines are told at once.
         now: Ask all machines to end now, and kill them after their grace period.
         until_reboot: End the drain when the host has been rebooted.

@@ -59,7 +59,7 @@ ASKED = {
     "pipe check": "HOME/vo.pipe",
 }
 """What is typed behind the words of a command."""
-ELSEWHERE = {"accounting", "simulate", "gossip record", "gossip replay"}
+ELSEWHERE = {"accounting", "history --space", "simulate", "gossip record", "gossip replay"}
 """Which take long, or a whole factory: tests/unit/cli/test_simulate.py, tests/integration/factory."""
 
 
