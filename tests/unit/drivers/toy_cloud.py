@@ -1,0 +1,491 @@
+"""An OpenStack project for tests: Keystone, Nova, Glance, Neutron and Cinder on one port of loopback.
+
+It answers as the API references of these services say, which is enough for openstacksdk. Nothing changes by
+itself: a server stays as it is until a request or the test changes it.
+
+    with toy_cloud(tmp_path) as cloud:  # the cloud "toy" of the file `cloud.clouds_file`
+        cloud.fail("POST /compute/servers", 503)
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import threading
+import time
+import uuid
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any
+from urllib.parse import parse_qsl, urlencode, urlsplit
+
+SECRET = "secret-of-the-toy-credential"  # noqa: S105
+PROJECT = "0123456789abcdef0123456789abcdef"
+ENDPOINTS = {"identity": "v3", "compute": "v2.1", "image": "v2", "network": "v2.0", "volume": "v3"}
+"""The version of each service's API. The names are the first part of the path."""
+FLAVORS = (("tiny", 1, 128, 1), ("small", 1, 2048, 20), ("medium", 2, 4096, 40), ("large", 8, 16384, 160))
+"""Name, processors, memory in MiB and disk in GiB."""
+FAULT_NAMES = {400: "badRequest", 403: "forbidden", 404: "itemNotFound", 409: "conflictingRequest"}
+POWER_STATES = {"ACTIVE": 1, "PAUSED": 3, "SHUTOFF": 4, "SUSPENDED": 7}
+NO_VALID_HOST = {"code": 500, "message": "No valid host was found. "}
+LOST = 0
+"""In place of a status: the request is carried out, and the connection is closed without an answer."""
+DROPPED = 1
+"""In place of a status: the connection is closed, and the request is not carried out."""
+Json = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Asked:
+    """One request."""
+
+    what: str
+    """Method and path, without the version and the query: `GET /compute/servers/detail`."""
+    query: dict[str, str]
+    body: Any
+    token: str
+    microversion: int
+    """The minor version of Nova's API."""
+
+
+def timestamp(later=0.0):
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + later))
+
+
+def refusal(status, message=""):
+    """Return an error as Nova words it. Proxies answer 502 and above, in HTML."""
+    message = message or HTTPStatus(status).phrase
+    if status >= HTTPStatus.BAD_GATEWAY:
+        return status, f"<html>\n <head><title>{status}</title></head>\n <body>{message}</body>\n</html>"
+    if status == HTTPStatus.UNAUTHORIZED:
+        return status, {"error": {"code": status, "title": "Unauthorized", "message": message}}
+    name = "overLimit" if status in {413, 429} else FAULT_NAMES.get(status, "computeFault")
+    return status, {name: {"code": status, "message": message}}
+
+
+def _by_id(*things):
+    return {thing["id"]: thing for thing in things}
+
+
+def _thing(**fields):
+    return {"id": str(uuid.uuid4()), **fields}
+
+
+class ToyCloud(ThreadingHTTPServer):
+    """The project's contents, and switches for faults."""
+
+    def __init__(self):
+        super().__init__(("127.0.0.1", 0), _Request)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.clouds_file = ""
+        self.lock = threading.RLock()
+        self.asked: list[Asked] = []
+        self.created: list[Json] = []
+        """The body of each request that created a server."""
+        self.tokens: set[str] = set()
+        """The valid tokens; clear it to make them expire."""
+        self.secret = SECRET
+        self.quota = {"cores": 20, "instances": 10, "ram": 51200}
+        self.quota_is_late = False
+        """A server over the quota is accepted and then goes to ERROR, and `/limits` shows no usage."""
+        self.new_status = "ACTIVE"
+        """The status of new servers: ACTIVE, BUILD, or ERROR with `new_fault`."""
+        self.new_fault = NO_VALID_HOST
+        self.stops = True
+        """Whether `os-stop` makes a server SHUTOFF at once."""
+        self.deletes = True
+        """Whether a deleted server goes at once; otherwise its task stays `deleting` until `vanish`."""
+        self.leaves_ports = False
+        self.page_size = 1000
+        self.servers: dict[str, Json] = {}
+        self.flavors = _by_id(*(_thing(name=n, vcpus=p, ram=m, disk=d) for n, p, m, d in FLAVORS))
+        self.images = _by_id(_thing(name="blank", status="active", size=512, min_disk=0, min_ram=0, tags=[]))
+        self.networks = _by_id(_thing(name="vm-net", status="ACTIVE"))
+        self.security_groups = _by_id(_thing(name="default"))
+        self.ports: dict[str, Json] = {}
+        self.volumes: dict[str, Json] = {}
+        self._failures: list[tuple[str, Any]] = []
+        self._outages: list[tuple[str, Any]] = []
+
+    # --- what tests do ------------------------------------------------------------------------
+
+    def fail(self, pattern, status, message="", *, times=1):
+        """Answer the next requests whose `what` begins with `pattern` with an error, `LOST` or `DROPPED`."""
+        answer = (status, None) if status in {LOST, DROPPED} else refusal(status, message)
+        with self.lock:
+            self._failures += [(pattern, answer)] * times
+
+    @contextmanager
+    def away(self, status=DROPPED, pattern=""):
+        """Fail all requests, or those that begin with `pattern`, while the block runs."""
+        self._outages.append((pattern, (status, None) if status in {LOST, DROPPED} else refusal(status)))
+        try:
+            yield
+        finally:
+            self._outages.pop()
+
+    def set_status(self, server_id, status, fault=None):
+        """Change a server's status, as its guest, its host or an admin of the cloud would."""
+        with self.lock:
+            server = self.servers[server_id]
+            server |= {
+                "status": status,
+                "updated": timestamp(),
+                "OS-EXT-STS:vm_state": {"BUILD": "building", "SHUTOFF": "stopped"}.get(
+                    status, status.lower()
+                ),
+                "OS-EXT-STS:power_state": POWER_STATES.get(status, 0),
+                "OS-EXT-STS:task_state": "spawning" if status == "BUILD" else None,
+            }
+            if status == "ACTIVE" and not server["OS-SRV-USG:launched_at"]:
+                server["OS-SRV-USG:launched_at"] = timestamp().replace("Z", ".000000")
+            if status == "ERROR":
+                server["fault"] = {"created": timestamp(), **(fault or self.new_fault)}
+
+    def vanish(self, server_id):
+        """Delete a server, as somebody else would. Nova deletes only the ports that it created itself."""
+        with self.lock:
+            del self.servers[server_id]
+            for port in [port for port in self.ports.values() if port["device_id"] == server_id]:
+                port["device_id"] = ""
+                if port.get("by_nova") and not self.leaves_ports:
+                    del self.ports[port["id"]]
+            for volume in [volume for volume in self.volumes.values() if volume["server"] == server_id]:
+                volume |= {"server": "", "status": "available"}
+                if volume["delete_on_termination"]:
+                    del self.volumes[volume["id"]]
+
+    def add_server(self, name, flavor="small", *, status="ACTIVE", **fields):
+        """Add a server that somebody else created, and return its id. Fields: `metadata`, `tags`."""
+        size = next(size for size in self.flavors.values() if size["name"] == flavor)
+        server = _thing(name=name, flavor=size, created=timestamp(), tenant_id=PROJECT, addresses={})
+        with self.lock:
+            self.servers[server["id"]] = server
+            server |= {"metadata": {}, "tags": [], "OS-SRV-USG:launched_at": None, **fields}
+            self.set_status(server["id"], status)
+        return server["id"]
+
+    def count(self, pattern):
+        """Count the requests whose `what` begins with `pattern`."""
+        return sum(bool(re.match(pattern, asked.what)) for asked in list(self.asked))
+
+    # --- all services -------------------------------------------------------------------------
+
+    def answer(self, asked):
+        """Return the status and the body for a request."""
+        self.asked.append(asked)
+        failure = next((f for f in (*self._outages, *self._failures) if re.match(f[0], asked.what)), None)
+        if failure is None:
+            return self._route(asked)
+        if failure not in self._outages:
+            self._failures.remove(failure)
+        if failure[1][0] == LOST:
+            self._route(asked)
+        return failure[1]
+
+    def _route(self, asked):
+        for pattern, method in ROUTES.items():
+            if found := re.fullmatch(pattern.replace("ID", "([^/]+)"), asked.what):
+                if asked.token not in self.tokens and method not in {ToyCloud.versions, ToyCloud.log_in}:
+                    return refusal(401, "The request you have made requires authentication.")
+                try:
+                    return method(self, asked, *found.groups())
+                except KeyError as missing:
+                    return refusal(404, f"{missing.args[0]} could not be found.")
+        return refusal(404, f"The toy cloud does not know {asked.what}")
+
+    def versions(self, _asked, service):
+        link = {"rel": "self", "href": f"{self.url}/{service}/{ENDPOINTS[service]}/"}
+        version = {"id": ENDPOINTS[service], "status": "CURRENT", "links": [link]}
+        if service == "compute":
+            version |= {"min_version": "2.1", "version": "2.93"}
+        return 200, {"versions": [version]}
+
+    def log_in(self, asked):
+        if asked.body["auth"]["identity"].get("application_credential", {}).get("secret") != self.secret:
+            return refusal(401, "The request you have made requires authentication.")
+        self.tokens.add(token := uuid.uuid4().hex)
+        catalog = []
+        for service, version in ENDPOINTS.items():
+            url = f"{self.url}/{service}" + (f"/{version}" if service in {"compute", "volume"} else "")
+            endpoint = {"interface": "public", "region": "RegionOne", "region_id": "RegionOne", "url": url}
+            catalog.append({"type": service.replace("volume", "block-storage"), "endpoints": [endpoint]})
+        owner = {"id": PROJECT, "name": "toy", "domain": {"id": "default", "name": "Default"}}
+        times = {"issued_at": timestamp(), "expires_at": timestamp(3600)}
+        body = {"methods": ["application_credential"], "user": owner, "project": owner, "catalog": catalog}
+        return 201, {"token": body | times}, {"X-Subject-Token": token}
+
+    def _page(self, asked, things):
+        """Return a page of a list, newest first, and the query for the next page if this one is full."""
+        things = things[::-1]
+        if marker := asked.query.get("marker"):
+            ids = [thing["id"] for thing in things]
+            if marker not in ids:
+                return None, ""
+            things = things[ids.index(marker) + 1 :]
+        limit = min(int(asked.query.get("limit", self.page_size)), self.page_size)
+        full = len(things) >= limit
+        return things[:limit], urlencode(asked.query | {"marker": things[limit - 1]["id"]}) if full else ""
+
+    def listing(self, asked, service, kind, things=None):
+        if things is None:
+            things = [
+                thing
+                for thing in getattr(self, kind.replace("-", "_")).values()
+                if all(
+                    str(thing.get(key)) == value for key, value in asked.query.items() if key not in PAGING
+                )
+            ]
+        page, query = self._page(asked, things)
+        if page is None:
+            return refusal(400, f"marker [{asked.query['marker']}] not found")
+        path = asked.what.split(f"/{service}", 1)[1]
+        body: Json = {kind.replace("-", "_"): page}
+        if query and service == "image":
+            body["next"] = f"/v2{path}?{query}"
+        elif query:
+            href = f"{self.url}/{service}/{ENDPOINTS[service]}{path}?{query}"
+            body[f"{kind.replace('-', '_')}_links"] = [{"rel": "next", "href": href}]
+        return 200, body
+
+    def show(self, _asked, service, kind, thing_id):
+        kind = kind.replace("-", "_")
+        thing = getattr(self, kind)[thing_id]
+        return 200, thing if service == "image" else {kind[:-1]: thing}
+
+    def delete(self, _asked, kind, thing_id):
+        del getattr(self, kind)[thing_id]
+        return 204, None
+
+    # --- Nova ---------------------------------------------------------------------------------
+
+    def _used(self, *more):
+        sizes = [*(server["flavor"] for server in self.servers.values()), *more]
+        cores, ram = (sum(size[key] for size in sizes) for key in ("vcpus", "ram"))
+        return {"cores": cores, "instances": len(sizes), "ram": ram}
+
+    def limits(self, _asked):
+        used = dict.fromkeys(self.quota, 0) if self.quota_is_late else self._used()
+        most = {"cores": "maxTotalCores", "instances": "maxTotalInstances", "ram": "maxTotalRAMSize"}
+        taken = {"cores": "totalCoresUsed", "instances": "totalInstancesUsed", "ram": "totalRAMUsed"}
+        absolute = {most[key]: self.quota[key] for key in most} | {taken[key]: used[key] for key in taken}
+        return 200, {"limits": {"rate": [], "absolute": absolute | {"maxServerMeta": 128}}}
+
+    def _shown(self, asked, server):
+        size = server["flavor"]
+        embedded = {key: size[key] for key in ("vcpus", "ram", "disk")} | {"original_name": size["name"]}
+        shown = server | {"flavor": embedded if asked.microversion >= 47 else {"id": size["id"]}}
+        return {key: value for key, value in shown.items() if key != "tags" or asked.microversion >= 26}
+
+    def list_servers(self, asked):
+        tags = (
+            set(filter(None, asked.query.get("tags", "").split(","))) if asked.microversion >= 26 else set()
+        )
+        servers = [
+            self._shown(asked, server)
+            for server in self.servers.values()
+            if tags <= set(server["tags"]) and re.search(asked.query.get("name", ""), server["name"])
+        ]
+        return self.listing(asked, "compute", "servers", servers)
+
+    def show_server(self, asked, server_id):
+        return 200, {"server": self._shown(asked, self.servers[server_id])}
+
+    def _invalid(self, asked):
+        """Return why Nova would call a request for a server bad, or nothing."""
+        new = asked.body["server"]
+        networks = new["networks"] if isinstance(new.get("networks"), list) else []
+        texts = [text for pair in new.get("metadata", {}).items() for text in pair]
+        faults = {
+            f"Flavor {new['flavorRef']} could not be found.": new["flavorRef"] not in self.flavors,
+            "Can not find requested image": new.get("imageRef") and new["imageRef"] not in self.images,
+            "Network could not be found.": any(
+                n["uuid"] not in self.networks for n in networks if "uuid" in n
+            ),
+            "'networks' is a required property": asked.microversion >= 37 and "networks" not in new,
+            "Additional properties are not allowed ('tags')": asked.microversion < 52 and "tags" in new,
+            "Invalid input for tags": any(
+                not re.fullmatch("[^,/]{1,60}", tag) for tag in new.get("tags", ())
+            ),
+            "Invalid input for metadata": any(len(text) > 255 for text in texts),
+            f"'{new.get('user_data')}' is too long": len(new.get("user_data", "")) > 65535,
+        }
+        return next((message for message, found in faults.items() if found), "")
+
+    def create_server(self, asked):
+        if message := self._invalid(asked):
+            return refusal(400, message)
+        new = asked.body["server"]
+        size = self.flavors[new["flavorRef"]]
+        used, wanted = self._used(), self._used(size)
+        over = [
+            f"Quota exceeded for {key}: Requested {wanted[key] - used[key]}, "
+            f"but already used {used[key]} of {most} {key}"
+            for key, most in self.quota.items()
+            if 0 <= most < wanted[key]
+        ]
+        if over and not self.quota_is_late:
+            return refusal(403, over[0])
+        self.created.append(new)
+        kept = {key: new[key] for key in ("metadata", "tags") if key in new}
+        image = {"id": new["imageRef"]} if new.get("imageRef") else ""
+        server_id = self.add_server(new["name"], size["name"], status="BUILD", image=image, **kept)
+        fault = {"code": 413, "message": over[0]} if over else None
+        self.set_status(server_id, "ERROR" if over else self.new_status, fault)
+        self._attach(server_id, new)
+        return 202, {"server": {"id": server_id, "links": [], "adminPass": "password-of-the-server"}}
+
+    def _attach(self, server_id, new):
+        for network in new["networks"] if isinstance(new.get("networks"), list) else ():
+            if "port" in network:
+                self.ports[network["port"]]["device_id"] = server_id
+            else:
+                self.ports |= _by_id(
+                    _thing(name="", network_id=network["uuid"], device_id=server_id, by_nova=True)
+                )
+        for device in new.get("block_device_mapping_v2", ()):
+            if device.get("destination_type") == "volume":
+                goes = device.get("delete_on_termination", False)
+                self.volumes |= _by_id(_thing(status="in-use", server=server_id, delete_on_termination=goes))
+
+    def delete_server(self, _asked, server_id):
+        self.servers[server_id]["OS-EXT-STS:task_state"] = "deleting"
+        if self.deletes:
+            self.vanish(server_id)
+        return 204, None
+
+    def act(self, asked, server_id):
+        status = self.servers[server_id]["status"]
+        if "os-getConsoleOutput" in asked.body:
+            gone = refusal(404, "Guest does not have a console available.")
+            return (200, {"output": "TOY CONSOLE OUTPUT\n"}) if status == "ACTIVE" else gone
+        if "os-stop" not in asked.body:
+            return refusal(400, f"There is no such action: {list(asked.body)}")
+        if status not in {"ACTIVE", "ERROR"}:
+            return refusal(409, f"Cannot 'stop' instance {server_id} while it is in status {status}")
+        self.servers[server_id]["OS-EXT-STS:task_state"] = "powering-off"
+        if self.stops:
+            self.set_status(server_id, "SHUTOFF")
+        return 202, None
+
+    # --- Glance and Neutron -------------------------------------------------------------------
+
+    def list_images(self, asked):
+        """List images; as in Glance, a parameter that is not about pages selects by a tag or a property."""
+        wanted = {
+            key: value for key, value in asked.query.items() if key not in {*PAGING, "tag", "os_hidden"}
+        }
+        images = [
+            image
+            for image in self.images.values()
+            if wanted.items() <= image.items() and asked.query.get("tag") in {None, *image["tags"]}
+        ]
+        return self.listing(asked, "image", "images", images)
+
+    def create_image(self, asked):
+        image = _thing(status="queued", size=None, owner=PROJECT, tags=[], min_disk=0, min_ram=0)
+        image |= {"created_at": timestamp(), "updated_at": timestamp(), **asked.body}
+        if image["id"] in self.images:
+            return 409, f"Image with identifier {image['id']} already exists!"
+        self.images[image["id"]] = image
+        return 201, image
+
+    def upload(self, asked, image_id):
+        image, data = self.images[image_id], asked.body or b""
+        if image["status"] != "queued":
+            return 409, "Image status transition from active to saving is not allowed"
+        image |= {"status": "active", "size": len(data), "os_hash_algo": "sha512"}
+        image["os_hash_value"] = hashlib.sha512(data).hexdigest()
+        image["checksum"] = hashlib.md5(data, usedforsecurity=False).hexdigest()
+        return 204, None
+
+    def create_port(self, asked):
+        port = _thing(device_id="", **asked.body["port"])
+        self.ports[port["id"]] = port
+        return 201, {"port": port}
+
+
+PAGING = frozenset({"limit", "marker", "sort", "sort_key", "sort_dir", "fields", "is_public"})
+_KINDS = "(flavors|images|networks|ports|security-groups|volumes)"
+ROUTES: dict[str, Any] = {
+    "GET /ID": ToyCloud.versions,
+    "POST /identity/auth/tokens": ToyCloud.log_in,
+    "GET /compute/limits": ToyCloud.limits,
+    "GET /compute/servers(?:/detail)?": ToyCloud.list_servers,
+    "GET /compute/servers/ID": ToyCloud.show_server,
+    "POST /compute/servers": ToyCloud.create_server,
+    "POST /compute/servers/ID/action": ToyCloud.act,
+    "DELETE /compute/servers/ID": ToyCloud.delete_server,
+    "GET /image/images": ToyCloud.list_images,
+    "POST /image/images": ToyCloud.create_image,
+    "PUT /image/images/ID/file": ToyCloud.upload,
+    "POST /network/ports": ToyCloud.create_port,
+    f"GET /ID/{_KINDS}(?:/detail)?": ToyCloud.listing,
+    f"GET /ID/{_KINDS}/ID": ToyCloud.show,
+    r"DELETE /\w+/(images|ports|volumes)/ID": ToyCloud.delete,
+}
+
+
+class _Request(BaseHTTPRequestHandler):
+    server: ToyCloud
+
+    def _read_body(self):
+        if self.headers.get("Transfer-Encoding") != "chunked":
+            return self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        data = b""
+        while chunk := self.rfile.read(int(self.rfile.readline(), 16) + 2)[:-2]:
+            data += chunk
+        return data
+
+    def _serve(self):
+        url, data = urlsplit(self.path), self._read_body()
+        path = re.sub(r"^(/\w+)/v[\d.]+", r"\1", url.path).rstrip("/")
+        body = json.loads(data) if data and "json" in self.headers.get("Content-Type", "") else data
+        versions = (
+            self.headers.get(name, "") for name in ("OpenStack-API-Version", "X-OpenStack-Nova-API-Version")
+        )
+        minor = int(found[1]) if (found := re.search(r"2\.(\d+)", " ".join(versions))) else 1
+        token = self.headers.get("X-Auth-Token", "")
+        with self.server.lock:
+            asked = Asked(f"{self.command} {path}", dict(parse_qsl(url.query)), body, token, minor)
+            status, answer, *more = self.server.answer(asked)
+            text = answer if isinstance(answer, str) else "" if answer is None else json.dumps(answer)
+        if status in {LOST, DROPPED}:
+            return
+        headers = {"Content-Type": "text/html" if isinstance(answer, str) else "application/json"}
+        headers |= {"Content-Length": str(len(text.encode())), **(more[0] if more else {})}
+        if status in {413, 429}:
+            headers["Retry-After"] = "1"
+        with suppress(ConnectionError):  # the client was killed
+            self.send_response(status)
+            for name, value in headers.items():
+                self.send_header(name, value)
+            self.end_headers()
+            self.wfile.write(text.encode())
+
+    do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = _serve  # noqa: N815
+
+    def log_message(self, *_arguments):
+        """Log nothing."""
+
+
+@contextmanager
+def toy_cloud(directory):
+    """Run a cloud, and write a `clouds.yaml` into `directory` that calls it "toy"."""
+    with ToyCloud() as cloud:
+        credential = {"application_credential_id": "toy", "application_credential_secret": SECRET}
+        auth = {"auth_url": f"{cloud.url}/identity/v3", **credential}
+        path = directory / "clouds.yaml"
+        path.write_text(
+            json.dumps({"clouds": {"toy": {"auth_type": "v3applicationcredential", "auth": auth}}})
+        )
+        path.chmod(0o600)
+        cloud.clouds_file = str(path)
+        threading.Thread(target=cloud.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield cloud
+        finally:
+            cloud.shutdown()
