@@ -6,6 +6,7 @@ The processors and machines of silent factories are shown next to the others, ne
 from __future__ import annotations
 
 import functools
+from collections import Counter
 
 import msgspec
 
@@ -17,7 +18,7 @@ from vacnet.console.model import Cell, Column, Span, Table, Tone, View, cell
 from vacnet.console.targets import bar_scale, by_share, own_note, target_legend, target_row, why_no_targets
 from vacnet.factory.api.types import SpaceState
 from vacnet.problems import Problem
-from vacnet.view.processors import processors_of
+from vacnet.view.processors import in_use_by_target, processors_of
 from vacnet.view.types import FactoryState, ProcessorCounts, TargetState
 
 TARGET_COLUMNS = (
@@ -79,9 +80,18 @@ def space_view(state: SpaceState, now: float, *, trouble: Problem | None = None)
 
 
 def of_whole_space(state: SpaceState) -> list[TargetState]:
-    """Return the targets with `got` as a fraction of all processors, not only of those in use."""
-    total = max(1, processors_of(state).total, sum(target.processors for target in state.targets))
-    return [msgspec.structs.replace(target, got=target.processors / total) for target in state.targets]
+    """Return the targets without the processors of silent hosts, and with `got` as a part of all."""
+    total = max(1, processors_of(state).total)
+    has = Counter({target.name: target.processors for target in state.targets})
+    if state.processors is None:
+        has = Counter({name: round(count) for name, count in in_use_by_target(state).items()})
+    elif state.processors.silent:
+        for silent in (factory for factory in state.factories if factory.state == "silent"):
+            has -= Counter(silent.processors_by_target)
+    return [
+        msgspec.structs.replace(one, processors=has[one.name], got=has[one.name] / total)
+        for one in state.targets
+    ]
 
 
 def trouble_first(factory: FactoryState) -> tuple[int, bool, object]:

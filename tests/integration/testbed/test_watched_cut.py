@@ -15,6 +15,8 @@ def test_a_cut_and_its_end_are_seen_on_an_open_screen(stage: Stage) -> None:
     stage.target("t", WAITS)
     one, two, *others = stage.nodes
     with terminal(one.socket, patience_seconds=PATIENCE_SECONDS) as shown:
+        shown.wait_for("q quit")
+        shown.type("2")
         shown.wait_for("5 live")
         stage.bed.partition([[one, two], others])
         shown.wait_for("3 silent")

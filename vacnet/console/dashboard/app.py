@@ -281,6 +281,8 @@ class Dashboard(SpaceScreen):
     def action_raw(self) -> None:
         """Show everything about the selected item as JSON, as on the control socket."""
         item = self.pane.listing.selected
+        if isinstance(item, TargetState):  # the pane has a copy with other figures
+            item = next(one for one in self.snapshot.space.targets if one.name == item.name)
         if item is not None:
             text = msgspec.json.format(msgspec.json.encode(item), indent=2).decode()
             self._open_text(self.pane.kind.name_of(item), text)

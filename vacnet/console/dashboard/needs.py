@@ -60,7 +60,7 @@ def host_urgency(factory: FactoryState) -> Urgency | None:
 def needs_of(state: SpaceState, domain: str, *, folded: bool = True) -> list[Need]:
     """Return all needs, the worst first. Names lose `domain`; with `folded`, many alike share a line."""
     here = short_name(state.factory, domain)
-    has_drain_line = any(one.itself and "draining" in one.flags for one in state.factories)
+    has_drain_line = folded and any(one.itself and "draining" in one.flags for one in state.factories)
     found = [
         *_host_needs(state.factories, domain, folded=folded),
         *filter(None, map(_target_need, state.targets)),
@@ -99,7 +99,7 @@ def _sentence(host: FactoryState, *, count_machines: bool = True) -> str:
         since = quantities.duration(host.heard_seconds or 0)
         return f"silent for {since}{running}; check the host and its network"
     verb, note = VERBS.get(status.name, status.name), host.detail or host.note or status.meaning
-    is_said = host.itself and bool(host.note) and status.name != "vetoed"
+    is_said = bool(host.note) and (host.itself or status.name == "draining") and status.name != "vetoed"
     left = f"; {machines} left" if status.name == "draining" and count_machines else ""
     return (": ".join(filter(None, ("" if is_said else verb, note))) or status.name) + left
 

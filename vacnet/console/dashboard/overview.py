@@ -58,7 +58,7 @@ class Overview(msgspec.Struct, kw_only=True):
     history: History
     depth: Depth
     ascii_signs: bool
-    hosts: Sequence[FactoryState] = ()
+    hosts: list[FactoryState] = []
     """In the order of the map."""
     grid: Grid = Grid(1, 1)
     _targets_at: range = range(0)
@@ -71,6 +71,10 @@ class Overview(msgspec.Struct, kw_only=True):
         state, timeline = scene.state, self.history.timeline
         names = host_map.host_names(tuple(one.name for one in state.factories))
         self.hosts = [state.factories[index] for index in names.order]
+        if state.warnings and (here := self.index_of(state.factory)) is not None:
+            self.hosts[here] = msgspec.structs.replace(
+                self.hosts[here], note=self.hosts[here].note or state.warnings[0]
+            )
         palette = palette_for({one.name: one.share for one in state.targets}, timeline, self.depth)
         inks = {
             one.name: host_map.ink_of(palette, one.name, ascii_signs=self.ascii_signs)
@@ -143,7 +147,8 @@ class Overview(msgspec.Struct, kw_only=True):
             pattern = f": {grid.prefix}*{model.clean(domain)}" if grid.prefix or domain else ""
             each = f", {grid.hosts_per_tile} to a cell" if grid.hosts_per_tile > 1 else ""
             count = Text(f"{quantities.plural(len(self.hosts), 'host')}{pattern}{each}", "dim")
-            heading = _spread(count, Text("Tab selects one", "dim"), width)
+            shows = "its targets" if grid.bar > 1 else "its main target"
+            heading = _spread(count, Text(f"each shows {shows}   Tab selects", "dim"), width)
         return [heading, *host_map.map_lines(self.hosts, grid, domain, inks, selected)]
 
 
@@ -184,7 +189,7 @@ def _version(state: SpaceState, update: Mark | None) -> str:
         update = None
     version = update.version if update else max(versions, key=versions.__getitem__, default=state.version)
     hosts = f" on {versions[version]} of {versions.total()}" if len(versions) > 1 else ""
-    since = time.strftime(", updated %a %-d %b %H:%M", time.localtime(update.time)) if update else ""
+    since = time.strftime(", upgraded %a %-d %b %H:%M", time.localtime(update.time)) if update else ""
     return f"vacnet {model.clean(version)}{hosts}{since}"
 
 
@@ -197,7 +202,8 @@ def _need_lines(needs: Sequence[Need], width: int, lines_max: int) -> list[Text]
         name = table.fit(Text(model.clean(need.who), "bold"), max(1, who), LEFT)
         start = Text.assemble(table.text_of(Cell((SIGNS[need.urgency],))), " ", name, table.GAP)
         room = max(1, width - start.cell_len)
-        first, *rest = table.wrap(Text(model.clean(need.text)), room, 2 if spare else 1) or [Text()]
+        text = Text(model.clean(need.text))
+        first, *rest = table.wrap(text, room, 2) if spare and text.cell_len > room else [text]
         spare -= len(rest)
         lines += [start + first, *(Text(" " * start.cell_len) + line for line in rest)]
     if len(needs) > len(shown):

@@ -246,11 +246,7 @@ def _event_row(event: EventState, context: RowContext) -> Row:
 EVENTS = PaneKind(
     name="events",
     title="Decisions and events",
-    columns=(
-        Column(key="time"),
-        Column(key="event", title="who"),
-        Column(key="what", title="what", below=True, width=20),
-    ),
+    columns=(Column(key="time"), Column(key="event", title="who"), Column(key="what", title="what")),
     row_of=_event_row,
     summarize=lambda event: f"{event.name}: {_summarize_fields(event)}",
     name_of=lambda event: str(event.fields.get("machine") or event.fields.get("target") or event.name),

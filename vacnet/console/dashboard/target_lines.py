@@ -21,6 +21,7 @@ NOW_WIDTH = 27
 NAME_WIDTH_MIN, BAR_WIDTH_MAX, STRIP_WIDTH_MIN = 6, 40, 6
 LEFT, RIGHT, END = Column(key=""), Column(key="", right=True), Column(key="", keep_end=True)
 NO_WORK = "no work"
+SIGNS = f"{model.OK} ok {model.NOWORK} no work {model.ERROR} error"
 
 
 def hindrance(target: TargetState) -> str:
@@ -70,7 +71,13 @@ def target_lines(
         return Text.assemble(sign, " ", Text(table.GAP).join((*fitted, last)))
 
     ends = "last ends" if strip >= len("last ends") else "ends"
-    lines = [line(Text(" "), [*map(Text, ("target", "has", "due", "processors", ends))], Text("now"))]
+    lines = [
+        line(
+            Text(" "),
+            [*map(Text, ("target", "has", "due", "processors" if bar >= len("processors") else "", ends))],
+            Text(f"now  {SIGNS}"),
+        )
+    ]
     lines[0].stylize("dim")
     for one in shown:
         due, ink = due_of(state, one), inks[one.name]

@@ -12,7 +12,8 @@ from tests.unit.console.past import event
 from tools.pages.sites import DRAINING, OVERLOADED, SILENT, Site, SiteSource
 from vacnet.console.dashboard import history, story
 from vacnet.console.dashboard.needs import Urgency, needs_of
-from vacnet.console.space import space_view
+from vacnet.console.plot.colours import Depth
+from vacnet.console.space import of_whole_space, space_view
 from vacnet.factory.api.client import ClientError
 
 TROUBLED = Site(name="vac{}.example.org", troubles={3: DRAINING, 40: SILENT, 12: OVERLOADED})
@@ -82,6 +83,19 @@ def test_printed_once_trouble_is_first_and_2_is_before_10():
 def test_got_is_a_part_of_all_processors():
     site = Site(hosts=10, shares={"a": 1.0}, troubles=dict.fromkeys(range(1, 11), OVERLOADED))
     assert space_view(of(site).state, NOW).tables[0].rows[0].cells["got"].text == "38%"
+
+
+def test_what_the_targets_have_adds_up_to_what_is_in_use():
+    state = of().state
+    assert sum(one.processors for one in of_whole_space(state)) == state.processors.in_use
+
+
+async def test_the_colours_of_the_plot_reach_the_right_edge():
+    async with opened(of(), overview=True) as shown:
+        shown.app.overview.depth = Depth.FULL
+        shown.app.draw()
+        await shown.settled()
+        assert not shown.app.screen.get_style_at(SMALL[0] - 1, 11).bgcolor.is_default
 
 
 async def test_enter_goes_deeper_and_escape_comes_back():

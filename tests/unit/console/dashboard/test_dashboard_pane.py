@@ -80,11 +80,11 @@ def test_a_click_on_a_line_means_the_thing_that_is_drawn_there(kind, width, heig
     assert set(named) == set(range(listing.top, listing.top + len(set(named))))
 
 
-@pytest.mark.parametrize("kind", THINGS)
+@pytest.mark.parametrize("kind", ["targets", "factories", "machines"])
 def test_only_rows_with_long_text_get_a_second_line(kind):
     renderer, listing = filled(kind, THINGS[kind])
-    wanted = renderer.lines_wanted(listing.shown, MOMENT, 70)
-    lines = renderer.lines(listing, MOMENT, 70, HEADING_LINES + wanted, active=True)
+    wanted = renderer.lines_wanted(listing.shown, MOMENT, 80)
+    lines = renderer.lines(listing, MOMENT, 80, HEADING_LINES + wanted, active=True)
     assert all(line.plain.strip() for line in lines), "as many lines as it said, and none of them empty"
     row = KINDS[kind].row_of
     for number, line in enumerate(lines[HEADING_LINES:], HEADING_LINES):
