@@ -33,6 +33,7 @@ from vacnet.config.sections import (
     LibvirtSettings,
     MetadataSettings,
     MetricsSettings,
+    OpenStackSettings,
     ProcessSettings,
     SpaceSettings,
     VacQuerySettings,
@@ -409,6 +410,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     apptainer: ApptainerSettings = ApptainerSettings()
     docker: DockerSettings = DockerSettings()
     libvirt: LibvirtSettings = LibvirtSettings()
+    openstack: OpenStackSettings = OpenStackSettings()
     fetch: FetchSettings
     control: ControlSettings
     metrics: MetricsSettings = MetricsSettings()

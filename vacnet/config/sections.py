@@ -220,6 +220,37 @@ class LibvirtSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`own`: a network of the factory; `user`: user-mode networking; `auto`: `own` where it works."""
 
 
+_NAMES = list_of(line(255), 64)
+
+
+class OpenStackSettings(RuntimeSettings, frozen=True, kw_only=True):
+    """`[runtimes.openstack]`. With `cloud`, all machines of the factory are servers in that project."""
+
+    cloud: Annotated[str, Setting(line(255), restart=True)] = ""
+    """Name of the project in `clouds.yaml`, which holds the credentials; empty: machines run on this host."""
+    clouds_file: Annotated[str, Setting(OPTIONAL_PATH, restart=True)] = ""
+    """Path of `clouds.yaml`; empty: that in `~/.config/openstack` or `/etc/openstack`."""
+    processors: Annotated[int, Setting(PROCESSORS)] = 4096
+    """Processors for all servers together, if the project's quota allows as many."""
+    network: Annotated[str, Setting(line(255))] = ""
+    """Name or id of the servers' network, or `none`; empty: the project's only network."""
+    flavors: Annotated[tuple[str, ...], Setting(_NAMES)] = ()
+    """Names of the flavors to use; a machine gets the smallest that fits. Empty: all of the project."""
+    security_groups: Annotated[tuple[str, ...], Setting(_NAMES)] = ()
+    """Security groups of the servers; empty: the project's default."""
+    key_name: Annotated[str, Setting(line(255))] = ""
+    """Key pair that may log in to the servers; empty: none."""
+    availability_zones: Annotated[tuple[str, ...], Setting(_NAMES)] = ()
+    """Zones that get servers in turn; empty: the cloud chooses."""
+    container_image: Annotated[str, Setting(or_empty(patterns.SITE_IMAGE))] = ""
+    """Cloud image with cloud-init for the servers that run containers: `image:NAME`, a URL or a path."""
+    volume_gb: Annotated[int, Setting(DISK_GB)] = 0
+    """Servers boot from a volume of at least this size, which is deleted with them; 0: from the flavor's
+    disk."""
+    build_seconds: Annotated[int, Setting(integer(1, 86400))] = 900
+    """A server that the cloud has not started after this long is deleted."""
+
+
 class FetchSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[fetch]`: downloads over HTTP."""
 
