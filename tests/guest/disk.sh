@@ -7,6 +7,8 @@ mount -t sysfs sys /sys
 mount -t devtmpfs dev /dev
 for module in $(cat /modules/order); do insmod "/modules/$module" || echo "no $module"; done
 mkdir /new
-mount -t ext4 /dev/vda /new
+disk=/dev/vda
+[ -e /dev/vda2 ] && disk=/dev/vda2
+mount -t ext4 $disk /new
 for place in dev proc sys; do mount --move "/$place" "/new/$place"; done
 exec switch_root /new /sbin/init
