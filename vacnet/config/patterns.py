@@ -214,6 +214,7 @@ def _listen_address(port: int) -> Check:
 ADDRESS = Check(ADDRESS_FORM, _address)
 LISTEN_ADDRESS = _listen_address(PORT_DEFAULT)
 VACQUERY_ADDRESS = _listen_address(VACQUERY_PORT)
+METADATA_ADDRESS = _listen_address(8995)
 ADDRESS_OR_OFF = Check(f'{ADDRESS_FORM}, or "{OFF}"', lambda value: OFF if value == OFF else _address(value))
 
 

@@ -304,6 +304,12 @@ class MetadataSettings(msgspec.Struct, frozen=True, kw_only=True):
     """cloud-config of the site; a target's user_data takes precedence; empty: none."""
     root_public_key: Annotated[str, Setting(OPTIONAL_PATH, vac=("root_public_key",))] = ""
     """File with the ssh key that may log in to virtual machines as root; empty: none."""
+    listen: Annotated[str, Setting(or_empty(patterns.METADATA_ADDRESS), restart=True)] = ""
+    """`address:port` at which the servers of a cloud get their data and report back, by plain HTTP; the
+    default port is 8995. Empty: no servers are started."""
+    url: Annotated[str, Setting(or_empty(patterns.WEB_FOLDER), restart=True)] = ""
+    """URL at which servers reach `listen`, if that is behind NAT or a proxy with TLS; empty: `listen`
+    itself."""
 
 
 class VacQuerySettings(msgspec.Struct, frozen=True, kw_only=True):

@@ -41,7 +41,7 @@ class Drivers:
             return read_site(metadata.vendor_data_file, metadata.root_public_key)
 
         self._images = FetchedImages(fetcher, state / "images", notify)
-        self._metadata = MetadataServer(site)
+        self._metadata = MetadataServer(site, settings=initial.metadata)
         processors = initial.factory.processors
         gpus = GpuAllocator()
 

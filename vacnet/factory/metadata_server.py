@@ -1,7 +1,8 @@
 """The metadata service: gives virtual machines their data over HTTP, and receives their output files.
 
 A machine is identified by its source address, or by its own port together with a secret path. Other clients
-get nothing. The answers come from `machines.metadata_router`.
+get nothing. The answers come from `machines.metadata_router`. Servers of a cloud share a port that faces the
+network, and are identified by a secret (`metadata_remote`).
 
 Machines are not trusted. Each may have only a few connections, with one request each. All unknown clients
 share one such limit, because a process on the host can use many addresses. Above the limit, the oldest
@@ -23,22 +24,26 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import ParamSpec, TypeVar
 from urllib.parse import unquote
 
 import msgspec
 from aiohttp import web
+from msgspec.structs import replace
 
+from vacnet.config.sections import MetadataSettings
 from vacnet.config.text import format_address
 from vacnet.factory.connections import Bounds, ConnectionLimit, connection_of
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
+from vacnet.factory.metadata_remote import RemoteConnection, RemoteLimit, Secrets, remote_address
 from vacnet.factory.systemd import KeptSockets
 from vacnet.gossip.core import TokenBucket
 from vacnet.machines.driver import HTTP_PORT, MetadataClient, UnavailableError, loopback_url, secret_path
 from vacnet.machines.metadata_pages import MachineMetadata, Response, SiteMetadata, seed_disk
 from vacnet.machines.metadata_router import TTL_HEADER, Request, SessionTokens, Upload, respond
-from vacnet.machines.spec import NEVER_ASKED
+from vacnet.machines.spec import NEVER_ASKED, Spec
 from vacnet.machines.uploads import Outputs, UploadError
 
 BURST = 300.0
@@ -59,6 +64,10 @@ _LISTEN_REMEDIES = {
     errno.EADDRNOTAVAIL: "run `virsh net-list --all` as root to see if the machines' network is active",
     errno.EACCES: "run the factory as root, because ports below 1024 are reserved for root",
 }
+_REMOTE_REMEDY = (
+    "set listen in [metadata] to an address of this host and a free port, and restart the factory"
+)
+_TOO_MANY = Response(429, b"too many requests; wait a second\n", headers={"Retry-After": "1"})
 BACKLOG = 512
 CHUNK_BYTES = 1 << 18
 WRITERS = 4
@@ -84,7 +93,7 @@ class _ServedMachine(msgspec.Struct, frozen=True):
     outputs: Outputs
     limit: TokenBucket
     base: str = ""
-    """The base URL for the machine, if it has its own port."""
+    """The base URL for the machine, if it has its own port or a secret."""
 
 
 class _Port(msgspec.Struct, frozen=True):
@@ -98,7 +107,11 @@ class MetadataServer:
     """Serves the machines of one factory, as drivers ask (`machines.driver.MetadataService`)."""
 
     def __init__(
-        self, site: Callable[[], SiteMetadata] = SiteMetadata, kept: KeptSockets | None = None
+        self,
+        site: Callable[[], SiteMetadata] = SiteMetadata,
+        kept: KeptSockets | None = None,
+        *,
+        settings: MetadataSettings | None = None,
     ) -> None:
         """`site` returns the site's data for machines. No port is opened until a driver asks for one."""
         self._kept = kept or KeptSockets()
@@ -114,6 +127,14 @@ class MetadataServer:
         self._limit = ConnectionLimit(
             self._web, BOUNDS, lambda peer: peer if peer in self._served else STRANGERS
         )
+        self._settings = settings or MetadataSettings()
+        self._secrets = Secrets()
+        self._remote_limit = RemoteLimit(self._web)
+        self._remote_lock = asyncio.Lock()
+        self._remote: dict[str, _ServedMachine] | None = None
+        """The servers of a cloud by machine id; None until their secrets have been restored."""
+        self._remote_url = ""
+        """Empty until their port is open."""
         self._shared_ports: dict[tuple[str, int], _Port] = {}
         self._own_ports: dict[str, _Port] = {}
         self._served: dict[str, _ServedMachine] = {}
@@ -150,12 +171,46 @@ class MetadataServer:
             self._served[machine_id] = self._serve(client, self._base_url(client))
         return self._own_ports[machine_id].number
 
+    async def listen_remote(self, machines: Path) -> None:
+        """Serve the servers of a cloud, including those from before a restart (see `MetadataService`).
+
+        Raises:
+            UnavailableError: `[metadata]` names no address that can be used.
+        """
+        async with self._remote_lock:
+            if self._remote is None:
+                specs = await asyncio.to_thread(self._secrets.restore, machines)
+                self._remote = {spec.id: self._serve_remote(spec) for spec in specs}
+            if not self._remote_url:
+                address, port, url = remote_address(self._settings)
+                self._shared_ports[address, port] = await self._open(address, port, "", remote=True)
+                self._remote_url = url
+
+    async def add_remote(self, spec: Spec) -> str:
+        """Serve a server of a cloud, and return its base URL (see `MetadataService`).
+
+        Raises:
+            UnavailableError: `[metadata]` names no address that can be used, or the disk is full.
+        """
+        await self.listen_remote(spec.directory.parent)
+        try:
+            path = await asyncio.to_thread(self._secrets.add, spec)
+        except OSError as error:
+            text = f"the machine's secret cannot be saved in {spec.directory} ({error.strerror})"
+            raise UnavailableError("metadata.secret-not-saved", text, "check that disk") from None
+        if self._remote is not None and spec.id not in self._remote:
+            self._remote[spec.id] = self._serve_remote(spec)
+        return self._remote_url + path
+
     def seed(self, client: MetadataClient) -> bytes:
         """Return a CD-ROM image with a machine's current metadata (see `MetadataService`)."""
         return seed_disk(MachineMetadata(client, self._site, self._base_url(client)))
 
     async def remove_client(self, machine_id: str) -> None:
         self._forget(machine_id)
+        if self._remote and (remote := self._remote.pop(machine_id, None)):
+            with suppress(OSError):  # a failing disk: the secret ends with the machine's directory
+                self._secrets.remove(remote.client.spec)
         self._kept.drop(machine_id)
         port = self._own_ports.pop(machine_id, None)
         if port is not None:
@@ -171,6 +226,10 @@ class MetadataServer:
         limit = TokenBucket(PER_SECOND, BURST, boot_seconds())
         return _ServedMachine(client, Outputs(client.spec), limit, base)
 
+    def _serve_remote(self, spec: Spec) -> _ServedMachine:
+        limit = TokenBucket(PER_SECOND, BURST, boot_seconds())
+        return _ServedMachine(MetadataClient(spec=spec), Outputs(spec, reports=True), limit)
+
     def _base_url(self, client: MetadataClient) -> str:
         port = self._own_ports.get(client.spec.id)
         return loopback_url(port.number, client.spec) if port else ""
@@ -180,21 +239,26 @@ class MetadataServer:
             if served.client.spec.id == machine_id:
                 del self._served[key]
 
-    async def _open(self, address: str, port: int, machine_id: str) -> _Port:
+    async def _open(self, address: str, port: int, machine_id: str, *, remote: bool = False) -> _Port:
         found = self._kept.take(machine_id or f"{address}-{port}", address, port)
         try:
-            found = found or socket.create_server((address, port), backlog=BACKLOG)
+            family = socket.AF_INET6 if ":" in address else socket.AF_INET
+            both = address == "::"
+            found = found or socket.create_server(
+                (address, port), family=family, backlog=BACKLOG, dualstack_ipv6=both
+            )
         except OSError as error:
             where = format_address(address, port)
             why, remedy = os.strerror(error.errno or 0), _LISTEN_REMEDIES.get(error.errno or 0, "")
             raise UnavailableError(
                 "metadata.cannot-listen",
                 f"the metadata service cannot listen on {where} ({why})",
-                remedy or "restart the factory",
+                _REMOTE_REMEDY if remote else remedy or "restart the factory",
             ) from None
         number = found.getsockname()[1]  # the kernel chose it for port 0
-        self._kept.keep(machine_id or f"{address}-{number}", found.fileno())
-        connect = partial(self._limit.accept, machine_id)
+        if family == socket.AF_INET:  # systemd's names cannot have colons
+            self._kept.keep(machine_id or f"{address}-{number}", found.fileno())
+        connect = partial((self._remote_limit if remote else self._limit).accept, machine_id)
         loop = asyncio.get_running_loop()
         return _Port(await loop.create_server(connect, sock=found, backlog=BACKLOG), number)
 
@@ -215,25 +279,40 @@ class MetadataServer:
 
     async def _answer_to(self, request: web.BaseRequest) -> Response:
         connection = connection_of(request)
+        if isinstance(connection, RemoteConnection):
+            return await self._answer_remote(request, connection)
         served = self._served.get(connection.peer) if connection else None
         path = _path(request, served) if served else ""
         if served is None or not path:
             return Response(403, b"no machine of this factory has this address\n")
         self._limit.mark_active(request)
+        answer = await self._answer_machine(request, served, path)
+        if TTL_HEADER in answer.headers:
+            with suppress(OSError, AttributeError):
+                connected = request.get_extra_info("socket")
+                connected.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, TOKEN_HOPS)
+        return answer
+
+    async def _answer_remote(self, request: web.BaseRequest, connection: RemoteConnection) -> Response:
+        machine_id, own_path, path = self._secrets.identify(_decoded_path(request)) or ("", "", "")
+        served = (self._remote or {}).get(machine_id)
+        if served is None:
+            return Response(403, b"forbidden\n")
+        if not self._remote_limit.assign(connection, machine_id):
+            return _TOO_MANY
+        return await self._answer_machine(request, replace(served, base=self._remote_url + own_path), path)
+
+    async def _answer_machine(self, request: web.BaseRequest, served: _ServedMachine, path: str) -> Response:
         with suppress(OSError):
             (served.client.spec.directory / NEVER_ASKED).unlink(missing_ok=True)
         now = boot_seconds()
         if not served.limit.take(now):
-            return Response(429, b"too many requests; wait a second\n", headers={"Retry-After": "1"})
+            return _TOO_MANY
         headers = {name.lower(): value for name, value in request.headers.items()}
         metadata = MachineMetadata(served.client, self._site, served.base)
         answer = respond(Request(request.method, path, headers), metadata, self._tokens, now)
         if isinstance(answer, Upload):
             return await self._upload(request, served.outputs, answer.name)
-        if TTL_HEADER in answer.headers:
-            with suppress(OSError, AttributeError):
-                connected = request.get_extra_info("socket")
-                connected.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, TOKEN_HOPS)
         return answer
 
     async def _upload(self, request: web.BaseRequest, outputs: Outputs, name: str) -> Response:
@@ -260,9 +339,13 @@ class MetadataServer:
         return await loop.run_in_executor(self._writers, partial(work, *args, **kwargs))
 
 
+def _decoded_path(request: web.BaseRequest) -> str:
+    return unquote(request.raw_path.partition("?")[0], errors="replace")
+
+
 def _path(request: web.BaseRequest, served: _ServedMachine) -> str:
     """Return the requested path, or an empty string if the secret path of the machine's port is missing."""
-    path = unquote(request.raw_path.partition("?")[0], errors="replace")
+    path = _decoded_path(request)
     secret = secret_path(served.client.spec) if served.base else ""
     return path.removeprefix(secret) or "/" if path.startswith(secret) else ""
 

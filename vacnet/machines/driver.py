@@ -269,6 +269,24 @@ class MetadataService(Protocol):
             UnavailableError: the port cannot be opened.
         """
 
+    async def listen_remote(self, machines: Path) -> None:
+        """Open `listen` of `[metadata]` for the servers of a cloud, if that is not done yet.
+
+        Unfinished machines in the directory `machines` that were added before a restart are served again.
+
+        Raises:
+            UnavailableError: `[metadata]` names no address that can be used.
+        """
+
+    async def add_remote(self, spec: Spec) -> str:
+        """Serve a server of a cloud, and return its base URL, which has no final slash.
+
+        The URL contains a secret and must not be logged. It stays the same until `remove_client`.
+
+        Raises:
+            UnavailableError: `[metadata]` names no address that can be used, or the disk is full.
+        """
+
     def seed(self, client: MetadataClient) -> bytes:
         """Build a CD-ROM image with the machine's current metadata. May block.
 
@@ -276,4 +294,4 @@ class MetadataService(Protocol):
         """
 
     async def remove_client(self, machine_id: str) -> None:
-        """Stop serving a machine, if it is being served, and close its port."""
+        """Stop serving a machine, if it is being served, close its port and make its secret invalid."""

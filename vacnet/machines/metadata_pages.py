@@ -26,7 +26,7 @@ from urllib.parse import urlsplit
 import msgspec
 import structlog
 
-from vacnet.config.model import Model, Network
+from vacnet.config.model import KIND_OF_MODEL, Model, Network
 from vacnet.config.text import decode_text, normalize_user_data
 from vacnet.machines.driver import MetadataClient
 from vacnet.machines.machine import WARNING_REPEAT_SECONDS
@@ -122,7 +122,7 @@ class MachineMetadata(msgspec.Struct, frozen=True):
     client: MetadataClient
     site: Callable[[], SiteMetadata] = SiteMetadata
     base: str = ""
-    """The service's URL, ``http://ADDRESS:PORT/UUID``, if the machine has its own port."""
+    """The service's URL for this machine, if it has its own port or is a server of a cloud."""
 
     def user_data(self) -> bytes | None:
         """Read its user_data; None if it has none.
@@ -131,7 +131,7 @@ class MachineMetadata(msgspec.Struct, frozen=True):
         replaced here.
         """
         body = _read(self.client.spec.directory / USER_DATA)
-        if body is not None and self.base:
+        if body is not None and self.base and KIND_OF_MODEL[self.client.spec.target.machine_model] == "VM":
             for url in (*machine_paths(Model.VM, Path()).values(), token_path(Model.VM, Path())):
                 body = body.replace(url.encode(), f"{self.base}{urlsplit(url).path}".encode())
         return body

@@ -207,6 +207,10 @@ TOKEN = "token"  # noqa: S105 (a file's name)
 TOKEN_VARIABLE = "BEARER_TOKEN_FILE"  # noqa: S105 (a variable's name)
 """The variable that tells payloads where their token is (WLCG Bearer Token Discovery)."""
 CONSOLE = "console.log"
+EXIT = "exit"
+"""How the container in a server of a cloud ended."""
+REPORTS = {"vacnet.log": CONSOLE, "vacnet.exit": EXIT}
+"""What a server uploads about its container, and the files in the machine's directory that this becomes."""
 NEVER_ASKED = "never-asked"
 """This file exists until a virtual machine sends its first request to the metadata service."""
 SPEC = "spec.json"

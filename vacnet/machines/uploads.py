@@ -22,7 +22,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from vacnet.machines.directory import JOB_STARTED, SHUTDOWN_MESSAGE
-from vacnet.machines.spec import JOBOUTPUTS, Spec
+from vacnet.machines.spec import EXIT, JOBOUTPUTS, REPORTS, Spec
 from vacnet.problems import ProblemError
 from vacnet.quantities import size
 
@@ -71,10 +71,12 @@ def _as_upload_error() -> Iterator[None]:
 class Outputs:
     """Receives files for the joboutputs of one machine."""
 
-    def __init__(self, spec: Spec) -> None:
-        """Remove incomplete files that were left when the factory was killed."""
+    def __init__(self, spec: Spec, *, reports: bool = False) -> None:
+        """Remove incomplete files that were left when the factory was killed; `reports`: accept `REPORTS`."""
         self.home = spec.directory
+        self._reports = REPORTS if reports else {}
         self._status_files = {SHUTDOWN_MESSAGE, JOB_STARTED, spec.target.heartbeat_file}
+        self._status_files |= {name for name, file in self._reports.items() if file == EXIT}
         self._lock = threading.Lock()
         self._in_progress = 0
         for left in self.home.glob(f"{PREFIX}*"):
@@ -155,11 +157,11 @@ class Outputs:
         Raises:
             UploadError: a limit has been reached meanwhile, or there is a directory of this name.
         """
-        outputs = self.home / JOBOUTPUTS
+        path = self.home / self._reports.get(name, f"{JOBOUTPUTS}/{name}")
         with self._lock, _as_upload_error():
             self._check_room(name, incoming.stat().st_size)
-            incoming.replace(outputs / name)
-            descriptor = os.open(outputs, os.O_RDONLY | os.O_DIRECTORY)
+            incoming.replace(path)
+            descriptor = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
             try:
                 os.fsync(descriptor)
             finally:
