@@ -99,7 +99,8 @@ def _sentence(host: FactoryState, *, count_machines: bool = True) -> str:
         since = quantities.duration(host.heard_seconds or 0)
         return f"silent for {since}{running}; check the host and its network"
     verb, note = VERBS.get(status.name, status.name), host.detail or host.note or status.meaning
-    is_said = bool(host.note) and (host.itself or status.name == "draining") and status.name != "vetoed"
+    names_drain = status.name == "draining" and host.processors_by_target is not None  # not older releases
+    is_said = bool(host.note) and (names_drain or (host.itself and status.name != "vetoed"))
     left = f"; {machines} left" if status.name == "draining" and count_machines else ""
     return (": ".join(filter(None, ("" if is_said else verb, note))) or status.name) + left
 

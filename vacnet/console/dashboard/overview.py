@@ -159,27 +159,29 @@ def _spread(left: Text, right: Text, width: int) -> Text:
 
 
 def _headline(scene: Scene, update: Mark | None, width: int) -> list[Text]:
-    state, counts = scene.state, processors_of(scene.state)
+    state = scene.state
     name, version = Text(model.clean(state.space), "bold"), Text(_version(state, update))
     mode = table.text_of(scene.mode)
     if scene.cursor is None:
         mode.append(f" {model.clock(state.time)}", "dim")
-    first = Text.assemble(name, "   ", version)
-    if first.cell_len + mode.cell_len + 2 > width:
-        room = width - mode.cell_len - version.cell_len - 5
-        is_kept = room >= table.SHORTEST_CUT
-        first = Text.assemble(table.fit(name, room, LEFT), "   ", version) if is_kept else name
-    first = table.fit(first, max(1, width - mode.cell_len - 2), LEFT)
-    machines = sum(one.machines_running for one in state.factories if one.state == "live")
-    second = Text.assemble(
-        (model.percent(counts.in_use / counts.total if counts.total else 0), "bold"),
-        f" of {counts.total} processors in use",
-        *(Text.assemble("   ", (str(count), "bold"), f" {what}") for what, count in space.unused(counts)),
+    room = width - mode.cell_len - len(table.GAP)
+    beside = room - version.cell_len - len(table.BETWEEN_FACTS)
+    is_beside = beside >= min(table.SHORTEST_CUT, name.cell_len)
+    name = table.fit(name, max(1, min(name.cell_len, beside if is_beside else room)), LEFT)
+    first = Text.assemble(name, table.BETWEEN_FACTS, version) if is_beside else name
+    return [_spread(first, mode, width), *([] if is_beside else [version]), _processors_line(state, width)]
+
+
+def _processors_line(state: SpaceState, width: int) -> Text:
+    counts = processors_of(state)
+    used = Text.assemble((model.percent(counts.in_use / max(1, counts.total)), "bold"))
+    rest = Text.assemble(
+        *(Text.assemble("   ", (str(count), "bold"), f" {what}") for what, count in space.unused(counts))
     )
-    return [
-        _spread(first, mode, width),
-        _spread(second, Text(quantities.plural(machines, "machine"), "dim"), width),
-    ]
+    line = Text.assemble(used, f" of {counts.total} processors in use", rest)
+    line = line if line.cell_len <= width else Text.assemble(used, " in use", rest)
+    machines = sum(one.machines_running for one in state.factories if one.state == "live")
+    return _spread(line, Text(quantities.plural(machines, "machine"), "dim"), width)
 
 
 def _version(state: SpaceState, update: Mark | None) -> str:

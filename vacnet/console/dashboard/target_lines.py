@@ -75,7 +75,7 @@ def target_lines(
         line(
             Text(" "),
             [*map(Text, ("target", "has", "due", "processors" if bar >= len("processors") else "", ends))],
-            Text(f"now  {SIGNS}"),
+            Text(f"now  {SIGNS}" if strip else "now"),
         )
     ]
     lines[0].stylize("dim")

@@ -30,6 +30,12 @@ def acts(text):
     return {sign for sign in text if not sign.isprintable() and sign != "\n"}
 
 
+async def test_no_name_and_no_word_acts_on_the_terminal_from_the_first_screen():
+    async with opened(hostile(), LARGE, overview=True) as shown:
+        for key in ("down", "tab", "right", "right", "end", "!"):
+            assert acts(await shown.press(key)) == set(), key
+
+
 async def test_no_name_and_no_word_acts_on_the_terminal_wherever_it_is_shown():
     async with opened(hostile(), LARGE, write=True) as shown:
         for keys in (
