@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from cyclopts import Parameter
@@ -47,6 +47,9 @@ from vacnet.factory.settings import (
 )
 from vacnet.quantities import plural
 
+if TYPE_CHECKING:
+    from vacnet.config.vac.convert import ConvertedSettings
+
 
 class SettingsMade(msgspec.Struct, frozen=True, kw_only=True):
     """What `vacnet config init` did."""
@@ -66,7 +69,7 @@ class SettingsImported(msgspec.Struct, frozen=True, kw_only=True):
     files: tuple[str, ...]
     """The files that were written."""
     sources: tuple[str, ...]
-    """Vac's files that were read, in order of precedence, lowest first."""
+    """The files that were read, in order of precedence, lowest first."""
     problems: tuple[FileProblem, ...]
     """What was left out, with its place in Vac's files, then what is wrong in the files that were written."""
 
@@ -261,9 +264,10 @@ def import_vac(
     *paths: Path,
     to: Annotated[Path, Parameter(name=("--to", "--config"))] = CONFIG_DIRECTORY,
     force: bool = False,
+    space: str = "",
     as_json: Annotated[bool, Parameter(name="--json")] = False,
 ) -> int:
-    """Convert the configuration of Vac 3 to vacnet's settings and peers file.
+    """Convert the configuration of Vac 3 or Vcycle to vacnet's settings and peers file.
 
     Anything without a counterpart is listed with its file and line, and what to do
     instead. Exit code 78 if something has to be corrected by hand.
@@ -271,16 +275,15 @@ def import_vac(
     Example: vacnet config import /etc/vac.conf /etc/vac.d
 
     Args:
-        paths: Vac's configuration files or directories; with X.conf, X.d is read too; default: /etc/vac.conf.
+        paths: Configuration files or directories; with X.conf, X.d is read too; default: /etc/vac.conf.
         to: Directory for vacnet.toml and peers.toml; default: /etc/vacnet.
         force: Replace vacnet.toml and peers.toml if they exist.
+        space: Which of Vcycle's spaces to import, if there are several; each needs a factory of its own.
         as_json: Print the result as JSON with its `schema` number.
     """
-    from vacnet.config.vac.convert import convert  # late: only this command needs it
-
     given = paths or (Path("/etc/vac.conf"),)
     sources = tuple(SourceFile(str(path), path.read_bytes()) for path in _vac_files(given))
-    converted = convert(sources, os.uname().nodename)
+    converted = _convert(sources, space)
     main = to.absolute() / MAIN_FILE
     written: tuple[str, ...] = ()
     errors: tuple[FileProblem, ...] = ()
@@ -313,6 +316,19 @@ def import_vac(
     if not as_json:
         print("".join(f"wrote {path}\n" for path in written) + _after_import(main, to_correct))
     return Exit.BAD_SETTINGS if to_correct else Exit.OK
+
+
+def _convert(sources: tuple[SourceFile, ...], space: str) -> ConvertedSettings:
+    from vacnet.config.vac import convert, vcycle  # late: only this command needs them
+
+    spaces = vcycle.space_names(sources)
+    if not spaces and not space:
+        return convert.convert(sources, os.uname().nodename)
+    if space.lower() in spaces or (len(spaces) == 1 and not space):
+        return vcycle.convert(sources, space.lower() or spaces[0])
+    wrong = f"no section [space {model.clean(space)}]" if space else f"{len(spaces)} of Vcycle's spaces"
+    choose = f"import each project to a directory of its own, with --space {model.clean(' or '.join(spaces))}"
+    raise UsageError("import.space", f"the files have {wrong}", choose if spaces else "leave out --space")
 
 
 def _vac_files(given: tuple[Path, ...]) -> Iterator[Path]:

@@ -1,1 +1,1 @@
-"""Converts the configuration of Vac 3, for sites that switch to vacnet."""
+"""Converts the configuration of Vac 3 or Vcycle, for sites that switch to vacnet."""

@@ -40,7 +40,7 @@ CONVERSIONS: Mapping[str, Callable[[str], object]] = {
 """Converts Vac's text to a value, by key in vacnet. Invalid text is left for the key's check to refuse."""
 
 
-def _unsupported(text: str, remedy: str = "no action is needed") -> Problem:
+def unsupported(text: str, remedy: str = "no action is needed") -> Problem:
     return Problem("vac.unsupported", text, remedy)
 
 
@@ -52,27 +52,23 @@ def _rejected(remedy: str) -> Problem:
     return Problem("vac.rejected-section", "Vac rejected this section", remedy)
 
 
-_GOCDB = _unsupported("vacnet does not update GOCDB", "keep your site's entry up to date by hand")
+_GOCDB = unsupported("vacnet does not update GOCDB", "keep your site's entry up to date by hand")
 _DAYS = _ignored("set machines_dir_days to choose how long machine files are kept")
 _PROXY = _ignored("to give machines a proxy, set user_data_proxy = true")
 _ROOT_KEY = _ignored("set root_public_key in [metadata]")
 
 DROPPED_SETTINGS = {
-    "description": _unsupported(
-        "vacnet does not use a description", "keep the text as a comment if you like"
-    ),
-    "udp_timeout_seconds": _unsupported("factories do not wait for replies"),
+    "description": unsupported("vacnet does not use a description", "keep the text as a comment if you like"),
+    "udp_timeout_seconds": unsupported("factories do not wait for replies"),
     "gocdb_cert_file": _GOCDB,
     "gocdb_key_file": _GOCDB,
-    "version_logger": _unsupported("vacnet does not report its version"),
-    "vacmon_hostport": _unsupported(
+    "version_logger": unsupported("vacnet does not report its version"),
+    "vacmon_hostport": unsupported(
         "vacnet does not use VacMon", "to answer Vac 3 queries, set listen and allow in [vacquery]"
     ),
-    "volume_group": _unsupported(
-        "virtual machine disks are files in state_directory", "allow space for them"
-    ),
-    "fix_networking": _unsupported("the factory always manages its own network"),
-    "forward_dev": _unsupported("virtual machines use the host's routes"),
+    "volume_group": unsupported("virtual machine disks are files in state_directory", "allow space for them"),
+    "fix_networking": unsupported("the factory always manages its own network"),
+    "forward_dev": unsupported("virtual machines use the host's routes"),
     "domain_type": _ignored(),
     "total_machines": _ignored("set processors in [factory] instead"),
     "mb_per_machine": _ignored("set memory_per_processor in [factory] instead"),

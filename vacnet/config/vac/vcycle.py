@@ -1,0 +1,193 @@
+"""Converts one space of Vcycle's configuration to the settings of a factory for an OpenStack project.
+
+The files have the syntax of Vac's. The values of credentials are never converted or shown.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from vacnet.config.model import FileProblem, Model
+from vacnet.config.options import HOST_SETTINGS, OPTIONS, PIPE_SECTION, SITE_CHECKS
+from vacnet.config.toml import SourceFile
+from vacnet.config.vac.convert import ConvertedSettings, Converter
+from vacnet.config.vac.files import VacFiles, VacSection, read_vac_files
+from vacnet.config.vac.options import CONVERSIONS, DROPPED_OPTIONS, DROPPED_SETTINGS, unsupported
+from vacnet.config.values import Setting
+from vacnet.problems import Problem
+
+_PROJECT = "runtimes.openstack"
+_SPACE_NAMES = {
+    "factory.shutdown_time": ("shutdown_time",),
+    "factory.site": ("gocdb_sitename",),
+    f"{_PROJECT}.processors": ("processors_limit", "max_processors"),
+    f"{_PROJECT}.network": ("network_uuid",),
+    f"{_PROJECT}.security_groups": ("security_groups",),
+    f"{_PROJECT}.availability_zones": ("zones",),
+}
+"""For each key in vacnet, its names in `[space NAME]`, highest precedence first."""
+_TARGET_NAMES = {
+    "max_processors_running": ("processors_limit",),
+    "memory_per_processor": ("mb_per_processor",),
+    "min_processors": ("min_processors", "processors_per_machine"),
+}
+_FLAVORS = ("flavor_names", "flavor_name")
+_CONVERSIONS: Mapping[str, Callable[[str], object]] = {
+    **CONVERSIONS,
+    "memory_per_processor": lambda text: f"{text} MiB",
+    f"{_PROJECT}.security_groups": str.split,
+    f"{_PROJECT}.availability_zones": str.split,
+}
+_IN_CLOUDS_FILE = {
+    "url": "auth.auth_url",
+    "region": "region_name",
+    "cred_id": "auth.application_credential_id, with auth_type v3applicationcredential",
+    "cred_secret": "auth.application_credential_secret",
+    "project_name": "auth.project_name",
+    "tenancy_name": "auth.project_name",
+    "domain_name": "auth.user_domain_name and auth.project_domain_name",
+    "username": "auth.username",
+    "password_base64": "auth.password, decoded with `base64 -d`; an application credential is safer",
+    "password": "auth.password; an application credential is safer",
+    "usercert": "cert",
+    "userkey": "key",
+}
+_INDENTED_SECRET = re.compile(r"\n(password\w*|cred_secret|secret_key)\s*[:=]", re.IGNORECASE)
+
+_VERSION = unsupported("vacnet asks the cloud for the versions of its APIs")
+_WAY_BACK = unsupported(
+    "the factory answers its servers itself, without a web server", "set listen and url in [metadata]"
+)
+_DAYS = unsupported("a machine's files are kept with its directory", "set machines_dir_days for each target")
+_SECRET_URL = unsupported("each server writes its outputs to a secret URL of the factory")
+_DROPPED_IN_SPACE = {
+    **dict.fromkeys(("api_version", "glance_api"), _VERSION),
+    **dict.fromkeys(("https_host", "https_port"), _WAY_BACK),
+    **{name: DROPPED_SETTINGS[name] for name in ("vacmon_hostport", "gocdb_cert_file", "gocdb_key_file")},
+    "cleanup_hours": _DAYS,
+    "volume_gb_per_processor": unsupported(
+        "the size of a volume does not depend on the processors", f"set volume_gb in [{_PROJECT}]"
+    ),
+}
+_DROPPED_IN_TARGET = {
+    **DROPPED_OPTIONS,
+    **dict.fromkeys(("https_x509dn", "x509dn", "remote_joboutputs_url"), _SECRET_URL),
+    **dict.fromkeys(("remote_joboutputs_cert", "remote_joboutputs_key"), _SECRET_URL),
+    **dict.fromkeys(("log_joboutputs", "joboutputs_days"), _DAYS),
+    **dict.fromkeys(
+        _FLAVORS,
+        unsupported(
+            f"these flavors were added to flavors in [{_PROJECT}]; a machine gets the smallest that fits",
+            "check the target's min_processors and memory_per_processor",
+        ),
+    ),
+    "hs06_per_processor": unsupported(
+        "all machines of a factory have one score", "set benchmark in [factory]"
+    ),
+    "max_starting_processors": unsupported("machines start as fast as earlier ones find work"),
+    "root_public_key": unsupported("vacnet does not create key pairs", f"set key_name in [{_PROJECT}]"),
+    "cvmfs_proxy_machinetype": unsupported(
+        "vacnet does not list machines as proxies", "name the proxies in user_data_option_cvmfs_proxy"
+    ),
+}
+
+
+def space_names(files: Sequence[SourceFile]) -> list[str]:
+    """Return the names of Vcycle's spaces in these files. Vac's files have none."""
+    return [title[len("space ") :] for title in read_vac_files(files).sections if title.startswith("space ")]
+
+
+def convert(files: Sequence[SourceFile], space: str) -> ConvertedSettings:
+    """Convert one of the `space_names`. The files are ordered from lowest to highest precedence."""
+    return _VcycleConverter(read_vac_files(files), [file.name for file in files], space).convert()
+
+
+def _with_names(settings: Mapping[str, Setting], names: Mapping[str, tuple[str, ...]]) -> dict[str, Setting]:
+    return {key: replace(settings[key], vac=names[key]) for key in names}
+
+
+class _VcycleConverter(Converter):
+    program = "Vcycle"
+    options = {**OPTIONS, **_with_names(OPTIONS, _TARGET_NAMES)}  # noqa: RUF012 (never changed)
+    dropped_options = _DROPPED_IN_TARGET
+    conversions = _CONVERSIONS
+
+    def __init__(self, vac: VacFiles, sources: Sequence[str], space: str) -> None:
+        super().__init__(vac, sources, "")
+        self.space, self.title = space, f"space {space}"
+        self.machinetypes = f"/var/lib/vcycle/spaces/{space}/machinetypes"
+        self.own = [title for title in vac.sections if title.split()[1:2] == [space]]
+        """The titles of this space's sections."""
+        self.pipes = [title.split()[-1] for title in self.own if title.startswith("vacuum_pipe ")]
+
+    def convert(self) -> ConvertedSettings:
+        for title in self.own:
+            self.remove_secrets(title)
+        api = self.vac.sections[self.title].get("api")
+        if api is None or api.text.lower() != "openstack":
+            problem = unsupported(
+                "vacnet supports only spaces with api = openstack", "keep Vcycle for this one"
+            )
+            self.report(self.title, "api" if api else "", problem, fatal=True)
+            return ConvertedSettings("", "", is_empty=True, problems=tuple(self.problems))
+        parts = list(self.fixed_sections())
+        for title, section in self.vac.sections.items():
+            match title.split(maxsplit=2):
+                case ["machinetype", self.space, name]:
+                    parts.append(self.named(title, f"targets.{name}", name, section, SITE_CHECKS))
+                case ["vacuum_pipe", self.space, name]:
+                    parts.append(self.named(title, f"pipes.{name}", name, section, PIPE_SECTION))
+                case ["machinetype" | "vacuum_pipe", space, _] if f"space {space}" in self.vac.sections:
+                    pass  # reported with its space
+                case ["space", self.space]:
+                    pass
+                case ["space", _]:
+                    remedy = "import it to another directory with --space"
+                    self.report(title, "", Problem("vcycle.other-space", "this space was left out", remedy))
+                case _:
+                    self.report(title, "", self.unknown_section())
+        return ConvertedSettings(self.text(parts), "", is_empty=False, problems=tuple(self.problems))
+
+    def remove_secrets(self, title: str) -> None:
+        """Remove the options that a slip of the pen has put a password into, so that it is not shown."""
+        section = self.vac.sections[title]
+        for name, option in list(section.items()):
+            if _INDENTED_SECRET.search(option.text):
+                text = "a line with a secret is indented and so continues this value, which was not imported"
+                problem = Problem("vcycle.secret-in-value", text, "correct it and import again with --force")
+                self.report(title, name, problem, fatal=True)
+                del section[name]
+            elif not option.text.strip("=") and not name.startswith("user_data_"):  # base64 ends with =
+                problem = Problem("vcycle.no-value", "this line has no value, so it was not imported")
+                self.problems.append(FileProblem.at(option.place, "", problem, fatal=False))
+                del section[name]
+
+    def fixed_sections(self) -> Iterator[str]:
+        """Yield the sections that get their options from `[space NAME]`."""
+        section = {n: o for n, o in self.vac.sections[self.title].items() if n not in {"api", *_FLAVORS}}
+        credentials = {
+            name: Problem(
+                "vcycle.credentials",
+                "how to log in is not part of vacnet's settings",
+                f"put it in clouds.yaml, in the cloud {self.space}, as {key}",
+            )
+            for name, key in _IN_CLOUDS_FILE.items()
+        }
+        known = {name for names in _SPACE_NAMES.values() for name in names}
+        settings = _with_names(HOST_SETTINGS, _SPACE_NAMES)
+        given = self.renamed(self.title, section, settings, _DROPPED_IN_SPACE | credentials, known)
+        for key in ("space.name", f"{_PROJECT}.cloud"):
+            given.put(key, self.space, "")
+        sections = [self.vac.sections[title] for title in self.own]
+        lists = [section[name].text for section in sections for name in _FLAVORS if name in section]
+        if flavors := list(dict.fromkeys(" ".join(lists).split())):
+            given.put(f"{_PROJECT}.flavors", flavors, "")
+        yield from self.host_sections(self.title, given)
+
+    def default_model(self, section: VacSection) -> Model:
+        """Choose by the image, as Vcycle did: CernVM is published as a CD-ROM."""
+        is_iso = "root_image" in section and section["root_image"].text.endswith(".iso")
+        return Model.CERNVM3 if is_iso else Model.VM_RAW
