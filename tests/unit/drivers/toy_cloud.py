@@ -98,7 +98,9 @@ class ToyCloud(ThreadingHTTPServer):
         """Whether `os-stop` makes a server SHUTOFF at once."""
         self.deletes = True
         """Whether a deleted server goes at once; otherwise its task stays `deleting` until `vanish`."""
-        self.leaves_ports = False
+        self.leaves_behind = False
+        """Whether the ports and volumes of a deleted server stay, as when Nova could not delete them."""
+        self.deleted_ids: set[str] = set()
         self.page_size = 1000
         self.servers: dict[str, Json] = {}
         self.flavors = _by_id(*(_thing(name=n, vcpus=p, ram=m, disk=d) for n, p, m, d in FLAVORS))
@@ -146,16 +148,15 @@ class ToyCloud(ThreadingHTTPServer):
                 server["fault"] = {"created": timestamp(), **(fault or self.new_fault)}
 
     def vanish(self, server_id):
-        """Delete a server, as somebody else would. Nova deletes only the ports that it created itself."""
+        """Delete a server, as somebody else would."""
         with self.lock:
             del self.servers[server_id]
             for port in [port for port in self.ports.values() if port["device_id"] == server_id]:
-                port["device_id"] = ""
-                if port.get("by_nova") and not self.leaves_ports:
+                if not self.leaves_behind:
                     del self.ports[port["id"]]
             for volume in [volume for volume in self.volumes.values() if volume["server"] == server_id]:
                 volume |= {"server": "", "status": "available"}
-                if volume["delete_on_termination"]:
+                if volume["delete_on_termination"] and not self.leaves_behind:
                     del self.volumes[volume["id"]]
 
     def add_server(self, name, flavor="small", *, status="ACTIVE", **fields):
@@ -257,7 +258,7 @@ class ToyCloud(ThreadingHTTPServer):
         return 200, thing if service == "image" else {kind[:-1]: thing}
 
     def delete(self, _asked, kind, thing_id):
-        del getattr(self, kind)[thing_id]
+        self.deleted_ids.add(getattr(self, kind).pop(thing_id)["id"])
         return 204, None
 
     # --- Nova ---------------------------------------------------------------------------------
@@ -340,16 +341,13 @@ class ToyCloud(ThreadingHTTPServer):
 
     def _attach(self, server_id, new):
         for network in new["networks"] if isinstance(new.get("networks"), list) else ():
-            if "port" in network:
-                self.ports[network["port"]]["device_id"] = server_id
-            else:
-                self.ports |= _by_id(
-                    _thing(name="", network_id=network["uuid"], device_id=server_id, by_nova=True)
-                )
+            self.ports |= _by_id(_thing(name="", network_id=network["uuid"], device_id=server_id))
         for device in new.get("block_device_mapping_v2", ()):
             if device.get("destination_type") == "volume":
                 goes = device.get("delete_on_termination", False)
-                self.volumes |= _by_id(_thing(status="in-use", server=server_id, delete_on_termination=goes))
+                volume = _thing(delete_on_termination=goes)
+                self.servers[server_id]["os-extended-volumes:volumes_attached"] = [volume]
+                self.volumes |= _by_id(volume | {"status": "in-use", "server": server_id})
 
     def delete_server(self, _asked, server_id):
         self.servers[server_id]["OS-EXT-STS:task_state"] = "deleting"
@@ -371,7 +369,7 @@ class ToyCloud(ThreadingHTTPServer):
             self.set_status(server_id, "SHUTOFF")
         return 202, None
 
-    # --- Glance and Neutron -------------------------------------------------------------------
+    # --- Glance -------------------------------------------------------------------------------
 
     def list_images(self, asked):
         """List images; as in Glance, a parameter that is not about pages selects by a tag or a property."""
@@ -388,7 +386,7 @@ class ToyCloud(ThreadingHTTPServer):
     def create_image(self, asked):
         image = _thing(status="queued", size=None, owner=PROJECT, tags=[], min_disk=0, min_ram=0)
         image |= {"created_at": timestamp(), "updated_at": timestamp(), **asked.body}
-        if image["id"] in self.images:
+        if image["id"] in {*self.images, *self.deleted_ids}:
             return 409, f"Image with identifier {image['id']} already exists!"
         self.images[image["id"]] = image
         return 201, image
@@ -401,11 +399,6 @@ class ToyCloud(ThreadingHTTPServer):
         image["os_hash_value"] = hashlib.sha512(data).hexdigest()
         image["checksum"] = hashlib.md5(data, usedforsecurity=False).hexdigest()
         return 204, None
-
-    def create_port(self, asked):
-        port = _thing(device_id="", **asked.body["port"])
-        self.ports[port["id"]] = port
-        return 201, {"port": port}
 
 
 PAGING = frozenset({"limit", "marker", "sort", "sort_key", "sort_dir", "fields", "is_public"})
@@ -422,7 +415,6 @@ ROUTES: dict[str, Any] = {
     "GET /image/images": ToyCloud.list_images,
     "POST /image/images": ToyCloud.create_image,
     "PUT /image/images/ID/file": ToyCloud.upload,
-    "POST /network/ports": ToyCloud.create_port,
     f"GET /ID/{_KINDS}(?:/detail)?": ToyCloud.listing,
     f"GET /ID/{_KINDS}/ID": ToyCloud.show,
     r"DELETE /\w+/(images|ports|volumes)/ID": ToyCloud.delete,
