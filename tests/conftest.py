@@ -31,7 +31,7 @@ settings.load_profile("vacnet")
 pytest.register_assert_rewrite("tests.wording")
 
 _LONGEST = "tests/simulation/test_storms.py"
-_TOGETHER = ("tests/integration/docker/", "tests/integration/libvirt/", "tests/integration/testbed/")
+_TOGETHER = tuple(f"tests/integration/{name}/" for name in ("docker", "libvirt", "openstack", "testbed"))
 
 
 def pytest_asyncio_loop_factories() -> dict[str, type[Loop]]:

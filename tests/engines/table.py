@@ -14,6 +14,7 @@ from tests.engines.cloud_init import private_cloud_init, probe_cloud_init
 from tests.engines.dockerd import private_docker
 from tests.engines.libvirtd import PACKAGES as LIBVIRT_PACKAGES
 from tests.engines.libvirtd import means_of_libvirt
+from tests.engines.openstack.cloud import probe_openstack, unpacked_openstack
 from tests.engines.probe import (
     probe_ansible,
     probe_bwrap,
@@ -73,6 +74,13 @@ ENGINES: Mapping[str, Engine] = {
         Engine(name="libvirt", probe=probe_libvirt, packages=LIBVIRT_PACKAGES, start=means_of_libvirt),
         Engine(name="lintian", probe=probe_lintian, packages=("lintian",)),
         Engine(name="node", probe=probe_node, packages=("nodejs", "npm")),
+        Engine(
+            name="openstack",
+            probe=probe_openstack,
+            packages=("iproute2",),
+            start=unpacked_openstack,
+            on_demand=True,
+        ),
         Engine(name="promtool", probe=probe_promtool, packages=("prometheus",)),
         Engine(name="redis", probe=probe_redis, packages=("redis-server",), on_demand=True),
         Engine(name="rpm", probe=probe_rpm, packages=("rpm",)),
