@@ -18,7 +18,7 @@ from vacnet.console.model import Cell, Column, Span, Table, Tone, View, cell
 from vacnet.console.targets import bar_scale, by_share, own_note, target_legend, target_row, why_no_targets
 from vacnet.factory.api.types import SpaceState
 from vacnet.problems import Problem
-from vacnet.view.processors import in_use_by_target, processors_of
+from vacnet.view.processors import due_of, in_use_by_target, processors_of
 from vacnet.view.types import FactoryState, ProcessorCounts, TargetState
 
 TARGET_COLUMNS = (
@@ -80,16 +80,19 @@ def space_view(state: SpaceState, now: float, *, trouble: Problem | None = None)
 
 
 def of_whole_space(state: SpaceState) -> list[TargetState]:
-    """Return the targets without the processors of silent hosts, and with `got` as a part of all."""
-    total = max(1, processors_of(state).total)
+    """Return the targets without the processors of silent hosts, with `due`, and `got` as a part of all."""
+    counts = processors_of(state)
+    counted = msgspec.structs.replace(state, processors=counts)  # so that nobody counts again
     has = Counter({target.name: target.processors for target in state.targets})
     if state.processors is None:
         has = Counter({name: round(count) for name, count in in_use_by_target(state).items()})
-    elif state.processors.silent:
+    elif counts.silent:
         for silent in (factory for factory in state.factories if factory.state == "silent"):
             has -= Counter(silent.processors_by_target)
     return [
-        msgspec.structs.replace(one, processors=has[one.name], got=has[one.name] / total)
+        msgspec.structs.replace(
+            one, processors=has[one.name], got=has[one.name] / max(1, counts.total), due=due_of(counted, one)
+        )
         for one in state.targets
     ]
 

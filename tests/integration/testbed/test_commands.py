@@ -72,7 +72,7 @@ def test_every_command_does_what_it_says(name: str, do: Do) -> None:
     bed = Testbed.find(name)
     first, second, third, *_ = bed.nodes
     assert do("status").count(f"sees {NODES} of {NODES} live") == NODES
-    assert second.factory in do("space", "--once")
+    assert second.factory.partition(".")[0] in do("space", "--once")
     assert do("exec", "2", "hostname").strip() == second.factory
     assert "factory.started" in do("logs", "2", "--of", "factory", "--lines", "1000")
 

@@ -151,7 +151,7 @@ def _cell(hosts: Sequence[FactoryState], inks: Mapping[str, Ink]) -> Ink:
         return _sign(urgency)
     host = hosts[0]
     if not (used := host.processors_by_target):
-        return _bar(host, 1, inks)[0]
+        return IN_USE if host.processors_total > 2 * host.processors_free else (IDLE, "dim")
     target = max(used, key=used.__getitem__)
     return inks.get(target, IN_USE) if used[target] >= host.processors_free else (IDLE, "dim")
 
