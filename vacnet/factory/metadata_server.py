@@ -2,7 +2,7 @@
 
 A machine is identified by its source address, or by its own port together with a secret path. Other clients
 get nothing. The answers come from `machines.metadata_router`. Servers of a cloud share a port that faces the
-network, and are identified by a secret (`metadata_remote`).
+network, and are identified by a secret (`machines.metadata_secrets`).
 
 Machines are not trusted. Each may have only a few connections, with one request each. All unknown clients
 share one such limit, because a process on the host can use many addresses. Above the limit, the oldest
@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import logging
+import math
 import os
 import secrets
 import socket
@@ -34,15 +35,15 @@ from msgspec.structs import replace
 
 from vacnet.config.sections import MetadataSettings
 from vacnet.config.text import format_address
-from vacnet.factory.connections import Bounds, ConnectionLimit, connection_of
+from vacnet.factory.connections import Bounds, Connection, ConnectionLimit, connection_of
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
-from vacnet.factory.metadata_remote import RemoteConnection, RemoteLimit, Secrets, remote_address
 from vacnet.factory.systemd import KeptSockets
 from vacnet.gossip.core import TokenBucket
 from vacnet.machines.driver import HTTP_PORT, MetadataClient, UnavailableError, loopback_url, secret_path
 from vacnet.machines.metadata_pages import MachineMetadata, Response, SiteMetadata, seed_disk
 from vacnet.machines.metadata_router import TTL_HEADER, Request, SessionTokens, Upload, respond
+from vacnet.machines.metadata_secrets import Secrets, remote_address
 from vacnet.machines.spec import NEVER_ASKED, Spec
 from vacnet.machines.uploads import Outputs, UploadError
 
@@ -51,6 +52,10 @@ PER_SECOND = 50.0
 """Limits for the requests of one machine. cloud-init sends about eighty at once during a boot."""
 
 BOUNDS = Bounds(connections=2048, per_group=32, evict=True, patience_seconds=20.0, life_seconds=600.0)
+REMOTE_BOUNDS = Bounds(
+    connections=256, per_group=32, patience_seconds=10.0, life_seconds=600.0, bytes_in=1 << 20
+)
+"""`connections` and `bytes_in` are for strangers, `per_group` is for each machine."""
 LINGER_SECONDS = 1.0
 """How long a client that is refused while it sends a body may take to read the reason."""
 STRANGERS = "strangers"
@@ -101,6 +106,51 @@ class _Port(msgspec.Struct, frozen=True):
 
     listening: asyncio.Server
     number: int
+
+
+class RemoteConnection(Connection):
+    """A connection that may send little until it has shown a secret."""
+
+    def trust(self) -> None:
+        self.active = True
+        self._bytes_left = math.inf
+
+
+class RemoteLimit(ConnectionLimit):
+    """Counts strangers by their address, and machines by their id.
+
+    Until it has shown a secret, a connection is a stranger's. Strangers have a limit of their own, so they
+    cannot take the connections of machines. Above it, the address with the most loses its oldest.
+    """
+
+    def __init__(self, server: Callable[[], asyncio.Protocol]) -> None:
+        """`server` creates the HTTP protocol of each connection."""
+        super().__init__(server, REMOTE_BOUNDS)
+
+    def accept(self, peer: str = "") -> asyncio.Protocol:
+        return RemoteConnection(self, peer)
+
+    def admit(self, connection: Connection) -> bool:
+        """Count a new connection as a stranger's. There is always room, because an old one gives way."""
+        strangers = [group for group in self.groups.values() if not group[0].active]
+        if sum(map(len, strangers)) >= self.bounds.connections:
+            max(strangers, key=len)[0].abort()
+        self._join(connection, connection.peer)
+        return True
+
+    def assign(self, connection: RemoteConnection, machine_id: str) -> bool:
+        """Count a connection as a machine's; return False if that has too many, or if it is closed."""
+        is_open = connection in self.groups.get(connection.group, [])
+        if not is_open or len(self.groups.get(machine_id, [])) >= self.bounds.per_group:
+            return False
+        self.release(connection)
+        connection.trust()
+        self._join(connection, machine_id)
+        return True
+
+    def _join(self, connection: Connection, group: str) -> None:
+        connection.group = group
+        self.groups.setdefault(group, []).append(connection)
 
 
 class MetadataServer:

@@ -11,10 +11,10 @@ import pytest
 
 from tests.unit.machines.metadata_samples import resident
 from vacnet.config.sections import MetadataSettings
-from vacnet.factory.metadata_remote import BOUNDS, SECRET_FILE
-from vacnet.factory.metadata_server import MetadataServer
+from vacnet.factory.metadata_server import REMOTE_BOUNDS, MetadataServer
 from vacnet.machines import directory, uploads
 from vacnet.machines.driver import UnavailableError
+from vacnet.machines.metadata_secrets import SECRET_FILE
 
 
 def free_address():
@@ -100,7 +100,7 @@ async def test_idle_strangers_do_not_keep_a_server_out(start, tmp_path):
     uploading = await connect(url, f"{put}Expect: 100-continue\r\n\r\n".encode())
     await uploading[0].readuntil(b"\r\n\r\n")
     slow = await connect(url, by="127.0.0.2")
-    idle = [await connect(url) for _ in range(BOUNDS.connections + 10)]
+    idle = [await connect(url) for _ in range(REMOTE_BOUNDS.connections + 10)]
     assert await idle[0][0].read() == b""
     assert (await ask(f"{url}/user-data"))[0] == 200
     uploading[1].write(b"a")

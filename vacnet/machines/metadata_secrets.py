@@ -2,32 +2,23 @@
 
 Many servers may share one source address, so only a secret in the path says which machine is asking. It is
 kept in the machine's directory, and so stays valid when the factory restarts.
-
-Until it has shown a secret, a connection belongs to a stranger. Strangers have a limit of their own, so they
-cannot take the connections of machines. Above it, the address with the most connections loses its oldest.
 """
 
 from __future__ import annotations
 
-import asyncio
 import hmac
-import math
 import re
 import secrets
-from collections.abc import Callable
 from pathlib import Path
 
 from vacnet.config.sections import MetadataSettings
 from vacnet.config.text import format_address, is_loopback, parse_address, parse_ip
-from vacnet.factory.connections import Bounds, Connection, ConnectionLimit
 from vacnet.machines.directory import read_small, unfinished, write_atomically
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Spec
 
 SECRET_FILE = "metadata.secret"  # noqa: S105 (a file's name)
 SECRET_BYTES = 16
-BOUNDS = Bounds(connections=256, per_group=32, patience_seconds=10.0, life_seconds=600.0, bytes_in=1 << 20)
-"""`connections` and `bytes_in` are for strangers, `per_group` is for each machine."""
 
 _SECRET = re.compile(f"[0-9a-f]{{{2 * SECRET_BYTES}}}")
 _PATH = re.compile(rf"/([^/]{{1,64}})/({_SECRET.pattern})(?=/|\Z)")
@@ -101,44 +92,3 @@ class Secrets:
 def _read(spec: Spec) -> str:
     text = (read_small(spec.directory, SECRET_FILE, 4 * SECRET_BYTES) or b"").decode(errors="replace")
     return text if _SECRET.fullmatch(text) else ""
-
-
-class RemoteConnection(Connection):
-    """A connection that may send little until it has shown a secret."""
-
-    def trust(self) -> None:
-        self.active = True
-        self._bytes_left = math.inf
-
-
-class RemoteLimit(ConnectionLimit):
-    """Counts strangers by their address, and machines by their id."""
-
-    def __init__(self, server: Callable[[], asyncio.Protocol]) -> None:
-        """`server` creates the HTTP protocol of each connection."""
-        super().__init__(server, BOUNDS)
-
-    def accept(self, peer: str = "") -> asyncio.Protocol:
-        return RemoteConnection(self, peer)
-
-    def admit(self, connection: Connection) -> bool:
-        """Count a new connection as a stranger's. There is always room, because an old one gives way."""
-        strangers = [group for group in self.groups.values() if not group[0].active]
-        if sum(map(len, strangers)) >= self.bounds.connections:
-            max(strangers, key=len)[0].abort()
-        self._join(connection, connection.peer)
-        return True
-
-    def assign(self, connection: RemoteConnection, machine_id: str) -> bool:
-        """Count a connection as a machine's; return False if that has too many, or if it is closed."""
-        is_open = connection in self.groups.get(connection.group, [])
-        if not is_open or len(self.groups.get(machine_id, [])) >= self.bounds.per_group:
-            return False
-        self.release(connection)
-        connection.trust()
-        self._join(connection, machine_id)
-        return True
-
-    def _join(self, connection: Connection, group: str) -> None:
-        connection.group = group
-        self.groups.setdefault(group, []).append(connection)
