@@ -146,6 +146,14 @@ class Capacity(msgspec.Struct):
         size = self.host.settings.processors_per_superslot
         return placement.place(target.definition, free, self.superslots(), size, now)
 
+    def machine_size(self, target: ScheduledTarget, now: float) -> int:
+        """Return how many processors a machine of a target would get; 0 if none fits."""
+        definition = target.definition
+        most = self.host.facts.processors_max.get(target.name, definition.max_processors)
+        return min(
+            placement.fits(definition, self.place(target, now).free), max(most, definition.min_processors)
+        )
+
     def deadline_of(self, target: ScheduledTarget, processors: int, now: float) -> float:
         """Return when a machine of this size must have ended: with its superslot, if it fits into one."""
         found = self.place(target, now)

@@ -127,6 +127,7 @@ CONSTRAINTS: Mapping[str, Callable[[StartCheck], object]] = {
     "local.drained": lambda check: check.now < check.local.drained_until,
     "cap.factory": _is_at_host_cap,
     "cap.space": _is_at_space_cap,
+    "quota.used-up": lambda check: check.host.facts.quota.get(check.target.name),
     "fit.never": lambda check: not placement.fits(check.definition, check.capacity.whole()),
     "time.short": lambda check: not placement.has_time(check.definition, check.room, check.now),
     "room.awaited": lambda check: check.target.awaited.processors and not check.fits,
@@ -138,6 +139,6 @@ CONSTRAINTS: Mapping[str, Callable[[StartCheck], object]] = {
 """The stable name of each constraint, and a test that is true if the constraint blocks a start."""
 
 ROOM_CONSTRAINTS = frozenset(
-    {"room.awaited", "room.filling", "room.superslot", "room.kept", "fit.none", "fit.never"}
+    {"room.awaited", "room.filling", "room.superslot", "room.kept", "fit.none", "fit.never", "quota.used-up"}
 )
 """Constraints that mean that only room is missing. This factory may then keep room for a large target."""

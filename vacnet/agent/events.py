@@ -266,6 +266,10 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Targets with credentials, and why their machines would get none; empty: they would."""
     holds: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     """Targets that the admin holds on this host and why."""
+    quota: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
+    """Targets for which a cloud's quota has no room now, and why."""
+    processors_max: Mapping[str, int] = msgspec.field(default_factory=lambda: MappingProxyType({}))
+    """Targets whose machines cannot get all of their `max_processors` here, and how many they can get."""
     crashes: str = ""
     """Why the host waits before it takes new work: it crashes again and again."""
     trouble: str = ""

@@ -384,9 +384,8 @@ class Scheduler:
     def _claim_or_start(self, target: ScheduledTarget, now: float) -> None:
         """Start a machine if the target is open and all hosts together cannot start too many; else claim."""
         claim, status = target.claim, target.status
-        room = self.capacity.place(target, now).free
         processors = min(
-            placement.fits(target.definition, room), tickets.processors_left(status, status.claims)
+            self.capacity.machine_size(target, now), tickets.processors_left(status, status.claims)
         )
         is_open = status.state is WindowState.OPEN
         has_few_jobs = (

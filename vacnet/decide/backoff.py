@@ -115,7 +115,9 @@ def longest_back_off(target: Target, probe_seconds: float, scale: Scale) -> floa
     longest = float(target.backoff_max_seconds)
     if not scale.is_contended:
         return longest
-    cost = target.min_processors * probe_seconds * scale.empty_targets / (PROBES_PART * scale.processors)
+    cost = (
+        target.min_processors * probe_seconds * scale.empty_targets / (PROBES_PART * max(1, scale.processors))
+    )
     return max(longest, min(COSTLY_SECONDS_MAX, cost))
 
 

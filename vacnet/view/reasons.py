@@ -307,6 +307,7 @@ EXPLANATIONS: Mapping[str, str | Callable[[StartCheck], str]] = {
     "cap.space": lambda check: describe_cap(
         check.target.space.status, check.claims_before, check.target.claim.size
     ),
+    "quota.used-up": lambda check: check.host.facts.quota[check.target.name],
     "fit.never": lambda check: why_too_large(check.definition, check.capacity.whole()),
     "time.short": _time,
     "room.awaited": _awaited,

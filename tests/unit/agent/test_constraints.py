@@ -3,6 +3,7 @@
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from tests import wording
 from vacnet.agent.agent import Agent
@@ -15,7 +16,10 @@ from vacnet.agent.events import (
     MachineAdopted,
     Restored,
     RestoredMachine,
+    SettingsChanged,
+    StartMachine,
     Ticket,
+    Woke,
 )
 from vacnet.config.model import Model, Target
 from vacnet.decide.placement import Resources, fits
@@ -179,3 +183,21 @@ def test_a_claim_on_several_machines_takes_the_gpus_of_all():
 
 def test_each_constraint_has_an_explanation():
     assert CONSTRAINTS.keys() <= EXPLANATIONS.keys()
+
+
+def _first_start(facts):
+    target = Target(name="t", target_share=1.0, max_processors=8)
+    settings = AgentSettings(space="s", factory="f", processors=8)
+    agent = Agent(settings, Restored(epoch=1, instance=bytes(8)), KeysChanged(()), Random(1), 0.0)
+    agent.handle(HostChanged(facts), 0.0)
+    agent.handle(SettingsChanged(replace(settings, targets=(target,))), 0.0)
+    agent.handle(Woke(), 0.0)
+    started = [effect.processors for effect in agent.effects() if isinstance(effect, StartMachine)]
+    return started, why_of(agent, "t", 0.0).reason
+
+
+def test_a_quota_that_is_used_up_is_the_reason_and_a_largest_size_is_kept():
+    started, reason = _first_start(HostFacts(quota={"t": "QUOTA"}))
+    assert (started, reason.rule, reason.words) == ([], "quota.used-up", "QUOTA")
+    assert _first_start(HostFacts(processors_max={"t": 4}))[0] == [4]
+    assert _first_start(HostFacts())[0] == [8]
