@@ -450,8 +450,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def may_run_processes(self) -> bool:
-        """Whether processes would run as a user other than root."""
-        return not self.runs_as_root or bool(self.process.process_user)
+        """Whether processes would run as a user other than root. A project's factory runs none."""
+        return not self.runs_as_root or bool(self.process.process_user or self.openstack.cloud)
 
     @property
     def has_own_process_settings(self) -> bool:

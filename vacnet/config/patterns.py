@@ -35,6 +35,8 @@ _COMPONENT = r"[a-z0-9]+(?:(?:\.|__?|-+)[a-z0-9]+)*"
 _REGISTRY = r"(?:[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?(?:\.[A-Za-z0-9-]+)*(?::[0-9]{1,5})?/)?"
 _TAG = r"(?::[A-Za-z0-9_][A-Za-z0-9._-]{0,127})?"
 _REFERENCE = rf"{_REGISTRY}{_COMPONENT}(?:/{_COMPONENT})*{_TAG}(?:@sha256:[0-9a-f]{{64}})?"
+_PROJECT_IMAGE = r"image:[^\x00-\x1f\x7f]{1,255}"
+"""An image of an OpenStack project."""
 _CVMFS = rf"/cvmfs(?:/{_NO_DOTS}[A-Za-z0-9._+=@,~:-]+)+"
 """Colons are allowed, because unpacked images have names such as ``.../centos:7``."""
 
@@ -99,7 +101,7 @@ PIPE_IMAGE = _without_fragment(
 SITE_IMAGE = pattern(
     "a lower-case container image name (such as debian:12, docker://NAME or oras://NAME), an absolute path, "
     f"a relative path without spaces, or {_WEB}",
-    *(rf"(?:(?:docker|oras)://)?{_REFERENCE}", _HOST_PATH, _RELATIVE, _URL),
+    *(rf"(?:(?:docker|oras)://)?{_REFERENCE}", _HOST_PATH, _RELATIVE, _URL, _PROJECT_IMAGE),
     longest=URL_MAX,
 )
 PIPE_USER_DATA = _without_fragment(

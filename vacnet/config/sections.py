@@ -241,7 +241,7 @@ class OpenStackSettings(RuntimeSettings, frozen=True, kw_only=True):
     key_name: Annotated[str, Setting(line(255))] = ""
     """Key pair that may log in to the servers; empty: none."""
     availability_zones: Annotated[tuple[str, ...], Setting(_NAMES)] = ()
-    """Zones that get servers in turn; empty: the cloud chooses."""
+    """Zones of which each server gets one at random; empty: the cloud chooses."""
     container_image: Annotated[str, Setting(or_empty(patterns.SITE_IMAGE))] = ""
     """Cloud image with cloud-init for the servers that run containers: `image:NAME`, a URL or a path."""
     volume_gb: Annotated[int, Setting(DISK_GB)] = 0

@@ -1,4 +1,4 @@
-"""Base class of the drivers for engines that keep machines as objects: Docker containers, libvirt domains.
+"""Base class of the drivers for engines that keep machines as objects: containers, domains, servers.
 
 `EngineDriver` holds what all engines have in common: it runs one operation at a time on each machine, cleans
 up after failed starts, waits for machines to end, measures them, and does not contact an engine that was
@@ -40,8 +40,6 @@ from vacnet.tasks import Tasks
 
 KILL_SECONDS = 20.0
 """How long a killed machine may take to end: the kernel first waits for its pending disk operations."""
-ASK_AGAIN_SECONDS = 1.0
-"""How often to ask the engine whether a machine has ended, in case the event was lost."""
 PAUSE_CHECK_SECONDS = 5.0
 """How often to check whether a paused machine is still paused."""
 PAUSED = "paused for too long by something other than vacnet"
@@ -122,6 +120,7 @@ class EngineDriver(ABC, Generic[Obj]):
 
     name: str
     models: frozenset[Model]
+    remote = False
     engine: ClassVar[str]
     """The engine's name in messages."""
     objects: ClassVar[str]
@@ -130,6 +129,8 @@ class EngineDriver(ABC, Generic[Obj]):
     """What to do about errors that are not the machine's fault, by a pattern that matches the message."""
     measure_seconds = 5.0
     """How often to measure running machines. What one uses after its last measurement is not counted."""
+    ask_again_seconds = 1.0
+    """How often to ask the engine whether a machine has ended, in case the event was lost."""
     pause_seconds = PAUSE_SECONDS
     """How long somebody else may pause a machine before it is ended."""
 
@@ -219,13 +220,17 @@ class EngineDriver(ABC, Generic[Obj]):
     async def _describe(self, objects: Sequence[Obj]) -> Mapping[str, MachineStatus]:
         """Return the status of each machine."""
 
-    @abstractmethod
-    async def _measure(self, objects: Sequence[Obj]) -> Mapping[str, Usage]:
-        """Return the usage of running machines, leaving out those that cannot be measured at the moment."""
+    # --- what an engine may implement ---------------------------------------------------------
 
-    @abstractmethod
+    async def _measure(self, _objects: Sequence[Obj], /) -> Mapping[str, Usage]:
+        """Return the usage of running machines, leaving out those that cannot be measured at the moment."""
+        return {}
+
     def _follow_events(self) -> None:
         """Start putting the ids of machines with events into `_changed`, unless this is already running."""
+
+    async def _wait_for_turn(self) -> None:
+        """Wait until the engine may be asked for a list again."""
 
     # --- the driver ---------------------------------------------------------------------------
 
@@ -303,7 +308,7 @@ class EngineDriver(ABC, Generic[Obj]):
             async with asyncio.timeout(seconds):
                 while await self._is_running(obj):
                     with suppress(TimeoutError):
-                        async with asyncio.timeout(ASK_AGAIN_SECONDS):
+                        async with asyncio.timeout(self.ask_again_seconds):
                             await happened.wait()
                     happened.clear()
                 return True
@@ -396,6 +401,7 @@ class EngineDriver(ABC, Generic[Obj]):
         begun_before = self._listings_begun
         async with self._listing:
             if self._listings_ended <= begun_before:
+                await self._wait_for_turn()
                 self._listings_begun += 1
                 self._listing_error = None
                 try:

@@ -3,27 +3,45 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from vacnet.agent.events import Notify
-from vacnet.config.model import Model, Settings
-from vacnet.config.sections import DockerSettings, LibvirtSettings
+from vacnet.config.model import Model, Settings, Target
 from vacnet.drivers.apptainer.driver import ApptainerDriver
 from vacnet.drivers.docker.driver import DockerDriver
-from vacnet.drivers.engine import machines_elsewhere
+from vacnet.drivers.engine import EngineDriver, machines_elsewhere
 from vacnet.drivers.host import GpuAllocator
 from vacnet.drivers.libvirt.driver import LibvirtDriver
+from vacnet.drivers.openstack.driver import OpenStackDriver
+from vacnet.drivers.openstack.quota import Offer
 from vacnet.drivers.process.driver import ProcessDriver
+from vacnet.factory.host import tick
 from vacnet.factory.metadata_server import MetadataServer
 from vacnet.fetch.fetcher import Fetcher
 from vacnet.fetch.images import FetchedImages
 from vacnet.fetch.user_data import local_path
+from vacnet.machines.driver import Driver
 from vacnet.machines.metadata_pages import SiteMetadata, read_site
 
-AnyDriver = ProcessDriver | DockerDriver | LibvirtDriver
+AnyDriver = ProcessDriver | DockerDriver | LibvirtDriver | OpenStackDriver
+Leftovers = frozenset[str]
+
+OFFER_SECONDS = 1.0
+
+
+def _earlier_engines(
+    state: Path, current: Sequence[AnyDriver], makers: Mapping[str, Callable[[str, Leftovers], AnyDriver]]
+) -> tuple[AnyDriver, ...]:
+    """Create drivers for the engines that earlier settings named, and in which machines may still run."""
+    addresses = {driver.name: driver.address for driver in current if isinstance(driver, EngineDriver)}
+    return tuple(
+        make(address, leftovers)
+        for name, make in makers.items()
+        for address, leftovers in machines_elsewhere(state, name, addresses.get(name, "")).items()
+    )
 
 
 class Drivers:
@@ -42,39 +60,54 @@ class Drivers:
 
         self._images = FetchedImages(fetcher, state / "images", notify)
         self._metadata = MetadataServer(site, settings=initial.metadata)
-        processors = initial.factory.processors
+        given = self._images, self._metadata
         gpus = GpuAllocator()
 
-        def docker(settings: DockerSettings, leftovers: frozenset[str] = frozenset()) -> DockerDriver:
-            return DockerDriver(settings, state, name, gpus=gpus, leftovers=leftovers)
+        def docker(socket: str, leftovers: Leftovers = frozenset()) -> DockerDriver:
+            chosen = replace(initial.docker, socket=socket)
+            return DockerDriver(chosen, state, name, gpus=gpus, leftovers=leftovers)
 
-        def libvirt(settings: LibvirtSettings, leftovers: frozenset[str] = frozenset()) -> LibvirtDriver:
-            given = self._images, self._metadata
-            return LibvirtDriver(settings, state, name, *given, processors=processors, leftovers=leftovers)
+        def libvirt(uri: str, leftovers: Leftovers = frozenset()) -> LibvirtDriver:
+            chosen, processors = replace(initial.libvirt, uri=uri), initial.factory.processors
+            return LibvirtDriver(chosen, state, name, *given, processors=processors, leftovers=leftovers)
 
-        containers, domains = docker(initial.docker), libvirt(initial.libvirt)
+        def openstack(cloud: str, leftovers: Leftovers = frozenset()) -> OpenStackDriver:
+            chosen = replace(initial.openstack, cloud=cloud)
+            return OpenStackDriver(chosen, state, name, initial.space.name, *given, leftovers=leftovers)
+
+        self.cloud = openstack(initial.openstack.cloud) if initial.openstack.cloud else None
+        """The project's driver, if the factory looks after a project instead of its host."""
+        self.offer = Offer()
+        """What that project has room for."""
         self.all: tuple[AnyDriver, ...] = (
-            ProcessDriver(initial.process, state, name),
-            ApptainerDriver(initial.apptainer, initial.process, state, name, local_path, gpus=gpus),
-            containers,
-            domains,
-            # Machines may still run in engines that earlier settings named.
-            *(
-                docker(replace(initial.docker, socket=address), leftovers)
-                for address, leftovers in machines_elsewhere(
-                    state, containers.name, containers.address
-                ).items()
-            ),
-            *(
-                libvirt(replace(initial.libvirt, uri=address), leftovers)
-                for address, leftovers in machines_elsewhere(state, domains.name, domains.address).items()
-            ),
+            (self.cloud,)
+            if self.cloud
+            else (
+                ProcessDriver(initial.process, state, name),
+                ApptainerDriver(initial.apptainer, initial.process, state, name, local_path, gpus=gpus),
+                docker(initial.docker.socket),
+                libvirt(initial.libvirt.uri),
+            )
+        )
+        self.all += _earlier_engines(
+            state, self.all, {"docker": docker, "libvirt": libvirt, "openstack": openstack}
         )
         self.use(initial)
 
-    def by_model(self) -> dict[Model, AnyDriver]:
-        """Return the driver of each machine model. If several support it, the first one counts."""
-        return {model: driver for driver in reversed(self.all) for model in driver.models}
+    def by_model(self) -> dict[Model, Driver]:
+        """Return the driver that starts the machines of each model."""
+        current = [driver for driver in reversed(self.all) if not driver.leftovers]
+        return {model: one for one in current for model in (Model if one is self.cloud else one.models)}
+
+    async def follow_offer(
+        self, targets: Callable[[], Sequence[Target]], changed: Callable[[], None]
+    ) -> None:
+        """Keep `offer` up to date, without asking the cloud, and call `changed` when it has changed."""
+        while self.cloud:
+            if (offer := self.cloud.offer(targets())) != self.offer:
+                self.offer = offer
+                changed()
+            await tick(OFFER_SECONDS)
 
     def use(self, settings: Settings) -> None:
         for driver in self.all:

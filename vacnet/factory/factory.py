@@ -22,6 +22,7 @@ from typing import Any
 from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
+    AgentSettings,
     DatagramReceived,
     Event,
     HostChanged,
@@ -192,7 +193,7 @@ class Factory:
         self._pipes.set_settings(self.settings)
         self._targets.warn_of_targets()
         self._credentials.note_targets()
-        settings = for_agent(self.settings, self._targets.all(), self._resolver.advertised)
+        settings = self._agent_settings()
         restored = await restore(self._record, self._manager, machines, self._orders.holds)
         rng = random.Random(secrets.randbits(64))
         self._agent = Agent(settings, restored, KeysChanged(()), rng, boot_seconds())
@@ -290,7 +291,9 @@ class Factory:
             self._pipes.run(),
             self._downtimes.run(),
             self._host.run(),
-            self._repositories.run(),
+            self._drivers.follow_offer(self._targets.all, self._offer_changed)
+            if self._drivers.cloud
+            else self._repositories.run(),
             self._credentials.run(),
             self._queues.run(),
             self._resolver.run(),
@@ -416,7 +419,15 @@ class Factory:
         self._targets.warn_of_targets()
         self._credentials.note_targets()
         self._record.forget_targets({target.name for target in self._targets.all()})
-        self._feed(SettingsChanged(for_agent(self.settings, self._targets.all(), self._resolver.advertised)))
+        self._feed(SettingsChanged(self._agent_settings()))
+
+    def _offer_changed(self) -> None:
+        self._host.set_offer(self._drivers.offer)
+        self._feed(SettingsChanged(self._agent_settings()))
+
+    def _agent_settings(self) -> AgentSettings:
+        offered = self._drivers.offer.processors
+        return for_agent(self.settings, self._targets.all(), self._resolver.advertised, offered)
 
     # --- events -----------------------------------------------------------------------------------------
 

@@ -21,6 +21,7 @@ from vacnet.agent.events import HostFacts
 from vacnet.agent.readiness import MARGIN
 from vacnet.config.model import Model, Settings
 from vacnet.drivers.host import is_low_on_inodes
+from vacnet.drivers.openstack.quota import Offer
 from vacnet.machines.driver import Driver
 from vacnet.machines.spec import HostIdentity
 from vacnet.problems import Problem
@@ -116,12 +117,16 @@ class HostMonitor:
         """Set the targets that need credentials, each with why they are missing."""
         self._update(credentials=_as_text(found))
 
+    def set_offer(self, offer: Offer) -> None:
+        """Set what the factory's project has room for. Its servers mount their own repositories."""
+        self._update(quota=offer.no_room, processors_max=offer.processors_max, repositories=None)
+
     def set_crashes(self, problem: Problem | None) -> None:
         """Set why the host starts no machines after its last crash."""
         self._update(crashes=str(problem or ""))
 
     def set_trouble(self, problem: Problem | None) -> None:
-        """Set what is wrong with this host. Other factories show only that something is."""
+        """Set what is wrong with this host."""
         self._update(trouble=str(problem or ""))
 
     def set_limits(self, draining: str, deadline_at: float | None, settings_bad: str) -> None:

@@ -26,6 +26,7 @@ from shlex import quote
 from typing import Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet import __version__
 from vacnet.agent.events import AgentSettings
@@ -45,6 +46,7 @@ CONFIG_DIRECTORY = Path("/etc/vacnet")
 MAIN_FILE = "vacnet.toml"
 MORE_FILES = "conf.d"
 OVERRIDE_FILE = "override.toml"
+UNLIMITED = 1 << 62
 
 NO_KEY = Problem(
     "keys.none",
@@ -257,7 +259,7 @@ def parse_saved(saved: Sequence[tuple[str, bytes]], places: Places) -> Settings 
 
 
 def for_agent(
-    settings: Settings, targets: tuple[Target, ...], advertised: Callable[[str], str] = str
+    settings: Settings, targets: tuple[Target, ...], advertised: Callable[[str], str] = str, offered: int = 0
 ) -> AgentSettings:
     """Return the settings that the agent needs.
 
@@ -265,10 +267,11 @@ def for_agent(
         settings: the settings of the factory.
         targets: the site's own targets and those of all pipes.
         advertised: replaces the host name in an address by its IP address.
+        offered: the processors that the factory's project has room for, if it looks after one.
     """
     factory, space = settings.factory, settings.space
     room = factory_resources(factory)
-    return AgentSettings(
+    of_host = AgentSettings(
         space=space.name,
         factory=factory.name,
         processors=factory.processors,
@@ -286,6 +289,11 @@ def for_agent(
         settings_digest=settings.digest(),
         software_version=__version__,
     )
+    if not settings.openstack.cloud:
+        return of_host
+    # Flavors decide on memory and disk, and servers need nothing of this host but room for their outputs.
+    unlimited = {"memory_bytes": UNLIMITED, "disk_bytes": UNLIMITED, "overload_per_processor": UNLIMITED}
+    return replace(of_host, processors=offered, gpus=0, memory_free_bytes_min=0, **unlimited)
 
 
 def waits_for_restart(running: Settings, edited: Settings) -> Iterator[Problem]:
@@ -355,6 +363,6 @@ def factory_resources(factory: FactorySettings) -> Resources:
     return Resources(
         processors=factory.processors,
         memory_bytes=factory.processors * factory.memory_bytes_per_processor,
-        disk_bytes=factory.processors * factory.disk_gb_per_processor * GB or 1 << 62,  # 0: no limit
+        disk_bytes=factory.processors * factory.disk_gb_per_processor * GB or UNLIMITED,  # 0: no limit
         gpus=factory.gpus,
     )

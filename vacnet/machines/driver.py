@@ -95,6 +95,8 @@ class Driver(Protocol):
     models: frozenset[Model]
     leftovers: frozenset[str]
     """Ids of the machines left on an engine that was replaced in the settings, which starts no new ones."""
+    remote: bool
+    """Its machines run on other hosts, so they outlive a reboot of this one."""
 
     async def probe(self) -> Problem | None:
         """Return why machines cannot run on this engine, or None if they can."""
@@ -137,6 +139,7 @@ class NoDriver:
     name = "none"
     models: frozenset[Model] = frozenset()
     leftovers: frozenset[str] = frozenset()
+    remote = False
 
     async def probe(self) -> Problem | None:
         return _unsupported("this machine_model")

@@ -286,6 +286,8 @@ class MachineManager:
     def _add(self, machine: Machine, engine: Reconciler | None = None) -> MachineWorker:
         """Create the worker of a machine; `engine` is given if the machine was found on it."""
         engine = engine or self._find_engine(machine)
+        if machine.earlier_boot and engine.driver.remote:
+            machine.earlier_boot = False
         worker = MachineWorker(Steps(machine, engine.driver, self._context, engine.poll_soon))
         self._workers.add(worker)
         return worker

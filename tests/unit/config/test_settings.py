@@ -651,6 +651,8 @@ HELD_EDITS = {
     "metrics.listen": '"off"',
     "vacquery.listen": '"0.0.0.0:995"',
     "runtimes.docker.socket": '"unix:///x"',
+    "runtimes.openstack.cloud": '"other"',
+    "runtimes.openstack.clouds_file": '"/x"',
     "runtimes.libvirt.uri": '"qemu:///session"',
 }
 

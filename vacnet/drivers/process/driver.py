@@ -56,6 +56,7 @@ class ProcessDriver:
     name = "process"
     models = frozenset({Model.PROCESS})
     leftovers: frozenset[str] = frozenset()
+    remote = False
     guard_seconds = 30.0
     """How often to check the disk usage of machines, and their memory if no cgroup limits it."""
 

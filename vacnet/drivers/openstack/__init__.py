@@ -1,0 +1,1 @@
+"""Machines as servers of an OpenStack project."""

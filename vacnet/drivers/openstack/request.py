@@ -1,0 +1,110 @@
+"""Builds the request that creates a machine's server."""
+
+from __future__ import annotations
+
+import base64
+import random
+import re
+from collections.abc import Mapping
+
+import msgspec
+
+from vacnet.config.model import KIND_OF_MODEL, Model, Network, Target
+from vacnet.config.sections import GIB, DockerSettings, OpenStackSettings
+from vacnet.drivers.openstack.cloud import NETWORK, SECTION, Cloud
+from vacnet.drivers.openstack.images import Image
+from vacnet.drivers.openstack.quota import GB, Flavor
+from vacnet.drivers.openstack.servers import TAG
+from vacnet.machines.driver import MetadataClient, UnavailableError
+from vacnet.machines.metadata_pages import MachineMetadata
+from vacnet.machines.spec import PATH_NAMES, Spec
+
+USER_DATA_BYTES_MAX = 65535 // 4 * 3
+"""Nova takes 64 KiB of base64."""
+_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+
+Networks = str | list[dict[str, str]]
+
+
+class _Network(msgspec.Struct):
+    id: str
+
+
+async def find_network(cloud: Cloud, name: str) -> Networks:
+    """Turn the setting `network` into what Nova takes; raises like `Cloud.send`."""
+    if name in {"", "none"}:
+        return name or "auto"
+    if _UUID.fullmatch(name):
+        return [{"uuid": name}]
+    found = await cloud.list(NETWORK, "/networks", _Network, name=name)
+    if len(found) != 1:
+        text = f"cloud {cloud.name} has {'more than one' if found else 'no'} network {name}"
+        remedy = f"set network in {SECTION} to a name or id that `openstack network list` shows"
+        raise UnavailableError("openstack.no-network", text, remedy)
+    return [{"uuid": found[0].id}]
+
+
+def is_container(target: Target) -> bool:
+    """Whether a target's machines are containers, each inside a server that boots `container_image`."""
+    return KIND_OF_MODEL[target.machine_model] != "VM"
+
+
+def make_user_data(spec: Spec, base_url: str, _docker: DockerSettings) -> str:
+    """Return a server's user_data in base64, or raise `UnavailableError` if it is too large. Blocks."""
+    if is_container(spec.target):
+        raise UnavailableError("openstack.no-containers", "servers cannot run containers yet")
+    user_data = MachineMetadata(MetadataClient(spec=spec), base=base_url).user_data() or b""
+    if len(user_data) > USER_DATA_BYTES_MAX and base_url and spec.target.machine_model is Model.VM:
+        user_data = f"#include\n{base_url}/user-data\n".encode()  # cloud-init gets it from the factory
+    if len(user_data) > USER_DATA_BYTES_MAX:
+        text = (
+            f"the server's user_data has {len(user_data)} bytes, but OpenStack takes at most "
+            f"{USER_DATA_BYTES_MAX} (64 KiB in base64)"
+        )
+        remedy = "shorten the target's user_data, for example by letting it download the rest"
+        raise UnavailableError("openstack.user-data-too-large", text, remedy)
+    return base64.b64encode(user_data).decode()
+
+
+def server_request(
+    spec: Spec,
+    settings: OpenStackSettings,
+    *,
+    image: Image,
+    flavor: Flavor,
+    networks: Networks,
+    user_data: str,
+    base_url: str,
+) -> Mapping[str, object]:
+    """Return the body for `POST /servers`. `base_url` is where the server reaches the factory."""
+    zones = settings.availability_zones
+    urls = {name: f"{base_url}/{name}" for name in PATH_NAMES if base_url}
+    optional = {
+        "user_data": user_data,
+        "key_name": settings.key_name,
+        "security_groups": [{"name": name} for name in settings.security_groups],
+        "availability_zone": random.choice(zones) if zones else "",
+        "block_device_mapping_v2": [_root_volume(spec, settings, image)] if settings.volume_gb else [],
+    }
+    server = {
+        "name": spec.name,
+        "imageRef": "" if settings.volume_gb else image.id,
+        "flavorRef": flavor.id,
+        "networks": "none" if spec.target.network is Network.NONE else networks,
+        "config_drive": True,
+        "metadata": {**spec.labels(), **urls, "machinetype": spec.target.name},
+        "tags": [TAG],
+    }
+    return {"server": server | {key: value for key, value in optional.items() if value}}
+
+
+def _root_volume(spec: Spec, settings: OpenStackSettings, image: Image) -> Mapping[str, object]:
+    size_bytes = max(settings.volume_gb * GB, spec.disk_bytes, image.root_bytes)
+    return {
+        "boot_index": 0,
+        "source_type": "image",
+        "uuid": image.id,
+        "destination_type": "volume",
+        "volume_size": -(-size_bytes // GIB),
+        "delete_on_termination": True,
+    }
