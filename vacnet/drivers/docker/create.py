@@ -131,7 +131,7 @@ def prepare(spec: Spec) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         folder.chmod(0o777)
     if spec.target.allow_containers:
-        (home / SECCOMP).write_text(_seccomp_profile(), encoding="ascii")
+        (home / SECCOMP).write_text(seccomp_profile(), encoding="ascii")
 
 
 def restrict_token(spec: Spec, user: int | None) -> None:
@@ -283,7 +283,8 @@ KERNEL_CALLS = (
 """System calls that engines refuse by default and that containers inside a container do not need either."""
 
 
-def _seccomp_profile() -> str:
+def seccomp_profile() -> str:
+    """Return the seccomp profile of a container that may start containers itself."""
     refused = {"names": KERNEL_CALLS, "action": "SCMP_ACT_ERRNO", "errnoRet": errno.EPERM}
     return json.dumps({"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [refused]})
 
@@ -291,7 +292,7 @@ def _seccomp_profile() -> str:
 def _containers_inside(plan: ContainerPlan) -> Iterator[ContainerOption]:
     """Yield the minimum that Apptainer needs inside: name spaces, mounts, an unmasked /proc and FUSE."""
     file = f"seccomp={plan.spec.directory / SECCOMP}"
-    profile = file if plan.podman else f"seccomp={_seccomp_profile()}"
+    profile = file if plan.podman else f"seccomp={seccomp_profile()}"
     yield _host_config_option(["--security-opt", file], SecurityOpt=[profile])
     yield _host_config_option(["--security-opt", "apparmor=unconfined"], SecurityOpt=["apparmor=unconfined"])
     if plan.podman:

@@ -1,0 +1,320 @@
+# Runs one container in a server, reports to the factory, and powers the server off. Runs as root.
+# container.py puts variables and functions before this text. Needs sh, GNU coreutils and findutils.
+
+export LC_ALL=C DEBIAN_FRONTEND=noninteractive
+log=$home/log
+small=65 # KiB; smaller files are sent every round, others in the background
+round_seconds=2 feature_seconds=6 slow_seconds=60 patience_seconds=900
+log_bytes=4194304
+stopping='' killed_at='' engine='' sender=''
+
+say() { printf 'vacnet: %s\n' "$*" | tee -a "$log"; }
+has() { command -v "$1" >/dev/null; }
+tick() { read -r now _ </proc/uptime && now=${now%.*}; }
+pause() { sleep "$1" & wait $!; } # a signal ends it
+last_words() { tail -n 2 "$log" | tr '\n' ' ' | tail -c 500; }
+
+# fail CODE TEXT: ends the machine with this shutdown message.
+fail() {
+    printf '%s\n' "$*" >"$home/failure"
+    say "$*"
+    exit 1
+}
+
+# patiently COMMAND...: repeats a command until it works or the time is up.
+patiently() {
+    tick
+    until_at=$((now + patience_seconds))
+    until "$@"; do
+        tick
+        [ "$now" -lt "$until_at" ] || return 1
+        pause "$round_seconds"
+    done
+}
+
+# thrice COMMAND...: for steps that need mirrors or registries.
+thrice() {
+    for seconds in 1 5 ''; do
+        timeout 3600 "$@" >>"$log" 2>&1 && return
+        [ -n "$seconds" ] && [ -z "$stopping" ] || return 1
+        pause "$seconds"
+    done
+}
+
+# --- the factory ----------------------------------------------------------------------------------
+
+http() { curl --silent --globoff --connect-timeout 10 --speed-limit 1 --speed-time 30 "$@"; }
+
+# get PAGE FILE MODE: replaces a file in one step.
+get() {
+    http --fail --output "$home/new" "$base/$1" && chmod "$3" "$home/new" &&
+        chown "$owner" "$home/new" && mv -f "$home/new" "$home/$2"
+}
+
+# get_features FOLDER KEY...
+get_features() (
+    folder=$1
+    shift
+    for key; do set -- "$@" "$base/$folder/$key" && shift; done
+    cd "$home/$folder" && http --fail --fail-early --remote-name-all "$@"
+)
+
+get_token() { [ -z "$has_token" ] || get credentials/token credentials/token "$token_mode"; }
+
+get_files() {
+    # Keys have only letters, digits and underscores.
+    get_features machinefeatures $machine_keys && get_features jobfeatures $job_keys && get_token &&
+        { [ -z "$has_user_data" ] || get user-data user_data 755; }
+}
+
+get_changes() {
+    get machinefeatures/shutdowntime machinefeatures/shutdowntime 644 &&
+        get jobfeatures/shutdowntime_job jobfeatures/shutdowntime_job 644 && get_token
+}
+
+# put FILE NAME: fails only if another try may work.
+put() {
+    status=$(http --output /dev/null --write-out '%{http_code}' --upload-file "$1" "$base/joboutputs/$2")
+    case $status in
+    2??) ;;
+    403 | 413 | 507) say "the factory refused $2 with status $status" ;;
+    *) return 1 ;;
+    esac
+}
+
+# send_outputs KIND TEST...: sends the regular files that pass find's TEST and have changed.
+send_outputs() {
+    work=$home/$1
+    shift
+    find "$home/joboutputs" -maxdepth 1 -type f ! -name '*[!A-Za-z0-9._+=@,-]*' \
+        ! -name "$log_name" ! -name "$exit_name" "$@" -printf '%C@/%s/%f\n' >"$work.found"
+    touch "$work.sent"
+    grep -vxFf "$work.sent" "$work.found" >"$work.changed"
+    grep -vxFf "$work.changed" "$work.found" >"$work.sent"
+    while read -r line; do
+        # A copy, because the container may change the file or replace it by a link at any time.
+        rm -f "$work.copy"
+        timeout 300 cp -P "$home/joboutputs/${line##*/}" "$work.copy" && [ ! -L "$work.copy" ] || continue
+        put "$work.copy" "${line##*/}" || return 1
+        printf '%s\n' "$line" >>"$work.sent"
+    done <"$work.changed"
+}
+
+send_small() { send_outputs small -size "-${small}k"; }
+
+send_large() {
+    tail -c "$log_bytes" "$log" >"$home/log.end"
+    [ "$(wc -c <"$log")" -lt $((4 * log_bytes)) ] || cat "$home/log.end" >"$log"
+    sum=$(cksum <"$home/log.end")
+    if [ "$sum" != "$(cat "$home/log.sent" 2>/dev/null)" ]; then
+        put "$home/log.end" "$log_name" || return 1
+        printf '%s\n' "$sum" >"$home/log.sent"
+    fi
+    send_outputs large ! -size "-${small}k" -size "-$((file_bytes_max + 1))c"
+}
+
+report() {
+    { [ ! -s "$home/exit" ] || put "$home/exit" "$exit_name"; } && send_small &&
+        { [ ! -s "$home/failure" ] || put "$home/failure" shutdown_message; } &&
+        { [ -z "$sender" ] || wait "$sender" || :; } && send_large
+}
+
+finish() {
+    trap '' TERM INT HUP
+    has curl && patiently report || say "the factory cannot be told how the machine ended"
+    poweroff || poweroff -f
+}
+
+# --- what the image may lack ----------------------------------------------------------------------
+
+install_packages() {
+    say "installing $*"
+    if has apt-get; then
+        thrice apt-get -q update
+        thrice apt-get -qy -o DPkg::Lock::Timeout=600 install "$@"
+    elif has dnf; then
+        thrice dnf -qy install "$@"
+    elif has yum; then
+        thrice yum -qy install "$@"
+    elif has zypper; then
+        thrice zypper -qn install "$@"
+    else
+        say "the image has no apt-get, dnf, yum or zypper"
+        return 1
+    fi
+}
+
+find_engine() {
+    for engine; do has "$engine" && return; done
+    return 1
+}
+
+install_cvmfs() {
+    releases=https://cvmrepo.s3.cern.ch/cvmrepo
+    install_packages cvmfs && return
+    if has apt-get; then
+        thrice curl -fsSL -o "$home/cvmfs.deb" "$releases/apt/cvmfs-release-latest_all.deb" &&
+            install_packages "$home/cvmfs.deb"
+    else
+        install_packages "$releases/yum/cvmfs-release-latest.noarch.rpm"
+    fi && install_packages cvmfs
+}
+
+# Reading a repository mounts it, and keeps it mounted.
+has_repositories() {
+    for repository in $repositories; do
+        timeout 120 ls "/cvmfs/$repository/" >/dev/null 2>&1 || return 1
+    done
+}
+
+mount_repositories() {
+    has_repositories && return
+    has cvmfs_config || install_cvmfs || fail 500 "CernVM-FS cannot be installed in the server: $(last_words)"
+    [ -e /etc/cvmfs/default.local ] || echo CVMFS_CLIENT_PROFILE=single >/etc/cvmfs/default.local
+    cvmfs_config setup >>"$log" 2>&1
+    has_repositories || fail 500 "/cvmfs/$repository is unavailable in the server"
+}
+
+# --- the engines ----------------------------------------------------------------------------------
+
+prepare_docker() {
+    find_engine docker podman || { install_packages podman && find_engine podman; } ||
+        { install_packages docker.io && find_engine docker; } ||
+        fail 500 "the server has neither Docker nor Podman, and cannot install them: $(last_words)"
+    case $("$engine" --version) in
+    [Pp]odman*) engine=podman ;; # it may be installed under Docker's name
+    *) docker version >/dev/null 2>&1 || systemctl start docker >>"$log" 2>&1 ;;
+    esac
+    user=$("$engine" image inspect --format '{{.Config.User}}' "$image" 2>/dev/null) || {
+        thrice "$engine" pull --quiet "$image" || fail 700 "image $image cannot be pulled: $(last_words)"
+        user=$("$engine" image inspect --format '{{.Config.User}}' "$image")
+    }
+    case ${user%%:*} in
+    '' | root) ;;
+    *[!0-9]*) token_mode=644 ;;
+    *) owner=${user%%:*} ;;
+    esac
+}
+
+set_up_docker() {
+    "create_$engine" >/dev/null 2>>"$log" || fail 500 "$engine cannot create the container: $(last_words)"
+}
+
+start_docker() { exec "$engine" start --attach "$name"; }
+
+stop_docker() { "$engine" stop -t "$grace_seconds" "$name" >/dev/null 2>&1 & }
+
+end_docker() {
+    "$engine" inspect --format '{{.State.Status}} {{.State.ExitCode}} {{.State.OOMKilled}} {{.State.Error}}' \
+        "$name" >"$home/state" 2>>"$log" || return 0
+    read -r state engine_code out_of_memory why <"$home/state"
+    case $state in
+    created | configured) fail 500 "$engine cannot start the container: ${why:-$(last_words)}" ;;
+    running) fail 700 "$engine lost contact with the container: $(last_words)" ;;
+    esac
+    code=$engine_code
+    [ "$out_of_memory" != true ] || [ "$code" = 0 ] || code="$code $memory_bytes"
+}
+
+prepare_apptainer() {
+    find_engine apptainer singularity || {
+        has apt-get || install_packages epel-release
+        install_packages apptainer || install_packages singularity-container
+        find_engine apptainer singularity
+    } || fail 500 "the server has no Apptainer, and cannot install it: $(last_words)"
+    case $image in
+    *://*) thrice "$engine" pull --force --disable-cache "$home/image.sif" "$image" ||
+        fail 700 "image $image cannot be pulled: $(last_words)" ;;
+    /*) [ -e "$image" ] || fail 500 "image $image is not in the server" ;;
+    *) fail 500 "image $image is a file of the factory, which servers cannot get; set root_image to a URL" ;;
+    esac
+    owner=$(id -u nobody)
+}
+
+set_up_apptainer() { chmod 711 "$home"; }
+
+start_apptainer() {
+    run_apptainer setpriv --reuid "$owner" --regid "$(id -g nobody)" --clear-groups "$(command -v "$engine")"
+}
+
+stop_apptainer() { kill "$container"; }
+
+end_apptainer() {
+    [ "$code" != 255 ] || ! tail -n 1 "$log" | grep -q FATAL: ||
+        fail 700 "$engine cannot start the container: $(last_words)"
+}
+
+# --- the machine's life ---------------------------------------------------------------------------
+
+# As a service, this gets SIGTERM when the cloud asks the server to stop, while the network still works.
+become_service() {
+    [ -d /run/systemd/system ] && has systemctl && install -m 600 "$0" "$home/run" || return 1
+    cat >/etc/systemd/system/vacnet-container.service <<UNIT
+[Unit]
+Wants=network-online.target
+After=network-online.target docker.service containerd.service autofs.service
+
+[Service]
+ExecStart=/bin/sh $home/run service
+ExecStopPost=-/bin/systemctl --no-block poweroff
+KillMode=mixed
+OOMPolicy=continue
+TimeoutStopSec=$((grace_seconds + 120))
+StandardOutput=journal+console
+
+[Install]
+WantedBy=multi-user.target
+UNIT
+    systemctl --quiet --no-reload enable vacnet-container && systemctl --no-block start vacnet-container
+}
+
+watch() {
+    features_at=0 slow_at=0
+    while kill -0 "$container" 2>/dev/null; do
+        tick
+        [ "$now" -lt "$ends_at" ] || stopping=yes # even if the factory is gone
+        if [ -n "$stopping" ] && [ -z "$killed_at" ]; then
+            say "stopping the container"
+            killed_at=$((now + grace_seconds + 5))
+            "stop_$model"
+        fi
+        [ -z "$killed_at" ] || [ "$now" -lt "$killed_at" ] || kill -9 "$container"
+        send_small
+        if [ "$now" -ge "$features_at" ] && [ -z "$stopping" ]; then
+            features_at=$((now + feature_seconds))
+            get_changes
+        fi
+        if [ "$now" -ge "$slow_at" ] && ! kill -0 "$sender" 2>/dev/null; then
+            slow_at=$((now + slow_seconds))
+            { send_large; has_repositories; } &
+            sender=$!
+        fi
+        pause "$round_seconds"
+    done
+}
+
+umask 022
+mkdir -p "$home" && chmod 700 "$home"
+[ "${1-}" != service ] && become_service && exit
+trap finish EXIT
+trap 'stopping=yes' TERM INT HUP
+mkdir "$home/began" 2>/dev/null || {
+    [ -s "$home/exit" ] || [ -s "$home/failure" ] || fail 700 "the server was restarted"
+    exit
+}
+tick
+ends_at=$((now + life_seconds)) owner=0 token_mode=600
+has curl || install_packages curl || fail 500 "the server has no curl, and cannot install it"
+make_folders || fail 500 "the server cannot write to $home"
+mount_repositories
+"prepare_$model"
+patiently get_files || fail 700 "the server cannot get its files from the factory"
+"set_up_$model"
+[ -z "$stopping" ] || fail 100 "stopped before the container started"
+"start_$model" </dev/null >>"$log" 2>&1 &
+container=$!
+watch
+wait "$container"
+code=$?
+"end_$model"
+printf '%s\n' "$code" >"$home/exit"
