@@ -92,9 +92,14 @@ def container_user_data(
         "log_name": uploads[CONSOLE],
         "exit_name": uploads[EXIT],
     }
-    readable = _quote((spec.directory / name for name in (MACHINEFEATURES, JOBFEATURES, CREDENTIALS)), spec, home)
+    readable = _quote(
+        (spec.directory / name for name in (MACHINEFEATURES, JOBFEATURES, CREDENTIALS)), spec, home
+    )
     writable = _quote((spec.directory / JOBOUTPUTS, *engine.writable), spec, home)
-    functions = {"make_folders": f"mkdir -p {readable} {writable} && chmod 777 {writable}", **engine.functions}
+    functions = {
+        "make_folders": f"mkdir -p {readable} {writable} && chmod 777 {writable}",
+        **engine.functions,
+    }
     lines = (
         "#!/bin/sh",
         *(f"{name}={shlex.quote(str(value))}" for name, value in values.items()),
