@@ -339,6 +339,7 @@ _PACKAGE = Path(vacnet.__file__).parent
 FOLDER = (_PACKAGE if (_PACKAGE / "conf").is_dir() else _PACKAGE.parent) / "conf"
 PARTS = {
     "vacnet.service": "the systemd unit",
+    "vacnet-cloud.service": "the systemd unit of a factory for an OpenStack project",
     "vacnet.toml": "example settings, with each line explained",
     "peers.toml": "an example peer list",
     "pipe.schema.json": "a JSON Schema for pipes",

@@ -35,6 +35,7 @@ VERDICTS: Mapping[str, str] = {
     "room.awaited": "a machine starts when others have left",
     "share.other": "another target goes first",
     "fit.none": "a machine starts when there is room",
+    "quota.used-up": "a machine starts when the project has room for it",
     "window.back-off": "paused; it is tried again when the back-off ends",
     "cap.factory": "it has all the machines that its limit allows on this host",
     "cap.space": "it has all the machines that its limits allow",
@@ -73,6 +74,10 @@ MAYBE_HARMLESS: Mapping[str, str] = {
     "window": (
         "nothing, if there is no work for the target; if there is, `vacnet target wake {target}` ends the "
         f"back-off; on {{opener}}, {_SEE_LOGS}"
+    ),
+    "quota.used-up": (
+        "nothing, if the project is simply full; for more servers, ask for a larger quota or raise "
+        "processors in [runtimes.openstack]"
     ),
     "fit.never": (
         "nothing, if other hosts are larger; otherwise lower the target's requirements (min_processors, "

@@ -231,5 +231,5 @@ async def test_large_user_data_is_included_by_cloud_init_and_refused_otherwise(c
 
 
 def test_messages_of_the_cloud_lose_user_data_and_secret_paths():
-    message = f"'{'QUJD' * 30}' is too long; 'http://192.0.2.1:8995/uuid/secret/joboutputs' too"
-    assert without_secrets(message) == "'...' is too long; 'http://192.0.2.1:8995...' too"
+    message = f"'{'QUJD' * 30}', 'http://192.0.2.1:8995/uuid/secret/joboutputs'"
+    assert without_secrets(message) == "'...', 'http://192.0.2.1:8995...'"

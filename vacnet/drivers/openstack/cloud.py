@@ -41,7 +41,7 @@ NO_SERVICE = "openstack.no-service"
 _ENCODED = re.compile(r"[A-Za-z0-9+/=]{65,}|(?<=://)([^/\s]+)/[^\s'\"]*")
 """Nova quotes what it refuses: user_data in base64, or addresses with a machine's secret in their path."""
 _NOT_SENT = re.compile(r"NewConnectionError|NameResolutionError|ConnectTimeoutError|SSLCertVerification")
-_CAUSE = re.compile(r"\[(?:Errno -?\d+|SSL: \w+)\] ([^'\"()]+)")
+_CAUSE = re.compile(r"\[(?:Errno -?\d+|SSL: \w+)\] ([^'\"()]+)|timed out")
 
 T = TypeVar("T")
 
@@ -242,9 +242,8 @@ def _read_cloud(name: str, file: str, seconds: float) -> Any:
 
 
 def _describe_failure(error: Exception) -> str:
-    if cause := _CAUSE.search(str(error)):
-        return cause[1].strip()
-    return "no answer in time" if "timed out" in str(error) else type(error).__name__
+    cause = _CAUSE.search(str(error))
+    return cause[cause.lastindex or 0].strip() if cause else type(error).__name__
 
 
 def _read_error(body: bytes) -> str:

@@ -28,6 +28,7 @@ from vacnet.config.sections import MIB, DockerSettings, OpenStackSettings
 from vacnet.drivers.base import RefusalError
 from vacnet.drivers.engine import PAUSED, EngineDriver
 from vacnet.drivers.openstack.cloud import COMPUTE, SECTION, Cloud, LostAnswerError
+from vacnet.drivers.openstack.container import with_container_end
 from vacnet.drivers.openstack.images import PROJECT_IMAGE, Image, Uploads, check_unpinned, find_named
 from vacnet.drivers.openstack.ledger import Ledger, sweep
 from vacnet.drivers.openstack.project import Project
@@ -215,7 +216,7 @@ class OpenStackDriver(EngineDriver[Server]):
     def _describe_end(self, server: Server) -> MachineStatus:
         """Return the status of an ended server. If it has said how it ended, that counts. Blocks."""
         home = self._machines / server.machine_id
-        status = server.describe()
+        status = with_container_end(server.describe(), home)
         has_spoken = status.exit_code is not None or directory.read_message(home / JOBOUTPUTS) is not None
         return replace(status, lost="") if has_spoken and server.deleting else status
 

@@ -12,6 +12,7 @@ import msgspec
 from vacnet.config.model import KIND_OF_MODEL, Model, Network, Target
 from vacnet.config.sections import GIB, DockerSettings, OpenStackSettings
 from vacnet.drivers.openstack.cloud import NETWORK, SECTION, Cloud
+from vacnet.drivers.openstack.container import container_user_data
 from vacnet.drivers.openstack.images import Image
 from vacnet.drivers.openstack.quota import GB, Flavor
 from vacnet.drivers.openstack.servers import TAG
@@ -49,11 +50,12 @@ def is_container(target: Target) -> bool:
     return KIND_OF_MODEL[target.machine_model] != "VM"
 
 
-def make_user_data(spec: Spec, base_url: str, _docker: DockerSettings) -> str:
+def make_user_data(spec: Spec, base_url: str, docker: DockerSettings) -> str:
     """Return a server's user_data in base64, or raise `UnavailableError` if it is too large. Blocks."""
     if is_container(spec.target):
-        raise UnavailableError("openstack.no-containers", "servers cannot run containers yet")
-    user_data = MachineMetadata(MetadataClient(spec=spec), base=base_url).user_data() or b""
+        user_data = container_user_data(spec, base_url, docker)
+    else:
+        user_data = MachineMetadata(MetadataClient(spec=spec), base=base_url).user_data() or b""
     if len(user_data) > USER_DATA_BYTES_MAX and base_url and spec.target.machine_model is Model.VM:
         user_data = f"#include\n{base_url}/user-data\n".encode()  # cloud-init gets it from the factory
     if len(user_data) > USER_DATA_BYTES_MAX:
