@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tests.engines.apptainer import mirror
 from tests.guest import debian
-from tests.guest.build import build, unpack_kernel
+from tests.guest.build import DRIVE, build, unpack_kernel
 from tests.guest.debian import cached, run
 
 PACKAGES = (*debian.PACKAGES, "genisoimage", "isolinux", "syslinux-common", "syslinux-utils")
@@ -39,6 +39,8 @@ cloud_config_modules: [runcmd]
 cloud_final_modules: [scripts-user]
 """,
     "etc/network/interfaces": "auto lo\niface lo inet loopback\nsource /etc/network/interfaces.d/*\n",
+    "etc/cloud/ds-identify.cfg": "policy: enabled\n",
+    "etc/hostname": "server\n",
     "etc/hosts": "127.0.0.1 localhost\n",
     "etc/resolv.conf": "",
     "etc/systemd/system/container-image.service": f"""[Unit]
@@ -87,7 +89,8 @@ def _build(home: Path) -> None:
     (modules,) = (home / "kernel/lib/modules").iterdir()
     shutil.copytree(modules, root / "usr/lib/modules" / modules.name, symlinks=True)
     run("chroot", str(root), "depmod", modules.name)
-    build(disk, init="disk", modules=debian.MODULES)
+    # cloud-init looks for the config drive before udev has loaded any module.
+    build(disk, init="disk", modules=(*debian.MODULES, "drivers/cdrom/cdrom", *DRIVE, "fs/isofs/isofs"))
     _add_partition(disk, root)
     run("qemu-img", "convert", "-f", "raw", "-O", "qcow2", str(disk), str(home / "image"))
 
