@@ -423,8 +423,9 @@ def _waiting_for_restart(loaded: LoadedConfig, config: Path | None) -> Iterator[
 
 
 def _summary(loaded: LoadedConfig, settings: Settings, warnings: int) -> str:
+    cloud = settings.openstack.cloud
     counted = (
-        plural(settings.factory.processors, "processor"),
+        f"cloud {cloud}" if cloud else plural(settings.factory.processors, "processor"),
         plural(len(settings.targets), "target"),
         plural(len(settings.pipes), "pipe"),
         plural(len(loaded.keys), "key"),

@@ -201,7 +201,7 @@ def diagnose(
     options: FactoryOptions, on_step: Callable[[str], None] = lambda _step: None
 ) -> Iterator[Finding]:
     """Run all checks and yield their findings; `on_step` is called with the name of each step."""
-    from vacnet.cli.checks import host  # late: they import the drivers
+    from vacnet.cli.checks import host, project  # late: they import the drivers
     from vacnet.cli.checks.settings import host_problems
 
     loaded = load_config(options.config)
@@ -212,12 +212,26 @@ def diagnose(
         return
     on_step("checking the host")
     yield from host.check_host(host.InspectedHost(settings))
-    yield from host.check_processes(settings)
+    if settings.openstack.cloud:
+        on_step("asking the cloud")
+        yield from project.check_project(settings, _factories_in_space(settings, options))
+    else:
+        yield from host.check_processes(settings)
     on_step("asking the factory")
     yield from check_factory(settings, options)
     if loaded.settings is not None:
         on_step("asking the peers")
         yield from check_known_peers(loaded, options)
+
+
+def _factories_in_space(settings: Settings, options: FactoryOptions) -> set[str] | None:
+    """Return the names of the factories that may have machines; None if no factory of the space can tell."""
+    try:
+        space = client_for(options).space()
+    except ClientError:
+        return None
+    is_unsure = any(one.itself and {"isolated", "settling"} & set(one.flags) for one in space.factories)
+    return None if is_unsure or space.space != settings.space.name else {one.name for one in space.factories}
 
 
 def _check_settings(loaded: LoadedConfig, on_host: Sequence[FileProblem]) -> Iterator[Finding]:

@@ -72,8 +72,10 @@ def check_host(host: InspectedHost) -> Iterator[Finding]:
         _check_neighbours,
         _check_cvmfs,
     )
+    for_machines = {_check_kvm, _check_memory, _check_selinux, _check_cgroups, _check_cvmfs}
     for check in checks:
-        yield from check(host)
+        if not (host.settings.openstack.cloud and check in for_machines):
+            yield from check(host)
 
 
 FILES_MIN = 4096
@@ -93,7 +95,8 @@ def _check_limits(host: InspectedHost) -> Iterator[Finding]:
         )
     lines = host.read("proc/self/status").splitlines()
     bounding = next((int(line.split()[1], 16) for line in lines if line.startswith("CapBnd:")), -1)
-    if os.geteuid() == 0 and not bounding >> CAP_SYS_RESOURCE & 1:
+    has_engines = not host.settings.openstack.cloud
+    if has_engines and os.geteuid() == 0 and not bounding >> CAP_SYS_RESOURCE & 1:
         yield warning(
             "host.no-capability",
             "this container lacks CAP_SYS_RESOURCE, so Podman and other engines that raise resource limits "
@@ -193,7 +196,7 @@ def _check_disk(host: InspectedHost) -> Iterator[Finding]:
     if kind in {"tmpfs", "ramfs"}:
         text = f"{state} is in memory, so accounting, events and drains are lost on reboot"
         yield bad("disk.in-memory", text, move)
-    if "noexec" in options:
+    if "noexec" in options and not host.settings.openstack.cloud:
         text = f"{state} is mounted with noexec, so processes and containers cannot run their user_data"
         yield bad("disk.noexec", text, move)
     free, needed = shutil.disk_usage(existing).free, host.settings.factory.disk_free_bytes_min

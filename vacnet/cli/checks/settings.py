@@ -16,6 +16,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from vacnet.accounting.spool import check_benchmark
+from vacnet.cli.checks.project import project_problems
 from vacnet.cli.files import LoadedConfig
 from vacnet.cli.remote import resolve_peer
 from vacnet.config.model import FileProblem, Model, PipeSource, Place, Settings, Target
@@ -32,6 +33,7 @@ from vacnet.drivers.host import check_directories, host_directories
 from vacnet.drivers.libvirt import disks
 from vacnet.drivers.libvirt import driver as libvirt_driver
 from vacnet.drivers.libvirt.driver import LibvirtDriver
+from vacnet.drivers.openstack.images import PROJECT_IMAGE
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import check_mounts
 from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles
@@ -56,7 +58,8 @@ T = TypeVar("T")
 def host_problems(loaded: LoadedConfig) -> tuple[FileProblem, ...]:
     """Return what would prevent a start on this host, then what else it lacks in the order of the files."""
     obstacles = startup_obstacles(loaded.settings) if loaded.settings else ()
-    missing = [problem for check in _CHECKS for problem in check(loaded.draft)] if loaded.draft else []
+    checks = _CHECKS + (_PROJECT_CHECKS if loaded.draft and loaded.draft.openstack.cloud else _HOST_CHECKS)
+    missing = [problem for check in checks for problem in check(loaded.draft)] if loaded.draft else []
     return (*obstacles, *sorted(missing, key=lambda problem: (problem.place.file, problem.place.line)))
 
 
@@ -153,7 +156,7 @@ def _check_user(name: str, *, is_own: bool = False) -> Problem | None:
 
 # --- secrets ----------------------------------------------------------------------------------------
 
-SECRET_FILES = frozenset({"key_file", "auth_file", "token_file", "user_data_proxy_key"})
+SECRET_FILES = frozenset({"key_file", "auth_file", "clouds_file", "token_file", "user_data_proxy_key"})
 """Settings that name a file with a secret."""
 
 
@@ -363,17 +366,20 @@ def _check_libvirt(settings: Settings) -> Iterator[FileProblem]:
     targets = _targets_with(settings, *LibvirtDriver.models)
     if targets and (problem := asyncio.run(libvirt_driver.find_engine_problem(settings.libvirt))):
         yield at_setting(settings, "runtimes.libvirt.uri", problem, targets[0].places.get("machine_model"))
-    for target in targets:
-        if problem := _check_image(target):
+
+
+def _check_images(settings: Settings) -> Iterator[FileProblem]:
+    for target in _targets_with(settings, *LibvirtDriver.models):
+        if problem := _check_image(target, settings):
             yield _at_target(target, "root_image", problem)
         if target.image_signing_dn and (problem := image_checks.check_cryptography("image_signing_dn")):
             yield _at_target(target, "image_signing_dn", problem)
 
 
-def _check_image(target: Target) -> Problem | None:
+def _check_image(target: Target, settings: Settings) -> Problem | None:
     """Return what is wrong with an image file, or with an image address that is not secure."""
-    name = target.root_image
-    if name.startswith("docker://"):  # refused with the settings
+    name, is_project = target.root_image, bool(settings.openstack.cloud)
+    if name.startswith(("docker://", PROJECT_IMAGE) if is_project else "docker://"):  # checked elsewhere
         return None
     if name and is_local(name):
         try:
@@ -382,7 +388,7 @@ def _check_image(target: Target) -> Problem | None:
         except UnavailableError as error:
             return error.problem.about(name)
         # QEMU runs as another user only if vacnet is root; otherwise this user has just read the file.
-        return None if os.geteuid() else disks.find_unreadable(path) or disks.find_unreachable(path)
+        return None if is_project or os.geteuid() else disks.find_unreadable(path) or disks.find_unreachable(path)
     is_verified = target.image_sha256 or target.image_sha512 or target.image_signing_dn
     if name.startswith("http://") and not is_verified:
         remedy = "use https://, or set image_sha256, image_sha512 or image_signing_dn"
@@ -401,19 +407,18 @@ def _metadata_files(settings: Settings) -> Iterator[FileProblem]:
             yield at_setting(settings, f"metadata.{key}", problem)
 
 
-_CHECKS: tuple[Callable[[Settings], Iterator[FileProblem]], ...] = (
+_Checks = tuple[Callable[[Settings], Iterator[FileProblem]], ...]
+_CHECKS: _Checks = (
     _open_secrets,
     _machine_names,
     _advertised_address,
     _check_accounting,
-    _process_users,
-    _check_targets,
     _check_pipes,
     lambda settings: _check_sources(settings.targets),
-    _check_mounts,
     _user_data,
-    _check_apptainer,
-    _check_docker,
-    _check_libvirt,
+    _check_images,
     _metadata_files,
 )
+_HOST_CHECKS: _Checks = (_process_users, _check_targets, _check_mounts, _check_apptainer, _check_docker, _check_libvirt)
+"""For a factory whose machines run on this host."""
+_PROJECT_CHECKS: _Checks = (lambda settings: project_problems(settings, _at_target),)

@@ -1,0 +1,221 @@
+"""Checks of an OpenStack project, for `vacnet config check` and `vacnet doctor`. They only read."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import shlex
+import time
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import TypeVar
+from urllib.parse import urlsplit
+
+from vacnet.config.model import KIND_OF_MODEL, FileProblem, Model, Network, Settings, Target
+from vacnet.config.sections import MIB
+from vacnet.config.text import is_loopback, parse_ip
+from vacnet.console.health import Finding, Status, good, warning
+from vacnet.drivers.base import RefusalError
+from vacnet.drivers.openstack.cloud import SECTION, Cloud
+from vacnet.drivers.openstack.driver import why_unfit
+from vacnet.drivers.openstack.images import PROJECT_IMAGE, check_unpinned, find_named
+from vacnet.drivers.openstack.quota import Amount, Flavor, Needs, Quota, Room, choose_flavor, list_flavors, read_quota
+from vacnet.drivers.openstack.request import find_network
+from vacnet.drivers.openstack.servers import Server, list_servers
+from vacnet.factory.health.checks import at_setting
+from vacnet.machines.driver import UnavailableError
+from vacnet.machines.metadata_secrets import remote_address
+from vacnet.machines.spec import LABEL_PREFIX
+from vacnet.problems import Problem
+from vacnet.quantities import plural, size
+
+ANSWER_SECONDS = 15.0
+"""Time limit of a request: somebody is waiting for the result."""
+OVERDUE_SECONDS = 3600.0
+"""A factory that runs has deleted a server this long after its deadline or its end."""
+KEY = "runtimes.openstack"
+
+T = TypeVar("T")
+
+
+def _ask(settings: Settings, question: Callable[[Cloud], Awaitable[T]]) -> T:
+    """Ask the project, or raise `UnavailableError`."""
+
+    async def ask() -> T:
+        with closing(Cloud(settings.openstack)) as cloud:
+            cloud.seconds = ANSWER_SECONDS
+            return await question(cloud)
+
+    try:
+        return asyncio.run(ask())
+    except RefusalError as refusal:
+        raise UnavailableError(_problem(refusal)) from None
+
+
+def _problem(error: RefusalError | UnavailableError) -> Problem:
+    if isinstance(error, UnavailableError):
+        return error.problem
+    remedy = "ask the cloud's admins for the role member in the project"
+    return Problem("openstack.refused", f"the cloud refuses to answer: {error.message}", remedy)
+
+
+# --- the settings -----------------------------------------------------------------------------------
+
+
+def project_problems(
+    settings: Settings, at_target: Callable[[Target, str, Problem], FileProblem]
+) -> Iterator[FileProblem]:
+    """Yield what the settings need and the project lacks; `at_target` places a problem at an option."""
+    cloud_place = settings.places.get(f"{KEY}.cloud")
+
+    def at(key: str, problem: Problem) -> FileProblem:
+        return at_setting(settings, key, problem, cloud_place)
+
+    async def check(cloud: Cloud) -> list[FileProblem]:
+        quota, flavors = await read_quota(cloud), await list_flavors(cloud, settings.openstack.flavors)
+        found = [at(f"{KEY}.{key}", problem) async for key, problem in _check_names(cloud, settings, flavors)]
+        for target in settings.targets:
+            if result := await _check_target(cloud, settings, target, quota, flavors):
+                found.append(at_target(target, *result))
+        return found
+
+    if problem := _check_way_back(settings):
+        yield at("metadata.listen", problem)
+    try:
+        yield from _ask(settings, check)
+    except UnavailableError as error:
+        yield at(f"{KEY}.cloud", error.problem)
+
+
+def _check_way_back(settings: Settings) -> Problem | None:
+    """Check the address at which servers reach the factory, unless no target's machines have a network."""
+    if settings.targets and not settings.pipes and all(t.network is Network.NONE for t in settings.targets):
+        return None
+    try:
+        url = remote_address(settings.metadata)[2]
+    except UnavailableError as error:
+        return error.problem
+    host = urlsplit(url).hostname or ""
+    if host == "localhost" or (parse_ip(host) and is_loopback(host)):
+        text = f"servers would report to {url}, which is their own loopback address"
+        return Problem("metadata.loopback", text, "set listen or url in [metadata] to an address that they reach")
+    return None
+
+
+async def _check_names(
+    cloud: Cloud, settings: Settings, flavors: Sequence[Flavor]
+) -> AsyncIterator[tuple[str, Problem]]:
+    """Yield the keys that name something that the project does not have."""
+    given = settings.openstack
+    if unknown := [name for name in given.flavors if name not in {flavor.name for flavor in flavors}]:
+        text = f"the project has no flavor {' or '.join(unknown)}"
+        yield "flavors", Problem("openstack.unknown-flavor", text, "`openstack flavor list` shows the names")
+    try:
+        await find_network(cloud, given.network)
+    except (RefusalError, UnavailableError) as error:
+        yield "network", _problem(error)
+    try:
+        await _image_needs(cloud, given.container_image)
+    except (RefusalError, UnavailableError) as error:
+        yield "container_image", _problem(error)
+
+
+async def _image_needs(cloud: Cloud, name: str) -> tuple[int, int]:
+    """Return the bytes of memory and of root disk that an image needs, if it is one of the project."""
+    if not name.startswith(PROJECT_IMAGE):
+        return 0, 1
+    image = await find_named(cloud, name.removeprefix(PROJECT_IMAGE))
+    return image.min_ram * MIB, image.root_bytes
+
+
+async def _check_target(
+    cloud: Cloud, settings: Settings, target: Target, quota: Quota, flavors: Sequence[Flavor]
+) -> tuple[str, Problem] | None:
+    """Return why not even the smallest machine of a target could start, and the option that is to blame."""
+    if target.machine_model is Model.PROCESS:
+        text = "a factory for a project runs no processes"
+        return "machine_model", Problem("openstack.process", text, "ignore if other factories run this target")
+    if problem := why_unfit(target, settings.openstack):
+        return "", problem
+    is_vm = KIND_OF_MODEL[target.machine_model] == "VM"
+    try:
+        if is_vm and target.root_image.startswith(PROJECT_IMAGE):
+            check_unpinned(target)
+        memory, root = await _image_needs(cloud, target.root_image if is_vm else settings.openstack.container_image)
+    except (RefusalError, UnavailableError) as error:
+        return ("root_image", _problem(error)) if is_vm else None  # reported with container_image
+    least = Needs.of(target, target.min_processors)
+    needs = Needs(least.processors, max(least.memory_bytes, memory), least.disk_bytes, root)
+    try:
+        flavor = choose_flavor(flavors, needs, settings.openstack)
+    except UnavailableError as error:
+        return "", error.problem
+    empty = Room(quota.limit, Amount(), Amount(), settings.openstack.processors)
+    if empty.why_full(flavor) is None:
+        return None
+    text = f"its smallest flavor, {flavor.name}, exceeds the project's quota or processors in {SECTION}"
+    return "", Problem("openstack.over-quota", text, "raise that limit, or lower the target's requirements")
+
+
+# --- the doctor -------------------------------------------------------------------------------------
+
+
+def check_project(settings: Settings, factories: Collection[str] | None) -> Iterator[Finding]:
+    """Yield the quota, and the servers that no factory looks after.
+
+    `factories` are the names of those in the space, or None if this factory cannot be asked for them.
+    """
+
+    async def ask(cloud: Cloud) -> tuple[Quota, list[Server]]:
+        return await read_quota(cloud), await list_servers(cloud)
+
+    try:
+        quota, servers = _ask(settings, ask)
+    except UnavailableError as error:
+        yield Finding(Status.CRITICAL, "project", error.problem)
+        return
+    yield _describe_quota(settings.openstack.cloud, quota)
+    by_factory = defaultdict[tuple[str, str], list[Server]](list)
+    for server in servers:
+        by_factory[server.space, server.factory].append(server)
+    for (space, factory), own in sorted(by_factory.items()):
+        is_here = any(Path(settings.state_directory, "machines", one.machine_id).exists() for one in own)
+        if factories is not None and space == settings.space.name:
+            why = "" if is_here or factory in factories else "is not in the space"
+        else:
+            why = "has not removed those that are over" if any(map(_is_overdue, own)) else ""
+        if why:
+            yield _describe_orphans(settings, f"factory {factory} of space {space} {why}", own)
+
+
+def _describe_quota(cloud: str, quota: Quota) -> Finding:
+    def memory(mib: float) -> str:
+        return size(int(mib) * MIB)
+
+    units = (("cores", int), ("servers", int), ("of memory", memory))
+    parts = [
+        f"{show(used)} {f'of {show(limit)} ' if limit < math.inf else ''}{unit}"
+        for used, limit, (unit, show) in zip(quota.used.parts, quota.limit.parts, units, strict=True)
+    ]
+    return good("project.quota", f"logged in to cloud {cloud}; the project uses {', '.join(parts)}")
+
+
+def _is_overdue(server: Server) -> bool:
+    deadline = server.labels.get(f"{LABEL_PREFIX}deadline", "")
+    ends = (float(deadline) if deadline.isdecimal() else None, None if server.running else server.updated_wall)
+    return any(end is not None and time.time() > end + OVERDUE_SECONDS for end in ends)
+
+
+def _describe_orphans(settings: Settings, why: str, servers: Sequence[Server]) -> Finding:
+    given = settings.openstack
+    file = f"OS_CLIENT_CONFIG_FILE={shlex.quote(given.clouds_file)} " if given.clouds_file else ""
+    ids = sorted(server.id for server in servers)
+    command = file + shlex.join(["openstack", "--os-cloud", given.cloud, "server", "delete", *ids])
+    cores, running = sum(server.cores for server in servers), sum(server.running for server in servers)
+    return warning(
+        "project.orphans",
+        f"{why}, and has {plural(len(servers), 'server')} with {plural(cores, 'core')} ({running} running)",
+        f"start that factory again, or if it is gone for good, run `{command}`",
+    )
