@@ -150,7 +150,7 @@ class ToyCloud(ThreadingHTTPServer):
     def vanish(self, server_id):
         """Delete a server, as somebody else would."""
         with self.lock:
-            del self.servers[server_id]
+            self.deleted_ids.add(self.servers.pop(server_id)["id"])
             for port in [port for port in self.ports.values() if port["device_id"] == server_id]:
                 if not self.leaves_behind:
                     del self.ports[port["id"]]

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TypeVar
 from urllib.parse import urlsplit
 
-from vacnet.config.model import KIND_OF_MODEL, FileProblem, Model, Network, Settings, Target
+from vacnet.config.model import FileProblem, Network, Settings, Target
 from vacnet.config.sections import MIB
 from vacnet.config.text import is_loopback, parse_ip
 from vacnet.console.health import Finding, Status, good, warning
@@ -21,7 +21,16 @@ from vacnet.drivers.base import RefusalError
 from vacnet.drivers.openstack.cloud import SECTION, Cloud
 from vacnet.drivers.openstack.driver import why_unfit
 from vacnet.drivers.openstack.images import PROJECT_IMAGE, check_unpinned, find_named
-from vacnet.drivers.openstack.quota import Amount, Flavor, Needs, Quota, Room, choose_flavor, list_flavors, read_quota
+from vacnet.drivers.openstack.quota import (
+    Amount,
+    Flavor,
+    Needs,
+    Quota,
+    Room,
+    choose_flavor,
+    list_flavors,
+    read_quota,
+)
 from vacnet.drivers.openstack.request import find_network
 from vacnet.drivers.openstack.servers import Server, list_servers
 from vacnet.factory.health.checks import at_setting
@@ -76,10 +85,8 @@ def project_problems(
     async def check(cloud: Cloud) -> list[FileProblem]:
         quota, flavors = await read_quota(cloud), await list_flavors(cloud, settings.openstack.flavors)
         found = [at(f"{KEY}.{key}", problem) async for key, problem in _check_names(cloud, settings, flavors)]
-        for target in settings.targets:
-            if result := await _check_target(cloud, settings, target, quota, flavors):
-                found.append(at_target(target, *result))
-        return found
+        results = [(one, await _check_target(cloud, settings, one, quota, flavors)) for one in settings.targets]
+        return found + [at_target(target, *result) for target, result in results if result]
 
     if problem := _check_way_back(settings):
         yield at("metadata.listen", problem)
@@ -100,7 +107,9 @@ def _check_way_back(settings: Settings) -> Problem | None:
     host = urlsplit(url).hostname or ""
     if host == "localhost" or (parse_ip(host) and is_loopback(host)):
         text = f"servers would report to {url}, which is their own loopback address"
-        return Problem("metadata.loopback", text, "set listen or url in [metadata] to an address that they reach")
+        return Problem(
+            "metadata.loopback", text, "set listen or url in [metadata] to an address that they reach"
+        )
     return None
 
 
@@ -134,16 +143,15 @@ async def _check_target(
     cloud: Cloud, settings: Settings, target: Target, quota: Quota, flavors: Sequence[Flavor]
 ) -> tuple[str, Problem] | None:
     """Return why not even the smallest machine of a target could start, and the option that is to blame."""
-    if target.machine_model is Model.PROCESS:
-        text = "a factory for a project runs no processes"
-        return "machine_model", Problem("openstack.process", text, "ignore if other factories run this target")
     if problem := why_unfit(target, settings.openstack):
         return "", problem
-    is_vm = KIND_OF_MODEL[target.machine_model] == "VM"
+    is_vm = not is_container(target)
     try:
         if is_vm and target.root_image.startswith(PROJECT_IMAGE):
             check_unpinned(target)
-        memory, root = await _image_needs(cloud, target.root_image if is_vm else settings.openstack.container_image)
+        memory, root = await _image_needs(
+            cloud, target.root_image if is_vm else settings.openstack.container_image
+        )
     except (RefusalError, UnavailableError) as error:
         return ("root_image", _problem(error)) if is_vm else None  # reported with container_image
     least = Needs.of(target, target.min_processors)
@@ -204,7 +212,10 @@ def _describe_quota(cloud: str, quota: Quota) -> Finding:
 
 def _is_overdue(server: Server) -> bool:
     deadline = server.labels.get(f"{LABEL_PREFIX}deadline", "")
-    ends = (float(deadline) if deadline.isdecimal() else None, None if server.running else server.updated_wall)
+    ends = (
+        float(deadline) if deadline.isdecimal() else None,
+        None if server.running else server.updated_wall,
+    )
     return any(end is not None and time.time() > end + OVERDUE_SECONDS for end in ends)
 
 

@@ -388,7 +388,11 @@ def _check_image(target: Target, settings: Settings) -> Problem | None:
         except UnavailableError as error:
             return error.problem.about(name)
         # QEMU runs as another user only if vacnet is root; otherwise this user has just read the file.
-        return None if is_project or os.geteuid() else disks.find_unreadable(path) or disks.find_unreachable(path)
+        return (
+            None
+            if is_project or os.geteuid()
+            else disks.find_unreadable(path) or disks.find_unreachable(path)
+        )
     is_verified = target.image_sha256 or target.image_sha512 or target.image_signing_dn
     if name.startswith("http://") and not is_verified:
         remedy = "use https://, or set image_sha256, image_sha512 or image_signing_dn"
@@ -419,6 +423,13 @@ _CHECKS: _Checks = (
     _check_images,
     _metadata_files,
 )
-_HOST_CHECKS: _Checks = (_process_users, _check_targets, _check_mounts, _check_apptainer, _check_docker, _check_libvirt)
+_HOST_CHECKS: _Checks = (
+    _process_users,
+    _check_targets,
+    _check_mounts,
+    _check_apptainer,
+    _check_docker,
+    _check_libvirt,
+)
 """For a factory whose machines run on this host."""
 _PROJECT_CHECKS: _Checks = (lambda settings: project_problems(settings, _at_target),)
