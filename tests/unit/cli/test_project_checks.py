@@ -48,7 +48,9 @@ def ask(vacnet, cloud, tmp_path, short_path):
     return run
 
 
-@pytest.mark.parametrize("lines", [VM, f'container_image = "image:blank"\n{CONTAINER}'], ids=["vm", "container"])
+@pytest.mark.parametrize(
+    "lines", [VM, f'container_image = "image:blank"\n{CONTAINER}'], ids=["vm", "container"]
+)
 def test_a_project_needs_no_engine_on_the_host(ask, lines):
     assert ask("config check", f'network = "vm-net"\n{lines}{WAY_BACK}')["problems"] == []
 

@@ -202,7 +202,7 @@ async def test_a_server_that_stays_in_build_after_a_restart_is_deleted(site):
         await until(lambda: site.cloud.ports)
     async with site.factory(build_seconds=1):
         (end,) = await site.settle()
-    assert isinstance(end, MachineNotMade) or end.outcome.blame is not Blame.TARGET
+    assert (end.outcome.kind, end.outcome.blame) == (Kind.NEUTRAL, Blame.NOBODY)
 
 
 async def test_a_server_whose_answer_is_lost_is_found(site):

@@ -239,26 +239,26 @@ def _check_cgroups(host: InspectedHost) -> Iterator[Finding]:
 
 
 SYSTEMCTL_SECONDS = 10
-_NOT_LOADED = {
-    "not-found": warning(
-        "unit.missing",
-        "systemd has no unit named vacnet",
-        "as root, run `vacnet files vacnet.service >/etc/systemd/system/vacnet.service` and `systemctl "
-        "daemon-reload`",
-    ),
-    "masked": warning(
-        "unit.masked", "the vacnet unit is masked, so it cannot be started", "run `systemctl unmask vacnet`"
-    ),
-    "": warning(
-        "unit.no-answer",
-        "systemd did not answer, so the unit was not checked",
-        "run `systemctl status vacnet`",
-    ),
-}
-"""The finding for each LoadState of the unit."""
-_UNREADABLE = warning(
-    "unit.unreadable", "systemd cannot load the vacnet unit", "run `systemctl status vacnet` to see why"
-)
+
+
+def _not_loaded(name: str, load_state: str) -> Finding:
+    install = f"vacnet files {name}.service >/etc/systemd/system/{name}.service"
+    status = f"run `systemctl status {name}`"
+    findings = {
+        "not-found": warning(
+            "unit.missing",
+            f"systemd has no unit named {name}",
+            f"as root, run `{install}` and `systemctl daemon-reload`",
+        ),
+        "masked": warning(
+            "unit.masked",
+            f"the {name} unit is masked, so it cannot be started",
+            f"run `systemctl unmask {name}`",
+        ),
+        "": warning("unit.no-answer", "systemd did not answer, so the unit was not checked", status),
+    }
+    unreadable = warning("unit.unreadable", f"systemd cannot load the {name} unit", f"{status} to see why")
+    return findings.get(load_state, unreadable)
 
 
 def _check_unit(host: InspectedHost) -> Iterator[Finding]:
@@ -271,11 +271,13 @@ def _check_unit(host: InspectedHost) -> Iterator[Finding]:
             "cgroups = no` in apptainer.conf",
         )
         return
-    systemctl, unit = _find_unit()
+    is_project = bool(host.settings.openstack.cloud)
+    name = "vacnet-cloud" if is_project and Path(host.settings.state_directory).name != "vacnet" else "vacnet"
+    systemctl, unit = _find_unit(name)
     if (state := unit.get("LoadState", "")) != "loaded":
-        yield _NOT_LOADED.get(state, _UNREADABLE)
+        yield _not_loaded(name, state)
         return
-    if unit.get("KillMode") != "process":
+    if unit.get("KillMode") != "process" and not is_project:
         yield bad(
             "unit.kill-mode",
             f"the unit has KillMode={unit.get('KillMode')}, so restarting the factory kills all "
@@ -287,29 +289,29 @@ def _check_unit(host: InspectedHost) -> Iterator[Finding]:
         yield bad(
             "unit.inactive",
             f"systemd is not running the factory ({status})",
-            f"run `{systemctl} enable --now vacnet`; if the factory stops again, `{systemctl} status vacnet "
+            f"run `{systemctl} enable --now {name}`; if the factory stops again, `{systemctl} status {name} "
             "-n 50` says why",
         )
     elif unit.get("UnitFileState") == "disabled":
         text = "the factory is running, but does not start at boot"
-        yield warning("unit.disabled", text, f"run `{systemctl} enable vacnet`")
+        yield warning("unit.disabled", text, f"run `{systemctl} enable {name}`")
     else:
         yield good("unit.active", status)
 
 
-def _find_unit() -> tuple[str, dict[str, str]]:
+def _find_unit(name: str) -> tuple[str, dict[str, str]]:
     """Return `systemctl` with the options for the unit, and the unit: it may be a service of this user."""
-    unit = _read_unit()
+    unit = _read_unit(name)
     if os.geteuid() and unit.get("LoadState") == "not-found":
-        own = _read_unit("--user")
+        own = _read_unit(name, "--user")
         if own.get("LoadState") == "loaded":
             return "systemctl --user", own
     return "systemctl", unit
 
 
-def _read_unit(*options: str) -> dict[str, str]:
+def _read_unit(name: str, *options: str) -> dict[str, str]:
     fields = "LoadState,ActiveState,UnitFileState,KillMode"
-    command = ["systemctl", *options, "show", "vacnet", "-p", fields]
+    command = ["systemctl", *options, "show", name, "-p", fields]
     try:
         done = subprocess.run(  # noqa: S603 (a fixed command of the system)
             command, capture_output=True, encoding="utf-8", timeout=SYSTEMCTL_SECONDS, check=False

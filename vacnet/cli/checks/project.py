@@ -31,7 +31,7 @@ from vacnet.drivers.openstack.quota import (
     list_flavors,
     read_quota,
 )
-from vacnet.drivers.openstack.request import find_network
+from vacnet.drivers.openstack.request import find_network, is_container
 from vacnet.drivers.openstack.servers import Server, list_servers
 from vacnet.factory.health.checks import at_setting
 from vacnet.machines.driver import UnavailableError
@@ -85,7 +85,9 @@ def project_problems(
     async def check(cloud: Cloud) -> list[FileProblem]:
         quota, flavors = await read_quota(cloud), await list_flavors(cloud, settings.openstack.flavors)
         found = [at(f"{KEY}.{key}", problem) async for key, problem in _check_names(cloud, settings, flavors)]
-        results = [(one, await _check_target(cloud, settings, one, quota, flavors)) for one in settings.targets]
+        results = [
+            (one, await _check_target(cloud, settings, one, quota, flavors)) for one in settings.targets
+        ]
         return found + [at_target(target, *result) for target, result in results if result]
 
     if problem := _check_way_back(settings):
@@ -199,10 +201,13 @@ def check_project(settings: Settings, factories: Collection[str] | None) -> Iter
 
 
 def _describe_quota(cloud: str, quota: Quota) -> Finding:
-    def memory(mib: float) -> str:
-        return size(int(mib) * MIB)
+    def count(amount: float) -> str:
+        return str(int(amount))
 
-    units = (("cores", int), ("servers", int), ("of memory", memory))
+    def memory(amount: float) -> str:
+        return size(int(amount) * MIB)
+
+    units = (("cores", count), ("servers", count), ("of memory", memory))
     parts = [
         f"{show(used)} {f'of {show(limit)} ' if limit < math.inf else ''}{unit}"
         for used, limit, (unit, show) in zip(quota.used.parts, quota.limit.parts, units, strict=True)
