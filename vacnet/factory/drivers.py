@@ -99,14 +99,17 @@ class Drivers:
         current = [driver for driver in reversed(self.all) if not driver.leftovers]
         return {model: one for one in current for model in (Model if one is self.cloud else one.models)}
 
+    def update_offer(self, targets: Sequence[Target], changed: Callable[[], None]) -> None:
+        """Work out `offer` again, without asking the cloud, and call `changed` if it has changed."""
+        if self.cloud and (offer := self.cloud.offer(targets)) != self.offer:
+            self.offer = offer
+            changed()
+
     async def follow_offer(
         self, targets: Callable[[], Sequence[Target]], changed: Callable[[], None]
     ) -> None:
-        """Keep `offer` up to date, without asking the cloud, and call `changed` when it has changed."""
-        while self.cloud:
-            if (offer := self.cloud.offer(targets())) != self.offer:
-                self.offer = offer
-                changed()
+        while True:
+            self.update_offer(targets(), changed)
             await tick(OFFER_SECONDS)
 
     def use(self, settings: Settings) -> None:

@@ -193,6 +193,7 @@ class Factory:
         self._pipes.set_settings(self.settings)
         self._targets.warn_of_targets()
         self._credentials.note_targets()
+        self._drivers.update_offer(self._targets.all(), self._offer_changed)
         settings = self._agent_settings()
         restored = await restore(self._record, self._manager, machines, self._orders.holds)
         rng = random.Random(secrets.randbits(64))

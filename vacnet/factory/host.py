@@ -119,7 +119,9 @@ class HostMonitor:
 
     def set_offer(self, offer: Offer) -> None:
         """Set what the factory's project has room for. Its servers mount their own repositories."""
-        self._update(quota=offer.no_room, processors_max=offer.processors_max, repositories=None)
+        self._update(
+            quota={**offer.no_room, **offer.unfit}, processors_max=offer.processors_max, repositories=None
+        )
 
     def set_crashes(self, problem: Problem | None) -> None:
         """Set why the host starts no machines after its last crash."""

@@ -18,7 +18,7 @@ from vacnet.drivers.openstack.driver import OpenStackDriver
 from vacnet.factory.metadata_server import MetadataServer
 from vacnet.machines.driver import DiskImage, ImageFormat, UnavailableError
 from vacnet.machines.metadata_pages import SiteMetadata
-from vacnet.machines.spec import JOBOUTPUTS, SPEC, USER_DATA, encode_spec
+from vacnet.machines.spec import CONSOLE, JOBOUTPUTS, SPEC, USER_DATA, encode_spec
 
 VM = Target(name="t", machine_model=Model.VM, root_image="image:blank")
 
@@ -94,6 +94,7 @@ async def test_a_server_is_started_listed_stopped_and_removed_with_all_that_it_h
     await driver.stop(spec.id, 30)
     status = (await driver.list_machines())[spec.id]
     assert (status.running, status.lost, status.failed) == (False, "", "")
+    assert (spec.directory / CONSOLE).read_text() == "TOY CONSOLE OUTPUT\n"
     assert (len(cloud.servers), len(cloud.ports), len(cloud.volumes)) == (1, 1, 1)
     await driver.remove(spec.id)
     assert await driver.list_machines() == {}
@@ -202,7 +203,7 @@ async def test_the_offer_says_which_targets_fit_and_how_large(make):
         ]
     )
     assert offer.processors_max == {"t": 8}
-    wording.check("\n".join(f"{name}: {why}" for name, why in sorted(offer.no_room.items())))
+    wording.check("\n".join(f"{name}: {why}" for name, why in sorted(offer.unfit.items())))
 
 
 async def test_two_factories_upload_an_image_once(cloud, make, tmp_path):

@@ -157,6 +157,24 @@ async def test_after_a_reboot_machines_of_an_engine_that_stays_away_give_their_r
     assert len(harness.ends("uuid-1")) == 1
 
 
+async def test_a_remote_machine_outlives_a_reboot_even_if_its_engine_stays_away(harness):
+    harness.engine.remote = True
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager)
+    harness.engine.away = "no route"
+    _reboot(harness, down_seconds=100.0)
+    async with harness.running() as manager:
+        harness.clock.boot += 601.0
+        looks = harness.engine.looks
+        await until(lambda: harness.engine.looks > looks + 3)
+        assert [view.state for view in manager.live()] == ["running"]
+        harness.engine.away = ""
+        harness.engine.end(machine_id, message="300 no work")
+        ended = await harness.ended()
+    assert ended.outcome.kind is Kind.NOWORK
+    assert ended.lived_seconds > 100.0
+
+
 async def test_what_a_machine_wrote_before_a_reboot_still_counts(harness):
     async with harness.running() as manager:
         machine_id = await harness.started(manager)

@@ -76,6 +76,7 @@ class ToyRuntime:
     name = "toy"
     models = frozenset({Model.PROCESS})
     leftovers = frozenset()
+    remote = False
 
     def __init__(self, engine):
         self.engine = engine

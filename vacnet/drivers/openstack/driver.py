@@ -42,10 +42,11 @@ from vacnet.drivers.openstack.servers import (
     Server,
     find_server,
     list_servers,
+    save_console,
 )
 from vacnet.machines import directory
 from vacnet.machines.driver import Images, MachineStatus, MetadataService, UnavailableError
-from vacnet.machines.spec import JOBOUTPUTS, Spec
+from vacnet.machines.spec import CONSOLE, JOBOUTPUTS, Spec
 from vacnet.problems import Problem
 from vacnet.throttle import Throttle
 
@@ -135,7 +136,7 @@ class OpenStackDriver(EngineDriver[Server]):
         """Return what the project had room for when it was last asked."""
         unfit = {one.name: str(why) for one in targets if (why := why_unfit(one, self.project.settings))}
         offer = self.project.offer(target for target in targets if target.name not in unfit)
-        return replace(offer, no_room={**offer.no_room, **unfit})
+        return replace(offer, unfit={**offer.unfit, **unfit})
 
     async def close(self) -> None:
         await super().close()
@@ -162,12 +163,11 @@ class OpenStackDriver(EngineDriver[Server]):
                     servers[machine_id] = await self._look_for(machine_id, entry.server)
         finally:
             self._listed_at = time.monotonic()
-        for server in servers.values():
+        existing = {key: server for key, server in servers.items() if not server.gone}
+        for server in existing.values():
             await self._ledger.note(server.machine_id, server.id, server.volumes)
         self._servers = servers
-        self.project.count(
-            {key: one for key, one in servers.items() if not one.gone}, self._ledger.is_discarded
-        )
+        self.project.count(existing, self._ledger.is_discarded)
         states = ((server.id, server.status) for server in servers.values())
         self._since = {state: self._since.get(state, self._listed_at) for state in states}
         self._run("sweep", self._sweep)
@@ -313,6 +313,8 @@ class OpenStackDriver(EngineDriver[Server]):
     # --- ending -------------------------------------------------------------------------------
 
     async def _ask_to_end(self, obj: Server, grace_seconds: float) -> bool:
+        with suppress(RefusalError, UnavailableError, OSError):
+            await save_console(self.cloud, obj, self._machines / obj.machine_id / CONSOLE)
         try:
             await self.cloud.send(COMPUTE, f"/servers/{obj.id}/action", {"os-stop": None}, object)
         except RefusalError:  # 409: it is still building, or already stopping
@@ -351,6 +353,8 @@ class OpenStackDriver(EngineDriver[Server]):
         """Delete what is left of discarded machines."""
         for machine_id in list(filter(self._ledger.is_discarded, self._ledger.entries)):
             server, now = self._servers.get(machine_id), time.monotonic()
+            if server is None and self._ledger.entries[machine_id].server:
+                continue  # it is newer than the list
             server = None if server and server.gone else server
             key = machine_id, server is not None
             waited_seconds = now - self._swept.get(key, -math.inf)

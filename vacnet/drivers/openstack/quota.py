@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 
 import msgspec
 
@@ -169,26 +170,28 @@ class Offer(msgspec.Struct, frozen=True):
     processors_max: Mapping[str, int] = {}
     """For each target, the most that one further machine could get."""
     no_room: Mapping[str, str] = {}
-    """For each target that can get no further machine, why not."""
+    """For each target that can get no further machine now, why not."""
+    unfit: Mapping[str, str] = {}
+    """For each target that can never get a machine, why not."""
 
 
 def make_offer(
     room: Room, held: int, flavors: Sequence[Flavor], targets: Iterable[Target], settings: OpenStackSettings
 ) -> Offer:
     """Work out what fits into `room`; `held` are the processors of the factory's machines."""
-    free, largest, no_room = 0, dict[str, int](), dict[str, str]()
+    free, largest, no_room, unfit = 0, dict[str, int](), dict[str, str](), dict[str, str]()
     for target in targets:
-        for processors in range(target.min_processors, target.max_processors + 1):
-            try:
-                flavor = choose_flavor(flavors, Needs.of(target, processors), settings)
-                why = room.why_full(flavor)
-            except UnavailableError as error:
-                why = error.problem
-            else:
-                free = max(free, room.count(flavor) * processors)
-            if why is not None:
-                if target.name not in largest:
-                    no_room[target.name] = str(why)
-                break
-            largest[target.name] = processors
-    return Offer(held + free, largest, no_room)
+        try:
+            smallest = choose_flavor(flavors, Needs.of(target, target.min_processors), settings)
+        except UnavailableError as error:
+            unfit[target.name] = str(error.problem)
+            continue
+        if why := room.why_full(smallest):
+            no_room[target.name] = str(why)
+            continue
+        with suppress(UnavailableError):  # no flavor is large enough for more
+            for processors in range(target.min_processors, target.max_processors + 1):
+                if not (count := room.count(choose_flavor(flavors, Needs.of(target, processors), settings))):
+                    break
+                free, largest[target.name] = max(free, count * processors), processors
+    return Offer(held + free, largest, no_room, unfit)

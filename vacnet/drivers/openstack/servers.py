@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from http import HTTPStatus
+from pathlib import Path
 
 import msgspec
 
 from vacnet.drivers.base import FACTORY_LABEL, RefusalError, machine_id_from_labels, shorten
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, EngineObject
 from vacnet.drivers.openstack.cloud import COMPUTE, Cloud, without_secrets
+from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import MachineStatus
 from vacnet.machines.spec import LABEL_PREFIX
 
@@ -21,6 +24,7 @@ BUILD, ERROR, SHUTOFF, UNKNOWN = "BUILD", "ERROR", "SHUTOFF", "UNKNOWN"
 PAUSED_STATES = frozenset({"PAUSED", "SUSPENDED"})
 _ENDED_STATES = frozenset({SHUTOFF, ERROR, "SHELVED", "SHELVED_OFFLOADED"})
 _DELETED_STATES = frozenset({"DELETED", "SOFT_DELETED"})
+CONSOLE_LINES = 2000
 DELETED_FROM_OUTSIDE = "its server was deleted from outside vacnet"
 
 
@@ -132,6 +136,10 @@ class _Answer(msgspec.Struct):
         )
 
 
+class _Console(msgspec.Struct):
+    output: str | None = None
+
+
 class _One(msgspec.Struct):
     server: _Answer
 
@@ -158,3 +166,14 @@ async def find_server(cloud: Cloud, server_id: str) -> Server | None:
     """Return a server, or None if it has been deleted; raises like `Cloud.send`."""
     found = await cloud.find(COMPUTE, f"/servers/{server_id}", _One)
     return found.server.to_server() if found and found.server.status not in _DELETED_STATES else None
+
+
+async def save_console(cloud: Cloud, server: Server, path: Path) -> None:
+    """Save the end of a console, which Nova shows only while the server runs; raises like `Cloud.send`.
+
+    A file that the server has sent itself is kept.
+    """
+    if not await asyncio.to_thread(path.exists):
+        body = {"os-getConsoleOutput": {"length": CONSOLE_LINES}}
+        console = await cloud.send(COMPUTE, f"/servers/{server.id}/action", body, _Console)
+        await asyncio.to_thread(write_atomically, path, (console.output or "").encode(), 0o600)
