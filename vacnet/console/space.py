@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 from collections import Counter
+from collections.abc import Iterable
 
 import msgspec
 
@@ -18,7 +19,7 @@ from vacnet.console.model import Cell, Column, Span, Table, Tone, View, cell
 from vacnet.console.targets import bar_scale, by_share, own_note, target_legend, target_row, why_no_targets
 from vacnet.factory.api.types import SpaceState
 from vacnet.problems import Problem
-from vacnet.view.processors import due_of, in_use_by_target, processors_of
+from vacnet.view.processors import count_processors, due_of, in_use_by_target, processors_of
 from vacnet.view.types import FactoryState, ProcessorCounts, TargetState
 
 TARGET_COLUMNS = (
@@ -106,9 +107,13 @@ name_key = functools.lru_cache(maxsize=1 << 14)(natural_key)
 """The dashboard sorts thousands of names every second."""
 
 
-def unused(counts: ProcessorCounts) -> list[tuple[str, int]]:
-    """Return the idle processors, and the drained and silent ones if there are any."""
-    others = {"drained": counts.drained, "silent": counts.silent}
+def unused(counts: ProcessorCounts, factories: Iterable[FactoryState]) -> list[tuple[str, int]]:
+    """Return the idle processors, and the drained, blocked and silent ones if there are any.
+
+    `counts.drained` includes the blocked ones, which are on hosts that nobody has drained.
+    """
+    drained = count_processors(one for one in factories if "draining" in one.flags).drained
+    others = {"drained": drained, "blocked": max(0, counts.drained - drained), "silent": counts.silent}
     return [("idle", counts.idle), *((what, count) for what, count in others.items() if count)]
 
 
@@ -116,7 +121,7 @@ def header_facts(state: SpaceState) -> tuple[Cell, ...]:
     """Return the header: the name of the space, the totals, and which factory's view this is."""
     live = [factory for factory in state.factories if factory.state == "live"]
     counts = processors_of(state)
-    rest = "".join(f", {count} {what}" for what, count in unused(counts))
+    rest = "".join(f", {count} {what}" for what, count in unused(counts, state.factories))
     running = sum(factory.machines_running for factory in live)
     silent = sum(factory.machines_running for factory in state.factories) - running
     return (

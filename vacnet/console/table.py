@@ -37,12 +37,15 @@ STYLES: dict[Tone, str] = {
     Tone.GOOD: "green",
     Tone.WARN: "not dim bold yellow",
     Tone.BAD: "not dim bold bright_red",
-    Tone.ALARM: "not dim bold bright_white on red",
-    Tone.CAUTION: "not dim black on bright_yellow",
+    Tone.ALARM: "not dim bold bright_white on color(160)",
+    Tone.CAUTION: "not dim black on color(220)",
     Tone.FAINT: "dim",
     Tone.BAR: "cyan",
 }
-"""The style of each tone. Warnings stay bright in a stale row, which is dimmed."""
+"""The style of each tone. Warnings stay bright in a stale row, which is dimmed.
+
+Signs have a fixed background, because a theme's red and yellow may be too light or too dark for them.
+"""
 STALE_STYLE = "dim"
 GAP = "  "
 """The space between two columns."""

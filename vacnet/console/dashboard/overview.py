@@ -26,6 +26,7 @@ from vacnet.console.host_names import short_name
 from vacnet.console.model import Cell
 from vacnet.console.plot.cells import DRAINED, IDLE, SILENT, plot_lines, points_for
 from vacnet.console.plot.colours import Depth, Palette, palette_for
+from vacnet.console.plot.stack import NOT_OFFERED
 from vacnet.factory.api.types import SpaceState
 from vacnet.view.processors import processors_of
 from vacnet.view.timeline import Mark
@@ -121,7 +122,7 @@ class Overview(msgspec.Struct, kw_only=True):
             f"processors, last {RANGES[history.seconds]}{'' if history.is_recorded else ' (as seen here)'}"
         )
         keys = "Left Right: move" if scene.cursor else "[ ] range"
-        legend = f"{IDLE} idle  {DRAINED} drained  {SILENT} silent   {keys}"
+        legend = f"{IDLE} idle  {DRAINED} {NOT_OFFERED}  {SILENT} silent   {keys}"
         heading = _spread(Text(title, "dim"), Text(model.clean(history.trouble) or legend, "dim"), width)
         if history.timeline is None:
             return [heading, *[Text()] * (height - 1)]
@@ -175,9 +176,8 @@ def _headline(scene: Scene, update: Mark | None, width: int) -> list[Text]:
 def _processors_line(state: SpaceState, width: int) -> Text:
     counts = processors_of(state)
     used = Text.assemble((model.percent(counts.in_use / max(1, counts.total)), "bold"))
-    rest = Text.assemble(
-        *(Text.assemble("   ", (str(count), "bold"), f" {what}") for what, count in space.unused(counts))
-    )
+    unused = space.unused(counts, state.factories)
+    rest = Text.assemble(*(Text.assemble("   ", (str(count), "bold"), f" {what}") for what, count in unused))
     line = Text.assemble(used, f" of {counts.total} processors in use", rest)
     line = line if line.cell_len <= width else Text.assemble(used, " in use", rest)
     machines = sum(one.machines_running for one in state.factories if one.state == "live")

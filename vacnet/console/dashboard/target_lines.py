@@ -20,6 +20,8 @@ from vacnet.view.types import TargetState
 NOW_WIDTH = 27
 NAME_WIDTH_MIN, BAR_WIDTH_MAX, STRIP_WIDTH_MIN = 6, 40, 6
 LEFT, RIGHT, END = Column(key=""), Column(key="", right=True), Column(key="", keep_end=True)
+BAR_TITLES = ("processors (due: by its share)", "(due: by share)", "by share")
+STRIP_TITLES = ("last ends", "ends")
 NO_WORK = "no work"
 SIGNS = f"{model.OK} ok {model.NOWORK} no work {model.ERROR} error"
 
@@ -70,14 +72,8 @@ def target_lines(
         fitted = (table.fit(text, *column) for text, column in zip(cells, columns, strict=True) if column[0])
         return Text.assemble(sign, " ", Text(table.GAP).join((*fitted, last)))
 
-    ends = "last ends" if strip >= len("last ends") else "ends"
-    lines = [
-        line(
-            Text(" "),
-            [*map(Text, ("target", "has", "due", "processors" if bar >= len("processors") else "", ends))],
-            Text(f"now  {SIGNS}" if strip else "now"),
-        )
-    ]
+    titles = ("target", "has", "due", _fitting(BAR_TITLES, bar), _fitting(STRIP_TITLES, strip))
+    lines = [line(Text(" "), [*map(Text, titles)], Text(f"now  {SIGNS}" if strip else "now"))]
     lines[0].stylize("dim")
     for one in shown:
         due, ink = due_of(state, one), inks[one.name]
@@ -92,6 +88,10 @@ def target_lines(
         )
         lines.append(line(Text.assemble(ink), cells, table.text_of(_now(one))))
     return [*lines, *_hidden([one for one in listing.shown if not any(one is other for other in shown)])]
+
+
+def _fitting(titles: Sequence[str], width: int) -> str:
+    return next((title for title in titles if len(title) <= width), "")
 
 
 def _strip(target: TargetState, width: int) -> Text:

@@ -14,7 +14,7 @@ from rich.text import Text
 from vacnet.console import model
 from vacnet.console.plot import axes
 from vacnet.console.plot.colours import Depth, Palette
-from vacnet.console.plot.stack import NO_DATA, By, Layer, Stack, stack_of
+from vacnet.console.plot.stack import NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
 from vacnet.view.timeline import UPDATE, Mark, Timeline
 
 IDLE = model.NEUTRAL
@@ -22,7 +22,7 @@ DRAINED = "\N{BOX DRAWINGS LIGHT DIAGONAL UPPER RIGHT TO LOWER LEFT}"
 SILENT = "\N{BOX DRAWINGS LIGHT DIAGONAL CROSS}"
 TICK = "\N{BOX DRAWINGS LIGHT VERTICAL AND LEFT}"
 POINTER = "\N{BLACK DOWN-POINTING TRIANGLE}"
-SIGNS = {"idle": IDLE, "drained": DRAINED, "silent": SILENT}
+SIGNS = {"idle": IDLE, NOT_OFFERED: DRAINED, "silent": SILENT}
 TO_ASCII = str.maketrans(IDLE + DRAINED + SILENT + TICK + POINTER + model.MARK + model.ELLIPSIS, "./x+v|~")
 
 GUTTER = 6

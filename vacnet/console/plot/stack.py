@@ -15,7 +15,8 @@ By = Literal["target", "kind"]
 
 KINDS = {"VM": "virtual machines", "DC": "docker", "SC": "apptainer", "PR": "processes"}
 OTHERS = "others"
-UNUSED = ("idle", "drained", "silent")
+NOT_OFFERED = "drained/blocked"
+UNUSED = ("idle", NOT_OFFERED, "silent")
 """The layers above the machines, from the bottom."""
 NO_DATA = "no data"
 LABEL_MAX = 24

@@ -14,7 +14,7 @@ import msgspec
 from vacnet.console import model
 from vacnet.console.plot import axes
 from vacnet.console.plot.colours import Palette
-from vacnet.console.plot.stack import NO_DATA, By, Layer, Stack, stack_of
+from vacnet.console.plot.stack import NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
 from vacnet.view.timeline import UPDATE, Timeline
 
 
@@ -119,7 +119,7 @@ def _hatchings(theme: Theme) -> str:
 def _fill(stack: Stack, layer: Layer, theme: Theme) -> str:
     if layer.in_use:
         return stack.palette.entry(layer.name).full
-    return theme.idle if layer.label == "idle" else f"url(#{layer.label})"
+    return {"idle": theme.idle, NOT_OFFERED: "url(#drained)", "silent": "url(#silent)"}[layer.label]
 
 
 def _edges(stack: Stack) -> Iterator[tuple[Layer, list[float], list[float]]]:
@@ -174,8 +174,9 @@ def _names(stack: Stack, frame: Frame, theme: Theme) -> Iterator[str]:
             yield _text(x, y, layer.label, ink, text_anchor="middle", font_weight="bold")
             continue
         if layer.label != "idle":
+            box = round(len(layer.label) * CHARACTER)
             yield _tag(
-                "rect", x=round(x - 27), y=round(y - FONT), width=54, height=17, rx=3, fill=theme.paper
+                "rect", x=round(x - box / 2), y=round(y - FONT), width=box, height=17, rx=3, fill=theme.paper
             )
         yield _text(x, y, layer.label, theme.faint, text_anchor="middle")
     for gap in _stretches(stack, known=False):

@@ -5,7 +5,7 @@ from rich.cells import cell_len
 
 from tests import wording
 from tests.unit.console import scenes
-from tests.unit.console.builders import NOW
+from tests.unit.console.builders import NOW, make_factory
 from tests.unit.console.dashboard.screens import SMALL, opened
 from tests.unit.console.dashboard.sources import GONE, SNAPSHOTS, FakeSource
 from tests.unit.console.past import event
@@ -13,8 +13,9 @@ from tools.pages.sites import DRAINING, OVERLOADED, SILENT, Site, SiteSource
 from vacnet.console.dashboard import history, story
 from vacnet.console.dashboard.needs import Urgency, needs_of
 from vacnet.console.plot.colours import Depth
-from vacnet.console.space import of_whole_space, space_view
+from vacnet.console.space import of_whole_space, space_view, unused
 from vacnet.factory.api.client import ClientError
+from vacnet.view.processors import count_processors
 
 TROUBLED = Site(name="vac{}.example.org", troubles={3: DRAINING, 40: SILENT, 12: OVERLOADED})
 
@@ -162,3 +163,11 @@ def test_a_story_has_one_line_a_machine_and_folds_all_but_trouble():
         "",
     ]
     assert lines[1].fields["target"] == "a"
+
+
+def test_only_hosts_that_drain_count_as_drained():
+    hosts = [
+        make_factory(name, processors_total=8, processors_free=free, flags=flags)
+        for name, free, flags in (("a", 1, ()), ("b", 2, ("draining", "veto")), ("c", 4, ("veto",)))
+    ]
+    assert unused(count_processors(hosts), hosts) == [("idle", 1), ("drained", 2), ("blocked", 4)]
