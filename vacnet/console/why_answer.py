@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
 from vacnet.console import model
+from vacnet.console.space import of_whole_space
 from vacnet.console.why import BACK_OFF_RULE, as_page, proof_steps, waits_without_room
 from vacnet.console.why_room import holder_lines, room_remedy, taking_back_lines
 from vacnet.decide.backoff import WindowState
@@ -124,10 +125,10 @@ def answer(why: Why, width: int, space: SpaceState | None = None, first_end: flo
 
 
 def _standing(why: Why, space: SpaceState) -> tuple[bool, str]:
-    """Return whether a target has its share of the space, and what it has and is due."""
-    target = next((one for one in space.targets if one.name == why.target), None)
+    """Return whether a target has its share of the space, and what it has and is due on live hosts."""
+    target = next((one for one in of_whole_space(space) if one.name == why.target), None)
     counts = processors_of(space)
-    total = counts.in_use + counts.idle + counts.silent
+    total = counts.in_use + counts.idle
     if target is None or not total:
         return False, ""
     due = due_of(space, target)

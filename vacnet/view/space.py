@@ -74,7 +74,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         members = sorted(self._members, key=lambda member: member.name)
         factories = tuple(map(self._factory, members))
         counts = count_processors(factories)
-        usable = sum(self._processors.values()) + counts.idle
+        usable = counts.in_use + counts.idle
         return SpaceView(
             factories=factories,
             targets=tuple(self._target(one, usable) for _, one in sorted(self.scheduler.targets.items())),

@@ -166,7 +166,6 @@ def timeline_of(
         for index in range(max(0, math.floor(begin)), min(points, math.ceil(end))):
             means[index].add(sample.point, min(end, index + 1) - max(begin, index))
     known = sorted((mark for mark in marks if mark.time <= until), key=lambda mark: mark.time)
-    updates = [mark for mark in known if mark.kind == UPDATE]
     groups: dict[tuple[int, str], list[Mark]] = defaultdict(list)
     for mark in known if step > 0 else ():
         if mark.time >= since:
@@ -176,13 +175,13 @@ def timeline_of(
         step_seconds=step,
         points=tuple(mean.point() for mean in means),
         marks=tuple(map(merge_marks, groups.values())),
-        last_update=_last_update(updates),
+        last_update=last_update(known),
     )
 
 
-def _last_update(updates: list[Mark]) -> Mark | None:
+def last_update(marks: Iterable[Mark]) -> Mark | None:
     """Return when the last host was updated, with all hosts that got the same version."""
-    if not updates:
+    if not (updates := [mark for mark in marks if mark.kind == UPDATE]):
         return None
     same = [mark for mark in updates if mark.version == updates[-1].version]
     return msgspec.structs.replace(merge_marks(same), time=updates[-1].time)

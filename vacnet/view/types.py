@@ -67,7 +67,7 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     waiting: int | None = None
     """How many jobs wait, as `work_command` says; null: no command, or no recent answer."""
     due: int | None = None
-    """Its share of the processors that machines have or could have now; null: from an older release."""
+    """Its share of the processors that machines have or could have on live hosts; null: older releases."""
 
 
 class FactoryState(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ from vacnet.console.plot.cells import GUTTER, plot_lines, points_for
 from vacnet.console.plot.colours import COLOURS, GREY, Depth, Palette, palette_for
 from vacnet.console.plot.stack import stack_of
 from vacnet.console.plot.svg import plot_svg
-from vacnet.view.timeline import OTHERS, UPDATE, Mark, Point, Timeline
+from vacnet.view.timeline import OTHERS, UPDATE, Mark, Point, Timeline, mark_of
 
 MANY = {f"target-{number:03}": 1 + number for number in range(200)}
 
@@ -100,6 +100,11 @@ def test_the_latest_update_is_readable_among_many_marks():
     lines = drawn(steady(Point(idle=8), marks=(*marks, Mark(SINCE + 86_000, UPDATE, "0.13"))))
     assert "0.13" in lines[0].plain
     assert (lines[0].cell_len, lines[0].plain.isprintable()) == (80, True)
+
+
+def test_an_update_of_one_host_after_another_names_them_all():
+    marks = tuple(mark_of(SINCE + 3600 * hour, UPDATE, [f"vac{hour}"], "2.0") for hour in (1, 2, 3))
+    assert "vac1, vac2, vac3" in drawn(steady(Point(idle=8), marks=marks))[0].plain
 
 
 def test_labels_stay_round_when_summer_time_ends():

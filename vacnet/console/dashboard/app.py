@@ -15,7 +15,7 @@ from textual import events
 from textual.binding import Binding, BindingType
 from textual.widgets import Input
 
-from vacnet.console import factories, model, targets, why
+from vacnet.console import factories, model, targets, why, why_answer
 from vacnet.console.dashboard import keys, rows
 from vacnet.console.dashboard.data import MachinesAnswer, Scope
 from vacnet.console.dashboard.needs import SIGNS, needs_of
@@ -246,7 +246,12 @@ class Dashboard(SpaceScreen):
             at = int(self.travel.made)
             self._open(f"why {target}", lambda: why.past(self.source.decision(at), target, width))
         else:
-            self._open(f"why {target}", lambda: why.proof(self.source.why(target).why, width))
+            self._open(f"why {target}", lambda: self._why_text(target, width))
+
+    def _why_text(self, target: str, width: int) -> str:
+        """Return the plain answer, and every number below it."""
+        found = self.source.why(target).why
+        return f"{why_answer.answer(found, width, self.snapshot.space)}\n\n{why.proof(found, width)}"
 
     def _popup_width(self) -> int:
         return max(40, self.size.width - 4)

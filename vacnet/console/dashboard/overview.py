@@ -118,10 +118,9 @@ class Overview(msgspec.Struct, kw_only=True):
         history.points = max(1, points_for(width))
         if height < PLOT_LINES_MIN:
             return []
-        title = (
-            f"processors, last {RANGES[history.seconds]}{'' if history.is_recorded else ' (as seen here)'}"
-        )
-        keys = "Left Right: move" if scene.cursor else "[ ] range"
+        period = f"last {RANGES[history.seconds]}"
+        title = f"processors, {period}" if history.is_recorded else f"{period} (as seen here)"
+        keys = "arrows: move" if scene.cursor else "[ ] range"
         legend = f"{IDLE} idle  {DRAINED} {NOT_OFFERED}  {SILENT} silent   {keys}"
         heading = _spread(Text(title, "dim"), Text(model.clean(history.trouble) or legend, "dim"), width)
         if history.timeline is None:

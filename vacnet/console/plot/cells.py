@@ -15,7 +15,7 @@ from vacnet.console import model
 from vacnet.console.plot import axes
 from vacnet.console.plot.colours import Depth, Palette
 from vacnet.console.plot.stack import NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
-from vacnet.view.timeline import UPDATE, Mark, Timeline
+from vacnet.view.timeline import Mark, Timeline, last_update
 
 IDLE = model.NEUTRAL
 DRAINED = "\N{BOX DRAWINGS LIGHT DIAGONAL UPPER RIGHT TO LOWER LEFT}"
@@ -231,8 +231,7 @@ def _marks_line(timeline: Timeline, marks: Sequence[Mark], columns: int) -> list
     """
     line = [BLANK] * columns
     placed = {_column(timeline, mark.time, columns): mark for mark in marks}
-    updates = [mark for mark in marks if mark.kind == UPDATE][-1:]
-    for mark in updates:
+    if mark := last_update(marks):
         at, text = _column(timeline, mark.time, columns), _mark_text(mark, columns // 2 - 2)
         start = at if at + len(text) + 2 <= columns else at - len(text) - 1
         text = f"{POINTER} {text}" if start == at else f"{text} {POINTER}"
