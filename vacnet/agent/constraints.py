@@ -119,6 +119,7 @@ CONSTRAINTS: Mapping[str, Callable[[StartCheck], object]] = {
     "hold.here": lambda check: check.host.facts.holds.get(check.target.name),
     "host.veto": lambda check: check.host.vetoes,
     "engine.away": lambda check: check.host.facts.engines_away.get(check.definition.machine_model),
+    "cloud.unfit": lambda check: check.host.facts.unfit.get(check.target.name),
     "cvmfs.away": lambda check: check.unreadable_repository,
     "credentials.away": lambda check: check.host.facts.credentials.get(check.target.name),
     "target.not-made": lambda check: check.local.not_made and check.now < check.local.not_made_until,

@@ -266,6 +266,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Targets with credentials, and why their machines would get none; empty: they would."""
     holds: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     """Targets that the admin holds on this host and why."""
+    unfit: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
+    """Targets whose machines can never be servers of this factory's cloud, and why."""
     quota: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     """Targets for which a cloud's quota has no room now, and why."""
     processors_max: Mapping[str, int] = msgspec.field(default_factory=lambda: MappingProxyType({}))

@@ -28,7 +28,9 @@ from vacnet.decide.shares import Contender, fair_shares
 from vacnet.gossip.rows import TICKETS
 
 _ROUNDING = 1e-6
-_LASTING = frozenset({"hold.here", "engine.away", "cvmfs.away", "credentials.away", "local.suspect"})
+_LASTING = frozenset(
+    {"hold.here", "engine.away", "cloud.unfit", "cvmfs.away", "credentials.away", "local.suspect"}
+)
 """While one of these constraints is not met, the target's share does not count on this host."""
 
 Leaver = tuple[ScheduledTarget, OwnMachine]

@@ -297,6 +297,7 @@ EXPLANATIONS: Mapping[str, str | Callable[[StartCheck], str]] = {
     "hold.here": lambda check: check.host.facts.holds[check.target.name],
     "host.veto": lambda check: VETOES[check.host.vetoes[0]](check.host),
     "engine.away": lambda check: check.host.facts.engines_away[check.definition.machine_model],
+    "cloud.unfit": lambda check: check.host.facts.unfit[check.target.name],
     "cvmfs.away": _repository,
     "credentials.away": lambda check: check.host.facts.credentials[check.target.name],
     "target.not-made": _not_made,
