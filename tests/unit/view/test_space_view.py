@@ -239,3 +239,11 @@ def test_a_machine_that_is_proven_by_age_is_shown_so():
     assert not with_proofs(shown, agent)[0].proven
     agent.handle(Woke(0.0), now + starts[0].target.fizzle_seconds + 1)
     assert with_proofs(shown, agent)[0].proven
+
+
+def test_the_machines_of_a_silent_host_are_due_to_nobody():
+    net = space(2)
+    net.set_row("f1", _row("free", machines_running=8, processors_running=8), urgent=True)
+    net.run(5.0)
+    seen = _view(net.gossip("f0").table, net.now + 120, FREE)
+    assert (seen.processors.silent, seen.targets[0].due) == (8, seen.processors.idle)
