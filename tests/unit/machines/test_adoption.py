@@ -157,8 +157,8 @@ async def test_after_a_reboot_machines_of_an_engine_that_stays_away_give_their_r
     assert len(harness.ends("uuid-1")) == 1
 
 
-async def test_a_remote_machine_outlives_a_reboot_even_if_its_engine_stays_away(harness):
-    harness.engine.remote = True
+async def test_a_remote_machine_outlives_a_reboot_even_if_its_engine_stays_away(harness, monkeypatch):
+    monkeypatch.setattr("tests.unit.machines.toy_engine.ToyRuntime.remote", True)
     async with harness.running() as manager:
         machine_id = await harness.started(manager)
     harness.engine.away = "no route"
@@ -172,7 +172,7 @@ async def test_a_remote_machine_outlives_a_reboot_even_if_its_engine_stays_away(
         harness.engine.end(machine_id, message="300 no work")
         ended = await harness.ended()
     assert ended.outcome.kind is Kind.NOWORK
-    assert ended.lived_seconds > 100.0
+    assert ended.lived_seconds == pytest.approx(100.0), "beyond the boot"
 
 
 async def test_what_a_machine_wrote_before_a_reboot_still_counts(harness):

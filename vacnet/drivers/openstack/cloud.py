@@ -171,7 +171,7 @@ class Cloud:
         return bytes(answer.content)
 
     def _answer_error(self, service: str, status: int, message: str, wait_seconds: float) -> Exception:
-        said = f"{service}: HTTP {status} {shorten(message)}".strip()
+        said = f"{service}: HTTP {status} {shorten(message).removeprefix(f'{status} ')}".strip()
         if status == HTTPStatus.UNAUTHORIZED:
             return self._refused_login(service, said)
         if status == HTTPStatus.TOO_MANY_REQUESTS or wait_seconds:
@@ -251,7 +251,9 @@ def _read_error(body: bytes) -> str:
     try:
         found = msgspec.json.decode(body, type=dict[str, Any])
     except (msgspec.DecodeError, UnicodeDecodeError):
-        return without_secrets(re.sub(r"<[^>]*>", " ", body[:2000].decode(errors="replace")))
+        return without_secrets(
+            re.sub(r"(?s)<title>.*?</title>|<[^>]*>", " ", body[:2000].decode(errors="replace"))
+        )
     parts = (part for part in (found, *found.values()) if isinstance(part, dict))
     return without_secrets(next((str(part["message"]) for part in parts if "message" in part), ""))
 

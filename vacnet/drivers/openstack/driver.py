@@ -301,7 +301,7 @@ class OpenStackDriver(EngineDriver[Server]):
         if entry is None or entry.discarded or (server and server.deleting):
             raise UnavailableError("openstack.deleted", "the server was deleted before it had started")
         if server is None and not entry.server and waited_seconds > self.lost_seconds:
-            text = f"cloud {self.cloud.name} did not answer the request for a server, and has not made one"
+            text = f"cloud {self.cloud.name} gave no clear answer to the request for a server, and made none"
             raise UnavailableError("openstack.answer-lost", text)
         if server and server.status == ERROR:
             self.project.doubt()

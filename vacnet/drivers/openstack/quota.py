@@ -76,7 +76,7 @@ class Needs(msgspec.Struct, frozen=True):
 
     def __str__(self) -> str:
         disk_bytes = max(self.disk_bytes, self.root_bytes)
-        disk = f"{size(disk_bytes)} of disk" if disk_bytes > 1 else "a disk"
+        disk = f"{size(disk_bytes)} of disk" if disk_bytes > GIB else "a disk"
         return f"{plural(self.processors, 'processor')}, {size(self.memory_bytes)} of memory and {disk}"
 
 
