@@ -46,7 +46,7 @@ class Server:
     def new_service(self):
         return MetadataServer(settings=MetadataSettings(listen=self.address, url=f"http://{self.address}"))
 
-    async def boot(self, payload, programs=("docker",), model=Model.DOCKER, **options):
+    async def boot(self, payload, programs=("docker",), model=Model.DOCKER, apt_get="", **options):
         target = Target(name="t", machine_model=model, **{"root_image": self.image, **options})
         self.spec = replace(
             spec(model),
@@ -62,8 +62,10 @@ class Server:
         (path := self.root / "bin").mkdir()
         for name in (*PROGRAMS, *programs):
             (path / name).symlink_to(shutil.which(name))
-        (path / "poweroff").write_text(f"#!/bin/sh\n: >{self.root}/off\n")
-        (path / "poweroff").chmod(0o755)
+        for name, text in (("poweroff", f": >{self.root}/off"), ("apt-get", apt_get)):
+            if text:
+                (path / name).write_text(f"#!/bin/sh\n{text}\n")
+                (path / name).chmod(0o755)
         await self.run()
 
     async def run(self):
@@ -172,6 +174,21 @@ async def test_deadline_and_token_stay_fresh_across_a_restart_of_the_factory(ser
     server.service = server.new_service()
     await server.service.listen_remote(server.spec.directory.parent)
     assert (await server.end())[1].exit_code == 0
+
+
+async def test_a_heartbeat_arrives_each_time_that_it_is_touched(server):
+    await server.boot(f"{WAITS}while :; do busybox touch $JOBOUTPUTS/beat; sleep 0.1; done")
+    await server.has("beat")
+    (server.spec.directory / "joboutputs" / "beat").unlink()
+    await server.has("beat")
+    await check_stop(server)
+
+
+async def test_a_missing_engine_is_installed(server, root):
+    installs = f"{shutil.which('ln')} -s {shutil.which('docker')} {root}/bin"
+    apt_get = f'case "$*" in *update) ;; *docker.io) {installs} ;; *) exit 100 ;; esac'
+    await server.boot("exit 5", programs=(), apt_get=apt_get)
+    assert (await server.end())[1].exit_code == 5
 
 
 async def test_a_container_that_exceeds_its_memory_says_so(server):

@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 import aiohttp
 import pytest
 
+from tests import wording
 from tests.unit.machines.metadata_samples import resident
 from vacnet.config.sections import MetadataSettings
 from vacnet.factory.metadata_server import REMOTE_BOUNDS, MetadataServer
@@ -139,3 +140,25 @@ async def test_settings_that_lead_servers_nowhere_are_refused(start, tmp_path, l
     with pytest.raises(UnavailableError) as refused:
         await start(listen=listen, url="").add_remote(resident(tmp_path).spec)
     assert refused.value.problem.code == code
+    wording.check(refused.value.problem)
+
+
+async def test_a_machine_whose_secret_cannot_be_saved_is_not_started(start, tmp_path):
+    spec = resident(tmp_path).spec
+    directory.remove(spec.directory)
+    with pytest.raises(UnavailableError) as refused:
+        await start().add_remote(spec)
+    assert refused.value.problem.code == "metadata.secret-not-saved"
+
+
+async def test_a_server_with_too_many_connections_holds_up_only_itself(start, tmp_path):
+    service = start()
+    url, other = [await service.add_remote(resident(tmp_path, number).spec) for number in range(2)]
+    put = f"PUT {urlsplit(url).path}/joboutputs/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n"
+    held = []
+    for _ in range(int(REMOTE_BOUNDS.per_group)):
+        held.append(await connect(url, f"{put}Expect: 100-continue\r\n\r\n".encode()))
+        await held[-1][0].readuntil(b"\r\n\r\n")
+    assert [(await ask(f"{base}/user-data"))[0] for base in (url, other)] == [429, 200]
+    for _, writer in held:
+        writer.close()
