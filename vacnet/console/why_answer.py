@@ -36,6 +36,7 @@ VERDICTS: Mapping[str, str] = {
     "room.awaited": "a machine starts when others have left",
     "share.other": "another target goes first",
     "fit.none": "a machine starts when there is room",
+    "cloud.unfit": "this factory cannot run its machines",
     "quota.used-up": "a machine starts when the project has room for it",
     "window.back-off": "paused; it is tried again when the back-off ends",
     "cap.factory": "it has all the machines that its limit allows on this host",

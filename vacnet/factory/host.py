@@ -120,7 +120,7 @@ class HostMonitor:
     def set_offer(self, offer: Offer) -> None:
         """Set what the factory's project has room for. Its servers mount their own repositories."""
         self._update(
-            quota={**offer.no_room, **offer.unfit}, processors_max=offer.processors_max, repositories=None
+            quota=offer.no_room, unfit=offer.unfit, processors_max=offer.processors_max, repositories=None
         )
 
     def set_crashes(self, problem: Problem | None) -> None:

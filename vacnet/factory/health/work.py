@@ -212,7 +212,11 @@ def _why_idle(agent: Agent, now: float) -> Iterator[Problem]:
     whole, startable = agent.scheduler.capacity.whole(), _startable_targets(agent)
     targets = [one.definition for name, one in agent.scheduler.targets.items() if name in startable]
     too_large = [why_too_large(target, whole) for target in targets if target.target_share > 0]
-    if too_large and all(too_large) and not agent.host.facts.quota:  # a quota is often used up by others
+    facts = agent.host.facts
+    unfit = [facts.unfit.get(target.name) for target in targets if target.target_share > 0]
+    if unfit and all(unfit):
+        yield Problem("idle.unfit", f"nothing starts here, because no target fits the project: {unfit[0]}")
+    elif too_large and all(too_large) and not facts.quota:  # a quota is often used up by others
         yield Problem(
             "idle.too-small",
             f"nothing starts here, because no target's machines fit: {too_large[0]}",
