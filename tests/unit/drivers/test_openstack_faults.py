@@ -4,9 +4,12 @@ Each test ends with `Site.settle`: every machine was reported once, and the proj
 """
 
 import asyncio
+import base64
+import re
 import time
 from collections import Counter
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import aiohttp
 import pytest
@@ -129,6 +132,19 @@ async def site(tmp_path, monkeypatch):
     with toy_cloud(tmp_path) as cloud:
         yield Site(cloud, Harness(tmp_path, record, None, clock, monkeypatch))
     await record.close()
+
+
+async def test_the_script_of_the_page_reports_back(site):
+    page = (Path(__file__).parents[3] / "docs/openstack.md").read_bytes()
+    (site.harness.sources.body,) = re.findall(rb"(#!/bin/sh\n.*\n)poweroff", page)
+    async with site.factory():
+        uuid = await site.start()
+        script = base64.b64decode(site.cloud.created[0]["user_data"]).decode()
+        assert re.findall(r"http://[^/]+", script) == [site.way_back.url]
+        assert await (await asyncio.create_subprocess_shell(script)).wait() == 0
+        site.cloud.set_status(site.server(uuid)["id"], "SHUTOFF")
+        (end,) = await site.settle()
+    assert str(end.outcome.message) == "200 said hello"
 
 
 # --- at the start -----------------------------------------------------------------------------------

@@ -207,12 +207,12 @@ def _describe_quota(cloud: str, quota: Quota) -> Finding:
     def memory(amount: float) -> str:
         return size(int(amount) * MIB)
 
-    units = (("cores", count), ("servers", count), ("of memory", memory))
+    units = (("cores", count), ("servers", count), ("memory", memory))
     parts = [
-        f"{show(used)} {f'of {show(limit)} ' if limit < math.inf else ''}{unit}"
+        f"{unit} {show(used)}{f' of {show(limit)}' if limit < math.inf else ''}"
         for used, limit, (unit, show) in zip(quota.used.parts, quota.limit.parts, units, strict=True)
     ]
-    return good("project.quota", f"logged in to cloud {cloud}; the project uses {', '.join(parts)}")
+    return good("project.quota", f"logged in to cloud {cloud}; in use: {', '.join(parts)}")
 
 
 def _is_overdue(server: Server) -> bool:
