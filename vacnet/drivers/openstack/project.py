@@ -85,8 +85,10 @@ class Project:
     async def _read(self) -> None:
         now, settings = time.monotonic(), self.settings
         if now >= self._quota_at + self.quota_seconds:
+            before = self._own()
             quota = await read_quota(self._cloud)
-            self._limit, self._others = quota.limit, quota.used.beyond(self._own())
+            own = before + self._own().beyond(before)  # Nova may have counted a server that is gone by now
+            self._limit, self._others = quota.limit, quota.used.beyond(own)
             self._quota_at = now
         if now >= self._catalog_at + CATALOG_SECONDS:
             self._flavors = await list_flavors(self._cloud, settings.flavors)
