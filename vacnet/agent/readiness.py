@@ -146,9 +146,14 @@ class Host(msgspec.Struct):
         )
 
     def _note(self, *, suspect: bool) -> str:
-        """Return what other hosts show about this one. It has no measurements: each change is sent to all."""
+        """Return what other hosts show about this one.
+
+        It is sent unencrypted, also to observers, so it has only fixed phrases, names of targets and the
+        admin's own reasons: never the text of an error. It has no measurements: each change is sent to all.
+        """
         facts = self.facts
-        notes = [facts.draining, *(_NOTES.get(veto, "") for veto in self.vetoes), facts.trouble]
+        notes = [facts.draining, *(_NOTES.get(veto, "") for veto in self.vetoes)]
+        notes += [_TROUBLE] if facts.trouble else []
         notes += [_SUSPECT] if suspect else []
         notes += [f"{name} is {why}" for name, why in sorted(facts.holds.items())]
         return "; ".join(filter(None, notes))
@@ -164,4 +169,5 @@ _NOTES = {
     "host.memory": "too little memory is free (memory_free_min)",
     "host.disk": "its disk is nearly full or cannot be written (disk_free_min)",
 }
+_TROUBLE = "trouble with its record, stuck machines or crashes: run `vacnet health` there"
 _SUSPECT = "a target's machines fail or find no work only on this host"

@@ -2,6 +2,7 @@
 
 from random import Random
 
+import msgspec
 import pytest
 
 from tests import wording
@@ -244,3 +245,18 @@ def test_a_drain_that_has_a_deadline_is_one_reason():
     rules = [reason.rule for reason in explain_vetoes(host)]
     assert rules[0] == "host.draining"
     assert "host.deadline" not in rules
+
+
+def test_of_all_texts_about_a_host_only_the_reasons_of_the_admin_get_into_its_note():
+    fields = msgspec.structs.fields(HostFacts)
+    texts = {one.name: "SECRET" for one in fields if one.type is str}
+    tables = {one.name: {"SECRET": "SECRET"} for one in fields if "Mapping" in str(one.type)}
+    assert "trouble" in texts
+    assert "credentials" in tables
+    host = _host(texts | tables | {"draining": "new disks", "holds": {"atlas": "held: bad image"}})
+    host.note_conflict("SECRET", NOW)
+    host.update(PeerContact(0, None), NOW)
+    row = host.row(bytes(8), 0, suspect=True)
+    assert "SECRET" not in repr(row)
+    assert row.flags & Flags.TROUBLE
+    wording.check(row.note)
