@@ -61,7 +61,9 @@ HAPPENED: dict[str, tuple[EventState, ...]] = {
         )
         for n in (1, 2, 3)
     ),
-    "empty": (event(71, 4, "factory.started", factory="vac01.example.org", machines=0, targets=0),),
+    "empty": (
+        event(71, 4, "factory.started", factory="vac01.example.org", version="1.0", machines=0, targets=0),
+    ),
 }
 
 

@@ -24,6 +24,7 @@ from vacnet.console.dashboard.data import MachinesAnswer, Poller, Scope, ScreenD
 from vacnet.console.dashboard.history import History
 from vacnet.console.dashboard.host_map import host_names
 from vacnet.console.dashboard.needs import Need, Urgency
+from vacnet.console.dashboard.other_hosts import OtherHosts
 from vacnet.console.dashboard.overview import Overview, Scene
 from vacnet.console.dashboard.pane import (
     HEADING_LINES,
@@ -35,7 +36,7 @@ from vacnet.console.dashboard.pane import (
     panes_shown,
 )
 from vacnet.console.dashboard.rows import KINDS, PaneKind, RowContext
-from vacnet.console.dashboard.story import story
+from vacnet.console.dashboard.story import story, with_others
 from vacnet.console.model import Cell, Span, Tone, View
 from vacnet.console.plot.colours import Depth, depth_of
 from vacnet.factory.api.types import SpaceState
@@ -234,6 +235,7 @@ class SpaceScreen(App[None]):
         self.on_overview = True
         """Whether the first screen is shown, rather than the panes."""
         self.history = History(source, options.clock)
+        self._others = OtherHosts()
         depth = Depth.NONE if self.no_color else depth_of(self.console)
         self.overview = Overview(history=self.history, depth=depth, ascii_signs=options.ascii_signs)
         self._event_loop: asyncio.AbstractEventLoop | None = None
@@ -358,13 +360,17 @@ class SpaceScreen(App[None]):
         """Put the snapshot into the panes, and draw them."""
         snapshot = self.snapshot
         self.history.see(self.live.space)
+        self._others.see(self.live.space)
+        if self.history.timeline:
+            self._others.recall(self.history.timeline.marks)
         if self._is_new("targets", snapshot.space):
             self.panes["targets"].listing.put(space.of_whole_space(snapshot.space))
         if not self.on_overview or self.active == "factories":
             self.panes["factories"].listing.put(snapshot.space.factories)
         self.panes["machines"].listing.put(snapshot.machines.machines)
-        if self._is_new("events", snapshot.events):
-            self.panes["events"].listing.put(story(snapshot.events))
+        if self._is_new("events", snapshot.events) | self._is_new("others", self._others.events):
+            events = with_others(snapshot.events, self._others.events, snapshot.space)
+            self.panes["events"].listing.put(story(events))
         self.draw()
 
     def _is_new(self, pane: str, data: object) -> bool:

@@ -11,6 +11,7 @@ from itertools import groupby
 
 from msgspec.structs import replace
 
+from vacnet.factory.api.types import SpaceState
 from vacnet.view.types import EventState
 
 LIFE = frozenset({"machine.starting", "machine.started", "machine.proved", "machine.ended"})
@@ -25,9 +26,13 @@ SENTENCES: Mapping[str, str] = {
     "factory.live": "joined",
     "factory.silent": "fell silent",
     "factory.departed": "stopped",
-    "factory.started": "started",
+    "factory.started": "started with vacnet {version}",
+    "factory.stopped": "stopped; machines left running: {machines}",
+    "factory.updated": "updated to vacnet {version}",
+    "factory.draining": "drains: {why}",
+    "factory.drained-earlier": "began a drain that has ended since",
     "factory.drained-by-order": "{drain}",
-    "factory.undrained": "no longer drains",
+    "factory.undrained": "stopped draining",
 }
 """Other events are shown with their name and fields."""
 
@@ -42,6 +47,20 @@ def story(events: Sequence[EventState]) -> list[EventState]:
     return lines
 
 
+def with_others(
+    own: Sequence[EventState], others: Sequence[EventState], space: SpaceState
+) -> list[EventState]:
+    """Return the events of this host and those of the others up to the time of `space`, oldest first."""
+    named = [
+        replace(event, fields={"factory": space.factory} | event.fields)
+        if event.name.startswith("factory.") and event.name in SENTENCES
+        else event
+        for event in own
+    ]
+    earlier = [event for event in others if event.time <= space.time]
+    return sorted([*named, *earlier], key=lambda event: event.time)
+
+
 def is_trouble(event: EventState) -> bool:
     return event.warning or event.fields.get("outcome") == "error"
 
@@ -53,7 +72,7 @@ def subject(event: EventState) -> str:
 
 def sentence(event: EventState) -> str:
     """Return what happened to the subject; empty if there is no sentence for this kind of event."""
-    return SENTENCES.get(event.name, "").format_map(defaultdict(str, event.fields)).rstrip(", ")
+    return SENTENCES.get(event.name, "").format_map(defaultdict(str, event.fields)).rstrip(",: ")
 
 
 def _last_steps(events: Sequence[EventState]) -> list[EventState]:

@@ -1,0 +1,82 @@
+"""Drains and updates of other hosts, in the form of events: a factory records only its own.
+
+They are the differences between the views that the dashboard gets. Earlier ones are the marks of the
+timeline, which do not tell when a drain ended.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from itertools import count
+
+from vacnet.console.dashboard.data import EVENTS_KEPT
+from vacnet.factory.api.types import SpaceState
+from vacnet.view.timeline import DRAIN, UPDATE, Mark
+from vacnet.view.types import EventState, FactoryState
+
+_SINCE = re.compile(r"^draining since .*?\d: ")
+"""How the note of an ordered drain begins; a line has its own time."""
+
+
+class OtherHosts:
+    """Collects what happens to the other hosts."""
+
+    def __init__(self) -> None:
+        self.events: list[EventState] = []
+        """Oldest first. The list is replaced when it changes."""
+        self._first: SpaceState | None = None
+        self._has_marks = False
+        self._last_live: dict[str, FactoryState] = {}
+        self._serials = count(-1, -1)
+
+    def see(self, space: SpaceState) -> None:
+        """Add what has changed since each host was last seen live."""
+        self._first = self._first or space
+        for new in space.factories:
+            if new.itself or new.state != "live" or not new.version:
+                continue
+            old, self._last_live[new.name] = self._last_live.get(new.name, new), new
+            if new.version != old.version:
+                self._add(space.time, "factory.updated", new.name, version=new.version)
+            if _drains(new) and not _drains(old):
+                self._add(space.time, "factory.draining", new.name, why=_reason(new))
+            if _drains(old) and not _drains(new):
+                self._add(space.time, "factory.undrained", new.name)
+
+    def recall(self, marks: Sequence[Mark]) -> None:
+        """Add what happened before the first view. Only once: later timelines merge their marks anew."""
+        first = self._first
+        if first is None or self._has_marks:
+            return
+        self._has_marks = True
+        reasons = {host.name: _reason(host) for host in first.factories if _drains(host)}
+        for mark in sorted(marks, key=lambda mark: -mark.time):
+            for name in mark.names:
+                if name == first.factory or mark.time > first.time:
+                    continue
+                if mark.kind == UPDATE:
+                    self._add(mark.time, "factory.updated", name, version=mark.version)
+                elif mark.kind == DRAIN and name in reasons:
+                    self._add(mark.time, "factory.draining", name, why=reasons.pop(name))
+                elif mark.kind == DRAIN:
+                    self._add(mark.time, "factory.drained-earlier", name)
+
+    def _add(self, time: float, name: str, factory: str, **more: str) -> None:
+        fields: dict[str, object] = {"factory": factory, **more}
+        event = EventState(
+            serial=next(self._serials),
+            time=time,
+            name=name,
+            fields=fields,
+            warning=name == "factory.draining",
+        )
+        self.events = sorted([*self.events, event], key=lambda event: event.time)[-EVENTS_KEPT:]
+
+
+def _drains(host: FactoryState) -> bool:
+    return "draining" in host.flags
+
+
+def _reason(host: FactoryState) -> str:
+    return _SINCE.sub("", host.note)
