@@ -103,6 +103,7 @@ class HostMonitor:
         self._drivers = drivers
         self._models = models
         self._report = report
+        self._is_project = False
         self.facts = HostFacts(repositories=MappingProxyType({}))
 
     def set_holds(self, holds: Mapping[str, str]) -> None:
@@ -118,7 +119,8 @@ class HostMonitor:
         self._update(credentials=_as_text(found))
 
     def set_offer(self, offer: Offer) -> None:
-        """Set what the factory's project has room for. Its servers mount their own repositories."""
+        """Set what the factory's project has room for. This host's load and repositories no longer count."""
+        self._is_project = True
         self._update(
             quota=offer.no_room, unfit=offer.unfit, processors_max=offer.processors_max, repositories=None
         )
@@ -166,7 +168,7 @@ class HostMonitor:
         )
         self.facts = replace(
             self.facts,
-            load=os.getloadavg()[0],
+            load=0.0 if self._is_project else os.getloadavg()[0],
             processors=os.cpu_count() or 0,
             memory_free_bytes=psutil.virtual_memory().available,
             disk_free_bytes=disk_free_bytes,

@@ -286,7 +286,11 @@ class ToyCloud(ThreadingHTTPServer):
             set(filter(None, asked.query.get("tags", "").split(","))) if asked.microversion >= 26 else set()
         )
         servers = [
-            self._shown(asked, server)
+            {
+                key: value
+                for key, value in self._shown(asked, server).items()
+                if key != "fault" or server["OS-SRV-USG:launched_at"]
+            }
             for server in self.servers.values()
             if tags <= set(server["tags"]) and re.search(asked.query.get("name", ""), server["name"])
         ]

@@ -213,7 +213,7 @@ class Cloud:
     def _refused_login(self, service: str, why: str) -> UnavailableError:
         self._region = None  # read the file again: it may have new credentials by then
         text = f"cloud {self.name} refuses the credentials ({why})"
-        remedy = "correct them in clouds.yaml; an application credential may have expired"
+        remedy = f"correct them in {self._file or 'clouds.yaml'}; an application credential may have expired"
         return self._pause(service, Problem("openstack.login-refused", text, remedy))
 
 

@@ -40,6 +40,7 @@ from vacnet.drivers.openstack.servers import (
     PAUSED_STATES,
     UNKNOWN,
     Server,
+    find_fault,
     find_server,
     list_servers,
     save_console,
@@ -292,10 +293,10 @@ class OpenStackDriver(EngineDriver[Server]):
             else:
                 if server is not None and server.began:
                     return server.id
-                self._check_building(spec, server, waited)
+                await self._check_building(spec, server, waited)
             await asyncio.sleep(min(waited / 5, BUILD_POLL_SECONDS_MAX))
 
-    def _check_building(self, spec: Spec, server: Server | None, waited_seconds: float) -> None:
+    async def _check_building(self, spec: Spec, server: Server | None, waited_seconds: float) -> None:
         """Raise an error if a server that has not begun to run never will."""
         entry = self._ledger.entries.get(spec.id)
         if entry is None or entry.discarded or (server and server.deleting):
@@ -305,7 +306,10 @@ class OpenStackDriver(EngineDriver[Server]):
             raise UnavailableError("openstack.answer-lost", text)
         if server and server.status == ERROR:
             self.project.doubt()
-            raise RefusalError(0, server.fault or "the cloud reports an error, but no reason")
+            if fault := server.fault or await find_fault(self.cloud, server.id):
+                raise RefusalError(0, fault)
+            text = f"cloud {self.cloud.name} could not build {server}, and gives no reason"
+            raise UnavailableError("openstack.build-failed", text, "if this goes on, ask the cloud's admins")
         if server and server.overdue:
             remedy = f"ask the cloud's admins, or raise build_seconds in {SECTION}"
             raise UnavailableError("openstack.build-slow", f"{server} is deleted: {server.overdue}", remedy)

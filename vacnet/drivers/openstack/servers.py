@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from http import HTTPStatus
@@ -15,7 +16,7 @@ from vacnet.drivers.base import FACTORY_LABEL, RefusalError, machine_id_from_lab
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, EngineObject
 from vacnet.drivers.openstack.cloud import COMPUTE, Cloud, without_secrets
 from vacnet.machines.directory import write_atomically
-from vacnet.machines.driver import MachineStatus
+from vacnet.machines.driver import MachineStatus, UnavailableError
 from vacnet.machines.spec import LABEL_PREFIX
 
 TAG = "vacnet"
@@ -24,6 +25,7 @@ BUILD, ERROR, SHUTOFF, UNKNOWN = "BUILD", "ERROR", "SHUTOFF", "UNKNOWN"
 PAUSED_STATES = frozenset({"PAUSED", "SUSPENDED"})
 _ENDED_STATES = frozenset({SHUTOFF, ERROR, "SHELVED", "SHELVED_OFFLOADED"})
 _DELETED_STATES = frozenset({"DELETED", "SOFT_DELETED"})
+FAULT_WAITS_SECONDS = (0.0, 1.0, 3.0)
 CONSOLE_LINES = 2000
 DELETED_FROM_OUTSIDE = "its server was deleted from outside vacnet"
 
@@ -166,6 +168,19 @@ async def find_server(cloud: Cloud, server_id: str) -> Server | None:
     """Return a server, or None if it has been deleted; raises like `Cloud.send`."""
     found = await cloud.find(COMPUTE, f"/servers/{server_id}", _One)
     return found.server.to_server() if found and found.server.status not in _DELETED_STATES else None
+
+
+async def find_fault(cloud: Cloud, server_id: str) -> str:
+    """Return why a server is in ERROR, or an empty string if the cloud does not say.
+
+    Lists leave this out for servers that never got a host, and it is written a moment after the status.
+    """
+    for seconds in FAULT_WAITS_SECONDS:
+        await asyncio.sleep(seconds)
+        with suppress(RefusalError, UnavailableError):
+            if (server := await find_server(cloud, server_id)) and server.fault:
+                return server.fault
+    return ""
 
 
 async def save_console(cloud: Cloud, server: Server, path: Path) -> None:
