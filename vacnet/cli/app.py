@@ -106,7 +106,7 @@ COMMANDS = {
     "run": ("app:run", "Run the factory on this host; machines keep running when the factory stops."),
     "space": (
         "space:space",
-        "Show the whole space: targets with their shares and outcomes, factories with their load.",
+        "Show the whole space: how full it is, what needs you, its targets and its hosts.",
     ),
     "machines": ("lists:machines", "List this factory's machines, or another's (--factory, --peer)."),
     "targets": (
@@ -122,7 +122,7 @@ COMMANDS = {
         "history:accounting",
         "Show machine resource usage, or export it for spreadsheets, APEL and AUDITOR.",
     ),
-    "why": ("lists:why", "Explain why this factory is or is not starting machines, and what would help."),
+    "why": ("lists:why", "Explain why a factory is or is not starting machines, and what would help."),
     "simulate": (
         "simulate:simulate",
         "Simulate a site: target shares, idle processors, and machines that find no work.",
