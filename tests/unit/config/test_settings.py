@@ -649,6 +649,8 @@ HELD_EDITS = {
     "control.socket": '"/x"',
     "control.group": '"other"',
     "metrics.listen": '"off"',
+    "metadata.listen": '"192.0.2.10:8995"',
+    "metadata.url": '"https://example.org/"',
     "vacquery.listen": '"0.0.0.0:995"',
     "runtimes.docker.socket": '"unix:///x"',
     "runtimes.openstack.cloud": '"other"',
