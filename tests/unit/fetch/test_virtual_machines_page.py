@@ -38,7 +38,7 @@ def test_the_target_is_good_as_it_stands():
 def test_figures_and_places_are_those_of_the_code():
     text = " ".join(PAGE.split())
     assert ("at most once a minute" in text, CONFIRM_SECONDS) == (True, 60)
-    assert f"cuts the power after {GRACE_SECONDS} seconds" in text
+    assert f"cuts the power after `grace_seconds` ({GRACE_SECONDS})" in text
     assert f"`{AUTHORITIES}`" in text
 
 
