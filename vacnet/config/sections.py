@@ -230,7 +230,7 @@ class OpenStackSettings(RuntimeSettings, frozen=True, kw_only=True):
     """Name of the project in `clouds.yaml`, which holds the credentials; empty: machines run on this host."""
     clouds_file: Annotated[str, Setting(OPTIONAL_PATH, restart=True)] = ""
     """Path of `clouds.yaml`; empty: that in `~/.config/openstack` or `/etc/openstack`."""
-    processors: Annotated[int, Setting(PROCESSORS)] = 4096
+    processors: Annotated[int, Setting(integer(1, 100_000))] = 4096
     """Processors for all servers together, if the project's quota allows as many."""
     network: Annotated[str, Setting(line(255))] = ""
     """Name or id of the servers' network, or `none`; empty: the project's only network."""

@@ -121,6 +121,7 @@ class EngineDriver(ABC, Generic[Obj]):
     name: str
     models: frozenset[Model]
     remote = False
+    undeleted: frozenset[str] = frozenset()
     engine: ClassVar[str]
     """The engine's name in messages."""
     objects: ClassVar[str]

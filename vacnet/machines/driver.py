@@ -97,6 +97,8 @@ class Driver(Protocol):
     """Ids of the machines left on an engine that was replaced in the settings, which starts no new ones."""
     remote: bool
     """Its machines run on other hosts, so they outlive a reboot of this one."""
+    undeleted: frozenset[str]
+    """Ids of machines, also removed ones, of which the last list left something that costs money."""
 
     async def probe(self) -> Problem | None:
         """Return why machines cannot run on this engine, or None if they can."""
@@ -140,6 +142,7 @@ class NoDriver:
     models: frozenset[Model] = frozenset()
     leftovers: frozenset[str] = frozenset()
     remote = False
+    undeleted: frozenset[str] = frozenset()
 
     async def probe(self) -> Problem | None:
         return _unsupported("this machine_model")

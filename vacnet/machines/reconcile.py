@@ -99,11 +99,14 @@ class Reconciler:
             self._report_away(str(error) or default)
             self.may_miss_machines = not getattr(error, "not_installed", False)
             self._end_abandoned_machines()
+            for worker in self._workers.on(self.driver):
+                worker.machine.out_of_sight = self.driver.remote
             return
         self._answered_at = self._context.clock.boottime()
         self._take_over(listed)
         self._report_away("")
         for worker in self._workers.on(self.driver):
+            worker.machine.out_of_sight = False
             worker.post(_event(listed.get(worker.machine.spec.id), serial))
         unknown = [status for status in listed.values() if self._workers.by_id(status.machine_id) is None]
         unread = {status.machine_id: await self._adopt(status, serial) for status in unknown}
@@ -293,7 +296,7 @@ class RemainingMachines(msgspec.Struct, frozen=True):
     """Which machines are left on this host."""
 
     ids: frozenset[str]
-    """Ids of machines that are running or unfinished."""
+    """Ids of machines that are running, unfinished or not yet deleted in a cloud."""
     unreachable: Mapping[Model, str]
     """Why each model's engine does not respond. Its machines may still be running."""
 
@@ -313,5 +316,5 @@ async def find_remaining(
                 away |= dict.fromkeys(driver.models, why)
         else:
             ours = (one for one in listed.values() if one.labels.get(f"{LABEL_PREFIX}factory") == owner)
-            left |= {status.machine_id for status in ours if status.running}
+            left |= {status.machine_id for status in ours if status.running} | driver.undeleted
     return RemainingMachines(frozenset(left), away)

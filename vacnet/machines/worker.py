@@ -199,6 +199,11 @@ class MachineWorker:
             self.post(MachineEvent(kind=Event.LOWERED, deadline_at=self._announced_deadline))
         if context.stop_all_reason:  # it was still starting when all machines were stopped
             self.stop(context.stop_all_reason)
+        if not machine.out_of_sight:  # a stop cannot reach it, and would overrule its own message
+            self._stop_if_due(now, has_new_proof=has_new_proof)
+
+    def _stop_if_due(self, now: float, *, has_new_proof: bool) -> None:
+        machine, context, spec = self.machine, self._context, self.machine.spec
         if now >= spec.deadline_at:
             self.stop(DEADLINE_REASON)
         if not has_new_proof and machine.is_idle_too_long(context.started_at, now):

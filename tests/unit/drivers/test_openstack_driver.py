@@ -158,6 +158,40 @@ async def test_a_machine_gets_the_smallest_flavor_that_fits(
     assert cloud.servers[server]["flavor"]["name"] == chosen
 
 
+async def test_a_flavor_of_few_cores_and_much_memory_does_not_use_up_the_quota(cloud, make):
+    next(one for one in cloud.flavors.values() if one["name"] == "small")["ram"] = 32768
+    driver = make()
+    await driver.probe()
+    assert driver.offer([VM]).processors == 10
+    server = await driver.start(machine(driver, memory_bytes=2 * GIB))
+    assert cloud.servers[server]["flavor"]["name"] == "medium"
+
+
+async def test_a_machine_of_any_size_gets_one_that_fills_its_flavor(make):
+    driver = make()
+    await driver.probe()
+    assert driver.offer([replace(VM, max_processors=4)]).processors_max == {"t": 2}
+
+
+async def test_a_volume_that_somebody_has_detached_is_kept(cloud, make):
+    driver = make(volume_gb=10)
+    await driver.start(spec := machine(driver))
+    (volume,) = cloud.volumes.values()
+    cloud.servers[volume["server"]]["os-extended-volumes:volumes_attached"] = []
+    volume |= {"server": "", "status": "available"}
+    await driver.stop(spec.id, 0)
+    await driver.remove(spec.id)
+    await list_until(driver, lambda: not driver._ledger.entries)
+    assert (cloud.servers, list(cloud.volumes)) == ({}, [volume["id"]])
+
+
+async def test_a_start_ends_if_the_cloud_never_says_what_became_of_the_server(cloud, make):
+    cloud.new_status = "UNKNOWN"
+    driver = make(build_seconds=0)
+    assert (await refusal(driver, machine(driver))).code == "openstack.build-slow"
+    await list_until(driver, lambda: not cloud.servers)
+
+
 async def test_large_flavors_lower_the_offer_and_the_quota_is_never_tried(cloud, make):
     cloud.add_server("of somebody else", "medium")
     driver = make(flavors=("large",))

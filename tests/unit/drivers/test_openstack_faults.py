@@ -353,14 +353,27 @@ async def test_an_api_that_is_away_for_hours_and_a_restart_meanwhile(site, statu
             await site.finish(done)
             site.harness.clock.boot += 5 * HOUR
             asked = len(site.cloud.asked)
-            await until(lambda: len(site.cloud.asked) > asked + 10 and overdue not in site.running())
-            assert (site.reports(), len(site.cloud.servers)) == ([], 3)
+            await until(lambda: len(site.cloud.asked) > asked + 10)
+            assert (site.reports(), site.running()) == ([], {done, working, overdue})
     async with site.factory():
         await until(lambda: len(site.reports()) == 2)
         assert site.running() == {working}
         await site.finish(working)
         ends = await site.settle()
     assert [end.outcome.kind for end in ends] == [Kind.OK, Kind.OK, Kind.NEUTRAL]
+
+
+async def test_a_machine_that_ends_while_the_api_is_away_keeps_its_message_past_its_deadline(site):
+    async with site.factory():
+        uuid = await site.start(lives=HOUR)
+        with site.cloud.away(503):
+            await site.lists()
+            await site.say(uuid, "300 no work")
+            site.cloud.set_status(site.server(uuid)["id"], "SHUTOFF")
+            site.harness.clock.boot += 5 * HOUR
+            await site.lists(20)
+        (end,) = await site.settle()
+    assert str(end.outcome.message) == "300 no work"
 
 
 # --- at the end -------------------------------------------------------------------------------------
@@ -372,6 +385,18 @@ async def test_a_deletion_that_fails_is_repeated(site, status):
     async with site.factory():
         await site.finish(await site.start())
         await site.succeeded()
+
+
+async def test_a_drain_is_not_over_until_the_server_is_gone(site):
+    site.cloud.deletes = False
+    async with site.factory():
+        await site.finish(uuid := await site.start())
+        await until(site.reports)
+        await site.lists()
+        assert len((await site.manager.find_remaining()).ids) == 1
+        site.cloud.vanish(site.server(uuid)["id"])
+        await site.succeeded()
+        assert not (await site.manager.find_remaining()).ids
 
 
 async def test_a_deletion_that_hangs_is_repeated_after_a_restart(site):

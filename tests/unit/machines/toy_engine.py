@@ -77,6 +77,7 @@ class ToyRuntime:
     models = frozenset({Model.PROCESS})
     leftovers = frozenset()
     remote = False
+    undeleted = frozenset()
 
     def __init__(self, engine):
         self.engine = engine

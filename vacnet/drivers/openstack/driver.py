@@ -166,11 +166,12 @@ class OpenStackDriver(EngineDriver[Server]):
             self._listed_at = time.monotonic()
         existing = {key: server for key, server in servers.items() if not server.gone}
         for server in existing.values():
-            await self._ledger.note(server.machine_id, server.id, server.volumes)
+            await self._ledger.note(server.machine_id, server.id, server)
         self._servers = servers
         self.project.count(existing, self._ledger.is_discarded)
         states = ((server.id, server.status) for server in servers.values())
         self._since = {state: self._since.get(state, self._listed_at) for state in states}
+        self.undeleted = frozenset(key for key, entry in self._ledger.entries.items() if entry.server)
         self._run("sweep", self._sweep)
         return {key: self._judge(one) for key, one in servers.items() if not self._ledger.is_discarded(key)}
 
@@ -202,7 +203,8 @@ class OpenStackDriver(EngineDriver[Server]):
             self._listed_at - self._since[server.id, server.status],
             self.project.settings.build_seconds,
         )
-        if server.status == BUILD and seconds > build_seconds:
+        is_building = server.status == BUILD or (server.status == UNKNOWN and not server.began)
+        if is_building and seconds > build_seconds:
             return dataclasses.replace(server, overdue=f"the cloud did not start it within {build_seconds} s")
         if server.status in PAUSED_STATES and seconds > self.pause_seconds:
             return dataclasses.replace(server, overdue=PAUSED)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -62,10 +61,15 @@ class Ledger:
             del self.entries[machine_id]
             raise file_error("openstack.no-ledger", f"{self._directory} cannot be written", error) from None
 
-    async def note(self, machine_id: str, server_id: str, volumes: Iterable[str] = ()) -> None:
-        """Note a machine's server and volumes. Volumes stay noted, as Nova forgets them after an error."""
+    async def note(self, machine_id: str, server_id: str, server: Server | None = None) -> None:
+        """Note a machine's server and volumes.
+
+        Nova forgets volumes after an error, so they stay noted. Those that a sound server no longer has were
+        detached by somebody who wants to keep them.
+        """
         entry = self.entries.get(machine_id) or Entry(time.time())
-        known = tuple(sorted({*entry.volumes, *volumes}))
+        earlier = () if server and server.sound else entry.volumes
+        known = tuple(sorted({*earlier, *(server.volumes if server else ())}))
         await self._change(machine_id, replace(entry, server=server_id, volumes=known))
 
     async def discard(self, machine_id: str) -> None:

@@ -105,8 +105,9 @@ class Project:
 
     def reserve(self, machine_id: str, needs: Needs) -> Flavor:
         """Choose a machine's flavor and count it, or raise `UnavailableError` if there is no room."""
-        flavor = choose_flavor(self._flavors, needs, self.settings)
-        if why := self._room().why_full(flavor):
+        room = self._room()
+        flavor = choose_flavor(room.rank(self._flavors), needs, self.settings)
+        if why := room.why_full(flavor):
             raise UnavailableError(why)
         self._reserved[machine_id] = flavor.amount, needs.processors
         return flavor

@@ -141,6 +141,10 @@ class Room(msgspec.Struct, frozen=True):
         """Return how many more servers of a flavor fit."""
         return int(min(left / max(1, needed) for left, needed, _ in self._limits(flavor)))
 
+    def rank(self, flavors: Iterable[Flavor]) -> list[Flavor]:
+        """Put first the flavors of which most fit: one of few cores may use up the quota of memory."""
+        return sorted(flavors, key=self.count, reverse=True)
+
     def why_full(self, flavor: Flavor) -> Problem | None:
         """Return why no server of a flavor fits, or None if one does."""
         for left, needed, limit in self._limits(flavor):
@@ -168,7 +172,7 @@ class Offer(msgspec.Struct, frozen=True):
     processors: int = 0
     """Those of its machines, and those that further ones could get."""
     processors_max: Mapping[str, int] = {}
-    """For each target, the most that one further machine could get."""
+    """For each target, the most that one further machine should get: more would leave cores unused."""
     no_room: Mapping[str, str] = {}
     """For each target that can get no further machine now, why not."""
     unfit: Mapping[str, str] = {}
@@ -180,6 +184,7 @@ def make_offer(
 ) -> Offer:
     """Work out what fits into `room`; `held` are the processors of the factory's machines."""
     free, largest, no_room, unfit = 0, dict[str, int](), dict[str, str](), dict[str, str]()
+    flavors = room.rank(flavors)
     for target in targets:
         try:
             smallest = choose_flavor(flavors, Needs.of(target, target.min_processors), settings)
@@ -189,9 +194,13 @@ def make_offer(
         if why := room.why_full(smallest):
             no_room[target.name] = str(why)
             continue
+        best_use = 0.0
         with suppress(UnavailableError):  # no flavor is large enough for more
             for processors in range(target.min_processors, target.max_processors + 1):
-                if not (count := room.count(choose_flavor(flavors, Needs.of(target, processors), settings))):
+                flavor = choose_flavor(flavors, Needs.of(target, processors), settings)
+                if not (count := room.count(flavor)):
                     break
-                free, largest[target.name] = max(free, count * processors), processors
+                free = max(free, count * processors)
+                if (use := processors / flavor.vcpus) >= best_use:
+                    best_use, largest[target.name] = use, processors
     return Offer(held + free, largest, no_room, unfit)

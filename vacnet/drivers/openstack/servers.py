@@ -21,7 +21,7 @@ from vacnet.machines.spec import LABEL_PREFIX
 
 TAG = "vacnet"
 """All servers and images of all factories have this tag."""
-BUILD, ERROR, SHUTOFF, UNKNOWN = "BUILD", "ERROR", "SHUTOFF", "UNKNOWN"
+ACTIVE, BUILD, ERROR, SHUTOFF, UNKNOWN = "ACTIVE", "BUILD", "ERROR", "SHUTOFF", "UNKNOWN"
 PAUSED_STATES = frozenset({"PAUSED", "SUSPENDED"})
 _ENDED_STATES = frozenset({SHUTOFF, ERROR, "SHELVED", "SHELVED_OFFLOADED"})
 _DELETED_STATES = frozenset({"DELETED", "SOFT_DELETED"})
@@ -64,6 +64,11 @@ class Server(EngineObject):
     def running(self) -> bool:
         """Whether it runs, or may do so later."""
         return not (self.status in _ENDED_STATES or self.deleting or self.overdue)
+
+    @property
+    def sound(self) -> bool:
+        """Whether it is complete: neither being built, nor broken, nor being deleted."""
+        return self.status in {ACTIVE, SHUTOFF} and not self.deleting
 
     @property
     def began(self) -> bool:

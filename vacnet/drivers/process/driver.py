@@ -57,6 +57,7 @@ class ProcessDriver:
     models = frozenset({Model.PROCESS})
     leftovers: frozenset[str] = frozenset()
     remote = False
+    undeleted: frozenset[str] = frozenset()
     guard_seconds = 30.0
     """How often to check the disk usage of machines, and their memory if no cgroup limits it."""
 
