@@ -30,6 +30,7 @@ from tests.engines.probe import (
 )
 from tests.engines.workers import installed_workers, probe_workers
 from tests.guest.debian import PACKAGES as SYSTEMD_PACKAGES
+from tests.guest.server import PACKAGES as SERVER_PACKAGES
 from tools.engine import probe_docker
 
 Start = Callable[[Path], AbstractContextManager[Mapping[str, str]]]
@@ -77,7 +78,7 @@ ENGINES: Mapping[str, Engine] = {
         Engine(
             name="openstack",
             probe=probe_openstack,
-            packages=("iproute2",),
+            packages=("iproute2", *SERVER_PACKAGES),
             start=unpacked_openstack,
             on_demand=True,
         ),

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from tests import wording
 from tests.unit.drivers.spec_samples import sample_spec
 from tests.unit.drivers.toy_cloud import LOST, toy_cloud
-from vacnet.config.model import Model, Target
+from vacnet.config.model import Model, Network, Target
 from vacnet.config.sections import GIB, MetadataSettings, OpenStackSettings
 from vacnet.drivers.openstack.cloud import without_secrets
 from vacnet.drivers.openstack.driver import OpenStackDriver
@@ -238,6 +238,11 @@ async def test_the_offer_says_which_targets_fit_and_how_large(make):
     )
     assert offer.processors_max == {"t": 8}
     wording.check("\n".join(f"{name}: {why}" for name, why in sorted(offer.unfit.items())))
+
+
+async def test_a_container_without_a_network_is_left_to_other_factories(make):
+    driver = make(container_image="image:blank")
+    wording.check(await refusal(driver, machine(driver, target=Target(name="t", network=Network.NONE))))
 
 
 async def test_two_factories_upload_an_image_once(cloud, make, tmp_path):

@@ -391,6 +391,11 @@ def why_unfit(target: Target, settings: OpenStackSettings) -> Problem | None:
         text = f"containers run inside a server, but container_image is not set in {SECTION}"
         remedy = f"set it to a cloud image with cloud-init: {PROJECT_IMAGE}NAME or a URL"
         return Problem("openstack.no-container-image", text, remedy)
+    if is_container(target) and target.network is Network.NONE:
+        text = "the target has no network, but a container's server gets its files from the factory"
+        return Problem(
+            "openstack.no-way-back", text, "remove network, or leave the target to other factories"
+        )
     if target.mounts:
         text = "the target has mounts, but a server cannot see directories of this host"
         return Problem("openstack.mounts", text, "remove mounts, or leave the target to other factories")
