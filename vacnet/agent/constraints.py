@@ -128,6 +128,7 @@ CONSTRAINTS: Mapping[str, Callable[[StartCheck], object]] = {
     "local.drained": lambda check: check.now < check.local.drained_until,
     "cap.factory": _is_at_host_cap,
     "cap.space": _is_at_space_cap,
+    "quota.unknown": lambda check: check.host.facts.quota_unknown,
     "quota.used-up": lambda check: check.host.facts.quota.get(check.target.name),
     "fit.never": lambda check: not placement.fits(check.definition, check.capacity.whole()),
     "time.short": lambda check: not placement.has_time(check.definition, check.room, check.now),

@@ -270,6 +270,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Targets whose machines can never be servers of this factory's cloud, and why."""
     quota: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     """Targets for which a cloud's quota has no room now, and why."""
+    quota_unknown: bool = False
+    """The cloud has not answered since the factory started."""
     processors_max: Mapping[str, int] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     """Targets whose machines cannot get all of their `max_processors` here, and how many they can get."""
     crashes: str = ""

@@ -37,6 +37,7 @@ VERDICTS: Mapping[str, str] = {
     "share.other": "another target goes first",
     "fit.none": "a machine starts when there is room",
     "cloud.unfit": "this factory cannot run its machines",
+    "quota.unknown": "machines start when the cloud has answered",
     "quota.used-up": "a machine starts when the project has room for it",
     "window.back-off": "paused; it is tried again when the back-off ends",
     "cap.factory": "it has all the machines that its limit allows on this host",

@@ -122,7 +122,11 @@ class HostMonitor:
         """Set what the factory's project has room for. This host's load and repositories no longer count."""
         self._is_project = True
         self._update(
-            quota=offer.no_room, unfit=offer.unfit, processors_max=offer.processors_max, repositories=None
+            quota=offer.no_room,
+            quota_unknown=not offer.is_known,
+            unfit=offer.unfit,
+            processors_max=offer.processors_max,
+            repositories=None,
         )
 
     def set_crashes(self, problem: Problem | None) -> None:

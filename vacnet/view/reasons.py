@@ -308,6 +308,7 @@ EXPLANATIONS: Mapping[str, str | Callable[[StartCheck], str]] = {
     "cap.space": lambda check: describe_cap(
         check.target.space.status, check.claims_before, check.target.claim.size
     ),
+    "quota.unknown": lambda _check: "the cloud has not yet told the project's quota",
     "quota.used-up": lambda check: check.host.facts.quota[check.target.name],
     "fit.never": lambda check: why_too_large(check.definition, check.capacity.whole()),
     "time.short": _time,

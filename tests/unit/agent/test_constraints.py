@@ -199,5 +199,7 @@ def _first_start(facts):
 def test_a_quota_that_is_used_up_is_the_reason_and_a_largest_size_is_kept():
     started, reason = _first_start(HostFacts(quota={"t": "QUOTA"}))
     assert (started, reason.rule, reason.words) == ([], "quota.used-up", "QUOTA")
+    started, reason = _first_start(HostFacts(quota_unknown=True))
+    assert (started, reason.rule) == ([], "quota.unknown")
     assert _first_start(HostFacts(processors_max={"t": 4}))[0] == [4]
     assert _first_start(HostFacts())[0] == [8]

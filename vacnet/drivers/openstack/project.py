@@ -122,8 +122,7 @@ class Project:
         """Return what there is room for. Until the cloud has answered, that is only what runs."""
         held = sum(processors for _, processors in self._taken())
         if not self.networks:
-            waiting = f"cloud {self._cloud.name} has not answered yet"
-            return Offer(held, no_room={target.name: waiting for target in targets})
+            return Offer(held, is_known=False)
         return make_offer(self._room(), held, self._flavors, targets, self.settings)
 
     def _taken(self) -> Iterable[tuple[Amount, int]]:

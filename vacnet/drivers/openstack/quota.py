@@ -177,6 +177,8 @@ class Offer(msgspec.Struct, frozen=True):
     """For each target that can get no further machine now, why not."""
     unfit: Mapping[str, str] = {}
     """For each target that can never get a machine, why not."""
+    is_known: bool = True
+    """The cloud has told its quota."""
 
 
 def make_offer(

@@ -216,7 +216,7 @@ def _why_idle(agent: Agent, now: float) -> Iterator[Problem]:
     unfit = [facts.unfit.get(target.name) for target in targets if target.target_share > 0]
     if unfit and all(unfit):
         yield Problem("idle.unfit", f"nothing starts here, because no target fits the project: {unfit[0]}")
-    elif too_large and all(too_large) and not facts.quota:  # a quota is often used up by others
+    elif too_large and all(too_large) and not (facts.quota or facts.quota_unknown):  # others use a quota
         yield Problem(
             "idle.too-small",
             f"nothing starts here, because no target's machines fit: {too_large[0]}",
