@@ -1,11 +1,29 @@
 """A payload's process is in its cgroups before it runs, whichever way this kernel allows."""
 
 import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
-from vacnet.drivers.process import limits, processes, supervisor
+from vacnet.drivers.process import limits
+
+# In a process of its own, as the supervisor is: the child of a process with threads can hang on their locks.
+FORK = """
+import os, sys
+from vacnet.drivers.process import processes, supervisor
+
+refuses, *groups = sys.argv[1:]
+if refuses == "True":
+    supervisor._syscall = lambda *_: -1
+child = supervisor.fork_into(groups)
+if child == 0:
+    for group in groups:
+        supervisor.enter(group)
+    os._exit(sum(os.getpid() not in processes.members([group]) for group in groups))
+sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+"""
 
 
 @pytest.fixture
@@ -19,12 +37,5 @@ def groups():
 
 
 @pytest.mark.parametrize("refuses", [False, True], ids=["clone3", "no clone3"])
-def test_a_child_is_in_each_cgroup(groups, monkeypatch, refuses):
-    if refuses:
-        monkeypatch.setattr(supervisor, "_syscall", lambda *_: -1)
-    child = supervisor.fork_into(groups)
-    if child == 0:
-        for group in groups:
-            supervisor.enter(group)
-        os._exit(sum(os.getpid() not in processes.members([group]) for group in groups))
-    assert os.waitpid(child, 0) == (child, 0)
+def test_a_child_is_in_each_cgroup(groups, refuses):
+    assert subprocess.run([sys.executable, "-c", FORK, str(refuses), *groups], check=False).returncode == 0
