@@ -99,6 +99,7 @@ WORDS: Mapping[str, str] = {
     "metadata.site-unreadable": "a file of `[metadata]` cannot be read; machines do not get it",
     "metrics.failed": "a scrape caused an internal error; with its traceback",
     "openstack.abandoned": "a start failed while the cloud did not answer; any server of it is deleted later",
+    "openstack.abandoned-removed": "an abandoned server was deleted",
     "openstack.answer-lost": "the request for a server got no answer; the factory looks for the server",
     "openstack.create": "a server is created; with its flavor",
     "openstack.image-uploaded": "an image was uploaded to the project",

@@ -19,6 +19,7 @@ LOGGERS = frozenset(
         "note",
         "_report",
         "warn_throttled",
+        "_warn",
         "log_event",
         "log_failure",
         "_notify_of",
@@ -34,7 +35,7 @@ LOGGERS = frozenset(
 """What is called with the name of an event first, or second after `self`'s own state."""
 _NAME = re.compile(r"[a-z]+(\.[a-z]+(-[a-z]+)*)+")
 
-ENGINES = ("docker", "libvirt")
+ENGINES = ("docker", "libvirt", "openstack")
 """Names of drivers, before what `drivers.engine` tells of any."""
 
 
@@ -50,7 +51,7 @@ def names_in_source() -> set[str]:
     told = {f"{topic}.{end}" for topic in TROUBLES for end in ("bad", "good")}
     engines = {
         f"{engine}.{what}" for engine in ENGINES for what in ("abandoned", "abandoned-removed", "stuck")
-    }
+    } - {"openstack.stuck"}  # that driver never calls `_end_stuck`
     members = {name for name, _ in MEMBER_NEWS.values()}
     return found | engines | members | told.union(*INFO_TOPICS.values())
 
