@@ -1,5 +1,6 @@
 import itertools
 import re
+from functools import partial
 
 import msgspec
 import pytest
@@ -19,13 +20,19 @@ from vacnet.problems import Problem
 OF_SPACE = {"space": space_view, "targets": targets_view, "factories": factories_view}
 VIEWS = {
     **{
-        f"{command}-{scene}": view(state, scenes.NOW)
+        f"{command}-{scene}": partial(view, state, scenes.NOW)
         for (command, view), (scene, state) in itertools.product(OF_SPACE.items(), scenes.SPACES.items())
     },
-    **{f"machines-{scene}": machines_view(state, scenes.NOW) for scene, state in scenes.MACHINES.items()},
-    **{f"peers-{scene}": peers_view(state, scenes.NOW) for scene, state in scenes.PEERS.items()},
-    "peers-no-daemon": listed_view(("vac02.example.org", "vac03.example.org:5996"), "/etc/vacnet/peers.toml"),
+    **{
+        f"machines-{scene}": partial(machines_view, state, scenes.NOW)
+        for scene, state in scenes.MACHINES.items()
+    },
+    **{f"peers-{scene}": partial(peers_view, state, scenes.NOW) for scene, state in scenes.PEERS.items()},
+    "peers-no-daemon": partial(
+        listed_view, ("vac02.example.org", "vac03.example.org:5996"), "/etc/vacnet/peers.toml"
+    ),
 }
+"""Called by the tests, because times are formatted in the zone that is set then."""
 REPEATS = {"targets-one-silent", "targets-draining", "targets-partitioned", "factories-back-off"}
 """These scenes differ from `healthy` only in ways that the command does not show."""
 WIDE = (
@@ -44,18 +51,18 @@ WIDE = (
     [*((name, 80) for name in VIEWS if name not in REPEATS), *((name, 160) for name in WIDE)],
 )
 def test_recorded_screen(name, width):
-    wording.check_named(f"{name}-{width}", drawn(VIEWS[name], width))
+    wording.check_named(f"{name}-{width}", drawn(VIEWS[name](), width))
 
 
 @pytest.mark.parametrize("name", ["space-partitioned", "machines-ended"])
 def test_recorded_screen_in_ascii(name):
-    wording.check_named(f"{name}-80-ascii", drawn(VIEWS[name], 80, ascii_signs=True))
+    wording.check_named(f"{name}-80-ascii", drawn(VIEWS[name](), 80, ascii_signs=True))
 
 
 @pytest.mark.parametrize("name", VIEWS)
 def test_ascii_changes_only_the_signs(name):
-    text = drawn(VIEWS[name], 80, ascii_signs=True)
-    assert text == ascii_only(drawn(VIEWS[name], 80))
+    text = drawn(VIEWS[name](), 80, ascii_signs=True)
+    assert text == ascii_only(drawn(VIEWS[name](), 80))
     assert max(map(len, text.splitlines())) <= 80
 
 
@@ -69,7 +76,7 @@ def test_a_bad_peers_file_is_reported_without_the_advice_to_add_peers():
 @pytest.mark.parametrize("name", VIEWS)
 @pytest.mark.parametrize("width", [40, 50, 60, 70, 80])
 def test_no_heading_is_cut_however_narrow_the_terminal_is(name, width):
-    for table in VIEWS[name].tables:
+    for table in VIEWS[name]().tables:
         layout = fit_columns(table, width)
         line = title_line(layout).plain
         assert len(line) <= width
