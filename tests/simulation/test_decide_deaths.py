@@ -208,7 +208,7 @@ def _ended(counts, started_at):
 
 
 def test_a_mutant_that_never_claims_is_caught(monkeypatch):
-    monkeypatch.setattr(OwnClaim, "claim", lambda *_, alone=False: None)
+    monkeypatch.setattr(OwnClaim, "claim", lambda claim, *_, alone: claim.withdraw())
     with pytest.raises(BrokenPromiseError, match="stuck since"):
         play(lambda: {"idle": Scripted(lambda *_: says(300))}, (target("idle"),), seconds=200)
 

@@ -57,6 +57,12 @@ def test_all_room_that_is_made_for_two_targets_at_once_is_kept_for_them():
     assert sum(target.awaited.processors for target in targets) == len(run.asked_to_leave) == 9
 
 
+def test_room_is_kept_on_two_hosts_while_the_asked_machines_leave_one_by_one():
+    large = options(1, "min_processors = 2")
+    run = Run(2, 2, {"small": (options(1), STAYS), "large": (large, LATE)}).until(1200)
+    assert (run.processors(), len(run.asked_to_leave)) == ({"small": 2, "large": 2}, 2)
+
+
 def test_by_default_nobody_is_asked():
     run = three(3, 4, yields=0).until(1200)
     assert (run.processors(), run.asked_to_leave) == ({"rq": 12}, [])

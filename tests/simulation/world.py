@@ -30,7 +30,6 @@ from vacnet.agent.events import (
     PersistSuspicion,
     PersistWindow,
     Restored,
-    Woke,
 )
 from vacnet.config.model import Target
 from vacnet.gossip.constants import BUCKETS
@@ -224,11 +223,13 @@ class FaultyNode(Node, kw_only=True):
     def resume(self):
         """Let it take what its socket holds, then the timers that it missed."""
         waiting, self.waiting = self.waiting, None
-        for data, source in waiting or ():
+        if waiting is None:
+            return
+        missed = self.timer.fire(self.now) if self.timer.due <= self.now else None
+        for data, source in waiting:
             self.receive(data, source)
-        if waiting is not None:
-            self.timer = math.inf
-            self.tell(Woke())
+        if missed is not None:
+            self.tell(missed)
 
     def receive(self, data, source):
         if self.waiting is None:

@@ -192,13 +192,12 @@ class Scheduler:
         for target in self.targets.values():
             target.is_candidate = False
             asks = self.knows_workers and target.offered and bool(target.definition.work_command)
-            if (
-                target.local.queue.enable(now, is_enabled=asks and not self.host.is_settling)
-                or now >= target.space.due
-            ):
+            switched = target.local.queue.enable(now, is_enabled=asks and not self.host.is_settling)
+            if switched or now >= target.space.next_update(now):
                 self.effects += target.space.update(self.settings, members, self._scale(target), now)
         self._take_back(members, now)
-        self.wake(min((target.space.due for target in self.targets.values()), default=members.changes_at))
+        updates = (target.space.next_update(now) for target in self.targets.values())
+        self.wake(min(updates, default=members.changes_at))
         for name in self.large:
             self._review_reservation(self.targets[name], members, now)
         ready = [target for target in self.targets.values() if self._advance_claim(target, now)]

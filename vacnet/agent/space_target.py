@@ -38,8 +38,6 @@ from vacnet.gossip.table import Liveness, Member, Table, rows_of_target
 
 RULE_VERSION = 3
 """The newest version of the rules. A space changes its rules at one moment, when its last host is updated."""
-CHANGED = -math.inf
-"""The time of a target's next update if it has changed: at once."""
 
 
 class OtherFactory(msgspec.Struct, frozen=True, gc=False):
@@ -165,25 +163,30 @@ class SpaceTarget(msgspec.Struct):
     """The status with it. Both stay the same objects until something changes."""
     changed: set[str] = msgspec.field(default_factory=set)
     """Factories whose rows have changed since they were read."""
-    due: float = CHANGED
-    """When the next update is needed; `mark_changed` makes it at once."""
+    _valid_until: float | None = None
+    """When the time alone outdates the status; None if a change already has."""
     _members: CountedMembers | None = None
     _scale: Scale = backoff.ANY_SCALE
     _orders: WakeOrders = msgspec.field(default_factory=WakeOrders)
     _new_windows: list[BackoffWindow] = msgspec.field(default_factory=list)
 
+    def next_update(self, now: float) -> float:
+        """Return when the next update is needed."""
+        return now if self._valid_until is None else self._valid_until
+
     def mark_changed(self) -> None:
         """Update the target at the next decision."""
-        self.due = CHANGED
+        self._valid_until = None
 
     def row_changed(self, factory: str) -> None:
         """Read another factory's row again at the next decision."""
         self.changed.add(factory)
-        self.due = CHANGED
+        self.mark_changed()
 
     def wake(self, now: float) -> None:
         """End the back-off and this host's pauses at the next update, and ask the queue."""
-        self._orders.ordered_at, self.due = now, CHANGED
+        self._orders.ordered_at = now
+        self.mark_changed()
         self.local.queue.ask_soon(now)
 
     def edited(self, now: float) -> None:
@@ -216,7 +219,7 @@ class SpaceTarget(msgspec.Struct):
         ends = [claim.expires_at for claim in status.claims]
         ends += [kept.kept_at + RESERVATION_SECONDS_MAX for kept in status.reservations]
         ends += [at for at in (local.queue.expires_at(status), self._orders.due(status, now)) if at > now]
-        self.due = min((members.changes_at, local.next_change(now), *ends))
+        self._valid_until = min((members.changes_at, local.next_change(now), *ends))
         if _has_changed(window, local.window):
             yield PersistWindow(local.target.name, local.window)
         if hold.identity != local.hold.identity:

@@ -22,7 +22,8 @@ from typing import Any, Protocol
 
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import DatagramReceived, Effect, Event, GatherAnswer, Notify, PersistHold, Woke
+from vacnet.agent.events import DatagramReceived, Effect, Event, GatherAnswer, Notify, PersistHold
+from vacnet.agent.timer import Timer
 from vacnet.factory.api.orders import Holds
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.udp import Endpoint
@@ -75,9 +76,9 @@ class EventLoop:
         self._effects: deque[Effect] = deque()
         self._busy = False
         self._barrier: asyncio.Future[None] | None = None
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer = Timer()
+        self._alarm: asyncio.TimerHandle | None = None
         self._arming: asyncio.Handle | None = None
-        self._due = math.inf
 
     def feed(self, event: Event) -> None:
         """Pass an event to the agent and carry out the effects."""
@@ -94,7 +95,7 @@ class EventLoop:
             self._arming = self._loop.call_soon(self._arm)
 
     def close(self) -> None:
-        for handle in (self._timer, self._arming):
+        for handle in (self._alarm, self._arming):
             if handle is not None:
                 handle.cancel()
 
@@ -147,22 +148,23 @@ class EventLoop:
 
     def _arm(self) -> None:
         self._arming = None
-        due = self._agent.next_timer()
-        if due == self._due:
+        try:
+            if not self._timer.move(self._agent.next_timer()):
+                return
+        except ValueError as error:
+            self._fail(error)
             return
-        if self._timer is not None:
-            self._timer.cancel()
-        self._due, self._timer = due, None
-        if due < math.inf:
-            wait = max(TIMER_SECONDS_MIN, due - self._clock())
-            self._timer = self._loop.call_later(wait, self._wake)
+        if self._alarm is not None:
+            self._alarm.cancel()
+        if self._timer.due < math.inf:
+            wait = max(TIMER_SECONDS_MIN, self._timer.due - self._clock())
+            self._alarm = self._loop.call_later(wait, self._wake)
 
     def _wake(self) -> None:
-        late = max(0.0, self._clock() - self._due)
-        self._due = math.inf
+        woke = self._timer.fire(self._clock())
         self._drain(DATAGRAMS_FIRST_MAX)
         self.counters["wakes"] += 1
-        self.feed(Woke(late))
+        self.feed(woke)
 
 
 class ObservedAgent:

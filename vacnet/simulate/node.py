@@ -7,7 +7,6 @@ Time advances only when the `Clock` is run, and all random numbers come from one
 from __future__ import annotations
 
 import heapq
-import math
 from collections.abc import Callable, Mapping
 from itertools import count
 from random import Random
@@ -37,8 +36,8 @@ from vacnet.agent.events import (
     RestoredMachine,
     Send,
     StartMachine,
-    Woke,
 )
+from vacnet.agent.timer import Timer
 from vacnet.config.model import Proof
 from vacnet.gossip.core import Datagram
 from vacnet.gossip.messages import Address
@@ -140,8 +139,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     machines: dict[str, RestoredMachine] = msgspec.field(default_factory=dict)
     leave_by: dict[str, float] = msgspec.field(default_factory=dict)
     """The `shutdowntime` of machines that were asked to leave."""
-    timer: float = math.inf
-    """When to wake the agent, on the simulation's clock."""
+    timer: Timer = msgspec.field(default_factory=Timer)
 
     @property
     def name(self) -> str:
@@ -159,7 +157,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
 
     def start(self, agent: Agent) -> None:
         """Connect an agent to the network and to this host."""
-        self.agent, self.timer = agent, math.inf
+        self.agent, self.timer = agent, Timer()
         self.network.receivers[self.address] = self.receive
         self.tell(PeersChanged(self.peers))
         self.tell(HostChanged(HostFacts()))
@@ -183,20 +181,17 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             else:
                 self.watch(self.name, effect, self.clock.now)
                 self.do(effect)
-        due = self.run_time(agent.next_timer())
-        if due < self.timer:
-            self.timer = due
-            self.clock.at(due, self.wake, agent, due)
+        if self.timer.move(due := agent.next_timer()):
+            self.clock.at(self.run_time(due), self.wake, agent, due)
 
     def run_time(self, timer: float) -> float:
         """Convert a monotonic time of the host to the simulation's clock."""
         return timer
 
     def wake(self, agent: Agent, due: float) -> None:
-        """Wake the agent, unless it has asked for an earlier time meanwhile."""
-        if agent is self.agent and due == self.timer:
-            self.timer = math.inf
-            self.tell(Woke())
+        """Wake the agent, unless it has asked for another time meanwhile."""
+        if agent is self.agent and due == self.timer.due:
+            self.tell(self.timer.fire(self.now))
 
     def do(self, effect: object) -> None:
         """Carry out an effect. Those for the record and for people are ignored."""

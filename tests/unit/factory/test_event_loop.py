@@ -107,6 +107,15 @@ async def test_a_timer_that_comes_late_tells_how_late(until):
     assert 3.0 <= woke.stalled_seconds < 4.0
 
 
+async def test_a_timer_that_is_not_finite_ends_the_daemon():
+    agent = Scripted({})
+    driver = _driver(agent, {})
+    agent.timer = -math.inf
+    driver.feed(Stopping())
+    with pytest.raises(ValueError, match="-inf"):
+        await driver.failed
+
+
 async def test_a_datagram_that_breaks_the_agent_is_counted_and_the_next_event_is_handled():
     agent = Scripted({})
     driver = _driver(agent, {})
