@@ -32,10 +32,10 @@ FUZZ ?=
 LAWS := tests/unit/gossip/test_replication.py tests/unit/gossip/test_rows.py tests/unit/gossip/test_codec.py
 
 .DEFAULT_GOAL := help
-.PHONY: help demo testbed test test-part test-all test-clock wording fuzz check bench deb rpm lock clean environment
+.PHONY: help demo testbed test test-part test-all test-clock test-newcomer wording fuzz check bench deb rpm lock clean environment
 
 help: ## list these targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
 
 demo: ## three factories on this machine do real work before your eyes; MODEL=docker: in containers
 	@tools/bootstrap run
@@ -62,6 +62,10 @@ test-all: ## the same with the slow ones
 test-clock: ## tests without engines, run a year from now, in another time zone and language
 	@tools/bootstrap dev
 	@$(PYTHON_BIN) -m tests.elsewhere $(PYTHON_BIN) -m pytest -n 2 -m "not slow and not engine" $(CLOCK_TESTS)
+
+test-newcomer: ## the README's first commands, on a new Debian without engines, as an ordinary user (needs root)
+	@tools/bootstrap dev
+	@$(PYTHON_BIN) -m tests.newcomer
 
 wording: ## record what vacnet says in tests/wording/ again; read the difference before you commit it
 	@tools/bootstrap dev

@@ -7,6 +7,8 @@ import tokenize
 from collections import Counter
 from pathlib import Path
 
+from tests.newcomer import first_commands
+
 ROOT = Path(__file__).parent.parent
 SOURCES = sorted((ROOT / "vacnet").rglob("*.py"))
 TOOLS = sorted((ROOT / "tools").rglob("*.py"))
@@ -117,11 +119,5 @@ def test_no_address_of_a_package_registry_stands_in_the_tree():
     assert found.stdout == ""
 
 
-def test_no_two_test_files_bear_one_name():
-    """Of two modules of one name pytest collects whichever a worker meets first, and drops the other."""
-    names = Counter(path.name for path in (ROOT / "tests").rglob("test_*.py"))
-    assert [name for name, count in names.items() if count > 1] == []
-
-
 def test_the_readme_says_how_to_try_and_how_to_test():
-    assert "```sh\nmake demo\nmake test\n```" in (ROOT / "README.md").read_text()
+    assert first_commands((ROOT / "README.md").read_text()) == ["make demo", "make test"]

@@ -18,6 +18,7 @@ from tests.engines.openstack.cloud import probe_openstack, unpacked_openstack
 from tests.engines.probe import (
     probe_ansible,
     probe_bwrap,
+    probe_curl,
     probe_libvirt,
     probe_lintian,
     probe_node,
@@ -66,6 +67,7 @@ ENGINES: Mapping[str, Engine] = {
             packages=("iproute2", "genisoimage"),
             start=private_cloud_init,
         ),
+        Engine(name="curl", probe=probe_curl, packages=("curl",)),
         Engine(
             name="docker",
             probe=probe_docker,

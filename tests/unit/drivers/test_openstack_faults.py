@@ -134,6 +134,7 @@ async def site(tmp_path, monkeypatch):
     await record.close()
 
 
+@pytest.mark.engine("curl")
 async def test_the_script_of_the_page_reports_back(site):
     page = (Path(__file__).parents[3] / "docs/openstack.md").read_bytes()
     (site.harness.sources.body,) = re.findall(rb"(#!/bin/sh\n.*\n)poweroff", page)

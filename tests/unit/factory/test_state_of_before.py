@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import tarfile
 from pathlib import Path
 from random import Random
 
 import pytest
 
+from tests.archives import unpack
 from tests.unit.machines.harness import Harness, ToyClock
 from tests.unit.machines.toy_engine import ToyEngine, ToyObject
 from tests.unit.record.record_samples import accounting_rows
@@ -32,8 +32,7 @@ NAMES = ("broken", "empty", "good", "steady")
 @pytest.fixture
 async def harness(tmp_path):
     """Return the harness of that factory, twelve seconds after it was killed."""
-    with tarfile.open(STATE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    unpack(STATE, tmp_path)
     clock = ToyClock(boot=449.5, wall_ahead=1_797_615_490.5)
     record = await Record.open(
         tmp_path / "vacnet.db", factory=FACTORY, wall=clock.wall, boottime=clock.boottime, boot_id=BOOT_ID

@@ -1,0 +1,91 @@
+"""`python -m tests.newcomer [COMMIT]` runs the README's first commands the way a newcomer does.
+
+They run in a clone, on a new Debian that has only what the README asks for, as a user who is not root. So
+nothing that this host has installed can hide what they lack. Building that Debian takes root.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.engines.apptainer import mirror
+from tests.engines.packages import install
+from tests.guest.debian import run
+
+CHECKOUT = Path(__file__).parents[1]
+SUITE = "bookworm"
+ASKED_FOR = ("git", "make", "python3-venv", "ca-certificates")
+USER = "newcomer"
+HOME = f"/home/{USER}"
+NETWORK_FILES = ("/etc/resolv.conf", "/etc/hosts", "/etc/ssl/certs/ca-certificates.crt", "/etc/pip.conf")
+NETWORK_VARIABLES = re.compile(r"PIP_(INDEX_URL|CERT|DEFAULT_TIMEOUT)|(https?|no)_proxy", re.IGNORECASE)
+"""With `NETWORK_FILES`, how this host reaches its package index."""
+VARIABLES = {
+    "HOME": HOME,
+    "USER": USER,
+    "PATH": "/usr/local/bin:/usr/bin:/bin",
+    "LANG": "C.UTF-8",
+    "TILES": "12",  # a short demo
+}
+
+
+def main(words: Sequence[str]) -> int:
+    """Run all commands, also after one has failed, and return an exit code."""
+    if os.geteuid() != 0:
+        sys.stderr.write("newcomer: building a new Debian takes root\n")
+        return 2
+    if problem := install(("mmdebstrap", "bubblewrap")):
+        sys.stderr.write(f"newcomer: {problem}\n")
+        return 2
+    with tempfile.TemporaryDirectory(prefix="vacnet-newcomer-") as directory:
+        root = Path(directory, "root")
+        clone = _build(root, words[0] if words else "HEAD")
+        commands = first_commands((clone / "README.md").read_text(encoding="utf-8"))
+        failed = [command for command in commands if not _succeeds(root, command)]
+    for command in failed:
+        sys.stderr.write(f"newcomer: `{command}` failed\n")
+    return int(bool(failed))
+
+
+def first_commands(readme: str) -> list[str]:
+    """Return the lines of a README's first block of commands."""
+    return readme.partition("```sh\n")[2].partition("```")[0].splitlines()
+
+
+def _build(root: Path, commit: str) -> Path:
+    """Make the new Debian with its user, and return the user's clone."""
+    wanted = f"--include={','.join(ASKED_FOR)}"
+    run("mmdebstrap", "--mode=root", "--variant=minbase", wanted, SUITE, str(root), mirror())
+    run("chroot", str(root), "useradd", "--create-home", USER)
+    clone = Path(f"{root}{HOME}/vacnet")
+    # Without hard links, or the checkout's own objects would change their owner too.
+    run("git", "clone", "--no-hardlinks", "--no-checkout", str(CHECKOUT), str(clone))
+    run("git", "-C", str(clone), "checkout", "--detach", commit)
+    run("chroot", str(root), "chown", "--recursive", f"{USER}:", HOME)
+    return clone
+
+
+def _succeeds(root: Path, command: str) -> bool:
+    print(f"\n{USER}$ {command}", flush=True)
+    host = [
+        *("bwrap", "--unshare-pid", "--die-with-parent", "--bind", str(root), "/", "--proc", "/proc"),
+        *("--dev", "/dev", "--perms", "1777", "--tmpfs", "/dev/shm", "--ro-bind", "/sys", "/sys"),  # noqa: S108
+        *(word for file in NETWORK_FILES for word in ("--ro-bind-try", file, file)),
+        *("--chdir", f"{HOME}/vacnet"),
+    ]
+    user = ("setpriv", f"--reuid={USER}", f"--regid={USER}", "--init-groups", "--inh-caps=-all")
+    network = {name: value for name, value in os.environ.items() if NETWORK_VARIABLES.fullmatch(name)}
+    done = subprocess.run(
+        [*host, *user, "sh", "-c", command], env=network | VARIABLES, stdin=subprocess.DEVNULL, check=False
+    )
+    return done.returncode == 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))
