@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
-from typing import Generic, TypeVar
+from typing import Generic, ParamSpec, TypeVar
 
 K = TypeVar("K")
 T = TypeVar("T")
+P = ParamSpec("P")
 
 
 class StillRunningError(Exception):
@@ -69,6 +71,16 @@ def in_own_thread(job: Callable[[], T], name: str) -> asyncio.Future[T]:
     future = Future[T]()
     threading.Thread(target=resolve, args=(future, job), name=name, daemon=True).start()
     return asyncio.wrap_future(future)
+
+
+class SharedThreads(ThreadPoolExecutor):
+    """The threads of `asyncio.to_thread`. If the host cannot start another one, a job waits for its turn."""
+
+    def submit(self, job: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
+        future = Future[T]()
+        with suppress(RuntimeError):  # raised when the job is already in the queue
+            super().submit(resolve, future, partial(job, *arguments, **keywords))
+        return future
 
 
 def resolve(future: Future[T], job: Callable[[], T]) -> None:

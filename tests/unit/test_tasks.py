@@ -5,7 +5,21 @@ import threading
 
 import pytest
 
-from vacnet.tasks import StillRunningError, Tasks, in_own_thread
+from vacnet.tasks import SharedThreads, StillRunningError, Tasks, in_own_thread
+
+
+def no_thread(_thread):
+    raise RuntimeError("can't start new thread")
+
+
+def test_a_job_waits_for_a_busy_thread_if_no_other_can_start(monkeypatch):
+    go = threading.Event()
+    with SharedThreads() as threads:
+        first = threads.submit(go.wait, timeout=60)
+        monkeypatch.setattr(threading.Thread, "start", no_thread)
+        second = threads.submit(divmod, 7, 2)
+        go.set()
+        assert (first.result(60), second.result(60)) == (True, (3, 1))
 
 
 async def test_callers_share_a_task_that_outlasts_their_patience():

@@ -12,18 +12,22 @@ import os
 import re
 import shlex
 import signal
-import stat
 from asyncio.subprocess import DEVNULL, PIPE
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from urllib.parse import unquote
 
 from vacnet.config.text import clean
 from vacnet.config.values import HIDDEN
+from vacnet.fetch.writers import check_program
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
+from vacnet.tasks import in_own_thread
 
 BYTES_MAX = 1 << 16
+CHECK_SECONDS = 5.0
+"""How long to wait for the file system of a program."""
 KILL_SECONDS = 0.5
 """How long to wait for a killed command to end."""
 QUOTE_CHARACTERS_MAX = 200
@@ -32,9 +36,11 @@ SECRET_CHARACTERS_MIN = 4
 BY_HAND = "run it by hand as the factory's user to see why"
 
 _STDOUT = 1
+_TOO_MANY_TASKS = "end some processes, or raise the limit on those of the factory's user"
 _RUN_REMEDIES = {
     errno.ENOEXEC: "begin the script with a line such as #!/bin/sh",
     errno.ENOENT: "correct its path or, if it is a script, the interpreter in its first line",
+    errno.EAGAIN: _TOO_MANY_TASKS,
 }
 
 
@@ -85,12 +91,13 @@ class CommandRunner:
         self._stderr = DEVNULL if prints_secrets else PIPE
         self._lock = asyncio.Lock()
         self._last: _Run | None = None
+        self._check: asyncio.Future[Problem | None] | None = None
 
     async def run(self, line: str, seconds: float) -> bytes:
         """Run a command and return its output. Then kill whatever is left of its process group.
 
         Raises:
-            UnavailableError: the command cannot be run, fails, hangs or prints too much.
+            UnavailableError: others can change the program, or it cannot run, fails, hangs or floods.
         """
         async with self._lock:
             child, run = await self._start(line)
@@ -116,13 +123,27 @@ class CommandRunner:
             remedy = "see what it waits for (`ps axo pid,stat,wchan:30,comm`), often a file server that hangs"
             raise self._error("still-running", "has not ended although it was killed", remedy)
         try:
+            await self._check_program(Path(program_of(line)))
             child, self._last = await asyncio.get_running_loop().subprocess_exec(
                 _Run, *shlex.split(line), stdin=DEVNULL, stderr=self._stderr, start_new_session=True
             )
         except OSError as error:
             remedy = _RUN_REMEDIES.get(error.errno or 0, "correct its path or permissions")
             raise self._error("cannot-run", f"cannot be run ({error.strerror})", remedy) from None
+        except RuntimeError as error:  # the host cannot start another thread
+            raise self._error("cannot-run", f"cannot be run ({error})", _TOO_MANY_TASKS) from None
         return child, self._last
+
+    async def _check_program(self, path: Path) -> None:
+        """Refuse a program that others can change. On a file system that hangs, only one thread waits."""
+        if self._check is None or self._check.done():
+            self._check = in_own_thread(partial(check_program, path), self._subject)
+            self._check.add_done_callback(asyncio.Future.exception)  # it may fail when nobody waits any more
+            await asyncio.wait([self._check], timeout=CHECK_SECONDS)
+        if not self._check.done():
+            raise self._error("unreadable", "is on a file system that hangs", "move it to a local disk")
+        if problem := self._check.result():
+            raise UnavailableError(problem)
 
     def _error(self, what: str, text: str, remedy: str) -> UnavailableError:
         return UnavailableError(f"{self._subject}.{what}", f"the command {text}", remedy)
@@ -131,27 +152,6 @@ class CommandRunner:
 def program_of(line: str) -> str:
     """Return a command without its arguments."""
     return shlex.split(line)[0]
-
-
-def check_writers(path: Path) -> Problem | None:
-    """Return `program.open` if other users can change or replace a program that the factory runs.
-
-    A missing file is no problem here.
-    """
-    try:
-        real = path.resolve(strict=True)
-        found = {one: one.stat() for one in (real, *real.parents, *path.parents)}
-    except (OSError, RuntimeError):  # a loop of links
-        return None
-    for one, status in found.items():
-        mode, name = status.st_mode, shlex.quote(str(one))
-        if mode & stat.S_IWOTH and not (stat.S_ISDIR(mode) and mode & stat.S_ISVTX):
-            text = f"every user can write to {one}, and so run anything as the factory's user"
-            return Problem("program.open", text, f"run `chmod o-w {name}`")
-        if status.st_uid not in {0, os.geteuid()}:
-            text = f"{one} belongs to user {status.st_uid}, who could run anything as the factory's user"
-            return Problem("program.open", text, f"run `chown root {name}`")
-    return None
 
 
 def secrets_in(line: str) -> set[str]:

@@ -330,6 +330,21 @@ def test_a_secret_in_a_closed_directory_is_not_open(vacnet, site):
     assert open_secrets(vacnet, site) == []
 
 
+@pytest.mark.parametrize(
+    ("opened", "mode"), [("etc/vacnet.toml", 0o646), ("etc", 0o757), ("etc/conf.d", 0o1777)]
+)
+def test_settings_that_others_can_change_are_warned_of_once(check, tmp_path, opened, mode):
+    assert check("# nothing\n") == []
+    (tmp_path / opened).chmod(mode)
+    (found,) = [one for one in check("# nothing\n") if one["code"] == "settings.open"]
+    wording.check([found["text"], found["remedy"]])
+
+
+def test_a_settings_file_that_is_a_link_to_dev_null_is_not_warned_of(check, tmp_path):
+    (tmp_path / "etc/conf.d/off.toml").symlink_to("/dev/null")
+    assert "settings.open" not in {one["code"] for one in check("# nothing\n")}
+
+
 @pytest.mark.parametrize("option", ["work_command", "token_command"])
 @pytest.mark.parametrize("opened", ["bin/ask", "bin"])
 def test_a_program_that_every_user_can_change_is_reported_and_not_run(

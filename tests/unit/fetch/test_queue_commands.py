@@ -1,12 +1,14 @@
 """What counts as an answer of `work_command`, and the limits on the program."""
 
 import asyncio
+import threading
 
 import pytest
 
 from tests import wording
 from tests.unit.fetch.test_tokens import _has_ended
 from tests.unit.machines.harness import until
+from tests.unit.test_tasks import no_thread
 from vacnet.fetch import queues
 from vacnet.fetch.queues import WAITING_MAX, JobCounter
 from vacnet.machines.driver import UnavailableError
@@ -82,6 +84,15 @@ async def test_a_program_that_others_can_change_is_not_run(tmp_path):
     with wording.raises(UnavailableError, "program.open"):
         await JobCounter().count(line)
     assert not (tmp_path / "ran").exists()
+
+
+async def test_without_a_thread_the_command_fails_and_later_runs_again(tmp_path, monkeypatch):
+    line, counter = command(tmp_path, "echo 1"), JobCounter()
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", no_thread)
+        with wording.raises(UnavailableError, "queue.cannot-run"):
+            await counter.count(line)
+    assert await counter.count(line) == 1
 
 
 async def test_a_password_of_the_scripts_own_is_not_quoted(tmp_path):

@@ -37,14 +37,14 @@ from vacnet.drivers.openstack.images import PROJECT_IMAGE
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import check_mounts
 from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles
-from vacnet.factory.settings import factory_resources
+from vacnet.factory.settings import MORE_FILES, factory_resources
 from vacnet.fetch import http, image_checks, x509_proxy
-from vacnet.fetch.commands import check_writers, program_of
 from vacnet.fetch.credentials import CredentialSource
 from vacnet.fetch.http import read_file
 from vacnet.fetch.image_checks import inspect_image
 from vacnet.fetch.queues import JobCounter
 from vacnet.fetch.user_data import is_local, local_path, read_local
+from vacnet.fetch.writers import check_writers
 from vacnet.machines import user_data
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.metadata_pages import SITE_BYTES_MAX
@@ -60,6 +60,7 @@ def host_problems(loaded: LoadedConfig) -> tuple[FileProblem, ...]:
     obstacles = startup_obstacles(loaded.settings) if loaded.settings else ()
     checks = _CHECKS + (_PROJECT_CHECKS if loaded.draft and loaded.draft.openstack.cloud else _HOST_CHECKS)
     missing = [problem for check in checks for problem in check(loaded.draft)] if loaded.draft else []
+    missing += _open_settings(loaded)
     return (*obstacles, *sorted(missing, key=lambda problem: (problem.place.file, problem.place.line)))
 
 
@@ -154,6 +155,22 @@ def _check_user(name: str, *, is_own: bool = False) -> Problem | None:
     return None
 
 
+# --- who can change the settings --------------------------------------------------------------------
+
+
+def _open_settings(loaded: LoadedConfig) -> Iterable[FileProblem]:
+    """Return each cause once for which others can change the settings, and so name any command."""
+    trusted = {0, os.geteuid()}
+    with suppress(OSError):  # root may be checking a factory that runs as another user
+        trusted.add(loaded.places.state_directory.stat().st_uid)
+    found: dict[Problem, FileProblem] = {}
+    for path in (*map(Path, loaded.files), loaded.places.config / MORE_FILES):
+        with suppress(OSError):  # what cannot be read is reported as that
+            if problem := check_writers(path, "settings.open", trusted):
+                found.setdefault(problem, FileProblem.at(Place(str(path)), "", problem, fatal=False))
+    return found.values()
+
+
 # --- secrets ----------------------------------------------------------------------------------------
 
 SECRET_FILES = frozenset({"key_file", "auth_file", "clouds_file", "token_file", "user_data_proxy_key"})
@@ -215,21 +232,8 @@ def _read_local_pipe(source: PipeSource, settings: Settings) -> ParsedPipe:
 
 
 def _check_sources(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
-    """Check the credentials and queues of these targets. A program that anybody can change is not run."""
-    trusted = []
-    for target in targets:
-        found = list(_open_programs(target))
-        yield from found
-        if not found:
-            trusted.append(target)
-    yield from _check_credentials(trusted)
-    yield from _check_queues([target for target in trusted if target.work_command])
-
-
-def _open_programs(target: Target) -> Iterator[FileProblem]:
-    for option, line in (("token_command", target.token_command), ("work_command", target.work_command)):
-        if line and (problem := check_writers(Path(program_of(line)))):
-            yield _at_target(target, option, problem)
+    yield from _check_credentials(targets)
+    yield from _check_queues([target for target in targets if target.work_command])
 
 
 def _check_queues(targets: list[Target]) -> Iterator[FileProblem]:
@@ -244,7 +248,7 @@ def _check_queues(targets: list[Target]) -> Iterator[FileProblem]:
     yield from filter(None, _gather(map(check, targets)))
 
 
-def _check_credentials(targets: list[Target]) -> Iterator[FileProblem]:
+def _check_credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
     """Yield the credentials that machines of these targets would lack."""
     source = CredentialSource(HangSafeReader())
     for target, found in zip(targets, _gather(map(source.check, targets)), strict=True):
