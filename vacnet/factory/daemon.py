@@ -19,7 +19,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -41,6 +41,7 @@ from vacnet.problems import ProblemError
 from vacnet.record.disk_full import file_remedy
 from vacnet.record.rows import NameMismatchError, RecordError
 from vacnet.record.store import DATABASE, Record
+from vacnet.tasks import SharedThreads
 
 EXIT_OK = 0
 EXIT_CONFLICT = 1
@@ -60,7 +61,7 @@ class NoStartError(Exception):
 
 def serve(options: RunOptions) -> int:
     """Run a factory in a new event loop and return its exit code."""
-    loop = asyncio.new_event_loop()
+    loop = _new_loop()
     code = loop.run_until_complete(run_factory(options))
     sys.stdout.flush()
     sys.stderr.flush()
@@ -68,6 +69,19 @@ def serve(options: RunOptions) -> int:
         os._exit(code)  # a thread may hang for half a minute, for example in a DNS lookup
     loop.close()
     return code
+
+
+def _new_loop() -> asyncio.AbstractEventLoop:
+    """Return an event loop that carries on while the host cannot start threads."""
+    loop = asyncio.new_event_loop()
+    loop.set_default_executor(SharedThreads(thread_name_prefix="asyncio"))
+    if sys.version_info < (3, 12):  # it would start a thread for each child process, to wait for it
+        with suppress(OSError):  # Linux before 5.3
+            os.close(os.pidfd_open(os.getpid()))
+            watcher = asyncio.PidfdChildWatcher()
+            watcher.attach_loop(loop)
+            asyncio.set_child_watcher(watcher)
+    return loop
 
 
 async def run_factory(options: RunOptions, *, on_step: OnStep = lambda _step: None) -> int:
