@@ -377,9 +377,9 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
 
 
 def _list_files() -> list[str]:
-    """Return the paths of all files below `FOLDER`, in the order of `PARTS`."""
+    """Return the paths of all files below `FOLDER`, in the order of `PARTS`; pip adds compiled ones."""
     paths = (path for part in PARTS for path in [FOLDER / part, *sorted((FOLDER / part).rglob("*"))])
-    return [str(path.relative_to(FOLDER)) for path in paths if path.is_file()]
+    return [str(path.relative_to(FOLDER)) for path in paths if path.is_file() and path.suffix != ".pyc"]
 
 
 def _find(name: str, known: list[str]) -> str:

@@ -1,7 +1,9 @@
 """Files of an admin: edits that lose nothing, and files that one may not read."""
 
+import compileall
 import fcntl
 import os
+import shutil
 import tomllib
 from pathlib import Path
 
@@ -165,6 +167,17 @@ def test_files_are_written_with_their_modes_and_none_is_overwritten(vacnet, tmp_
     assert (tmp_path / "examples/batch/worker").stat().st_mode & 0o111
     names = vacnet("files").stdout
     assert all(str(path.relative_to(tmp_path)) in names for path in tmp_path.rglob("*") if path.is_file())
+
+
+def test_what_pip_compiles_is_neither_listed_nor_written(vacnet, tmp_path, monkeypatch):
+    installed = shutil.copytree(FOLDER, tmp_path / "conf")
+    assert compileall.compile_dir(installed, quiet=1, legacy=True)
+    assert list(installed.rglob("*.pyc"))
+    listed = vacnet("files").stdout
+    monkeypatch.setattr("vacnet.cli.files.FOLDER", installed)
+    assert vacnet("files").stdout == listed
+    assert vacnet("files", "--directory", tmp_path / "out").returncode == Exit.OK
+    assert not list((tmp_path / "out").rglob("*.pyc"))
 
 
 def test_the_wheel_has_every_file_that_is_listed(vacnet):
