@@ -8,12 +8,10 @@ this checkout: only its rules are its own.
 from __future__ import annotations
 
 import argparse
-import io
 import os
 import shutil
 import subprocess
 import sys
-import tarfile
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
@@ -98,10 +96,11 @@ def judge_commit(commit: str, names: Sequence[str], seed: int) -> Verdicts:
         tree, file = Path(directory), Path(directory) / "verdicts.json"
         archive = ("git", "-C", str(CHECKOUT), "archive", commit, "vacnet")
         packed = subprocess.run(archive, check=True, stdout=subprocess.PIPE).stdout
-        with tarfile.open(fileobj=io.BytesIO(packed)) as files:
-            files.extractall(tree, filter="data")
-        shutil.rmtree(tree / "vacnet" / "simulate")
-        shutil.copytree(CHECKOUT / "vacnet" / "simulate", tree / "vacnet" / "simulate")
+        subprocess.run(("tar", "--extract", "--directory", directory), input=packed, check=True)
+        # An agent without `timer.py` asks for times that only the node of its own commit takes.
+        kept = () if (tree / "vacnet" / "agent" / "timer.py").exists() else ("node.py",)
+        ours, theirs = CHECKOUT / "vacnet" / "simulate", tree / "vacnet" / "simulate"
+        shutil.copytree(ours, theirs, ignore=shutil.ignore_patterns("__pycache__", *kept), dirs_exist_ok=True)
         command = (sys.executable, "-m", __spec__.name, *names, "--seed", str(seed), "--json", str(file))
         environment = {**os.environ, "PYTHONPATH": str(CHECKOUT)}  # after the directory that it runs in
         subprocess.run(command, cwd=tree, env=environment, stdout=subprocess.DEVNULL, check=True)

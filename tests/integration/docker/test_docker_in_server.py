@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 import secrets
 import shutil
-import tarfile
 
 import pytest
 from msgspec.structs import replace
 
+from tests.archives import unpack
 from tests.guest.server import write_busybox
 from tests.integration.docker.docker_site import socket_of_engine
 from tests.unit.factory.test_metadata_remote import free_address
@@ -135,8 +135,8 @@ async def test_a_container_gets_its_files_and_its_results_come_back(server):
 async def test_the_same_with_apptainer(server, root, is_stopped):
     root.chmod(0o755)
     write_busybox(root / "image.tar")
-    with tarfile.open(root / "image.tar") as files:
-        files.extractall(root / "image", filter="tar")
+    (root / "image").mkdir()
+    unpack(root / "image.tar", root / "image")
     for name in ("dev", "etc", "home", "proc", "sys", "tmp", "var/tmp"):
         (root / "image" / name).mkdir(parents=True)
     options = {"root_image": str(root / "image"), "tmp_binds": ("/scratch",), **TOKEN}

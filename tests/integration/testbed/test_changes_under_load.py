@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import io
 import secrets
 import subprocess
 import sys
-import tarfile
 from pathlib import Path
 
 import pytest
 
+from tests.archives import unpack
 from tests.integration.testbed.stage import PATIENCE_SECONDS, WAITS, Stage, machines, works
 from tools.space.settings import write_keys
 from tools.space.space import CHECKOUT
@@ -77,9 +76,9 @@ def _works_on(stage: Stage) -> None:
 
 def _wheel(commit: str, place: Path) -> Path:
     """Build the wheel of a commit."""
-    packed = subprocess.run(["git", "archive", commit], cwd=CHECKOUT, capture_output=True, check=True)
-    with tarfile.open(fileobj=io.BytesIO(packed.stdout)) as tar:
-        tar.extractall(place, filter="data")
+    place.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["git", "archive", "--output", place / "source.tar", commit], cwd=CHECKOUT, check=True)
+    unpack(place / "source.tar", place)
     building = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", "dist"]
     subprocess.run([*building[:-2]], cwd=place, capture_output=True, check=True)
     (wheel,) = (place / "dist").glob("*.whl")
