@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from html import escape
 from itertools import groupby
@@ -54,7 +55,7 @@ def screen_svg(app: App[None], theme: TerminalTheme) -> str:
             parts += _shapes(text, style or Style(), theme, x, MARGIN + line * CELL_HEIGHT)
             x += cell_len(text) * CELL_WIDTH
     head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" {FONT}'
-    return f'{head} xml:space="preserve" shape-rendering="crispEdges">{"".join(parts)}</svg>\n'
+    return f'{head} shape-rendering="crispEdges">{"".join(parts)}</svg>\n'
 
 
 def _shapes(text: str, style: Style, theme: TerminalTheme, x: int, y: int) -> Iterator[str]:
@@ -69,11 +70,18 @@ def _shapes(text: str, style: Style, theme: TerminalTheme, x: int, y: int) -> It
         width = cell_len(run) * CELL_WIDTH
         if eighths:
             yield _rectangle(x, y, width, eighths, ink.hex)
-        elif run.strip():
-            weight = ' font-weight="bold"' if style.bold else ""
-            place = f'x="{x}" y="{y + BASELINE}" textLength="{width}"'
-            yield f'<text {place} fill="{ink.hex}"{weight}>{escape(run)}</text>'
+        else:
+            yield from _texts(run, x, y, ink.hex, is_bold=bool(style.bold))
         x += width
+
+
+def _texts(run: str, x: int, y: int, fill: str, *, is_bold: bool) -> Iterator[str]:
+    """Place each phrase by itself, because browsers differ in which other spaces they keep."""
+    weight = ' font-weight="bold"' if is_bold else ""
+    for phrase in re.finditer(r"[^ ]+( [^ ]+)*", run):
+        left, width = x + cell_len(run[: phrase.start()]) * CELL_WIDTH, cell_len(phrase[0]) * CELL_WIDTH
+        place = f'x="{left}" y="{y + BASELINE}" textLength="{width}"'
+        yield f'<text {place} fill="{fill}"{weight}>{escape(phrase[0])}</text>'
 
 
 def _rectangle(x: int, y: int, width: int, eighths: int, fill: str) -> str:
