@@ -6,7 +6,6 @@ import asyncio
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
 from functools import partial
 from typing import Generic, ParamSpec, TypeVar
 
@@ -76,10 +75,18 @@ def in_own_thread(job: Callable[[], T], name: str) -> asyncio.Future[T]:
 class SharedThreads(ThreadPoolExecutor):
     """The threads of `asyncio.to_thread`. If the host cannot start another one, a job waits for its turn."""
 
+    _has_thread = False
+
     def submit(self, job: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
+        """Queue a job; raise RuntimeError if there is no thread yet and the host cannot start one."""
         future = Future[T]()
-        with suppress(RuntimeError):  # raised when the job is already in the queue
+        try:
             super().submit(resolve, future, partial(job, *arguments, **keywords))
+        except RuntimeError:  # raised when the job is already in the queue
+            if not self._has_thread:
+                future.cancel()
+                raise
+        self._has_thread = True
         return future
 
 

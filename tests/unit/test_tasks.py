@@ -12,6 +12,12 @@ def no_thread(_thread):
     raise RuntimeError("can't start new thread")
 
 
+def test_a_job_is_refused_if_not_even_the_first_thread_can_start(monkeypatch):
+    monkeypatch.setattr(threading.Thread, "start", no_thread)
+    with SharedThreads() as threads, pytest.raises(RuntimeError):
+        threads.submit(divmod, 7, 2)
+
+
 def test_a_job_waits_for_a_busy_thread_if_no_other_can_start(monkeypatch):
     go = threading.Event()
     with SharedThreads() as threads:
