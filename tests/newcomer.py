@@ -1,7 +1,7 @@
 """`python -m tests.newcomer [COMMIT]` runs the README's first commands the way a newcomer does.
 
 They run in a clone, on a new Debian that has only what the README asks for, as a user who is not root. So
-nothing that this host has installed can hide what they lack. Building that Debian takes root.
+nothing that this host has installed can hide what they lack. Building that Debian takes root on Debian.
 """
 
 from __future__ import annotations
@@ -21,6 +21,8 @@ from tests.guest.debian import run
 CHECKOUT = Path(__file__).parents[1]
 SUITE = "bookworm"
 ASKED_FOR = ("git", "make", "python3-venv", "ca-certificates")
+COMMAND_SECONDS = 1800
+"""Ends what hangs; `make test` takes a sixth of it on two cores."""
 USER = "newcomer"
 HOME = f"/home/{USER}"
 NETWORK_FILES = ("/etc/resolv.conf", "/etc/hosts", "/etc/ssl/certs/ca-certificates.crt", "/etc/pip.conf")
@@ -66,7 +68,8 @@ def _build(root: Path, commit: str) -> Path:
     clone = Path(f"{root}{HOME}/vacnet")
     # Without hard links, or the checkout's own objects would change their owner too.
     run("git", "clone", "--no-hardlinks", "--no-checkout", str(CHECKOUT), str(clone))
-    run("git", "-C", str(clone), "checkout", "--detach", commit)
+    found = subprocess.check_output(["git", "-C", CHECKOUT, "rev-parse", commit], encoding="utf-8")
+    run("git", "-C", str(clone), "checkout", "--detach", found.strip())
     run("chroot", str(root), "chown", "--recursive", f"{USER}:", HOME)
     return clone
 
@@ -81,9 +84,8 @@ def _succeeds(root: Path, command: str) -> bool:
     ]
     user = ("setpriv", f"--reuid={USER}", f"--regid={USER}", "--init-groups", "--inh-caps=-all")
     network = {name: value for name, value in os.environ.items() if NETWORK_VARIABLES.fullmatch(name)}
-    done = subprocess.run(
-        [*host, *user, "sh", "-c", command], env=network | VARIABLES, stdin=subprocess.DEVNULL, check=False
-    )
+    words = ["timeout", "--foreground", "--verbose", str(COMMAND_SECONDS), *host, *user, "sh", "-c", command]
+    done = subprocess.run(words, env=network | VARIABLES, stdin=subprocess.DEVNULL, check=False)
     return done.returncode == 0
 
 
