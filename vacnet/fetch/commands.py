@@ -23,7 +23,7 @@ from vacnet.config.values import HIDDEN
 from vacnet.fetch.writers import check_program
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
-from vacnet.tasks import in_own_thread
+from vacnet.tasks import StillRunningError, Tasks, in_own_thread
 
 BYTES_MAX = 1 << 16
 CHECK_SECONDS = 5.0
@@ -91,7 +91,7 @@ class CommandRunner:
         self._stderr = DEVNULL if prints_secrets else PIPE
         self._lock = asyncio.Lock()
         self._last: _Run | None = None
-        self._check: asyncio.Future[Problem | None] | None = None
+        self._checks = Tasks[Path, Problem | None]()
 
     async def run(self, line: str, seconds: float) -> bytes:
         """Run a command and return its output. Then kill whatever is left of its process group.
@@ -136,13 +136,13 @@ class CommandRunner:
 
     async def _check_program(self, path: Path) -> None:
         """Refuse a program that others can change. On a file system that hangs, only one thread waits."""
-        if self._check is None or self._check.done():
-            self._check = in_own_thread(partial(check_program, path), self._subject)
-            self._check.add_done_callback(asyncio.Future.exception)  # it may fail when nobody waits any more
-            await asyncio.wait([self._check], timeout=CHECK_SECONDS)
-        if not self._check.done():
-            raise self._error("unreadable", "is on a file system that hangs", "move it to a local disk")
-        if problem := self._check.result():
+        check = partial(in_own_thread, partial(check_program, path), self._subject)
+        try:
+            problem = await self._checks.run(path, check, CHECK_SECONDS)
+        except StillRunningError:
+            text = "is on a file system that hangs"
+            raise self._error("unreadable", text, "move it to a local disk") from None
+        if problem:
             raise UnavailableError(problem)
 
     def _error(self, what: str, text: str, remedy: str) -> UnavailableError:

@@ -10,10 +10,12 @@ import errno
 import grp
 import os
 import pwd
+import shutil
 import stat
 import struct
 from collections.abc import Collection, Iterator
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from shlex import quote
 
@@ -34,13 +36,14 @@ def check_program(path: Path) -> Problem | None:
     """Return `program.open` if others can change or replace a program or, for a script, its interpreter.
 
     Raises:
-        OSError: one of the two does not exist, or is out of reach.
+        OSError: one of them does not exist, or is out of reach.
     """
-    trusted = {0, os.geteuid()}
-    if problem := check_writers(path, "program.open", trusted):
-        return problem
-    interpreter = _interpreter(path)
-    return check_writers(interpreter, "program.open", trusted) if interpreter else None
+    programs = [path]
+    for program in programs:  # an interpreter may be a script too
+        if problem := check_writers(program, "program.open", {0, os.geteuid()}):
+            return problem
+        programs += [one for one in _interpreters(program) if one not in programs]
+    return None
 
 
 def check_writers(path: Path, code: str, trusted: Collection[int]) -> Problem | None:
@@ -127,13 +130,17 @@ def _is_private(gid: int, trusted: Collection[int]) -> bool:
     return all(user.pw_uid in trusted for user in pwd.getpwall() if user.pw_gid == gid)
 
 
-def _interpreter(path: Path) -> Path | None:
+def _interpreters(path: Path) -> list[Path]:
+    """Return the program that a script's first line names and, if that is `env`, the one that it finds."""
     if not (path.is_file() and os.access(path, os.R_OK)):
-        return None
+        return []
     with path.open("rb") as file:
         line = file.readline(FIRST_LINE_BYTES).partition(b"\0")[0]
-    words = line[2:].split() if line.startswith(b"#!") else []
-    return Path(os.fsdecode(words[0])) if words else None
+    words = os.fsdecode(line[2:]).split() if line.startswith(b"#!") else []
+    found = words[:1]
+    if found and Path(found[0]).name == "env":
+        found += islice(filter(None, map(shutil.which, words[1:])), 1)
+    return list(map(Path, found))
 
 
 def _user(uid: int) -> str:

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from pathlib import Path
 
 import pytest
 
@@ -92,6 +93,26 @@ async def test_without_a_thread_the_command_fails_and_later_runs_again(tmp_path,
         patch.setattr(threading.Thread, "start", no_thread)
         with wording.raises(UnavailableError, "queue.cannot-run"):
             await counter.count(line)
+    assert await counter.count(line) == 1
+
+
+async def test_a_file_system_that_hangs_holds_up_only_the_programs_on_it(tmp_path, monkeypatch):
+    line, counter, answers = command(tmp_path, "echo 1"), JobCounter(), threading.Event()
+    lstat = Path.lstat
+
+    def hanging(path):
+        if path == tmp_path:
+            answers.wait()
+        return lstat(path)
+
+    monkeypatch.setattr(Path, "lstat", hanging)
+    try:
+        with monkeypatch.context() as patch, wording.raises(UnavailableError, "queue.unreadable"):
+            patch.setattr("vacnet.fetch.commands.CHECK_SECONDS", 0.05)
+            await counter.count(line)
+        assert await counter.count("/bin/echo 2") == 2
+    finally:
+        answers.set()
     assert await counter.count(line) == 1
 
 

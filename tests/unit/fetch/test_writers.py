@@ -113,9 +113,14 @@ def test_what_belongs_to_another_user_is_refused(program, name):
     wording.check(str(check_program(link)))
 
 
-def test_an_interpreter_that_others_can_change_is_refused(program):
+@pytest.mark.parametrize(
+    "first", ["{}/count -x", "/usr/bin/env count", "/usr/bin/env -S count", "{}/between"]
+)
+def test_an_interpreter_that_others_can_change_is_refused(program, monkeypatch, first):
+    monkeypatch.setenv("PATH", str(program.parent))
+    program.with_name("between").write_text(f"#!{program}\n")
     script = program.with_name("script")
-    script.write_text(f"#! {program} -x\n")
+    script.write_text(f"#! {first.format(program.parent)}\n")
     script.chmod(0o755)
     assert check_program(script) is None
     program.chmod(0o757)
