@@ -340,6 +340,12 @@ def test_settings_that_others_can_change_are_warned_of_once(check, tmp_path, ope
     wording.check([found["text"], found["remedy"]])
 
 
+def test_the_check_leaves_nothing_in_an_empty_state_directory(check, tmp_path):
+    (tmp_path / "state").mkdir()
+    check(f'state_directory = "{tmp_path}/state"\n')
+    assert list((tmp_path / "state").iterdir()) == []
+
+
 def test_a_settings_file_that_is_a_link_to_dev_null_is_not_warned_of(check, tmp_path):
     (tmp_path / "etc/conf.d/off.toml").symlink_to("/dev/null")
     assert "settings.open" not in {one["code"] for one in check("# nothing\n")}
