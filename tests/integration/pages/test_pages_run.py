@@ -132,8 +132,8 @@ def test_a_space_is_run_as_the_guide_says(space: PageSpace) -> None:
     found = {word: printed for text, printed in told.items() for word in text.split("\n") if printed}
     assert "`vacnet undrain`" in found["systemctl disable --now vacnet"], "the drain was waited for"
     assert found["vacnet peers check"].count("● yes") == 1
-    assert "hello on vac01.example.org: " in found["vacnet why hello"]
-    assert "\nHere " in found["vacnet why hello"]
+    assert "`vacnet why hello --full`" in found["vacnet why hello"]
+    assert "\nSpace " in found["vacnet why hello"]
     assert "2 live" in next(printed for text, printed in told.items() if "--peer" in text)
 
 
