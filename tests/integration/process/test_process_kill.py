@@ -164,10 +164,11 @@ async def test_a_machine_that_cannot_be_ended_hides_no_end_of_another(site, monk
 async def test_a_machine_whose_folder_is_removed_is_ended_by_its_supervisor(site):
     word, driver = token(), site.driver()
     spec = site.spec(f"exec sleep {word}")
-    await driver.start(spec)
+    supervisor = int((await driver.start(spec)).split(":")[0])
     await until(lambda: with_argument(word), "the payload sleeps")
     (spec.directory / "engine" / "plan.json").unlink()
     await until(lambda: not with_argument(word), "the supervisor has noticed")
+    await until(lambda: not _alive(supervisor), "the supervisor has ended")
     assert await driver.list_machines() == {}
     await driver.remove(spec.id)
 
