@@ -26,6 +26,8 @@ from tools.space.space import Member, Space, until
 pytestmark = pytest.mark.engine("promtool")
 
 PATIENCE_SECONDS = 120.0
+OF_FURTHER_TARGETS = re.compile(r"vacnet_space_target_position\{[^}]*\} (== [2-9]|<= \d)")
+"""A panel has a query for each colour, and this space has only one target."""
 CONFIG = """\
 global: {{scrape_interval: 1s, evaluation_interval: 1s}}
 rule_files: [{rules}]
@@ -133,6 +135,9 @@ def test_each_panel_shows_something_or_says_that_there_is_nothing(
 ) -> None:
     for target in panel["targets"]:
         found = prometheus.query(_chosen(target["expr"]))
+        if OF_FURTHER_TARGETS.search(target["expr"]):
+            assert not found, target["expr"]
+            continue
         assert found or "noValue" in panel["fieldConfig"]["defaults"], target["expr"]
         for label in re.findall(r"\{\{(\w+)\}\}", target["legendFormat"]):
             assert all(one["metric"].get(label) for one in found), (label, found)
