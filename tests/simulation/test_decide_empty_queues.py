@@ -103,10 +103,10 @@ def test_payloads_that_say_300_after_half_an_hour_waste_few_under_the_default_pr
         processors=40,
         seconds=hours * HOUR,
     )
-    # Until the first 300 they cannot be told from pilots that work, which must fill the site by then.
+    # Until the first 300 they cannot be told from pilots that work, which fill the site in two rounds.
     first_300_at = min(end.at for end in counts.ends)
     later = [start for start in counts.of("waiting") if start.at >= first_300_at]
-    assert len(counts.of("waiting")) - len(later) <= 3 * 40
+    assert sum(start.at < 2 * waiting.fizzle_seconds for start in counts.of("waiting")) <= 20
     assert 1 <= len(later) <= 13
 
 
