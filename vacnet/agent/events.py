@@ -109,7 +109,7 @@ class Reason(msgspec.Struct, frozen=True):
 
     target: str
     rule: str
-    """Stable name: `host.draining`, `window.back-off`, `ticket.waiting`, `share.drawn`, `chosen` …"""
+    """Stable name: `host.draining`, `window.back-off`, `ticket.waiting`, `share.other`, `chosen` …"""
     words: str = ""
     numbers: Mapping[str, float | int | str] = msgspec.field(default_factory=dict)
 

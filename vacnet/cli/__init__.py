@@ -134,7 +134,9 @@ _OPTION_HINTS = {
         "only `space`, `machines`, `factories`, `targets` and `peers check` can ask another host, so run "
         "your command on that host"
     ),
-    "--factory": ("only `vacnet machines` has this option, so run your command on the other factory's host"),
+    "--factory": (
+        "only `machines` and `why` have this option, so run your command on the other factory's host"
+    ),
 }
 """Options that only some commands have, but that people try with others."""
 _HINTS = {

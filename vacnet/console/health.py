@@ -121,10 +121,10 @@ CONDITION_KINDS: Mapping[str, ConditionKind] = {
     "crashes": ConditionKind(
         Status.WARNING,
         (
-            "this host has crashed or lost power at least three times, each within a day of the last; after "
-            "the third time no machines start for an hour, and after each further one for twice as long; "
-            "ends after a day without a crash. Or the factory itself has ended unexpectedly five times in a "
-            "row; ends after an hour. A restart of the factory ends both"
+            "this host has crashed or lost power at least 3 times, each within 6 hours of the last; then no "
+            "machines start for 1 hour, and after each further crash for twice as long; ends after 6 hours "
+            "without a crash. Or the factory itself has ended unexpectedly 5 times in a row; ends after "
+            "1 hour. A restart of the factory ends both"
         ),
     ),
     "wrong-key": ConditionKind(Status.WARNING, "some datagrams use unknown keys or come from another space"),

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from textwrap import wrap
 
+from vacnet.agent.constraints import ROOM_CONSTRAINTS
 from vacnet.agent.events import Reason
 from vacnet.console import model
 from vacnet.console.why_room import room_lines
@@ -102,7 +103,7 @@ def _back_off(why: Why) -> str:
 
 def waits_without_room(why: Why) -> bool:
     """Return whether the target lacks room here but also has no work, so that more room would not help."""
-    lacks_room = why.reason is not None and why.reason.rule.startswith("fit")
+    lacks_room = why.reason is not None and why.reason.rule in ROOM_CONSTRAINTS
     return lacks_room and why.window.state in {WindowState.BACK_OFF, WindowState.EMPTY} and not why.vetoes
 
 

@@ -26,7 +26,6 @@ VERDICTS: Mapping[str, str] = {
     "ticket.waiting": "a machine may start soon",
     "ticket.ready-to-claim": "a machine may start soon",
     "ticket.claimed": "a machine is about to start",
-    "ticket.ready-to-start": "a machine is about to start",
     "cap.claimed": "a machine is about to start",
     "open.not-drawn": "a machine may start any second",
     "choice.pause": "a machine may start any second",

@@ -248,6 +248,12 @@ def test_back_off_decides_before_lack_of_room():
     assert shown["Here"] == alone["Here"].replace("(window.back-off)", "full (fit.none)")
 
 
+@pytest.mark.parametrize("rule", ["fit.none", "quota.used-up", "room.kept", "room.superslot"])
+def test_an_empty_queue_decides_before_any_lack_of_room(rule):
+    why = replace(IDLE, window=replace(WINDOW, state="empty"), reason=Reason("idle", rule, "full"))
+    assert answer(why, 100).splitlines()[0].endswith(VERDICTS["queue.empty"])
+
+
 def test_lack_of_room_names_the_targets_that_use_it():
     holders = (RoomHolder(target="atlas", machines=4, processors=4, max_wallclock_seconds=86_400),)
     reason = Reason("worker", "fit.none", "no room: needs 1 processor (0 free)")

@@ -186,7 +186,7 @@ class DashboardOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 REFRESH_SECONDS = 1.0
-"""The same as the factories' heartbeat interval."""
+"""Times on the screen count in seconds."""
 MACHINES_SECONDS = 3.0
 """Longer, because machines are asked for over the network; the heading shows how old the answer is."""
 DELAY_SECONDS = 10.0

@@ -169,7 +169,7 @@ async def test_events_are_asked_for_once_each_and_the_newest_are_kept():
 
 
 def decided(made, chosen):
-    reasons = (Reason("a", "share.drawn", "FIRST"), Reason("b", "window.back-off", "SECOND"))
+    reasons = (Reason("a", "share.other", "FIRST"), Reason("b", "window.back-off", "SECOND"))
     decision = Decision(at=1.0, chosen=chosen, reasons=reasons)
     return DecisionState(factory=HERE, time=NOW, made=made, decision=decision)
 
