@@ -35,11 +35,11 @@ from tests.unit.console.builders import GIB, make_factory, make_machine, make_ta
 from tools.bench.figure import Figure, quantile, quantiles
 from tools.bench.plain_screen import PlainScreen
 from tools.bench.start_up import seconds_of
+from vacnet.api.answers import Machines, SpaceState
+from vacnet.api.client import Client
+from vacnet.api.space import FactoryState, TargetState
 from vacnet.console.dashboard.app import Dashboard
 from vacnet.console.dashboard.screen import DashboardOptions
-from vacnet.factory.api.client import Client
-from vacnet.factory.api.types import Machines, SpaceState
-from vacnet.view.types import FactoryState, TargetState
 
 FACTORIES, TARGETS, MACHINES = 5_000, 20, 30
 COLUMNS, LINES = 160, 50

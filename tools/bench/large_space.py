@@ -15,7 +15,7 @@ from tools.bench.crowd import Crowd
 from tools.bench.figure import Figure, cpu_seconds, pss_mib, quantile
 from tools.space import Space, settings
 from tools.space.space import until
-from vacnet.factory.api.types import HoldOrder
+from vacnet.api.answers import HoldOrder
 
 FACTORIES = 5_000
 TARGETS = [f"target{number}" for number in range(20)]

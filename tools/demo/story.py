@@ -12,8 +12,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tools.demo.server import Progress
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.types import TargetState
+from vacnet.api.answers import SpaceState
+from vacnet.api.space import TargetState
 
 WORKER = "demo-mandelbrot"
 """The target that takes its work from the queue."""

@@ -13,7 +13,8 @@ from types import ModuleType
 from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet import problems
 from vacnet.accounting import sums
-from vacnet.agent import events
+from vacnet.api import answers, rules, space, why
+from vacnet.api import history as api_history
 from vacnet.cli import config, history, key, logs, pipe
 from vacnet.cli import peers as cli_peers
 from vacnet.cli.checks import health as cli_health
@@ -21,14 +22,14 @@ from vacnet.cli.checks import support
 from vacnet.config import model, show
 from vacnet.console import health, peers
 from vacnet.decide import placement, shares
-from vacnet.factory.api import types
 from vacnet.simulate import result
-from vacnet.view import types as view
 
 SOURCES = (
-    types,
-    view,
-    events,
+    answers,
+    space,
+    api_history,
+    why,
+    rules,
     history,
     sums,
     cli_health,

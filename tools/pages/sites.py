@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from tests.unit.console import scenes
 from tests.unit.console.builders import NOW, make_factory, make_target, make_view
-from vacnet.factory.api.client import Client
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.processors import count_processors
-from vacnet.view.timeline import DRAIN, UPDATE, Point, Sample, Timeline, mark_of, point_of, timeline_of
-from vacnet.view.types import FactoryState, TargetState
+from vacnet.api.answers import SpaceState
+from vacnet.api.client import Client
+from vacnet.api.processors import count_processors
+from vacnet.api.space import FactoryState, TargetState
+from vacnet.api.timeline import DRAIN, UPDATE, Point, Sample, Timeline, mark_of, point_of, timeline_of
 
 HOUR = 3600.0
 SHARES = {"atlas": 0.35, "cms": 0.3, "gridpp": 0.15, "lhcb": 0.12, "local": 0.08}

@@ -23,10 +23,10 @@ from typing import Self
 
 from tools.space import settings
 from vacnet import __version__
+from vacnet.api.answers import SpaceState
+from vacnet.api.client import Client, ClientError
 from vacnet.config.model import Settings
 from vacnet.drivers.process import processes
-from vacnet.factory.api.client import Client, ClientError
-from vacnet.factory.api.types import SpaceState
 from vacnet.factory.drivers import AnyDriver, Drivers
 from vacnet.factory.settings import RunOptions, find, read
 from vacnet.fetch.fetcher import Fetcher

@@ -32,7 +32,7 @@ from tools.testbed.node import (
     Plan,
     TestbedError,
 )
-from vacnet.factory.api.client import ClientError
+from vacnet.api.client import ClientError
 
 READY_SECONDS = 120.0
 """Five nodes take ten seconds or so on two idle cores."""

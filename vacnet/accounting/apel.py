@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 
 from vacnet.accounting.sums import benchmarks
-from vacnet.view.types import AccountedMachine, AccountingOwner
+from vacnet.api.history import AccountedMachine, AccountingOwner
 
 V03, V04 = "v0.3", "v0.4"
 KIB = 1024

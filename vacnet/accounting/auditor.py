@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from vacnet.accounting.sums import benchmarks
-from vacnet.view.types import AccountedMachine, AccountingOwner
+from vacnet.api.history import AccountedMachine, AccountingOwner
 
 MIB = 1 << 20
 

@@ -18,10 +18,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from vacnet.accounting import apel, auditor
+from vacnet.api.history import AccountedMachine, AccountingOwner
 from vacnet.config.model import Settings
 from vacnet.config.sections import AccountingFormat
 from vacnet.problems import Problem
-from vacnet.view.types import AccountedMachine, AccountingOwner
 
 FILE_MACHINES_MAX = 1000
 """APEL's messages must be smaller than 1 MB."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
-from vacnet.view.types import AccountedMachine, AccountingOwner
+from vacnet.api.history import AccountedMachine, AccountingOwner
 
 
 def _local_time(wall: float) -> str:

@@ -20,12 +20,13 @@ from random import Random
 from typing import assert_never
 
 from vacnet.agent import events
-from vacnet.agent.events import AgentSettings, Decision, Effect, Notify, Restored
+from vacnet.agent.events import AgentSettings, Effect, Notify, Restored
 from vacnet.agent.inbox import URGENT_DELAY_SECONDS, GossipInbox
 from vacnet.agent.local_target import LocalTarget, SavedTarget
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
+from vacnet.api.rules import Decision
 from vacnet.config.model import Target
 from vacnet.decide.host_failures import NOT_SUSPECTED
 from vacnet.gossip.activity import RecentActivity

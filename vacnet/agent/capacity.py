@@ -11,10 +11,10 @@ from collections.abc import Iterator, Mapping
 import msgspec
 
 from vacnet.agent.claims import AwaitedRoom, OwnClaim, OwnReservation
-from vacnet.agent.events import Reason
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import SpaceTarget
+from vacnet.api.rules import Reason
 from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.placement import Allocation, Placement, Resources, Superslot

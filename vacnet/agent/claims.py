@@ -21,7 +21,7 @@ from random import Random
 
 import msgspec
 
-from vacnet.agent.events import Reason
+from vacnet.api.rules import Reason
 from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.backoff import WindowState

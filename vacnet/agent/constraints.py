@@ -139,8 +139,3 @@ CONSTRAINTS: Mapping[str, Callable[[StartCheck], object]] = {
     "fit.none": lambda check: not check.fits,
 }
 """The stable name of each constraint, and a test that is true if the constraint blocks a start."""
-
-ROOM_CONSTRAINTS = frozenset(
-    {"room.awaited", "room.filling", "room.superslot", "room.kept", "fit.none", "fit.never", "quota.used-up"}
-)
-"""Constraints that mean that only room is missing. This factory may then keep room for a large target."""

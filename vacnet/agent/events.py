@@ -13,9 +13,9 @@ from types import MappingProxyType
 
 import msgspec
 
+from vacnet.api.rules import Decision
 from vacnet.config.model import Model, Target
 from vacnet.decide.host_failures import Suspicion
-from vacnet.decide.shares import Choice
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult
@@ -102,28 +102,6 @@ class Notify(msgspec.Struct, frozen=True):
     name: str
     fields: Mapping[str, object] = msgspec.field(default_factory=dict)
     warning: bool = False
-
-
-class Reason(msgspec.Struct, frozen=True):
-    """Why a target was or was not chosen; if `target` is empty, a host-wide veto."""
-
-    target: str
-    rule: str
-    """Stable name: `host.draining`, `window.back-off`, `ticket.waiting`, `share.other`, `chosen` …"""
-    words: str = ""
-    numbers: Mapping[str, float | int | str] = msgspec.field(default_factory=dict)
-
-
-class Decision(msgspec.Struct, frozen=True):
-    """One look at all targets: what was chosen, and the reason for each."""
-
-    at: float
-    """Monotonic seconds."""
-    chosen: str
-    """The target, empty for none."""
-    reasons: tuple[Reason, ...]
-    choice: Choice | None = None
-    """The draw by share; None: no draw was made."""
 
 
 class Decided(msgspec.Struct, frozen=True):

@@ -25,13 +25,14 @@ from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation, RoomDemand
-from vacnet.agent.constraints import ROOM_CONSTRAINTS, StartCheck
-from vacnet.agent.events import AgentSettings, Decision, Effect, Reason, StartMachine, Ticket
+from vacnet.agent.constraints import StartCheck
+from vacnet.agent.events import AgentSettings, Effect, StartMachine, Ticket
 from vacnet.agent.local_target import LocalTarget, SavedTarget, new_local_target
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import CountedMembers, members_of, new_space_target, rule_version_of
 from vacnet.agent.take_back import TakeBack, surplus_by_target
+from vacnet.api.rules import ROOM_CONSTRAINTS, Decision, Reason
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState

@@ -18,9 +18,10 @@ from random import Random
 import msgspec
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
-from vacnet.agent.constraints import ROOM_CONSTRAINTS, StartCheck
+from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import AskToLeave
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.api.rules import ROOM_CONSTRAINTS
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.placement import Allocation

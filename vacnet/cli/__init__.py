@@ -86,8 +86,8 @@ def _discard_stdout() -> None:
 
 def _as_command_error(error: BaseException) -> CommandError | None:
     """Return any error as the problem to print with its exit code, or None if it is a bug in vacnet."""
+    from vacnet.api.client import ClientError
     from vacnet.cli.errors import CommandError, UsageError  # late: only failures need them
-    from vacnet.factory.api.client import ClientError
 
     match error:
         case CommandError() | ClientError():

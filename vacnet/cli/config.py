@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from cyclopts import Parameter
 
+from vacnet.api.client import ClientError
 from vacnet.cli import files
 from vacnet.cli.app import DEFAULT_OUTPUT, FactoryOptions, OutputOptions, group
 from vacnet.cli.errors import CommandError, UsageError
@@ -35,7 +36,6 @@ from vacnet.config.values import RefusedError
 from vacnet.console import model
 from vacnet.console.model import Column, Table, Tone, View, cell
 from vacnet.exits import Exit
-from vacnet.factory.api.client import ClientError
 from vacnet.factory.settings import (
     CONFIG_DIRECTORY,
     MAIN_FILE,

@@ -9,8 +9,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Literal, NoReturn
 
+from vacnet.api.client import Client, ClientError, default_socket
 from vacnet.cli.errors import CommandError
-from vacnet.factory.api.client import Client, ClientError, default_socket
 
 NameKind = Literal["targets", "machines", "factories", "peers"]
 

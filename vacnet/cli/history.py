@@ -12,6 +12,10 @@ import msgspec
 
 from vacnet.accounting.spool import FILE_FORMATS, FILE_MACHINES_MAX, new_name, publish, write
 from vacnet.accounting.sums import Sum, as_csv, sums
+from vacnet.api.answers import HISTORY_SECONDS_MAX, SCHEMA, TimelineState
+from vacnet.api.client import Client, ClientError
+from vacnet.api.history import AccountedMachine, AccountingOwner
+from vacnet.api.timeline import OTHERS, Point, Timeline
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, TARGET, FactoryOptions
 from vacnet.cli.errors import CommandError, UsageError
@@ -20,11 +24,7 @@ from vacnet.config.sections import AccountingFormat
 from vacnet.console.accounting import accounting_view
 from vacnet.console.history import HOUR, history_view
 from vacnet.exits import Exit
-from vacnet.factory.api.client import Client, ClientError
-from vacnet.factory.api.types import HISTORY_SECONDS_MAX, SCHEMA, TimelineState
 from vacnet.quantities import plural
-from vacnet.view.timeline import OTHERS, Point, Timeline
-from vacnet.view.types import AccountedMachine, AccountingOwner
 
 By = Literal["target", "hour", "day", "outcome", "code", "kind", "factory"]
 

@@ -14,6 +14,17 @@ import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
+from vacnet.api.answers import (
+    ENDED_MAX,
+    HISTORY_SECONDS_MAX,
+    REMOTE_ENDED_MAX,
+    History,
+    Machines,
+    SpaceState,
+    WhyState,
+)
+from vacnet.api.client import Client, ClientError
+from vacnet.api.space import FactoryState
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, NO_PEERS, TARGET, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError, UsageError, suggest, suggest_similar
@@ -23,18 +34,7 @@ from vacnet.console.machines import machines_view
 from vacnet.console.model import clean
 from vacnet.console.targets import targets_view
 from vacnet.exits import Exit
-from vacnet.factory.api.client import Client, ClientError
-from vacnet.factory.api.types import (
-    ENDED_MAX,
-    HISTORY_SECONDS_MAX,
-    REMOTE_ENDED_MAX,
-    History,
-    Machines,
-    SpaceState,
-    WhyState,
-)
 from vacnet.problems import Problem
-from vacnet.view.types import FactoryState
 
 if TYPE_CHECKING:
     from vacnet.cli.remote import SpaceReader

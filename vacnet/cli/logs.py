@@ -20,6 +20,9 @@ from cyclopts import Parameter
 from cyclopts.validators import Number
 
 from vacnet import __version__
+from vacnet.api.answers import SpaceState
+from vacnet.api.client import Client
+from vacnet.api.history import EventState
 from vacnet.cli import output
 from vacnet.cli.app import DEFAULT_OUTPUT, LOCAL, MACHINE, TARGET, FactoryOptions, OutputOptions, group
 from vacnet.cli.errors import CommandError, UsageError, suggest, suggest_similar
@@ -29,13 +32,10 @@ from vacnet.console.machines import event_line
 from vacnet.console.model import clean
 from vacnet.console.space import space_view
 from vacnet.exits import Exit
-from vacnet.factory.api.client import Client
-from vacnet.factory.api.types import SpaceState
 from vacnet.gossip.security import key_id
 from vacnet.problems import Problem
 from vacnet.quantities import plural
 from vacnet.view.space import view_of
-from vacnet.view.types import EventState
 
 if TYPE_CHECKING:
     from vacnet.factory.api.recording_format import Replay

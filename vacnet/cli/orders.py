@@ -8,14 +8,14 @@ from typing import Annotated
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
+from vacnet.api.answers import DrainOrder, DrainState, HoldOrder, StopOrder
+from vacnet.api.client import Client, ClientError
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, MACHINE, TARGET, FactoryOptions, group
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.lists import suggest_target
 from vacnet.console import orders
 from vacnet.exits import Exit
-from vacnet.factory.api.client import Client, ClientError
-from vacnet.factory.api.types import DrainOrder, DrainState, HoldOrder, StopOrder
 
 DRAIN_ANSWER_SECONDS = 30.0
 """How long to wait for the answer: it needs the state of all engines, and a busy engine takes seconds."""

@@ -20,16 +20,16 @@ from typing import Self, TypeVar
 import msgspec
 
 from vacnet import __version__
+from vacnet.api.answers import SpaceState
+from vacnet.api.client import Client, ClientError
+from vacnet.api.space import SpaceView
 from vacnet.cli.app import FactoryOptions, OutputOptions, RemoteOptions
 from vacnet.cli.connect import find_socket
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.console.model import View
 from vacnet.exits import Exit
-from vacnet.factory.api.client import Client, ClientError
-from vacnet.factory.api.types import SpaceState
 from vacnet.problems import ProblemError
 from vacnet.quantities import duration
-from vacnet.view.types import SpaceView
 
 _Answer = TypeVar("_Answer")
 

@@ -21,6 +21,8 @@ from typing import Annotated
 
 import msgspec
 
+from vacnet.api.answers import Peers, PeerState
+from vacnet.api.client import ClientError
 from vacnet.cli import files, output
 from vacnet.cli.app import (
     DEFAULT_OUTPUT,
@@ -40,8 +42,6 @@ from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
 from vacnet.console.model import age
 from vacnet.console.peers import CheckedPeer, PeerCheck, check_view, listed_view, peers_view
 from vacnet.exits import Exit
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import Peers, PeerState
 from vacnet.gossip import messages
 from vacnet.gossip.messages import Address, Hello, Type, Welcome
 from vacnet.gossip.observer import ObserverSession

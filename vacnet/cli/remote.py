@@ -19,14 +19,14 @@ from typing import NoReturn, Self
 
 import msgspec
 
+from vacnet.api.answers import Machines, SpaceState
+from vacnet.api.client import ClientError
 from vacnet.cli.app import RemoteOptions
 from vacnet.cli.errors import CommandError
 from vacnet.cli.files import LoadedConfig, load_config, read_named_keys
 from vacnet.cli.output import space_state
 from vacnet.config.text import ADDRESS_FORM, parse_address, resolver_problem
 from vacnet.exits import Exit
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import Machines, SpaceState
 from vacnet.gossip.messages import Address
 from vacnet.gossip.observer import Observer
 from vacnet.gossip.security import Key, KeyRing, Role

@@ -18,6 +18,9 @@ from typing import Annotated, Literal
 from cyclopts import Parameter
 from msgspec.structs import replace
 
+from vacnet.api.answers import SpaceState
+from vacnet.api.client import Client
+from vacnet.api.space import MachineState, TargetState
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import load_config, read_scenario_file
@@ -31,13 +34,10 @@ from vacnet.console.plot.printed import print_plot
 from vacnet.console.plot.svg import POINTS, plot_svg
 from vacnet.console.simulate import simulate_view
 from vacnet.exits import Exit
-from vacnet.factory.api.client import Client
-from vacnet.factory.api.types import SpaceState
 from vacnet.quantities import duration, plural
 from vacnet.simulate.result import RunLog, build_result, timeline_of_run
 from vacnet.simulate.scenario import FACTORIES_MAX, Site, read_site
 from vacnet.simulate.vac3 import RULES
-from vacnet.view.types import MachineState, TargetState
 
 
 def simulate(

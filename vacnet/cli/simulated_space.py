@@ -11,18 +11,20 @@ from itertools import count
 from typing import NoReturn, Self
 
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import Decided, Decision, MachineEnded, Notify, RestoredMachine, StartMachine
+from vacnet.agent.events import Decided, MachineEnded, Notify, RestoredMachine, StartMachine
+from vacnet.api import answers
+from vacnet.api.client import ClientError
+from vacnet.api.history import EventState
+from vacnet.api.rules import Decision
+from vacnet.api.space import MachineState
+from vacnet.api.timeline import Mark, Sample, Timeline, marks_between, point_of, timeline_of
 from vacnet.cli.output import space_state
 from vacnet.exits import Exit
-from vacnet.factory.api import types
-from vacnet.factory.api.client import ClientError
 from vacnet.problems import Problem
 from vacnet.simulate.agents import AgentSpace
 from vacnet.simulate.scenario import HOUR_SECONDS, Site
 from vacnet.view.reasons import explain_decision
 from vacnet.view.space import view_of, with_proofs
-from vacnet.view.timeline import Mark, Sample, Timeline, marks_between, point_of, timeline_of
-from vacnet.view.types import EventState, MachineState
 from vacnet.view.why import why_of
 
 STEP_SECONDS = 0.1
@@ -56,7 +58,7 @@ class SimulatedSource:
         self._began_wall, self._lock = time.time(), threading.Lock()
         self._events: deque[EventState] = deque(maxlen=EVENTS_MAX)
         self._serials = count(1)
-        self._snapshots: deque[types.SpaceState] = deque(maxlen=SNAPSHOTS_MAX)
+        self._snapshots: deque[answers.SpaceState] = deque(maxlen=SNAPSHOTS_MAX)
         self._samples: deque[Sample] = deque(maxlen=SAMPLES_MAX)
         self._marks: deque[Mark] = deque(maxlen=EVENTS_MAX)
         self._decision: tuple[float | None, Decision | None] = None, None
@@ -94,11 +96,11 @@ class SimulatedSource:
         text = f"the simulation runs at pace {speed} instead of {self._pace:g}"
         return [Problem("simulation.slow", text, "simulate fewer factories, or lower --pace")]
 
-    def space(self) -> types.SpaceState:
+    def space(self) -> answers.SpaceState:
         with self._lock:
             return self._space()
 
-    def machines_of(self, factory: str, ended: int = 0) -> types.Machines:
+    def machines_of(self, factory: str, ended: int = 0) -> answers.Machines:
         """Return the running machines of a factory, then its last `ended` machines that have ended."""
         with self._lock:
             found = [one for node in self._nodes if node.name == factory for one in node.machines.values()]
@@ -108,34 +110,34 @@ class SimulatedSource:
         live = [state for state in states if state.ended is None]
         past = sorted((state for state in states if state.ended), key=lambda state: state.ended or 0.0)
         chosen = (*live, *past[max(0, len(past) - ended) :])
-        return types.Machines(factory=factory, time=self.clock(), machines=chosen)
+        return answers.Machines(factory=factory, time=self.clock(), machines=chosen)
 
-    def peers(self) -> types.Peers:
+    def peers(self) -> answers.Peers:
         """Return no peers, because the scenario sets the network delays."""
-        return types.Peers(factory=self._here, time=self.clock(), peers=())
+        return answers.Peers(factory=self._here, time=self.clock(), peers=())
 
-    def events(self, after: int = 0, limit: int = 100) -> types.Events:
+    def events(self, after: int = 0, limit: int = 100) -> answers.Events:
         with self._lock:
             found = tuple(event for event in self._events if event.serial > after)[:limit]
-        return types.Events(factory=self._here, time=self.clock(), events=found)
+        return answers.Events(factory=self._here, time=self.clock(), events=found)
 
-    def why(self, target: str) -> types.WhyState:
+    def why(self, target: str) -> answers.WhyState:
         with self._lock:
             why = why_of(self._agent, target, self._clock.now)
         if why is None:
             raise ClientError(
                 "target.unknown", f"the scenario has no target {target}", exit_code=Exit.NO_INPUT
             )
-        return types.WhyState(factory=self._here, time=self.clock(), why=why)
+        return answers.WhyState(factory=self._here, time=self.clock(), why=why)
 
-    def decision(self, at: int) -> types.DecisionState:  # noqa: ARG002 (only the last is kept)
+    def decision(self, at: int) -> answers.DecisionState:  # noqa: ARG002 (only the last is kept)
         made, decision = self._decision
-        return types.DecisionState(factory=self._here, time=self.clock(), made=made, decision=decision)
+        return answers.DecisionState(factory=self._here, time=self.clock(), made=made, decision=decision)
 
     def log_tail(self, machine: str, lines: int) -> bytes:  # noqa: ARG002
         raise ClientError("simulation.no-logs", "simulated machines have no logs", exit_code=Exit.NO_INPUT)
 
-    def past(self, at: float, step: int = 0) -> types.PastState:
+    def past(self, at: float, step: int = 0) -> answers.PastState:
         """Return the last snapshot before `at`, or the one that is `step` snapshots later or earlier."""
         with self._lock:
             kept = list(self._snapshots)
@@ -143,9 +145,9 @@ class SimulatedSource:
         first = kept[0].time if kept else None
         place = bisect.bisect_right([snapshot.time for snapshot in kept], at) - 1
         if not kept or (place < 0 and step <= 0):
-            return types.PastState(factory=here, time=now, first=first)
+            return answers.PastState(factory=here, time=now, first=first)
         snapshot = kept[max(0, min(len(kept) - 1, place + step))]
-        return types.PastState(factory=here, time=now, first=first, made=snapshot.time, space=snapshot)
+        return answers.PastState(factory=here, time=now, first=first, made=snapshot.time, space=snapshot)
 
     def timeline(self, since: float, until: float, points: int) -> Timeline:
         with self._lock:
@@ -202,7 +204,7 @@ class SimulatedSource:
             )
             self._marks.extend(marks_between(before, state, state.time))
 
-    def _space(self) -> types.SpaceState:
+    def _space(self) -> answers.SpaceState:
         view, warnings = view_of(self._agent, self._clock.now), tuple(map(str, self.warnings()))
         return space_state(view, self._site.name, self._here, self.clock(), warnings)
 

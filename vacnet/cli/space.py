@@ -20,6 +20,8 @@ from typing import TYPE_CHECKING, Annotated, Literal
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
+from vacnet.api.answers import SpaceState
+from vacnet.api.client import ClientError
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, NO_PEERS, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError, UsageError
@@ -29,8 +31,6 @@ from vacnet.config.text import ADDRESS_FORM, parse_address, resolver_problem
 from vacnet.console.orders import Goal, progress
 from vacnet.console.space import space_view
 from vacnet.exits import Exit
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import SpaceState
 
 if TYPE_CHECKING:
     from vacnet.console.dashboard.data import Source

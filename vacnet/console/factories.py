@@ -11,11 +11,11 @@ from collections.abc import Collection, Iterable
 import msgspec
 
 from vacnet import quantities
+from vacnet.api.answers import SpaceState
+from vacnet.api.space import FactoryState
 from vacnet.console import model
 from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.model import STALE_SECONDS, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.types import FactoryState
 
 LOAD_HIGH = 1.25
 """The load per processor above which a load is marked; it is the default of `overload_per_processor`."""

@@ -17,9 +17,9 @@ from typing import Literal
 import msgspec
 
 from vacnet import quantities
+from vacnet.api.answers import Health, HealthNumbers
 from vacnet.console import model
 from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
-from vacnet.factory.api.types import Health, HealthNumbers
 from vacnet.problems import Problem
 
 # --- conditions and thresholds -----------------------------------------------------------------------------

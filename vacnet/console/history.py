@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 import msgspec
 
 from vacnet import quantities
+from vacnet.api.answers import History, SpaceHistory
+from vacnet.api.history import TallyState
 from vacnet.console import model
 from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.model import EMPTY, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
-from vacnet.factory.api.types import History, SpaceHistory
 from vacnet.outcomes import means
-from vacnet.view.types import TallyState
 
 HOUR = 3600.0
 RATE_SECONDS_MIN = 60.0

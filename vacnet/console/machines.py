@@ -9,12 +9,13 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from vacnet import quantities
+from vacnet.api.answers import Machines
+from vacnet.api.history import EventState
+from vacnet.api.space import MachineState
 from vacnet.console import model
 from vacnet.console.host_names import natural_key
 from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
-from vacnet.factory.api.types import Machines
-from vacnet.view.types import EventState, MachineState
 
 # --- `vacnet machines` -------------------------------------------------------------------------------------
 

@@ -14,11 +14,11 @@ from typing import Literal
 import msgspec
 
 from vacnet import quantities
+from vacnet.api.answers import DrainState, HoldState, SpaceState, WakeState
+from vacnet.api.space import FactoryState
 from vacnet.console import model
 from vacnet.console.model import clean
-from vacnet.factory.api.types import DrainState, HoldState, SpaceState, WakeState
 from vacnet.problems import Problem
-from vacnet.view.types import FactoryState
 
 NEAR_SECONDS = 600.0
 """Times that are closer than this are shown with seconds."""

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 
 import msgspec
 
+from vacnet.api.answers import Peers, PeerState
 from vacnet.console import model
 from vacnet.console.model import Column, Row, Table, Tone, View, cell
-from vacnet.factory.api.types import Peers, PeerState
 from vacnet.problems import Problem
 from vacnet.quantities import plural
 

@@ -12,15 +12,15 @@ from collections.abc import Iterable
 import msgspec
 
 from vacnet import quantities
+from vacnet.api.answers import SpaceState
+from vacnet.api.processors import count_processors, due_of, in_use_by_target, processors_of
+from vacnet.api.space import FactoryState, ProcessorCounts, TargetState
 from vacnet.console import model
 from vacnet.console.factories import NO_FACTORIES, factory_legend, factory_row, status_counts, status_rank
 from vacnet.console.host_names import common_domain, natural_key
 from vacnet.console.model import Cell, Column, Span, Table, Tone, View, cell
 from vacnet.console.targets import bar_scale, by_share, own_note, target_legend, target_row, why_no_targets
-from vacnet.factory.api.types import SpaceState
 from vacnet.problems import Problem
-from vacnet.view.processors import count_processors, due_of, in_use_by_target, processors_of
-from vacnet.view.types import FactoryState, ProcessorCounts, TargetState
 
 TARGET_COLUMNS = (
     Column(key="name", title="TARGETS"),

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from vacnet.api.answers import SpaceState
+from vacnet.api.processors import due_of
+from vacnet.api.space import OutcomeState, TargetState
 from vacnet.console import model
 from vacnet.console.host_names import common_domain, short_name
 from vacnet.console.model import STALE_SECONDS, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.processors import due_of
-from vacnet.view.types import OutcomeState, TargetState
 
 
 class OutcomeSign(msgspec.Struct, frozen=True):

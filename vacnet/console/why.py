@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from textwrap import wrap
 
-from vacnet.agent.constraints import ROOM_CONSTRAINTS
-from vacnet.agent.events import Reason
+from vacnet.api.answers import DecisionState
+from vacnet.api.rules import ROOM_CONSTRAINTS, Reason
+from vacnet.api.why import FactoryCounts, HoldFacts, Why, describe_queue
 from vacnet.console import model
 from vacnet.console.why_room import room_lines
 from vacnet.decide.backoff import MACHINES_PER_NOWORK, PROOFS_PER_NOWORK, UNCONTRADICTED_MIN, WindowState
@@ -21,10 +22,7 @@ from vacnet.decide.tickets import (
     RANK_SECONDS,
     RANKS_IN_TURN,
 )
-from vacnet.factory.api.types import DecisionState
 from vacnet.quantities import duration, plural
-from vacnet.view.queues import describe_queue
-from vacnet.view.types import FactoryCounts, HoldFacts, Why
 
 INDENT = 9
 GAP = "  "

@@ -10,15 +10,15 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
+from vacnet.api.answers import SpaceState
+from vacnet.api.processors import due_of, processors_of
+from vacnet.api.why import FactoryCounts, Why
 from vacnet.console import model
 from vacnet.console.space import of_whole_space
 from vacnet.console.why import BACK_OFF_RULE, as_page, proof_steps, waits_without_room
 from vacnet.console.why_room import holder_lines, room_remedy, taking_back_lines
 from vacnet.decide.backoff import WindowState
-from vacnet.factory.api.types import SpaceState
 from vacnet.quantities import duration, plural
-from vacnet.view.processors import due_of, processors_of
-from vacnet.view.types import FactoryCounts, Why
 
 VERDICTS: Mapping[str, str] = {
     "": "nothing has been decided yet",

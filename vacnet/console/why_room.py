@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import math
 
+from vacnet.api.why import RoomFacts, Why
 from vacnet.console import model
 from vacnet.decide.tickets import NO_CAP
 from vacnet.quantities import duration, plural
-from vacnet.view.types import RoomFacts, Why
 
 
 def room_remedy(why: Why) -> str:

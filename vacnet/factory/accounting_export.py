@@ -30,6 +30,7 @@ from vacnet.accounting.spool import (
     publish,
     write,
 )
+from vacnet.api.history import AccountedMachine, AccountingOwner
 from vacnet.config.model import Settings
 from vacnet.problems import Problem
 from vacnet.record.accounting import (
@@ -42,7 +43,6 @@ from vacnet.record.accounting import (
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
 from vacnet.record.writer import Step, WritePriority
-from vacnet.view.types import AccountedMachine, AccountingOwner
 
 T = TypeVar("T")
 

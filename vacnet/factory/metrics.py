@@ -19,9 +19,11 @@ from operator import attrgetter
 import msgspec
 from prometheus_client import Histogram
 
+from vacnet.api.answers import SpaceState
+from vacnet.api.processors import due_of, in_use_by_target, processors_of
+from vacnet.api.space import FactoryState, MachineState
 from vacnet.decide.backoff import WindowState
 from vacnet.factory.api.answers import CONDITIONS, TOPICS
-from vacnet.factory.api.types import SpaceState
 from vacnet.factory.udp import Endpoint
 from vacnet.gossip import security
 from vacnet.gossip.rows import Flags
@@ -29,8 +31,6 @@ from vacnet.machines.lifecycle import State
 from vacnet.outcomes import Kind
 from vacnet.record.machines import COUNTED_AS_ENDED, NOT_MADE, STARTED
 from vacnet.record.rows import Count, RecordError
-from vacnet.view.processors import due_of, in_use_by_target, processors_of
-from vacnet.view.types import FactoryState, MachineState
 
 GONE_SECONDS = 3600.0
 """How long the counts of a target that is no longer offered are reported after its last machine."""

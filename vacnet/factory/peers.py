@@ -20,15 +20,15 @@ import msgspec
 import psutil
 
 from vacnet.agent.events import PeersChanged
+from vacnet.api.answers import KeyState, PeerState
+from vacnet.api.space import FactoryState
 from vacnet.config.peers_file import Peer
 from vacnet.config.text import format_address, is_loopback, parse_address, resolver_problem
-from vacnet.factory.api.types import KeyState, PeerState
 from vacnet.factory.host import boot_seconds
 from vacnet.gossip.messages import Address
 from vacnet.gossip.security import KeyRing
 from vacnet.gossip.table import Member, Table
 from vacnet.problems import Problem
-from vacnet.view.types import FactoryState
 
 OWN_ADDRESSES_SECONDS = 60.0
 """How long the host's own addresses are cached. They change rarely, but every answer needs them."""

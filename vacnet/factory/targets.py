@@ -11,9 +11,9 @@ from itertools import chain, islice
 
 from msgspec.structs import replace
 
+from vacnet.api.answers import Flaw
 from vacnet.config.model import FileProblem, Model, Settings, Target
 from vacnet.config.pipe import ParsedPipe
-from vacnet.factory.api.types import Flaw
 from vacnet.factory.logs import Warnings, flatten
 from vacnet.fetch.pipes import PipePoller
 from vacnet.gossip.constants import TARGETS_MAX

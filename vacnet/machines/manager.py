@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from vacnet.agent.events import AskToLeave, Notify, PastEnd, RestoredMachine, StartMachine
 from vacnet.agent.events import Event as AgentEvent
+from vacnet.api.space import MachineState
 from vacnet.config.model import Model
 from vacnet.gossip.activity import ENDS_KEPT
 from vacnet.gossip.rows import initial_window
@@ -36,7 +37,6 @@ from vacnet.machines.steps import Steps
 from vacnet.machines.worker import MachineWorker, Workers
 from vacnet.problems import Problem, ProblemError
 from vacnet.record.store import Record
-from vacnet.view.types import MachineState
 
 GB = 1_000_000_000
 CHECKS_MAX = 10

@@ -13,6 +13,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from vacnet.agent.events import PastEnd, RestoredMachine, Ticket
+from vacnet.api.space import MachineState
 from vacnet.config.model import KIND_OF_MODEL, Model, Target
 from vacnet.machines.directory import is_silent
 from vacnet.machines.lifecycle import State
@@ -20,7 +21,6 @@ from vacnet.machines.machine import VERDICT_REASONS, Machine, Meter, Now
 from vacnet.machines.spec import HostIdentity, Spec, decode_spec, encode_spec
 from vacnet.outcomes import Blame, Kind, Message, Outcome
 from vacnet.record.rows import Column, Finish, LastEnd, MachineRecord
-from vacnet.view.types import MachineState
 
 STOPPED_CODE = 100
 """The message code of a machine that was ended from outside; see `outcomes`."""

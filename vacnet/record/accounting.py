@@ -7,9 +7,9 @@ from collections.abc import Mapping
 
 import msgspec
 
+from vacnet.api.history import AccountedMachine
 from vacnet.record.rows import Column, rows_as
 from vacnet.record.state import save_text, text
-from vacnet.view.types import AccountedMachine
 
 ACCOUNTED = (
     *("id", "uuid", "name", "target", "accounting_fqan", "processors", "memory_bytes", "benchmark_name"),

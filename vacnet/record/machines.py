@@ -14,11 +14,11 @@ from collections.abc import Mapping
 
 import msgspec
 
+from vacnet.api.history import TallyState
 from vacnet.record.accounting import account
 from vacnet.record.rows import ENDED, Column, Count, Finish, LastEnd, MachineRecord, RecordError, rows_as
 from vacnet.record.schema import TALLIED
 from vacnet.record.state import save_text, text
-from vacnet.view.types import TallyState
 
 FIRST_OF_WINDOW = 128
 """Twice the number of tickets, because a ticket is reused if its machine ends without a verdict."""

@@ -18,13 +18,13 @@ from urllib.parse import quote
 
 import msgspec
 
-from vacnet.agent.events import Decision
+from vacnet.api.history import EventState
+from vacnet.api.rules import Decision
 from vacnet.config.text import is_named
 from vacnet.decide.host_failures import Suspicion
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.rows import BackoffWindow
 from vacnet.problems import Problem
-from vacnet.view.types import EventState
 
 NAME = "factory"
 FIRST_NAME = "first name"

@@ -23,7 +23,8 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 import structlog
 
-from vacnet.agent.events import Decision
+from vacnet.api.history import TallyState
+from vacnet.api.rules import Decision
 from vacnet.decide.host_failures import Suspicion
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.rows import BackoffWindow
@@ -36,7 +37,6 @@ from vacnet.record.disk_full import ReserveFile, file_remedy
 from vacnet.record.rows import Column, NameMismatchError, NotWrittenError, RecordError
 from vacnet.record.state import Clocks
 from vacnet.record.writer import Step, WritePriority, Writer
-from vacnet.view.types import TallyState
 
 T = TypeVar("T")
 P = ParamSpec("P")

@@ -13,10 +13,10 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from vacnet.agent.events import AskToLeave, MachineEnded, PersistWindow, StartMachine
+from vacnet.api.timeline import Point, Timeline
 from vacnet.config.model import Target
 from vacnet.outcomes import Kind
 from vacnet.simulate.scenario import HOUR_SECONDS, Site
-from vacnet.view.timeline import Point, Timeline
 
 NO_WINDOW = -1
 

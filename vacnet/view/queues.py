@@ -1,4 +1,4 @@
-"""What is known about a target's queue, and how to say it."""
+"""What is known about a target's queue."""
 
 from __future__ import annotations
 
@@ -9,11 +9,10 @@ from msgspec.structs import replace
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.queue import QueueWatch
 from vacnet.agent.scheduler import WORKERS_VERSION
+from vacnet.api.why import QueueFacts
 from vacnet.decide.target_status import NEVER, TargetReport, TargetStatus
 from vacnet.decide.tickets import claimed_machines
 from vacnet.gossip.rows import Asking
-from vacnet.quantities import duration, plural
-from vacnet.view.types import QueueFacts
 
 
 def queue_of(target: ScheduledTarget, rule_version: int, now: float) -> QueueFacts | None:
@@ -32,25 +31,6 @@ def queue_of(target: ScheduledTarget, rule_version: int, now: float) -> QueueFac
         claimed=claimed_machines(status.target, status.claims),
         fails_on=tuple(sorted(failing)),
     )
-
-
-def describe_queue(queue: QueueFacts) -> str:
-    """Return what the queue says or why that is not known, and where the command fails."""
-    if not queue.is_used:
-        return "work_command is not used until all live factories are updated"
-    ago = duration(queue.asked_ago or 0.0)
-    if queue.waiting is not None:
-        jobs = plural(queue.waiting, "job") if queue.waiting else "no jobs"
-        words = f"{jobs} waiting ({queue.asked_by} asked {ago} ago)"
-    elif queue.is_expected:
-        words = "waiting for the first answer of work_command"
-    else:
-        since = "yet" if queue.asked_ago is None else f"for {ago}"
-        words = f"no answer from work_command {since}, so machines look for work"
-    if not queue.fails_on:
-        return words
-    first, *rest = queue.fails_on
-    return f"{words}; work_command fails on {first}" + (f" and {len(rest)} more" if rest else "")
 
 
 def as_observed(

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import StartCheck
-from vacnet.agent.events import Decision, Reason
 from vacnet.agent.readiness import MARGIN, Host
 from vacnet.agent.scheduler import Scheduler
+from vacnet.api.rules import Decision, Reason
 from vacnet.config.model import Target
 from vacnet.decide.placement import GB, Resources
 from vacnet.decide.target_status import Claim, TargetStatus

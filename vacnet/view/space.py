@@ -24,6 +24,9 @@ from vacnet.agent.events import AgentSettings
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.agent.space_target import members_of
+from vacnet.api.processors import count_processors
+from vacnet.api.space import FactoryState, MachineState, OutcomeState, SpaceView, TargetState
+from vacnet.api.why import describe_queue
 from vacnet.config.model import Target
 from vacnet.config.text import format_address
 from vacnet.decide.backoff import WindowState
@@ -36,11 +39,9 @@ from vacnet.gossip.table import Liveness, Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration, plural
 from vacnet.view.notices import differences, name_conflict
-from vacnet.view.processors import count_processors
-from vacnet.view.queues import as_observed, describe_queue, queue_of
+from vacnet.view.queues import as_observed, queue_of
 from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
-from vacnet.view.types import FactoryState, MachineState, OutcomeState, SpaceView, TargetState
 from vacnet.view.why import first_in_line
 
 TOO_OLD = "too old to say why: run `vacnet space` there"

@@ -11,13 +11,7 @@ from collections.abc import Sequence
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.scheduler import Scheduler
-from vacnet.decide.backoff import WindowState
-from vacnet.decide.target_status import TargetReport, TargetStatus
-from vacnet.decide.tickets import allowance, chance, free_tickets, looking, priority, proven
-from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TICKETS, Hold
-from vacnet.view.queues import queue_of
-from vacnet.view.reasons import explain_target, explain_vetoes
-from vacnet.view.types import (
+from vacnet.api.why import (
     Candidate,
     FactoryCounts,
     GrowthFacts,
@@ -27,6 +21,12 @@ from vacnet.view.types import (
     Why,
     WindowFacts,
 )
+from vacnet.decide.backoff import WindowState
+from vacnet.decide.target_status import TargetReport, TargetStatus
+from vacnet.decide.tickets import allowance, chance, free_tickets, looking, priority, proven
+from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TICKETS, Hold
+from vacnet.view.queues import queue_of
+from vacnet.view.reasons import explain_target, explain_vetoes
 
 
 def why_of(agent: Agent, name: str, now: float) -> Why | None:

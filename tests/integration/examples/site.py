@@ -14,8 +14,8 @@ from typing import Any, Self
 
 from tests.engines.workers import WORKERS
 from tools.space.space import CHECKOUT, Member, Space, until
-from vacnet.factory.api.types import StopOrder
-from vacnet.view.types import MachineState
+from vacnet.api.answers import StopOrder
+from vacnet.api.space import MachineState
 
 EXAMPLES = CHECKOUT / "conf" / "examples"
 PATIENCE_SECONDS = 120.0

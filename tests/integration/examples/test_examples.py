@@ -10,9 +10,9 @@ import pytest
 
 from tests.integration.examples.conftest import EXAMPLES, Service, StartExample
 from tools.space.space import Member, until
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import DrainOrder, StopOrder
-from vacnet.view.types import MachineState
+from vacnet.api.answers import DrainOrder, StopOrder
+from vacnet.api.client import ClientError
+from vacnet.api.space import MachineState
 
 PATIENCE_SECONDS = 120.0
 

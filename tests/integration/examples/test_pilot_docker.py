@@ -12,9 +12,9 @@ from tests.integration.docker.docker_site import socket_of_engine
 from tests.integration.examples.conftest import StartExample
 from tools.engine import import_tiny_image
 from tools.space.space import Member, until
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import StopOrder
-from vacnet.view.types import MachineState
+from vacnet.api.answers import StopOrder
+from vacnet.api.client import ClientError
+from vacnet.api.space import MachineState
 
 pytestmark = pytest.mark.engine("docker")
 

@@ -10,7 +10,7 @@ import pytest
 from tests.integration.examples.jobs import Jobs
 from tests.integration.examples.queues import Batch, Celery, Dask, Rq
 from tests.integration.examples.site import Site
-from vacnet.factory.api.types import DrainOrder
+from vacnet.api.answers import DrainOrder
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("workers")]
 needs_redis = pytest.mark.engine("redis")

@@ -9,8 +9,8 @@ import subprocess
 import pytest
 
 from tools.space.space import COMMAND, until
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import DrainOrder
+from vacnet.api.answers import DrainOrder
+from vacnet.api.client import ClientError
 
 PATIENCE_SECONDS = 300.0
 

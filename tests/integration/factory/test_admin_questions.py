@@ -11,8 +11,8 @@ from collections.abc import Callable
 import pytest
 
 from tools.space.space import Member, Space, until
+from vacnet.api.answers import StopOrder
 from vacnet.cli.app import build
-from vacnet.factory.api.types import StopOrder
 
 MakeSpace = Callable[[int], Space]
 Told = Callable[..., tuple[int, str]]

@@ -13,7 +13,7 @@ import pytest
 from tests.integration.factory.conftest import directory_with_work, target_in
 from tests.integration.factory.test_looking import PATIENCE_SECONDS, vacnet
 from tools.space.space import Space, until
-from vacnet.factory.api.client import Client, ClientError
+from vacnet.api.client import Client, ClientError
 
 pytestmark = pytest.mark.slow
 NEVER = 1 << 40

@@ -12,7 +12,7 @@ import pytest
 
 from tools.space.space import CHECKOUT, Member, Space, until
 from vacnet import __version__
-from vacnet.factory.api.client import ClientError
+from vacnet.api.client import ClientError
 
 PATIENCE_SECONDS = 120.0
 COMMAND = (sys.executable, "-c", "from vacnet.cli import main; main()", "doctor", "--json", "--config")

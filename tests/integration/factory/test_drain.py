@@ -15,11 +15,11 @@ import pytest
 
 from tools.space import settings
 from tools.space.space import CHECKOUT, Member, Space, until
-from vacnet.factory.api.client import ClientError
+from vacnet.api.answers import DrainOrder, DrainState
+from vacnet.api.client import ClientError
+from vacnet.api.space import MachineState
 from vacnet.factory.api.orders import DRAIN_KEY, Drain, encode
-from vacnet.factory.api.types import DrainOrder, DrainState
 from vacnet.machines.lifecycle import GRACE_SECONDS
-from vacnet.view.types import MachineState
 
 MakeSpace = Callable[[int], Space]
 

@@ -9,7 +9,7 @@ import pytest
 
 from tools.space import settings as of_space
 from tools.space.space import Member, Space, until
-from vacnet.factory.api.client import ClientError
+from vacnet.api.client import ClientError
 
 MakeSpace = Callable[[int], Space]
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tools.space.space import CHECKOUT, COMMAND, Member, Space, until
-from vacnet.factory.api.client import ClientError
+from vacnet.api.client import ClientError
 
 MakeSpace = Callable[[int], Space]
 

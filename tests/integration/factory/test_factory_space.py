@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tools.space.space import Member, Space, until
+from vacnet.api.client import ClientError
 from vacnet.config.key_file import format_key
 from vacnet.config.text import resolver_problem
-from vacnet.factory.api.client import ClientError
 
 MakeSpace = Callable[[int], Space]
 

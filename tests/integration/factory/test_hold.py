@@ -9,8 +9,8 @@ import pytest
 
 from tests.integration.factory.test_drain import vacnet
 from tools.space.space import Member, Space, until
-from vacnet.factory.api.client import ClientError
-from vacnet.view.types import TargetState
+from vacnet.api.client import ClientError
+from vacnet.api.space import TargetState
 
 PATIENCE_SECONDS = 120.0
 

@@ -15,11 +15,11 @@ import pytest
 
 from tests.integration.factory.conftest import directory_with_work, target_in
 from tools.space.space import Member, Space, until
+from vacnet.api.answers import HoldOrder
+from vacnet.api.client import Client, ClientError
 from vacnet.cli.app import RemoteOptions
 from vacnet.cli.remote import RemoteSource, SpaceReader, access_for
 from vacnet.config.key_file import format_key
-from vacnet.factory.api.client import Client, ClientError
-from vacnet.factory.api.types import HoldOrder
 
 PROGRAM = "import sys; sys.argv[0] = 'vacnet'; from vacnet.cli import main; main()"
 PATIENCE_SECONDS = 120.0

@@ -13,8 +13,8 @@ import pytest
 
 from tests.integration.factory.test_looking import vacnet
 from tools.space.space import Member, Space, until
+from vacnet.api.client import ClientError
 from vacnet.config.key_file import format_key
-from vacnet.factory.api.client import ClientError
 
 MakeSpace = Callable[[int], Space]
 Answer = dict[str, object]

@@ -16,7 +16,7 @@ import pytest
 
 from tests.integration.factory.test_drain import vacnet
 from tools.space.space import Member, Space, until
-from vacnet.view.types import TargetState
+from vacnet.api.space import TargetState
 
 pytestmark = pytest.mark.slow
 

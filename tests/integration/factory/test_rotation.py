@@ -11,8 +11,8 @@ import pytest
 
 from tests.integration.factory.test_looking import vacnet
 from tools.space.space import Member, Space, until
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import KeyState
+from vacnet.api.answers import KeyState
+from vacnet.api.client import ClientError
 
 MakeSpace = Callable[[int], Space]
 PATIENCE_SECONDS = 120.0

@@ -19,8 +19,8 @@ from pathlib import Path
 import pytest
 
 from tools.space.space import CHECKOUT, Member, Space, until
+from vacnet.api.answers import DrainOrder
 from vacnet.factory import daemon, systemd
-from vacnet.factory.api.types import DrainOrder
 
 MakeSpace = Callable[[int], Space]
 

@@ -18,7 +18,7 @@ from tests.integration.faults.record_checks import in_many_records, wrong_events
 from tests.integration.faults.truth import Record, Row, record_of
 from tools.space import Member, Space
 from tools.space.space import until
-from vacnet.factory.api.client import ClientError
+from vacnet.api.client import ClientError
 
 PATIENCE_SECONDS = 300.0
 QUIET = "[factory]\ndraining = true\n"

@@ -23,7 +23,7 @@ from tests.integration.faults.stories import CROWD, Story
 from tests.integration.faults.truth import left_over, processes_of
 from tools.space import Member, Space
 from tools.space.space import until
-from vacnet.factory.api.client import ClientError
+from vacnet.api.client import ClientError
 
 PATIENCE_SECONDS = 120.0
 DOOMED = "tests.integration.faults.doomed"

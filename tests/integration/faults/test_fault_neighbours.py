@@ -15,7 +15,7 @@ from tests.integration.faults.scene import PATIENCE_SECONDS, QUIET, Scene, scene
 from tests.integration.faults.truth import record_of
 from tools.space import Member, settings
 from tools.space.space import until
-from vacnet.factory.api.client import ClientError
+from vacnet.api.client import ClientError
 
 ENDS = [
     ("record.finish.before", "waits"),

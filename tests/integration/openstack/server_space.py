@@ -13,7 +13,7 @@ from tests.integration.openstack.front import Front
 from tests.integration.openstack.guests import DONE, Guests, runs, uuid_of
 from tools.space import Space
 from tools.space.space import free_ports, until
-from vacnet.factory.api.client import ClientError
+from vacnet.api.client import ClientError
 
 _PROJECT = """
 [metadata]

@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from tools.space.settings import write_file
 from tools.space.space import until
 from tools.testbed import Node, Testbed
-from vacnet.factory.api.client import ClientError
-from vacnet.view.types import MachineState, TargetState
+from vacnet.api.client import ClientError
+from vacnet.api.space import MachineState, TargetState
 
 PATIENCE_SECONDS = 120.0
 QUIET = "[factory]\ndraining = true\n"

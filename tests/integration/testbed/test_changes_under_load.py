@@ -14,7 +14,7 @@ from tests.integration.testbed.stage import PATIENCE_SECONDS, WAITS, Stage, mach
 from tools.space.settings import write_keys
 from tools.space.space import CHECKOUT
 from tools.testbed.testbed import RELEASE
-from vacnet.factory.api.client import ClientError
+from vacnet.api.client import ClientError
 
 pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
 

@@ -13,8 +13,8 @@ import pytest
 from tests.integration.testbed.stage import PATIENCE_SECONDS, WAITS, Stage, machines
 from tools.testbed import Node
 from tools.testbed.inside import init
-from vacnet.factory.api.client import ClientError
-from vacnet.view.types import MachineState
+from vacnet.api.client import ClientError
+from vacnet.api.space import MachineState
 
 pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
 

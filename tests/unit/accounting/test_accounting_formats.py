@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from vacnet.accounting import apel, auditor
 from vacnet.accounting.sums import Sum, as_csv, sums
-from vacnet.view.types import AccountedMachine, AccountingOwner
+from vacnet.api.history import AccountedMachine, AccountingOwner
 
 OWNER = AccountingOwner(
     site="UKI-EXAMPLE",

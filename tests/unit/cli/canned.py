@@ -17,7 +17,7 @@ from urllib.parse import parse_qs, urlparse
 import msgspec
 
 from tests.unit.console import past, scenes, timelines
-from vacnet.factory.api.types import Accounting, ErrorAnswer, Events, SpaceState, TimelineState
+from vacnet.api.answers import Accounting, ErrorAnswer, Events, SpaceState, TimelineState
 
 MISSING = ErrorAnswer(error="there is no such machine")
 LOG = b"first line\nsecond \x1b[31mline\nno end of line"

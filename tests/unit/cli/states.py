@@ -10,8 +10,7 @@ from msgspec.structs import replace
 from tests.unit.cli.canned import LOG
 from tests.unit.console import past, scenes
 from tests.unit.console.test_console_why import GROWING, IDLE, NAMES, SCENES
-from vacnet.agent.events import Reason
-from vacnet.factory.api.types import (
+from vacnet.api.answers import (
     DrainState,
     ErrorAnswer,
     Events,
@@ -22,7 +21,8 @@ from vacnet.factory.api.types import (
     WakeState,
     WhyState,
 )
-from vacnet.view.types import Why
+from vacnet.api.rules import Reason
+from vacnet.api.why import Why
 
 LATER_SECONDS = 60.0
 """So far ahead is the clock of a factory, so that no answer is old when it is shown."""

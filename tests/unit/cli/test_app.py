@@ -14,12 +14,12 @@ import pytest
 from tests import wording
 from tests.unit.cli.canned import MISSING, answering, answers
 from tests.unit.cli.conftest import PROGRAM, ROOT
+from vacnet.api.answers import SCHEMA, ErrorAnswer
+from vacnet.api.client import Client, ClientError
 from vacnet.cli.app import COMMANDS, build
 from vacnet.cli.completion import pages
 from vacnet.cli.errors import suggest
 from vacnet.exits import Exit
-from vacnet.factory.api.client import Client, ClientError
-from vacnet.factory.api.types import SCHEMA, ErrorAnswer
 from vacnet.problems import Problem
 
 HEAVY = {

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.unit.cli.canned import answering, answers
+from vacnet.api.answers import SCHEMA
 from vacnet.cli import peers
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.checks import health
 from vacnet.cli.files import load_config
 from vacnet.console.health import Status
 from vacnet.console.peers import CheckedPeer, PeerCheck
-from vacnet.factory.api.types import SCHEMA
 from vacnet.problems import Problem
 
 

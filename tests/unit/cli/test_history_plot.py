@@ -6,8 +6,8 @@ import pytest
 
 from tests import wording
 from tests.unit.cli.canned import answering, answers
+from vacnet.api.timeline import OTHERS
 from vacnet.console.plot.svg import DARK
-from vacnet.view.timeline import OTHERS
 
 
 def test_the_plot_has_a_legend_and_lists_its_marks(vacnet, daemon):

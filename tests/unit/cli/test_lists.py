@@ -14,11 +14,11 @@ from tests.unit.accounting.test_accounting_formats import MACHINE, OWNER
 from tests.unit.cli.canned import answering, answers
 from tests.unit.console import scenes
 from tests.unit.console.test_console_why import IDLE
+from vacnet.api.answers import Accounting, Flaw, WhyState
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.errors import UsageError
 from vacnet.cli.history import history
 from vacnet.exits import Exit
-from vacnet.factory.api.types import Accounting, Flaw, WhyState
 
 
 def test_another_factorys_machines_are_asked_for_by_name(vacnet, daemon):

@@ -11,9 +11,9 @@ from tests import wording
 from tests.unit.cli.canned import answering
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from tests.unit.console import past, scenes
+from vacnet.api.answers import Events
 from vacnet.cli.logs import EventFilter, select_events
 from vacnet.exits import Exit
-from vacnet.factory.api.types import Events
 
 HAPPENED = {
     1: past.event(1, 7200, "machine.started", machine="vac01-03", id="17_a_03", target="a"),

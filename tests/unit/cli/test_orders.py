@@ -4,10 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.unit.cli.states import DRAIN
+from vacnet.api.client import Client
 from vacnet.cli.errors import CommandError
 from vacnet.cli.orders import wait_until_drained
 from vacnet.exits import Exit
-from vacnet.factory.api.client import Client
 
 UNKNOWN = replace(DRAIN, draining=True, left=(), unknown="docker: connection refused")
 

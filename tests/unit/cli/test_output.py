@@ -14,12 +14,12 @@ from tests import wording
 from tests.unit.cli.canned import answering, answers
 from tests.unit.cli.conftest import ROOT
 from tests.unit.console import scenes
+from vacnet.api import client
+from vacnet.api.answers import Events
 from vacnet.cli import files
 from vacnet.cli.app import LOCAL
 from vacnet.cli.output import CLEAR, WaitingLine, client_for, print_message
 from vacnet.exits import Exit
-from vacnet.factory.api import client
-from vacnet.factory.api.types import Events
 
 NO_EVENTS = Events(factory="vac01.example.org", time=0.0, events=())
 COMMANDS = ("space", "machines", "targets", "factories", "history", "logs", "events", "health", "peers list")

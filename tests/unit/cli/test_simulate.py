@@ -14,10 +14,10 @@ from tests import wording
 from tests.unit.cli.canned import answering, answers
 from tests.unit.console import scenes
 from tests.unit.console.test_console_why import IDLE
+from vacnet.api.answers import WhyState
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.simulate import LIVE_SPACE, SimulationProgress, live_scenario
 from vacnet.console.simulate import LEGEND
-from vacnet.factory.api.types import WhyState
 from vacnet.quantities import duration
 
 SCENARIO = """

@@ -6,11 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
+from vacnet.api.answers import HoldOrder, StopOrder
+from vacnet.api.client import ClientError
 from vacnet.cli import simulated_space
 from vacnet.cli.simulated_space import SNAPSHOT_SECONDS, SimulatedSource
 from vacnet.config.model import Target
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import HoldOrder, StopOrder
 from vacnet.simulate.scenario import FACTORIES_MAX, Hosts, Payload, Site
 
 BUSY, EMPTY = "busy", "empty"

@@ -10,9 +10,9 @@ from aiohttp import ClientSession, WSMsgType, web
 
 from tests import wording
 from tests.unit.cli.canned import answering, answers
+from vacnet.api.client import Client
 from vacnet.cli.web import VISITORS_MAX, DashboardServer, serve
 from vacnet.console.plot.svg import DARK, LIGHT
-from vacnet.factory.api.client import Client
 
 PATIENCE_SECONDS = 120.0
 

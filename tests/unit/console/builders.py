@@ -1,8 +1,8 @@
 """Builds a factory's answers for tests, with plausible values for the fields that a test leaves out."""
 
+from vacnet.api.answers import SpaceState
+from vacnet.api.space import FactoryState, MachineState, TargetState
 from vacnet.console.table import draw
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.types import FactoryState, MachineState, TargetState
 
 VERSION = "0.1.0"
 """Fixed, so that the recorded screens do not change with each release."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from tests.unit.console.builders import GIB, NOW
-from vacnet.factory.api.types import Condition, Events, Health, HealthNumbers, History, SpaceHistory
+from vacnet.api.answers import Condition, Events, Health, HealthNumbers, History, SpaceHistory
+from vacnet.api.history import EventState, TallyState
 from vacnet.view.reasons import ISOLATED
-from vacnet.view.types import EventState, TallyState
 
 HOUR = 3600.0
 THIS_HOUR = NOW // HOUR * HOUR

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 
 from tests.unit.console.builders import NOW, VERSION, make_factory, make_machine, make_target, make_view
-from vacnet.factory.api.types import Machines, Peers, PeerState
+from vacnet.api.answers import Machines, Peers, PeerState
+from vacnet.api.space import OutcomeState
 from vacnet.view.reasons import ISOLATED
-from vacnet.view.types import OutcomeState
 
 KINDS = {"o": ("ok", 200), "n": ("nowork", 300), "e": ("error", 500), ".": ("neutral", 200)}
 

@@ -8,6 +8,7 @@ import pytest
 
 from tests import wording
 from tests.unit.console import past
+from vacnet.api.answers import Condition
 from vacnet.console.health import (
     CONDITION_KINDS,
     LINE_BYTES_MAX,
@@ -19,7 +20,6 @@ from vacnet.console.health import (
     line,
     unanswered,
 )
-from vacnet.factory.api.types import Condition
 from vacnet.problems import Problem
 
 DATUM = re.compile(r"(\w+)=(\d+)(B|s|c|%)?(;[\d:]*){0,4}")

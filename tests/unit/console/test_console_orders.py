@@ -8,9 +8,9 @@ from tests import wording
 from tests.unit.console import scenes
 from tests.unit.console.builders import make_factory, make_view
 from tests.unit.console.scenes import NOW
+from vacnet.api.answers import DrainState, HoldState
 from vacnet.console import orders
 from vacnet.console.orders import held, progress
-from vacnet.factory.api.types import DrainState, HoldState
 
 NOTHING = DrainState(
     factory="vac01",

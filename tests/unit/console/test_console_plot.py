@@ -8,12 +8,12 @@ from rich.console import Console
 
 from tests import wording
 from tests.unit.console.timelines import SHARES, SINCE, eventful, steady
+from vacnet.api.timeline import OTHERS, UPDATE, Mark, Point, Timeline, mark_of
 from vacnet.console.plot import axes
 from vacnet.console.plot.cells import GUTTER, plot_lines, points_for
 from vacnet.console.plot.colours import COLOURS, GREY, Depth, Palette, palette_for
 from vacnet.console.plot.stack import stack_of
 from vacnet.console.plot.svg import plot_svg
-from vacnet.view.timeline import OTHERS, UPDATE, Mark, Point, Timeline, mark_of
 
 MANY = {f"target-{number:03}": 1 + number for number in range(200)}
 

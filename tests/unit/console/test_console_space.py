@@ -4,12 +4,12 @@ from msgspec.structs import replace
 from tests import wording
 from tests.unit.console import scenes
 from tests.unit.console.builders import drawn, make_view
+from vacnet.api.answers import Flaw
 from vacnet.console.factories import factory_row
 from vacnet.console.machines import machine_row, machines_view
 from vacnet.console.peers import peers_view
 from vacnet.console.space import space_view
 from vacnet.console.targets import OUTCOMES, targets_view
-from vacnet.factory.api.types import Flaw
 
 
 def test_a_fresh_answer_has_no_warning():

@@ -9,13 +9,9 @@ from msgspec.structs import replace
 from tests import wording
 from tests.unit.console.scenes import HEALTHY, NOW
 from vacnet.agent.claims import ClaimStep
-from vacnet.agent.events import Decision, Reason
-from vacnet.console.why import past, proof
-from vacnet.console.why_answer import MAYBE_HARMLESS, NO_START, REMEDIES, ROOM_RULES, VERDICTS, answer
-from vacnet.decide.shares import Choice, Contender, Deficit, Quota
-from vacnet.decide.tickets import NO_CAP
-from vacnet.factory.api.types import DecisionState
-from vacnet.view.types import (
+from vacnet.api.answers import DecisionState
+from vacnet.api.rules import Decision, Reason
+from vacnet.api.why import (
     Candidate,
     FactoryCounts,
     GrowthFacts,
@@ -25,6 +21,10 @@ from vacnet.view.types import (
     Why,
     WindowFacts,
 )
+from vacnet.console.why import past, proof
+from vacnet.console.why_answer import MAYBE_HARMLESS, NO_START, REMEDIES, ROOM_RULES, VERDICTS, answer
+from vacnet.decide.shares import Choice, Contender, Deficit, Quota
+from vacnet.decide.tickets import NO_CAP
 
 PAGE = Path(__file__).parents[3] / "docs" / "why.md"
 SOURCES = Path(__file__).parents[3] / "vacnet"

@@ -2,7 +2,7 @@
 
 import math
 
-from vacnet.view.timeline import BACK_OFF, DRAIN, UPDATE, Point, Timeline, mark_of
+from vacnet.api.timeline import BACK_OFF, DRAIN, UPDATE, Point, Timeline, mark_of
 
 SINCE = 1_795_201_200.0
 """2026-11-20 19:00 UTC."""

@@ -10,6 +10,7 @@ from tests import wording
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, HostChanged, HostFacts, KeysChanged, Restored, Ticket
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.api.space import FactoryState
 from vacnet.config.model import Model, Target
 from vacnet.console.health import CONDITION_KINDS
 from vacnet.decide.host_failures import Suspicion
@@ -17,7 +18,6 @@ from vacnet.factory.api import answers
 from vacnet.factory.api.answers import CONDITIONS, conditions, keeps_failing_to_start, numbers
 from vacnet.factory.logs import Warnings
 from vacnet.problems import Problem
-from vacnet.view.types import FactoryState
 
 NOW = 1000.0
 

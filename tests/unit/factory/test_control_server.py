@@ -15,10 +15,7 @@ import msgspec
 import pytest
 
 from tests import wording
-from vacnet.factory.api import server
-from vacnet.factory.api.client import Client, ClientError, default_socket
-from vacnet.factory.api.server import ControlServer, SocketFileError, refuse_if_taken
-from vacnet.factory.api.types import (
+from vacnet.api.answers import (
     DecisionState,
     DrainOrder,
     DrainState,
@@ -35,8 +32,11 @@ from vacnet.factory.api.types import (
     StopOrder,
     Stopped,
 )
+from vacnet.api.client import Client, ClientError, default_socket
+from vacnet.api.history import EventState
+from vacnet.factory.api import server
+from vacnet.factory.api.server import ControlServer, SocketFileError, refuse_if_taken
 from vacnet.record.rows import RecordError
-from vacnet.view.types import EventState
 
 PATIENCE_SECONDS = 120.0
 
@@ -478,7 +478,7 @@ def test_the_environment_names_the_socket(monkeypatch):
 
 @pytest.mark.parametrize("variable", ["XDG_RUNTIME_DIR", "XDG_STATE_HOME"])
 def test_a_users_own_factory_is_found_where_its_socket_is(tmp_path, monkeypatch, variable):
-    monkeypatch.setattr("vacnet.factory.api.client.SYSTEM_SOCKET", tmp_path / "none.sock")
+    monkeypatch.setattr("vacnet.api.client.SYSTEM_SOCKET", tmp_path / "none.sock")
     for name in ("VACNET_SOCKET", "XDG_RUNTIME_DIR", "XDG_STATE_HOME"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))

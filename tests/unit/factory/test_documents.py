@@ -9,10 +9,10 @@ from http import HTTPStatus
 import pytest
 from msgspec.structs import replace
 
+from vacnet.api.answers import History, RefusedError
+from vacnet.api.history import TallyState
 from vacnet.factory.api import documents, space_history
-from vacnet.factory.api.types import History, RefusedError
 from vacnet.gossip.rows import Detail
-from vacnet.view.types import TallyState
 
 TALLY = TallyState(
     target="a", kind="VM", outcome="ok", code=200, hour=0, ended=2, ran=2, lived_seconds=9, last=5, words=""

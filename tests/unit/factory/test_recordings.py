@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 
 from tests.unit.console import scenes
 from tests.unit.console.builders import make_machine
+from vacnet.api.answers import Machines
 from vacnet.drivers.process.supervisor import Console as ProcessConsole
 from vacnet.factory.api import recordings
 from vacnet.factory.api.recordings import FILE, SnapshotContent, Snapshots, console_pieces, packed, unpacked
-from vacnet.factory.api.types import Machines
 from vacnet.machines import directory
 from vacnet.record.snapshots import Snapshot, SnapshotLog, interval_seconds
 

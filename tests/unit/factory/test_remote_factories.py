@@ -10,12 +10,12 @@ import pytest
 from tests import wording
 from tests.builders import make_settings
 from tests.unit.gossip.net import Net, ring
+from vacnet.api.answers import RefusedError
+from vacnet.api.client import ClientError
 from vacnet.cli import remote as cli_remote
 from vacnet.factory.api import remote
-from vacnet.factory.api.client import ClientError
 from vacnet.factory.api.orders import unknown_machine
 from vacnet.factory.api.remote import RemoteFactories
-from vacnet.factory.api.types import RefusedError
 from vacnet.factory.host import boot_seconds
 from vacnet.gossip.core import Datagram, QueryReceived
 from vacnet.gossip.messages import Topic

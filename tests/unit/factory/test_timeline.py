@@ -6,11 +6,11 @@ from contextlib import closing
 import pytest
 
 from tests.unit.console.builders import make_factory, make_target, make_view
+from vacnet.api.processors import count_processors
+from vacnet.api.timeline import BANDS_MAX, OTHERS, Point
 from vacnet.factory.api import timeline as condensing
 from vacnet.factory.api.recordings import FILE, SnapshotContent, Snapshots, packed
 from vacnet.record.snapshots import SnapshotLog
-from vacnet.view.processors import count_processors
-from vacnet.view.timeline import BANDS_MAX, OTHERS, Point
 
 START = 1_795_500_000
 HOUR, DAY = 3600, 86_400

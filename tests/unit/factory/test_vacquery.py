@@ -11,13 +11,13 @@ from tests import wording
 from tests.builders import make_settings
 from tests.unit.console.builders import NOW, make_machine, make_target
 from tests.unit.factory.vac_client import VacClient
+from vacnet.api.space import OutcomeState, SpaceView
 from vacnet.config.model import Target
 from vacnet.factory.logs import Warnings
 from vacnet.factory.vacquery import messages as vacquery
 from vacnet.factory.vacquery import server as responder
 from vacnet.factory.vacquery.messages import Status, answers, parse_query
 from vacnet.factory.vacquery.server import VacResponder
-from vacnet.view.types import OutcomeState, SpaceView
 
 SPACE = "vac01.example.org"
 LHCB = Target(name="lhcb-prod", target_share=1, fizzle_seconds=600, accounting_fqan="/lhcb")

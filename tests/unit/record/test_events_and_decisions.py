@@ -3,7 +3,7 @@
 import sqlite3
 from pathlib import Path
 
-from vacnet.agent.events import Decision, Reason
+from vacnet.api.rules import Decision, Reason
 from vacnet.record import schema, state
 from vacnet.record.state import EVENT_SECONDS_MAX, EVENTS_MAX
 

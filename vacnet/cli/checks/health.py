@@ -22,6 +22,7 @@ from cyclopts.validators import Number
 from msgspec.structs import replace
 
 from vacnet import __version__
+from vacnet.api.client import ClientError
 from vacnet.cli.app import LOCAL, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import LoadedConfig, default_settings, load_config
@@ -39,7 +40,6 @@ from vacnet.console.health import (
     warning,
 )
 from vacnet.exits import Exit
-from vacnet.factory.api.client import ClientError
 from vacnet.gossip.security import key_id
 from vacnet.problems import Problem
 from vacnet.quantities import plural

@@ -23,6 +23,7 @@ from pathlib import Path
 import msgspec
 
 from vacnet import __version__
+from vacnet.api.client import ClientError
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.checks.health import diagnose
 from vacnet.cli.files import LoadedConfig, load_config, shell_path
@@ -36,7 +37,6 @@ from vacnet.config.show import effective
 from vacnet.config.text import decode_text
 from vacnet.config.values import HIDDEN
 from vacnet.console.health import Diagnosis
-from vacnet.factory.api.client import ClientError
 
 
 class ArchiveMade(msgspec.Struct, frozen=True, kw_only=True):

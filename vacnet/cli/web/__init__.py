@@ -25,10 +25,10 @@ from aiohttp.typedefs import Handler, Middleware
 from textual_serve.app_service import AppService
 from textual_serve.server import Server
 
+from vacnet.api.client import Client
 from vacnet.cli.output import print_message
 from vacnet.cli.web.plot import RANGES, PlotHandler
 from vacnet.console.plot.svg import DARK, LIGHT
-from vacnet.factory.api.client import Client
 
 TEMPLATES = Path(__file__).parent / "page"
 PROGRAM = "from vacnet.cli import main; main()"

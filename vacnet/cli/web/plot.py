@@ -10,13 +10,13 @@ from typing import TypeVar
 
 from aiohttp import web
 
+from vacnet.api.answers import SpaceState
+from vacnet.api.client import Client, ClientError
+from vacnet.api.timeline import Timeline
 from vacnet.console.plot import svg
 from vacnet.console.plot.axes import DAY, HOUR
 from vacnet.console.plot.colours import palette_for
 from vacnet.console.plot.stack import By
-from vacnet.factory.api.client import Client, ClientError
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.timeline import Timeline
 
 RANGES = {"1h": HOUR, "24h": DAY, "7d": 7 * DAY, "30d": 30 * DAY, "90d": 90 * DAY}
 STACKINGS: tuple[By, ...] = ("target", "kind")

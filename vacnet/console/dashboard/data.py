@@ -16,10 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet import quantities
-from vacnet.console import model
-from vacnet.console.dashboard.rows import decision_event
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import (
+from vacnet.api.answers import (
     DecisionState,
     DrainOrder,
     DrainState,
@@ -34,8 +31,12 @@ from vacnet.factory.api.types import (
     Stopped,
     WhyState,
 )
+from vacnet.api.client import ClientError
+from vacnet.api.history import EventState
+from vacnet.api.space import MachineState
+from vacnet.console import model
+from vacnet.console.dashboard.rows import decision_event
 from vacnet.problems import Problem, ProblemError
-from vacnet.view.types import EventState, MachineState
 
 EVENTS_KEPT = 1_000
 """How many events the dashboard keeps; `vacnet events` shows all."""

@@ -7,9 +7,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import Protocol, runtime_checkable
 
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.timeline import POINTS_MAX, Mark, Sample, Timeline, marks_between, point_of, timeline_of
+from vacnet.api.answers import SpaceState
+from vacnet.api.client import ClientError
+from vacnet.api.timeline import POINTS_MAX, Mark, Sample, Timeline, marks_between, point_of, timeline_of
 
 HOUR, DAY = 3600, 86_400
 RANGES = {

@@ -17,14 +17,14 @@ import msgspec
 from rich.cells import cell_len
 from rich.text import Text
 
+from vacnet.api.processors import count_processors
+from vacnet.api.space import FactoryState
 from vacnet.console import model
 from vacnet.console.dashboard.needs import SIGNS, Urgency, host_urgency
 from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.plot.cells import DRAINED, IDLE, SILENT
 from vacnet.console.plot.colours import Palette
 from vacnet.console.table import STYLES
-from vacnet.view.processors import count_processors
-from vacnet.view.types import FactoryState
 
 BAR_WIDTHS = (16, 12, 10, 8, 6, 5, 4, 3, 2)
 NARROW_BAR = 2

@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
+from vacnet.api.answers import DrainOrder, DrainState, HoldOrder, StopOrder
+from vacnet.api.space import FactoryState, MachineState, TargetState
 from vacnet.console import orders
 from vacnet.console.dashboard.data import Source
-from vacnet.factory.api.types import DrainOrder, DrainState, HoldOrder, StopOrder
-from vacnet.view.types import FactoryState, MachineState, TargetState
 
 
 class AdminOrder(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,10 +8,10 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from vacnet import quantities
+from vacnet.api.answers import SpaceState
+from vacnet.api.space import FactoryState, TargetState
 from vacnet.console import factories, model
 from vacnet.console.host_names import natural_key, short_name
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.types import FactoryState, TargetState
 
 
 class Urgency(enum.IntEnum):

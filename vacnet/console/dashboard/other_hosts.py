@@ -10,10 +10,11 @@ import re
 from collections.abc import Sequence
 from itertools import count
 
+from vacnet.api.answers import SpaceState
+from vacnet.api.history import EventState
+from vacnet.api.space import FactoryState
+from vacnet.api.timeline import DRAIN, UPDATE, Mark
 from vacnet.console.dashboard.data import EVENTS_KEPT
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.timeline import DRAIN, UPDATE, Mark
-from vacnet.view.types import EventState, FactoryState
 
 _SINCE = re.compile(r"^draining since .*?\d: ")
 """How the note of an ordered drain begins; a line has its own time."""

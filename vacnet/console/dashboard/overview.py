@@ -15,6 +15,10 @@ from rich.cells import cell_len
 from rich.text import Text
 
 from vacnet import quantities
+from vacnet.api.answers import SpaceState
+from vacnet.api.processors import processors_of
+from vacnet.api.space import FactoryState, TargetState
+from vacnet.api.timeline import Mark
 from vacnet.console import factories, model, space, table
 from vacnet.console.dashboard import host_map
 from vacnet.console.dashboard.history import RANGES, History
@@ -27,10 +31,6 @@ from vacnet.console.model import Cell
 from vacnet.console.plot.cells import DRAINED, IDLE, SILENT, plot_lines, points_for
 from vacnet.console.plot.colours import Depth, Palette, palette_for
 from vacnet.console.plot.stack import NOT_OFFERED
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.processors import processors_of
-from vacnet.view.timeline import Mark
-from vacnet.view.types import FactoryState, TargetState
 
 PLOT_LINES_MIN, PLOT_LINES_MAX = 5, 28
 """With its title."""

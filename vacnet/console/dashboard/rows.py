@@ -14,13 +14,14 @@ from typing import Any, cast
 import msgspec
 
 from vacnet import quantities
+from vacnet.api.answers import DecisionState
+from vacnet.api.history import EventState
+from vacnet.api.space import FactoryState, MachineState, TargetState
 from vacnet.console import factories, machines, model, space, targets
 from vacnet.console.dashboard import story
 from vacnet.console.dashboard.listing import Listing, SortOrder
 from vacnet.console.host_names import short_name
 from vacnet.console.model import Cell, Column, Row, Span, Tone, cell
-from vacnet.factory.api.types import DecisionState
-from vacnet.view.types import EventState, FactoryState, MachineState, TargetState
 
 
 class RowContext(msgspec.Struct, frozen=True, kw_only=True):

@@ -18,6 +18,7 @@ from textual.app import App, ComposeResult
 from textual.widgets import Input
 
 from vacnet import quantities
+from vacnet.api.answers import SpaceState
 from vacnet.console import model, space, table, targets
 from vacnet.console.dashboard import keys
 from vacnet.console.dashboard.data import MachinesAnswer, Poller, Scope, ScreenData, Source, TimeTravel
@@ -39,7 +40,6 @@ from vacnet.console.dashboard.rows import KINDS, PaneKind, RowContext
 from vacnet.console.dashboard.story import story, with_others
 from vacnet.console.model import Cell, Span, Tone, View
 from vacnet.console.plot.colours import Depth, depth_of
-from vacnet.factory.api.types import SpaceState
 from vacnet.problems import Problem, ProblemError
 
 # --- the header --------------------------------------------------------------------------------------------

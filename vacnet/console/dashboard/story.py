@@ -11,8 +11,8 @@ from itertools import groupby
 
 from msgspec.structs import replace
 
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.types import EventState
+from vacnet.api.answers import SpaceState
+from vacnet.api.history import EventState
 
 LIFE = frozenset({"machine.starting", "machine.started", "machine.proved", "machine.ended"})
 """The steps of a machine's life; its line shows the last one."""

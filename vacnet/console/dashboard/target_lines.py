@@ -9,13 +9,13 @@ from rich.cells import cell_len
 from rich.text import Text
 
 from vacnet import quantities
+from vacnet.api.answers import SpaceState
+from vacnet.api.processors import due_of
+from vacnet.api.space import TargetState
 from vacnet.console import model, table, targets
 from vacnet.console.dashboard.host_map import Ink
 from vacnet.console.dashboard.listing import Listing
 from vacnet.console.model import Cell, Column, Span, Tone
-from vacnet.factory.api.types import SpaceState
-from vacnet.view.processors import due_of
-from vacnet.view.types import TargetState
 
 NOW_WIDTH = 27
 NAME_WIDTH_MIN, BAR_WIDTH_MAX, STRIP_WIDTH_MIN = 6, 40, 6

@@ -6,8 +6,8 @@ import math
 import time
 from datetime import date, datetime, timedelta
 
+from vacnet.api.timeline import Timeline
 from vacnet.quantities import duration
-from vacnet.view.timeline import Timeline
 
 MINUTE, HOUR, DAY = 60, 3600, 86_400
 STEPS_SECONDS = (

@@ -11,11 +11,11 @@ from itertools import accumulate, groupby, pairwise
 
 from rich.text import Text
 
+from vacnet.api.timeline import Mark, Timeline, last_update
 from vacnet.console import model
 from vacnet.console.plot import axes
 from vacnet.console.plot.colours import Depth, Palette
 from vacnet.console.plot.stack import NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
-from vacnet.view.timeline import Mark, Timeline, last_update
 
 IDLE = model.NEUTRAL
 DRAINED = "\N{BOX DRAWINGS LIGHT DIAGONAL UPPER RIGHT TO LOWER LEFT}"

@@ -15,8 +15,8 @@ import msgspec
 from rich.console import Console
 from rich.text import Text
 
+from vacnet.api.timeline import OTHERS, Timeline
 from vacnet.console import model
-from vacnet.view.timeline import OTHERS, Timeline
 
 
 class Depth(enum.Enum):

@@ -5,12 +5,12 @@ from __future__ import annotations
 from rich.console import Console
 from rich.text import Text
 
+from vacnet.api.timeline import UPDATE, Timeline
 from vacnet.console import model, table
 from vacnet.console.plot import axes
 from vacnet.console.plot.cells import FAINT, GUTTER, legend, plot_lines, points_for
 from vacnet.console.plot.colours import Palette
 from vacnet.console.plot.stack import By, stack_of
-from vacnet.view.timeline import UPDATE, Timeline
 
 HEIGHT = 16
 FILE_WIDTH = 100

@@ -7,9 +7,9 @@ from typing import Literal
 
 import msgspec
 
+from vacnet.api.timeline import Point, Timeline
 from vacnet.console import model
 from vacnet.console.plot.colours import Palette
-from vacnet.view.timeline import Point, Timeline
 
 By = Literal["target", "kind"]
 

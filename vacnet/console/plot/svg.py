@@ -11,11 +11,11 @@ from itertools import groupby
 
 import msgspec
 
+from vacnet.api.timeline import UPDATE, Timeline
 from vacnet.console import model
 from vacnet.console.plot import axes
 from vacnet.console.plot.colours import Palette
 from vacnet.console.plot.stack import NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
-from vacnet.view.timeline import UPDATE, Timeline
 
 
 class Theme(msgspec.Struct, frozen=True):

@@ -20,16 +20,7 @@ import msgspec
 from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.local_target import LocalTarget
-from vacnet.config.model import Settings
-from vacnet.config.show import restart_values
-from vacnet.config.text import format_address
-from vacnet.factory import peers as factory_peers
-from vacnet.factory.accounting_export import accounting_owner
-from vacnet.factory.api.orders import unknown_machine
-from vacnet.factory.api.recordings import Recorder, Snapshots, console_pieces
-from vacnet.factory.api.remote import RemoteFactories
-from vacnet.factory.api.space_history import Period
-from vacnet.factory.api.types import (
+from vacnet.api.answers import (
     HISTORY_SECONDS_MAX,
     Accounting,
     Condition,
@@ -47,6 +38,16 @@ from vacnet.factory.api.types import (
     TimelineState,
     WhyState,
 )
+from vacnet.api.space import FactoryState
+from vacnet.config.model import Settings
+from vacnet.config.show import restart_values
+from vacnet.config.text import format_address
+from vacnet.factory import peers as factory_peers
+from vacnet.factory.accounting_export import accounting_owner
+from vacnet.factory.api.orders import unknown_machine
+from vacnet.factory.api.recordings import Recorder, Snapshots, console_pieces
+from vacnet.factory.api.remote import RemoteFactories
+from vacnet.factory.api.space_history import Period
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import Warnings
 from vacnet.factory.peers import OwnAddresses, Resolver
@@ -67,7 +68,6 @@ from vacnet.view.notices import (
 from vacnet.view.reasons import host_conditions
 from vacnet.view.rule_versions import rule_version_trouble
 from vacnet.view.space import view_of, with_proofs
-from vacnet.view.types import FactoryState
 from vacnet.view.why import why_of
 
 TOPICS = (

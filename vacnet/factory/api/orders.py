@@ -22,10 +22,7 @@ import msgspec
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import HoldOrdered, Notify, PersistHold, WakeOrdered
-from vacnet.config.model import Settings, Target
-from vacnet.config.sections import FactorySettings
-from vacnet.factory.api import wake
-from vacnet.factory.api.types import (
+from vacnet.api.answers import (
     DrainOrder,
     DrainState,
     HoldOrder,
@@ -35,6 +32,10 @@ from vacnet.factory.api.types import (
     Stopped,
     WakeState,
 )
+from vacnet.api.space import MachineState
+from vacnet.config.model import Settings, Target
+from vacnet.config.sections import FactorySettings
+from vacnet.factory.api import wake
 from vacnet.factory.host import boot_id, boot_seconds
 from vacnet.fetch.downtimes import Downtimes
 from vacnet.fetch.gocdb import Outage
@@ -48,7 +49,6 @@ from vacnet.quantities import plural
 from vacnet.record.rows import MachineRecord
 from vacnet.record.store import Record
 from vacnet.throttle import Throttle
-from vacnet.view.types import MachineState
 
 DRAIN_KEY = "drain"
 HOLDS_KEY = "holds"

@@ -48,6 +48,7 @@ from vacnet.view.space import view_of
 
 _ROOMS: Final = (
     "vacnet.agent.",
+    "vacnet.api.rules",
     "vacnet.decide.",
     "vacnet.gossip.",
     "vacnet.config.",

@@ -29,16 +29,16 @@ import msgspec
 from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Effect, Event
+from vacnet.api.answers import Machines, PastState, SpaceState
+from vacnet.api.space import MachineState
+from vacnet.api.timeline import Timeline, timeline_of
 from vacnet.factory.api import recording_format as recording
 from vacnet.factory.api.timeline import condense, read_timeline
-from vacnet.factory.api.types import Machines, PastState, SpaceState
 from vacnet.factory.event_loop import EventLoop
 from vacnet.factory.logs import log_event, log_failure
 from vacnet.problems import Problem
 from vacnet.record.disk_full import disk_problem
 from vacnet.record.snapshots import Snapshot, SnapshotLog, interval_seconds
-from vacnet.view.timeline import Timeline, timeline_of
-from vacnet.view.types import MachineState
 
 FILE = "pictures.db"
 UNPACKED_BYTES_MAX = 64 << 20

@@ -22,9 +22,11 @@ import msgspec
 from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Event, GatherAnswer, QuestionAnswered
+from vacnet.api.answers import REMOTE_ENDED_MAX, History, Machines, RefusedError, SpaceHistory, WhyState
+from vacnet.api.space import MachineState
+from vacnet.api.why import Why
 from vacnet.factory.api.documents import PIECES_MAX, SUBJECT, Documents, unpack
 from vacnet.factory.api.space_history import NO_ANSWER, Period, own_history, parse_period, space_history
-from vacnet.factory.api.types import REMOTE_ENDED_MAX, History, Machines, RefusedError, SpaceHistory, WhyState
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
 from vacnet.gossip.constants import ROWS_MAX, TARGET_NAME_BYTES_MAX
@@ -39,7 +41,6 @@ from vacnet.machines.rows import ended_machine_state
 from vacnet.quantities import duration
 from vacnet.record.store import Record
 from vacnet.view.space import view_of, with_proofs
-from vacnet.view.types import MachineState, Why
 from vacnet.view.why import why_of
 
 PATIENCE_SECONDS = 3.0

@@ -26,11 +26,7 @@ from typing import TypeVar
 import msgspec
 from aiohttp import web
 
-from vacnet.config.patterns import SOCKET_PATH_MAX, UNFINISHED_SOCKET_SUFFIX
-from vacnet.factory.api.answers import FactoryAnswers
-from vacnet.factory.api.orders import AdminOrders
-from vacnet.factory.api.space_history import Period
-from vacnet.factory.api.types import (
+from vacnet.api.answers import (
     ENDED_MAX,
     DrainOrder,
     ErrorAnswer,
@@ -40,12 +36,16 @@ from vacnet.factory.api.types import (
     UndrainOrder,
     WakeOrder,
 )
+from vacnet.api.timeline import POINTS_MAX
+from vacnet.config.patterns import SOCKET_PATH_MAX, UNFINISHED_SOCKET_SUFFIX
+from vacnet.factory.api.answers import FactoryAnswers
+from vacnet.factory.api.orders import AdminOrders
+from vacnet.factory.api.space_history import Period
 from vacnet.factory.connections import Bounds, ConnectionLimit
 from vacnet.factory.host import tick
 from vacnet.factory.logs import log_failure
 from vacnet.problems import Problem, ProblemError
 from vacnet.record.rows import RecordError
-from vacnet.view.timeline import POINTS_MAX
 
 
 def _raw_response(status: str, body: bytes) -> bytes:

@@ -9,9 +9,9 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.factory.api.types import HISTORY_SECONDS_MAX, History, RefusedError, SpaceHistory
+from vacnet.api.answers import HISTORY_SECONDS_MAX, History, RefusedError, SpaceHistory
+from vacnet.api.history import TallyState
 from vacnet.record.store import Record
-from vacnet.view.types import TallyState
 
 ASKED_AT_ONCE = 64
 """Their answers fit into the socket's buffer together, so that no gossip is lost because of them."""

@@ -14,10 +14,10 @@ from typing import TypeVar
 
 import msgspec
 
-from vacnet.factory.api.types import SpaceState
+from vacnet.api.answers import SpaceState
+from vacnet.api.timeline import Mark, Mean, Point, Sample, Timeline, marks_between, point_of, timeline_of
 from vacnet.record.snapshots import Snapshot, SnapshotLog, interval_seconds
 from vacnet.record.timeline import TimelineTables
-from vacnet.view.timeline import Mark, Mean, Point, Sample, Timeline, marks_between, point_of, timeline_of
 
 RETENTION_SECONDS = {30: 4 * 3600, 300: 7 * 86_400 + 3600, 3600: 92 * 86_400}
 """How long means are kept, by their length in seconds."""

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.local_target import LocalTarget
+from vacnet.api.space import MachineState
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.factory.logs import Warnings, recent_faults
 from vacnet.machines.directory import SHUTDOWN_MESSAGE, modified_ns
@@ -25,7 +26,6 @@ from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
 from vacnet.view.reasons import why_too_large
 from vacnet.view.space import FAILING_STREAK, view_of
-from vacnet.view.types import MachineState
 
 CHECK_SECONDS = 5.0
 RECOVERY_SECONDS = 600.0

@@ -15,9 +15,9 @@ from types import MappingProxyType
 
 import msgspec
 
+from vacnet.api.space import MachineState, SpaceView, TargetState
 from vacnet.config.model import Settings, Target
 from vacnet.outcomes import CODE_CLASSES, Blame, Kind
-from vacnet.view.types import MachineState, SpaceView, TargetState
 
 QUERY_BYTES_MAX = 1024
 COOKIE_CHARACTERS_MAX = 128

@@ -11,9 +11,7 @@ import msgspec
 from tests.unit.console import past, scenes
 from tests.unit.console.scenes import NOW
 from tests.unit.console.test_console_why import IDLE
-from vacnet.agent.events import Decision, Reason
-from vacnet.factory.api.client import ClientError
-from vacnet.factory.api.types import (
+from vacnet.api.answers import (
     DecisionState,
     DrainState,
     Events,
@@ -24,7 +22,9 @@ from vacnet.factory.api.types import (
     Stopped,
     WhyState,
 )
-from vacnet.view.types import EventState
+from vacnet.api.client import ClientError
+from vacnet.api.history import EventState
+from vacnet.api.rules import Decision, Reason
 
 HERE = "vac01.example.org"
 PATIENCE_SECONDS = 120.0

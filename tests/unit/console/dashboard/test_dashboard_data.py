@@ -13,7 +13,8 @@ from tests.unit.console.dashboard.sources import GONE, HERE, FakeSource
 from tests.unit.console.past import event
 from tests.unit.console.scenes import NOW
 from tests.unit.console.test_console_why import HAS, IDLE
-from vacnet.agent.events import Decision, Reason
+from vacnet.api.answers import DecisionState, Machines, WhyState
+from vacnet.api.rules import Decision, Reason
 from vacnet.console.dashboard.data import (
     EVENTS_KEPT,
     FACTORIES_ASKED_MAX,
@@ -22,7 +23,6 @@ from vacnet.console.dashboard.data import (
     Scope,
     ScreenData,
 )
-from vacnet.factory.api.types import DecisionState, Machines, WhyState
 from vacnet.problems import Problem
 
 DEADLINE_SECONDS = 20.0

@@ -9,9 +9,9 @@ from tests.unit.console.dashboard.screens import LARGE, opened
 from tests.unit.console.dashboard.sources import DECIDED, GONE, HERE, SNAPSHOTS, FakeSource
 from tests.unit.console.dashboard.test_dashboard_pane import HOSTILE, ODD
 from tests.unit.console.scenes import NOW
+from vacnet.api.answers import Machines
 from vacnet.console.factories import NO_FACTORIES
 from vacnet.console.targets import NO_TARGETS
-from vacnet.factory.api.types import Machines
 
 SIZES = [(1, 1), (1, 3), (2, 40), (250, 2), (10, 3), (20, 7), (20, 10), (79, 23), (300, 90)]
 

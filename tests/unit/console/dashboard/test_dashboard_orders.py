@@ -12,9 +12,9 @@ from tests.unit.console import scenes
 from tests.unit.console.builders import make_machine, make_target
 from tests.unit.console.dashboard.screens import LARGE, opened
 from tests.unit.console.dashboard.sources import HERE, FakeSource
+from vacnet.api.answers import DrainOrder, HoldOrder, StopOrder
 from vacnet.console.dashboard import keys as dashboard_keys
 from vacnet.console.dashboard.pane import LinePopup, TextPopup
-from vacnet.factory.api.types import DrainOrder, HoldOrder, StopOrder
 
 DRAINING_HERE = scenes.space(
     (msgspec.structs.replace(scenes.VAC01, flags=("draining",)), scenes.VAC02, scenes.VAC03)

@@ -6,9 +6,9 @@ from tests import wording
 from tests.unit.console.builders import NOW, make_factory
 from tests.unit.console.dashboard.sources import FakeSource
 from tests.unit.console.past import event
+from vacnet.api.timeline import DRAIN, UPDATE, mark_of
 from vacnet.console.dashboard import story
 from vacnet.console.dashboard.other_hosts import OtherHosts
-from vacnet.view.timeline import DRAIN, UPDATE, mark_of
 
 DRAINS = {"flags": ("draining",), "note": "draining since 20:31: kernel update (root)"}
 

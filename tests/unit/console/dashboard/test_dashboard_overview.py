@@ -10,12 +10,12 @@ from tests.unit.console.dashboard.screens import SMALL, opened
 from tests.unit.console.dashboard.sources import GONE, SNAPSHOTS, FakeSource
 from tests.unit.console.past import event
 from tools.pages.sites import DRAINING, OVERLOADED, SILENT, Site, SiteSource
+from vacnet.api.client import ClientError
+from vacnet.api.processors import count_processors
 from vacnet.console.dashboard import history, story
 from vacnet.console.dashboard.needs import Urgency, needs_of
 from vacnet.console.plot.colours import Depth
 from vacnet.console.space import of_whole_space, space_view, unused
-from vacnet.factory.api.client import ClientError
-from vacnet.view.processors import count_processors
 
 TROUBLED = Site(name="vac{}.example.org", troubles={3: DRAINING, 40: SILENT, 12: OVERLOADED})
 

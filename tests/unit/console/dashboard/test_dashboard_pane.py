@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tests.unit.console import past, scenes
 from tests.unit.console.builders import make_factory, make_machine, make_target
 from tests.unit.console.scenes import NOW
+from vacnet.api.history import EventState
 from vacnet.console.dashboard.pane import (
     DETAILS,
     HEADING_LINES,
@@ -21,7 +22,6 @@ from vacnet.console.dashboard.pane import (
     panes_shown,
 )
 from vacnet.console.dashboard.rows import EVENTS, FACTORIES, KINDS, MACHINES, TARGETS, RowContext
-from vacnet.view.types import EventState
 
 MOMENT = RowContext(now=NOW)
 WIDE = "界" * 30

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Protocol
 
-from vacnet.view.types import FactoryState, ProcessorCounts, TargetState
+from vacnet.api.space import FactoryState, ProcessorCounts, TargetState
 
 _STARTS_NOTHING = frozenset({"draining", "veto"})
 

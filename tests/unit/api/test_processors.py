@@ -3,9 +3,9 @@
 import pytest
 
 from tests.unit.console.builders import make_factory, make_target, make_view
-from vacnet.view.processors import count_processors, due_of, in_use_by_target
-from vacnet.view.timeline import marks_between
-from vacnet.view.types import ProcessorCounts
+from vacnet.api.processors import count_processors, due_of, in_use_by_target
+from vacnet.api.space import ProcessorCounts
+from vacnet.api.timeline import marks_between
 
 
 @pytest.mark.parametrize(

@@ -1,27 +1,19 @@
 """The requests and answers of the control API: the JSON that commands and programs read.
 
 Durations are in seconds, times in Unix seconds, sizes in bytes. The rows of targets, factories and machines
-are in `view.types`.
+are in `space.py`.
 """
 
 from __future__ import annotations
 
 import msgspec
 
-from vacnet.agent.events import Decision
+from vacnet.api.history import AccountedMachine, AccountingOwner, EventState, TallyState
+from vacnet.api.rules import Decision
+from vacnet.api.space import FactoryState, MachineState, ProcessorCounts, TargetState
+from vacnet.api.timeline import Timeline
+from vacnet.api.why import Why
 from vacnet.problems import Problem, ProblemError
-from vacnet.view.timeline import Timeline
-from vacnet.view.types import (
-    AccountedMachine,
-    AccountingOwner,
-    EventState,
-    FactoryState,
-    MachineState,
-    ProcessorCounts,
-    TallyState,
-    TargetState,
-    Why,
-)
 
 SCHEMA = 1
 """Incremented when a field changes its meaning or is removed, but not when one is added."""

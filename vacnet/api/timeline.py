@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
+from vacnet.api.processors import Space, in_use_by_target, processors_of
+from vacnet.api.space import FactoryState
 from vacnet.config.model import KIND_OF_MODEL
-from vacnet.view.processors import Space, in_use_by_target, processors_of
-from vacnet.view.types import FactoryState
 
 POINTS_MAX = 1000
 OTHERS = "(others)"

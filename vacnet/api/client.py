@@ -20,8 +20,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from vacnet.exits import Exit
-from vacnet.factory.api.types import (
+from vacnet.api.answers import (
     SCHEMA,
     Accounting,
     DecisionState,
@@ -46,8 +45,9 @@ from vacnet.factory.api.types import (
     WakeState,
     WhyState,
 )
+from vacnet.api.timeline import Timeline
+from vacnet.exits import Exit
 from vacnet.problems import Problem, ProblemError
-from vacnet.view.timeline import Timeline
 
 ANSWER_BYTES_MAX = 64 << 20
 """Far more than any factory sends: 10,000 machines and a thousand factories take 10 MB."""

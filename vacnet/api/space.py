@@ -1,0 +1,163 @@
+"""The targets, factories and machines of a space, as tables and the control API show them.
+
+`--json` prints these structs (docs/json.md), so fields may be added but never renamed. Durations are in
+seconds, sizes in bytes.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+
+class OutcomeState(msgspec.Struct, frozen=True, kw_only=True):
+    """An entry in a target's strip of recent outcomes across the space."""
+
+    kind: str
+    """`ok`, `nowork`, `error` or `neutral`."""
+    code: int
+    factory: str
+    ago_seconds: float
+
+
+class TargetState(msgspec.Struct, frozen=True, kw_only=True):
+    """A target across the space, as seen here."""
+
+    name: str
+    model: str
+    origin: str
+    share: float
+    """The fraction of the space's processors that `target_share` entitles it to, 0 to 1."""
+    got: float
+    """Its fraction of the processors in use, 0 to 1."""
+    machines_running: int
+    machines_starting: int
+    processors: int
+    """Those of its running and starting machines, also on silent hosts."""
+    state: str
+    """`back-off`, `probing`, `growing`, `open`, `empty`, `held` or `no share`."""
+    words: str
+    """Human-readable state: time left, who is probing, what is wrong."""
+    window_number: int
+    window_opener: str
+    window_length_seconds: float
+    back_off_left_seconds: float
+    streak: int
+    proofs: int
+    noworks: int
+    tickets_available: int
+    tickets_taken: int
+    here: str = ""
+    """Why this factory would or would not start one now."""
+    held_here: bool = False
+    """Whether it is held on this host; the state `held` means space-wide."""
+    last_code: int = 0
+    last_ago_seconds: float | None = None
+    last_factory: str = ""
+    outcomes: tuple[OutcomeState, ...] = ()
+    """Newest last, at most 24."""
+    failing: bool = False
+    """Whether its machines have kept failing for a long time, on every host that tried."""
+    detail: str = ""
+    """`words` without `here`, if it includes that; otherwise empty."""
+    here_rule: str = ""
+    """The rule behind `here`, such as `window.back-off`."""
+    waiting: int | None = None
+    """How many jobs wait, as `work_command` says; null: no command, or no recent answer."""
+    due: int | None = None
+    """Its share of the processors that machines have or could have on live hosts; null: older releases."""
+
+
+class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
+    """A factory as seen by this one."""
+
+    name: str
+    itself: bool = False
+    state: str
+    """`live`, `silent`, `departed`, or `unknown`: a configured peer never heard from."""
+    heard_seconds: float | None = None
+    address: str = ""
+    flags: tuple[str, ...] = ()
+    """`draining`, `veto`, `settling`, `isolated`, `conflict`, `suspect` or `trouble`."""
+    processors_total: int = 0
+    processors_free: int = 0
+    machines_running: int = 0
+    machines_starting: int = 0
+    load: float = 0.0
+    """One-minute average. Other factories' load, memory and disk are updated when they change by a
+    quarter, at most every 30 s."""
+    memory_free_bytes: int = 0
+    disk_free_bytes: int = 0
+    deadline_seconds: float | None = None
+    version: str = ""
+    settings_differ: bool = False
+    note: str = ""
+    """A human-readable note on what needs attention."""
+    rule_version: int = 0
+    """The newest version of the decision rules it supports; 0: unknown."""
+    detail: str = ""
+    """`note` without the name of the state, if it begins with that; otherwise empty."""
+    processors_by_target: dict[str, int] | None = None
+    """Those of its running and starting machines, for targets that have any; null: not known."""
+
+
+class ProcessorCounts(msgspec.Struct, frozen=True, kw_only=True):
+    """The processors of a space. `total` is the sum of the others."""
+
+    total: int
+    in_use: int
+    """Those of running and starting machines."""
+    idle: int
+    """Free on hosts that may start machines."""
+    drained: int
+    """Free on hosts that drain, have left, or start nothing for another reason."""
+    silent: int
+    """All processors of silent hosts."""
+
+
+class MachineState(msgspec.Struct, frozen=True, kw_only=True):
+    """A machine of this factory."""
+
+    name: str
+    id: str
+    uuid: str
+    factory: str
+    target: str
+    state: str
+    """`created`, `starting`, `running`, `stopping` or `ended`."""
+    processors: int
+    memory_bytes: int
+    kind: str
+    """`VM`, `DC`, `SC` or `PR`."""
+    created: float
+    started: float | None
+    ended: float | None = None
+    hours: float
+    cpu_seconds: float = 0.0
+    cpu_efficiency: float | None = None
+    """CPU seconds / (wall seconds x processors) over its life (1.0: all in use); null: unmeasured."""
+    cpu_efficiency_recent: float | None = None
+    """The same over the last 5 min."""
+    deadline: float
+    proven: bool
+    ticket: int
+    outcome: str = ""
+    message: str = ""
+    by_vacnet: bool = False
+    directory: str = ""
+    leave_by: float | None = None
+    """The time by which it was asked to leave, in Unix seconds; null: it was not asked."""
+    leave_for: str = ""
+    """The target that waits for its processors, if it was asked to leave."""
+    grace_seconds: float = 30.0
+    """Time between the request to stop and the kill."""
+
+
+class SpaceView(msgspec.Struct, frozen=True, kw_only=True):
+    """The whole space at one moment, as one factory sees it."""
+
+    factories: tuple[FactoryState, ...]
+    targets: tuple[TargetState, ...]
+    starts_last_minute: int
+    rule_version: int
+    """Version of the rules by which the space decides: the lowest that a live factory announces."""
+    processors: ProcessorCounts | None = None
