@@ -49,7 +49,7 @@ testbed: ## five hypervisors on this machine, each with its own engine; TESTBED=
 test: ## the tests (make check has those of style); ENGINES=install brings missing engines
 	@tools/bootstrap dev
 	@[ -d tests/unit/gossip/__pycache__ ] || $(PYTHON_BIN) -m pytest --collect-only -q tests >/dev/null 2>&1 & \
-	$(PYTHON_BIN) -m tests.engines run -- $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup -m "not slow" --durations=20 --ignore=tests/test_tidy.py --ignore=tests/test_words.py $(TESTS)
+	$(PYTHON_BIN) -m tests.engines run -- $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup -m "not slow" --durations=20 --ignore=tests/test_tidy.py --ignore=tests/test_words.py --ignore=tests/test_names.py $(TESTS)
 
 test-part: ## one of the sixty parts of the slow tests: PART=3, or the one of this commit
 	@tools/bootstrap dev
@@ -79,12 +79,12 @@ fuzz: ## feed a factory what nobody should send: 200,000 inputs, or FUZZ="--inpu
 	@$(PYTHON_BIN) -m pytest -q --hypothesis-profile=fuzz --timeout=1200 tests/fuzz $(LAWS)
 	@$(PYTHON_BIN) -m tests.fuzz $(FUZZ)
 
-check: ## style, types, layers and sizes
+check: ## style, types, layers, sizes and names
 	@tools/bootstrap dev
 	.venv/bin/ruff check .
 	.venv/bin/ruff format --check .
 	.venv/bin/lint-imports
-	$(PYTHON_BIN) -m pytest -q -p no:cacheprovider tests/test_tidy.py tests/test_words.py
+	$(PYTHON_BIN) -m pytest -q -p no:cacheprovider tests/test_tidy.py tests/test_words.py tests/test_names.py
 	.venv/bin/mypy
 
 bench: ## measure; BENCH="start-up decide": only these, BASE=COMMIT: as ratios to an older commit

@@ -21,7 +21,7 @@ from random import Random
 
 import msgspec
 
-from vacnet.api.rules import Reason
+from vacnet.api.rules import Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.backoff import WindowState
@@ -40,6 +40,13 @@ class ClaimStep(enum.StrEnum):
     READY_TO_CLAIM = "ready to claim"
     CLAIMED = "claimed"
     READY_TO_START = "ready to start"
+
+
+_RULE_OF_STEP = {
+    ClaimStep.WAITING: Rule.TICKET_WAITING,
+    ClaimStep.READY_TO_CLAIM: Rule.TICKET_READY_TO_CLAIM,
+    ClaimStep.CLAIMED: Rule.TICKET_CLAIMED,
+}
 
 
 class OwnClaim(msgspec.Struct):
@@ -157,16 +164,16 @@ class OwnClaim(msgspec.Struct):
         """Return why no machine is started yet."""
         name = status.target.name
         if status.state is WindowState.EMPTY:
-            return Reason(name, "queue.unanswered" if status.waiting is None else "queue.empty")
+            return Reason(name, Rule.QUEUE_UNANSWERED if status.waiting is None else Rule.QUEUE_EMPTY)
         if status.state is WindowState.BACK_OFF:
             left = max(0.0, status.window.ends_at() - now)
-            return Reason(name, "window.back-off", numbers={"left_seconds": round(left, 1)})
+            return Reason(name, Rule.WINDOW_BACK_OFF, numbers={"left_seconds": round(left, 1)})
         if self.open:
-            return Reason(name, "cap.claimed")
+            return Reason(name, Rule.CAP_CLAIMED)
         if self.step is ClaimStep.NO_TURN:
-            return Reason(name, "ticket.none-free", numbers={"available": status.available})
+            return Reason(name, Rule.TICKET_NONE_FREE, numbers={"available": status.available})
         numbers = {"ticket": self.turn.ticket, "rank": self.turn.rank, "candidates": self.candidates}
-        return Reason(name, f"ticket.{self.step.value.replace(' ', '-')}", numbers=numbers)
+        return Reason(name, _RULE_OF_STEP[self.step], numbers=numbers)
 
 
 class RoomDemand(msgspec.Struct, frozen=True):

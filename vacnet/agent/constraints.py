@@ -14,6 +14,7 @@ import msgspec
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.readiness import Host
+from vacnet.api.rules import Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
 from vacnet.decide.placement import Resources
@@ -27,9 +28,9 @@ class StartCheck(msgspec.Struct, frozen=True, dict=True):
     capacity: Capacity
     now: float
 
-    def first_unmet(self) -> str | None:
+    def first_unmet(self) -> Rule | None:
         """Return the constraint that keeps the target from starting a machine here, or None if it can."""
-        return next((name for name, blocks in CONSTRAINTS.items() if blocks(self)), None)
+        return next((rule for rule, blocks in CONSTRAINTS.items() if blocks(self)), None)
 
     @property
     def host(self) -> Host:
@@ -113,29 +114,29 @@ def _room_is_kept(check: StartCheck) -> bool:
     return is_blocked and placement.fits(check.definition, check.capacity.unclaimed(check.now)) > 0
 
 
-CONSTRAINTS: Mapping[str, Callable[[StartCheck], object]] = {
-    "share.none": lambda check: not check.target.has_share,
-    "hold.space": lambda check: check.local.hold.held,
-    "hold.here": lambda check: check.host.facts.holds.get(check.target.name),
-    "host.veto": lambda check: check.host.vetoes,
-    "engine.away": lambda check: check.host.facts.engines_away.get(check.definition.machine_model),
-    "cloud.unfit": lambda check: check.host.facts.unfit.get(check.target.name),
-    "cvmfs.away": lambda check: check.unreadable_repository,
-    "credentials.away": lambda check: check.host.facts.credentials.get(check.target.name),
-    "target.not-made": lambda check: check.local.not_made and check.now < check.local.not_made_until,
-    "local.suspect": _is_suspect,
-    "local.back-off": _is_paused_here,
-    "local.drained": lambda check: check.now < check.local.drained_until,
-    "cap.factory": _is_at_host_cap,
-    "cap.space": _is_at_space_cap,
-    "quota.unknown": lambda check: check.host.facts.quota_unknown,
-    "quota.used-up": lambda check: check.host.facts.quota.get(check.target.name),
-    "fit.never": lambda check: not placement.fits(check.definition, check.capacity.whole()),
-    "time.short": lambda check: not placement.has_time(check.definition, check.room, check.now),
-    "room.awaited": lambda check: check.target.awaited.processors and not check.fits,
-    "room.filling": lambda check: check.target.reservation.processors and not check.fits,
-    "room.superslot": lambda check: not check.fits and placement.fits(check.definition, check.free),
-    "room.kept": _room_is_kept,
-    "fit.none": lambda check: not check.fits,
+CONSTRAINTS: Mapping[Rule, Callable[[StartCheck], object]] = {
+    Rule.SHARE_NONE: lambda check: not check.target.has_share,
+    Rule.HOLD_SPACE: lambda check: check.local.hold.held,
+    Rule.HOLD_HERE: lambda check: check.host.facts.holds.get(check.target.name),
+    Rule.HOST_VETO: lambda check: check.host.vetoes,
+    Rule.ENGINE_AWAY: lambda check: check.host.facts.engines_away.get(check.definition.machine_model),
+    Rule.CLOUD_UNFIT: lambda check: check.host.facts.unfit.get(check.target.name),
+    Rule.CVMFS_AWAY: lambda check: check.unreadable_repository,
+    Rule.CREDENTIALS_AWAY: lambda check: check.host.facts.credentials.get(check.target.name),
+    Rule.TARGET_NOT_MADE: lambda check: check.local.not_made and check.now < check.local.not_made_until,
+    Rule.LOCAL_SUSPECT: _is_suspect,
+    Rule.LOCAL_BACK_OFF: _is_paused_here,
+    Rule.LOCAL_DRAINED: lambda check: check.now < check.local.drained_until,
+    Rule.CAP_FACTORY: _is_at_host_cap,
+    Rule.CAP_SPACE: _is_at_space_cap,
+    Rule.QUOTA_UNKNOWN: lambda check: check.host.facts.quota_unknown,
+    Rule.QUOTA_USED_UP: lambda check: check.host.facts.quota.get(check.target.name),
+    Rule.FIT_NEVER: lambda check: not placement.fits(check.definition, check.capacity.whole()),
+    Rule.TIME_SHORT: lambda check: not placement.has_time(check.definition, check.room, check.now),
+    Rule.ROOM_AWAITED: lambda check: check.target.awaited.processors and not check.fits,
+    Rule.ROOM_FILLING: lambda check: check.target.reservation.processors and not check.fits,
+    Rule.ROOM_SUPERSLOT: lambda check: not check.fits and placement.fits(check.definition, check.free),
+    Rule.ROOM_KEPT: _room_is_kept,
+    Rule.FIT_NONE: lambda check: not check.fits,
 }
-"""The stable name of each constraint, and a test that is true if the constraint blocks a start."""
+"""For each constraint, a test that is true if it blocks a start."""

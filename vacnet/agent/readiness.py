@@ -14,6 +14,7 @@ import msgspec
 
 from vacnet.agent.events import AgentSettings, HostFacts
 from vacnet.agent.space_target import RULE_VERSION
+from vacnet.api.rules import Rule
 from vacnet.gossip.constants import CONFLICT_SECONDS
 from vacnet.gossip.membership import PeerContact
 from vacnet.gossip.rows import FactoryRow, Flags
@@ -36,7 +37,7 @@ class Host(msgspec.Struct):
     contact: PeerContact = PeerContact(0, None)
     conflict: str = ""
     conflict_at: float = -math.inf
-    vetoes: tuple[str, ...] = ()
+    vetoes: tuple[Rule, ...] = ()
     """The vetoes in force, most important first."""
     is_isolated: bool = False
     wake_at: float = math.inf
@@ -61,11 +62,11 @@ class Host(msgspec.Struct):
     @property
     def is_conflicted(self) -> bool:
         """Return whether another running factory has the same name."""
-        return "host.conflict" in self.vetoes
+        return Rule.HOST_CONFLICT in self.vetoes
 
     @property
     def is_settling(self) -> bool:
-        return "host.settling" in self.vetoes
+        return Rule.HOST_SETTLING in self.vetoes
 
     @property
     def load_limit(self) -> float:
@@ -81,25 +82,26 @@ class Host(msgspec.Struct):
         self.contact, self.wake_at = contact, math.inf
         facts, settings = self.facts, self.settings
         blocks = {
-            "host.draining": facts.draining,
-            "host.settings": facts.settings_bad,
-            "host.conflict": self._is_before(self.conflict_at + CONFLICT_SECONDS, now),
+            Rule.HOST_DRAINING: facts.draining,
+            Rule.HOST_SETTINGS: facts.settings_bad,
+            Rule.HOST_CONFLICT: self._is_before(self.conflict_at + CONFLICT_SECONDS, now),
             # While the host is draining, the deadline is that of the drain.
-            "host.deadline": facts.deadline_at is not None
+            Rule.HOST_DEADLINE: facts.deadline_at is not None
             and now >= facts.deadline_at
             and not facts.draining,
-            "host.crashes": facts.crashes,
-            "host.settling": self._must_settle(contact, now),
-            "host.overload": facts.load > self.load_limit * (1 - self._margin("host.overload")),
-            "host.memory": facts.memory_free_bytes
-            < round(settings.memory_free_bytes_min * (1 + self._margin("host.memory"))),
-            "host.disk": facts.disk_unusable
-            or facts.disk_free_bytes < round(settings.disk_free_bytes_min * (1 + self._margin("host.disk"))),
+            Rule.HOST_CRASHES: facts.crashes,
+            Rule.HOST_SETTLING: self._must_settle(contact, now),
+            Rule.HOST_OVERLOAD: facts.load > self.load_limit * (1 - self._margin(Rule.HOST_OVERLOAD)),
+            Rule.HOST_MEMORY: facts.memory_free_bytes
+            < round(settings.memory_free_bytes_min * (1 + self._margin(Rule.HOST_MEMORY))),
+            Rule.HOST_DISK: facts.disk_unusable
+            or facts.disk_free_bytes
+            < round(settings.disk_free_bytes_min * (1 + self._margin(Rule.HOST_DISK))),
         }
         self.vetoes = tuple(veto for veto, is_blocked in blocks.items() if is_blocked)
         self.is_isolated = contact.missing and not self.is_settling
 
-    def _margin(self, veto: str) -> float:
+    def _margin(self, veto: Rule) -> float:
         return MARGIN if veto in self.vetoes else 0.0
 
     def _is_before(self, end: float, now: float) -> bool:
@@ -159,15 +161,19 @@ class Host(msgspec.Struct):
         return "; ".join(filter(None, notes))
 
 
-_FLAGS = {"host.draining": Flags.DRAINING, "host.settling": Flags.SETTLING, "host.conflict": Flags.CONFLICT}
+_FLAGS = {
+    Rule.HOST_DRAINING: Flags.DRAINING,
+    Rule.HOST_SETTLING: Flags.SETTLING,
+    Rule.HOST_CONFLICT: Flags.CONFLICT,
+}
 _NOTES = {
-    "host.settings": "its settings have an error",
-    "host.conflict": "another running factory has its name",
-    "host.deadline": "its shutdown_time has passed",
-    "host.crashes": "it keeps crashing",
-    "host.overload": "its load is too high (overload_per_processor)",
-    "host.memory": "too little memory is free (memory_free_min)",
-    "host.disk": "its disk is nearly full or cannot be written (disk_free_min)",
+    Rule.HOST_SETTINGS: "its settings have an error",
+    Rule.HOST_CONFLICT: "another running factory has its name",
+    Rule.HOST_DEADLINE: "its shutdown_time has passed",
+    Rule.HOST_CRASHES: "it keeps crashing",
+    Rule.HOST_OVERLOAD: "its load is too high (overload_per_processor)",
+    Rule.HOST_MEMORY: "too little memory is free (memory_free_min)",
+    Rule.HOST_DISK: "its disk is nearly full or cannot be written (disk_free_min)",
 }
 _TROUBLE = "trouble with its record, stuck machines or crashes: run `vacnet health` there"
 _SUSPECT = "a target's machines fail or find no work only on this host"

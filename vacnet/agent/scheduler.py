@@ -32,7 +32,7 @@ from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import CountedMembers, members_of, new_space_target, rule_version_of
 from vacnet.agent.take_back import TakeBack, surplus_by_target
-from vacnet.api.rules import ROOM_CONSTRAINTS, Decision, Reason
+from vacnet.api.rules import LACKS_ROOM, Decision, Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
@@ -249,7 +249,7 @@ class Scheduler:
         """Decide whether to keep room for a large target, before others claim what is left."""
         check = StartCheck(target, self.capacity, now)
         unmet = check.first_unmet()
-        if unmet is None or unmet in ROOM_CONSTRAINTS:
+        if unmet is None or unmet in LACKS_ROOM:
             demand = self._room_demand(target, members, check, able_here=unmet is None)
             target.reservation.review(demand, partial(self._room_in, target, now), now, self.rng)
         else:
@@ -311,7 +311,7 @@ class Scheduler:
         unmet = StartCheck(target, self.capacity, now).first_unmet()
         target.is_candidate = unmet is None
         claim, status = target.claim, target.status
-        lacks_room = unmet in ROOM_CONSTRAINTS
+        lacks_room = unmet in LACKS_ROOM
         unreachable = self.host.contact.met
         claim.review(status, now, able=target.is_candidate, lacks_room=lacks_room, unreachable=unreachable)
         if claim.due > now:  # otherwise the claim is waiting for this factory's next choice, not for a timer
@@ -333,18 +333,18 @@ class Scheduler:
         """Pick one of the targets that are ready, at random by share, and claim or start it."""
         if now < self.next_choice_at:
             self.wake(self.next_choice_at)
-            _pass_over(ready, "choice.pause")
+            _pass_over(ready, Rule.CHOICE_PAUSE)
             return None
         self.next_choice_at = now + self.pause
         reserved = [target for target in ready if target.processors_kept]
         if reserved:
-            _pass_over(ready, "choice.kept")
+            _pass_over(ready, Rule.CHOICE_KEPT)
         drawn = [target for target in reserved or ready if self._draws(target, now)]
         if not drawn:
             self.wake(now + min(self._seconds_to_start(target) for target in ready))
             return None
         self.wake(self.next_choice_at)
-        _pass_over(drawn, "share.other")
+        _pass_over(drawn, Rule.SHARE_OTHER)
         self.choice, self.chosen_at = self._draw_by_share(drawn, members, now), now
         self._claim_or_start(self.targets[self.choice.chosen], now)
         return self.choice
@@ -355,13 +355,13 @@ class Scheduler:
         if status.state is not WindowState.OPEN:
             return True
         if status.waiting is not None and not tickets.jobs_left(status, status.claims):
-            target.reason = Reason(target.name, "queue.served", numbers={"waiting": status.waiting})
+            target.reason = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.waiting})
             return False
         if status.waiting is None and self.by_size and target.local.open_vacancies(now):
             return True
         seconds, target.drawn_at = min(tickets.DRAW_SECONDS, now - target.drawn_at), now
         numbers = {"chance": tickets.chance(status, processors)}
-        target.reason = Reason(target.name, "open.not-drawn", numbers=numbers)
+        target.reason = Reason(target.name, Rule.OPEN_NOT_DRAWN, numbers=numbers)
         return self.rng.random() < tickets.chance(status, processors, seconds)
 
     def _seconds_to_start(self, target: ScheduledTarget) -> float:
@@ -397,7 +397,7 @@ class Scheduler:
         machines = self._claimable(target, processors, now) if is_open else 1
         claim.claim(status, processors, machines, now, alone=self.host.contact.is_alone)
         numbers = {"ticket": claim.ticket, "processors": claim.processors}
-        target.reason = Reason(target.name, "chosen", numbers=numbers)
+        target.reason = Reason(target.name, Rule.CHOSEN, numbers=numbers)
         self.wake(claim.due)
 
     def _claimable(self, target: ScheduledTarget, processors: int, now: float) -> int:
@@ -432,7 +432,7 @@ class Scheduler:
             )
         if not machines:
             claim.withdraw()
-            target.reason = Reason(target.name, "claim.outbid")
+            target.reason = Reason(target.name, Rule.CLAIM_OUTBID)
             self.wake(now + self.pause)
         for _ in range(machines):
             self._start(target, number, size, now)
@@ -458,7 +458,7 @@ class Scheduler:
             uuid=uuid, target=local.target, processors=processors, deadline_at=deadline_at, ticket=ticket
         )
         self.effects.append(order)
-        target.reason = Reason(target.name, "chosen", numbers={"ticket": number, "processors": processors})
+        target.reason = Reason(target.name, Rule.CHOSEN, numbers={"ticket": number, "processors": processors})
         self.target_changed(target.name, now)
 
     def _can_start(self, target: ScheduledTarget, now: float) -> int:
@@ -490,6 +490,6 @@ def _contender(target: ScheduledTarget, awaited: float = 0.0) -> Contender:
     return Contender(definition.name, target.group, definition.target_share, work + awaited)
 
 
-def _pass_over(targets: Sequence[ScheduledTarget], rule: str) -> None:
+def _pass_over(targets: Sequence[ScheduledTarget], rule: Rule) -> None:
     for target in targets:
         target.reason = Reason(target.name, rule)

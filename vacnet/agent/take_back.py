@@ -21,7 +21,7 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import AskToLeave
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.api.rules import ROOM_CONSTRAINTS
+from vacnet.api.rules import LACKS_ROOM, LASTING
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.placement import Allocation
@@ -29,10 +29,6 @@ from vacnet.decide.shares import Contender, fair_shares
 from vacnet.gossip.rows import TICKETS
 
 _ROUNDING = 1e-6
-_LASTING = frozenset(
-    {"hold.here", "engine.away", "cloud.unfit", "cvmfs.away", "credentials.away", "local.suspect"}
-)
-"""While one of these constraints is not met, the target's share does not count on this host."""
 
 Leaver = tuple[ScheduledTarget, OwnMachine]
 
@@ -54,8 +50,8 @@ class TakeBack(msgspec.Struct, frozen=True):
         check = StartCheck(target, self.capacity, now)
         short = int(-self.surplus[target.name] / (size * check.host.settings.weight) + _ROUNDING)
         unmet = check.first_unmet()
-        self._announce_possible(target, is_able=unmet not in _LASTING)
-        if short <= 0 or unmet not in {None, *ROOM_CONSTRAINTS}:
+        self._announce_possible(target, is_able=unmet not in LASTING)
+        if short <= 0 or unmet not in {None, *LACKS_ROOM}:
             room.reset()
         elif room.asked_at is not None:
             room.wait_for_starts(short * size, now, has_room=check.fits)

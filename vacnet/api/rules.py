@@ -1,12 +1,104 @@
-"""The rules by which a factory starts a machine or does not, and its decisions."""
+"""The rules by which a factory starts a machine or does not, and what `vacnet why` advises for each.
+
+The names are promised. Structs hold them as text, because stored decisions and newer factories may have
+names that this release does not know. `agent/` applies the rules, and `view/reasons.py` explains each case.
+"""
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Mapping
 
 import msgspec
 
 from vacnet.decide.shares import Choice
+
+
+class Rule(enum.StrEnum):
+    """Why a target was or was not chosen."""
+
+    # The state of the host. All but the last are vetoes, which stop every target.
+    HOST_DRAINING = "host.draining"
+    HOST_SETTINGS = "host.settings"
+    HOST_CONFLICT = "host.conflict"
+    HOST_DEADLINE = "host.deadline"
+    HOST_CRASHES = "host.crashes"
+    HOST_SETTLING = "host.settling"
+    HOST_OVERLOAD = "host.overload"
+    HOST_MEMORY = "host.memory"
+    HOST_DISK = "host.disk"
+    HOST_ISOLATED = "host.isolated"
+
+    # Constraints: the target cannot start on this host.
+    SHARE_NONE = "share.none"
+    HOLD_SPACE = "hold.space"
+    HOLD_HERE = "hold.here"
+    HOST_VETO = "host.veto"
+    ENGINE_AWAY = "engine.away"
+    CLOUD_UNFIT = "cloud.unfit"
+    CVMFS_AWAY = "cvmfs.away"
+    CREDENTIALS_AWAY = "credentials.away"
+    TARGET_NOT_MADE = "target.not-made"
+    LOCAL_SUSPECT = "local.suspect"
+    LOCAL_BACK_OFF = "local.back-off"
+    LOCAL_DRAINED = "local.drained"
+    CAP_FACTORY = "cap.factory"
+    CAP_SPACE = "cap.space"
+    QUOTA_UNKNOWN = "quota.unknown"
+    QUOTA_USED_UP = "quota.used-up"
+    FIT_NEVER = "fit.never"
+    TIME_SHORT = "time.short"
+    ROOM_AWAITED = "room.awaited"
+    ROOM_FILLING = "room.filling"
+    ROOM_SUPERSLOT = "room.superslot"
+    ROOM_KEPT = "room.kept"
+    FIT_NONE = "fit.none"
+
+    # It could start here, and waits for work or for its turn.
+    WINDOW_BACK_OFF = "window.back-off"
+    QUEUE_UNANSWERED = "queue.unanswered"
+    QUEUE_EMPTY = "queue.empty"
+    QUEUE_SERVED = "queue.served"
+    CLAIM_OUTBID = "claim.outbid"
+    CAP_CLAIMED = "cap.claimed"
+    TICKET_NONE_FREE = "ticket.none-free"
+    TICKET_WAITING = "ticket.waiting"
+    TICKET_READY_TO_CLAIM = "ticket.ready-to-claim"
+    TICKET_CLAIMED = "ticket.claimed"
+    OPEN_NOT_DRAWN = "open.not-drawn"
+    CHOICE_PAUSE = "choice.pause"
+    CHOICE_KEPT = "choice.kept"
+    SHARE_OTHER = "share.other"
+    CHOSEN = "chosen"
+
+
+LACKS_ROOM = frozenset(
+    {
+        Rule.QUOTA_USED_UP,
+        Rule.FIT_NEVER,
+        Rule.ROOM_AWAITED,
+        Rule.ROOM_FILLING,
+        Rule.ROOM_SUPERSLOT,
+        Rule.ROOM_KEPT,
+        Rule.FIT_NONE,
+    }
+)
+"""Only room is missing, so a factory may keep some or take some back. With `FIT_NONE`, machines have it."""
+HOST_IN_USE = frozenset({Rule.FIT_NONE, Rule.SHARE_OTHER})
+"""Other machines use the host. All is well with that if the target has its share."""
+LASTING = frozenset(
+    {
+        Rule.HOLD_HERE,
+        Rule.ENGINE_AWAY,
+        Rule.CLOUD_UNFIT,
+        Rule.CVMFS_AWAY,
+        Rule.CREDENTIALS_AWAY,
+        Rule.LOCAL_SUSPECT,
+    }
+)
+"""The target will not start on this host for a while, so its share does not count here."""
+NO_JOB_KNOWN = frozenset({Rule.QUEUE_UNANSWERED, Rule.QUEUE_EMPTY, Rule.QUEUE_SERVED})
+"""The queue has named no job that lacks a machine."""
 
 
 class Reason(msgspec.Struct, frozen=True):
@@ -31,7 +123,100 @@ class Decision(msgspec.Struct, frozen=True):
     """The draw by share; None: no draw was made."""
 
 
-ROOM_CONSTRAINTS = frozenset(
-    {"room.awaited", "room.filling", "room.superslot", "room.kept", "fit.none", "fit.never", "quota.used-up"}
-)
-"""Constraints that mean that only room is missing. This factory may then keep room for a large target."""
+class Advice(msgspec.Struct, frozen=True):
+    """What a rule means for a target, and what helps."""
+
+    verdict: str
+    remedy: str = ""
+    """May have `{target}` and `{opener}`. Empty: nothing needs doing, or the explanation says it."""
+    may_be_harmless: bool = False
+    """If so, the remedy is given only when this rule decides."""
+
+
+NO_START = "no machines will start for now"
+_SOON = "a machine may start soon"
+_ANY_SECOND = "a machine may start any second"
+_ABOUT_TO = "a machine is about to start"
+_SEE_LOGS = "`vacnet events --target {target}` lists recent machines, and `vacnet logs ID` shows their output"
+
+ADVICE: Mapping[Rule, Advice] = {
+    Rule.HOST_DRAINING: Advice(
+        NO_START, "unless this is a downtime, run `vacnet undrain` or remove `draining = true` from [factory]"
+    ),
+    Rule.HOST_SETTINGS: Advice(NO_START, "run `vacnet config check`"),
+    Rule.HOST_CONFLICT: Advice(NO_START),
+    Rule.HOST_DEADLINE: Advice(NO_START),
+    Rule.HOST_CRASHES: Advice(NO_START, "once the cause is found, run `systemctl restart vacnet`"),
+    Rule.HOST_SETTLING: Advice("machines start when the factory has heard the others"),
+    Rule.HOST_OVERLOAD: Advice(
+        NO_START,
+        "wait for the load to drop (hung disks add to it), or raise overload_per_processor in [factory]",
+    ),
+    Rule.HOST_MEMORY: Advice(
+        NO_START, "find out what is using the memory, or lower memory_free_min in [factory]"
+    ),
+    Rule.HOST_DISK: Advice(
+        NO_START,
+        "if the state directory's disk is nearly full, enlarge it, delete files on it that are not vacnet's, "
+        "or stop a machine that fills it; disk_free_min in [factory] sets how much must stay free",
+    ),
+    Rule.HOST_ISOLATED: Advice(_SOON),
+    Rule.SHARE_NONE: Advice(NO_START),
+    Rule.HOLD_SPACE: Advice(NO_START, "run `vacnet target release {target} --space`"),
+    Rule.HOLD_HERE: Advice(NO_START, "run `vacnet target release {target}`"),
+    Rule.HOST_VETO: Advice(NO_START),
+    Rule.ENGINE_AWAY: Advice(NO_START, "run `vacnet doctor`"),
+    Rule.CLOUD_UNFIT: Advice("this factory cannot run its machines"),
+    Rule.CVMFS_AWAY: Advice(NO_START),
+    Rule.CREDENTIALS_AWAY: Advice(NO_START),
+    Rule.TARGET_NOT_MADE: Advice(NO_START, "`vacnet events --target {target}` lists previous attempts"),
+    Rule.LOCAL_SUSPECT: Advice(NO_START, _SEE_LOGS),
+    Rule.LOCAL_BACK_OFF: Advice(NO_START, _SEE_LOGS),
+    Rule.LOCAL_DRAINED: Advice(NO_START),
+    Rule.CAP_FACTORY: Advice("it has all the machines that its limit allows on this host"),
+    Rule.CAP_SPACE: Advice("it has all the machines that its limits allow"),
+    Rule.QUOTA_UNKNOWN: Advice("machines start when the cloud has answered"),
+    Rule.QUOTA_USED_UP: Advice(
+        "a machine starts when the project has room for it",
+        "nothing, if the project is simply full; for more servers, ask for a larger quota or raise "
+        "processors in [runtimes.openstack]",
+        may_be_harmless=True,
+    ),
+    Rule.FIT_NEVER: Advice(
+        NO_START,
+        "nothing, if other hosts are larger; otherwise lower the target's requirements (min_processors, "
+        "memory_per_processor, disk_gb_per_processor or gpus), or raise this host's limits in [factory]",
+        may_be_harmless=True,
+    ),
+    Rule.TIME_SHORT: Advice(NO_START),
+    Rule.ROOM_AWAITED: Advice("a machine starts when others have left"),
+    Rule.ROOM_FILLING: Advice(NO_START),
+    Rule.ROOM_SUPERSLOT: Advice(NO_START),
+    Rule.ROOM_KEPT: Advice(NO_START),
+    Rule.FIT_NONE: Advice("a machine starts when there is room"),
+    Rule.WINDOW_BACK_OFF: Advice(
+        "paused; it is tried again when the back-off ends",
+        "nothing, if there is no work for the target; if there is, `vacnet target wake {target}` ends the "
+        f"back-off; on {{opener}}, {_SEE_LOGS}",
+        may_be_harmless=True,
+    ),
+    Rule.QUEUE_UNANSWERED: Advice(NO_START),
+    Rule.QUEUE_EMPTY: Advice("a machine starts when a job is waiting"),
+    Rule.QUEUE_SERVED: Advice("all waiting jobs have a machine"),
+    Rule.CLAIM_OUTBID: Advice(NO_START),
+    Rule.CAP_CLAIMED: Advice(_ABOUT_TO),
+    Rule.TICKET_NONE_FREE: Advice(NO_START),
+    Rule.TICKET_WAITING: Advice(_SOON),
+    Rule.TICKET_READY_TO_CLAIM: Advice(_SOON),
+    Rule.TICKET_CLAIMED: Advice(_ABOUT_TO),
+    Rule.OPEN_NOT_DRAWN: Advice(_ANY_SECOND),
+    Rule.CHOICE_PAUSE: Advice(_ANY_SECOND),
+    Rule.CHOICE_KEPT: Advice(_SOON),
+    Rule.SHARE_OTHER: Advice("another target goes first"),
+    Rule.CHOSEN: Advice("a machine is being started"),
+}
+
+
+def advice_for(rule: str) -> Advice:
+    """Return the advice for a rule, also for one of a newer release."""
+    return next((advice for known, advice in ADVICE.items() if known == rule), Advice(NO_START))

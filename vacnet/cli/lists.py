@@ -24,6 +24,7 @@ from vacnet.api.answers import (
     WhyState,
 )
 from vacnet.api.client import Client, ClientError
+from vacnet.api.rules import Rule
 from vacnet.api.space import FactoryState
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, NO_PEERS, TARGET, FactoryOptions, RemoteOptions
@@ -311,7 +312,7 @@ def _ask_why(client: Client, factory: str | None, target: str) -> WhyState:
 
 def _first_end(client: Client, state: WhyState, space: SpaceState) -> float | None:
     """Return when the first machine must end (Unix seconds) on a factory that has no room for a target."""
-    if state.why.reason is None or state.why.reason.rule != "fit.none":
+    if state.why.reason is None or state.why.reason.rule != Rule.FIT_NONE:
         return None
     found = client.machines(0) if state.factory == space.factory else client.machines_of(state.factory)
     return min((machine.deadline for machine in found.machines), default=None)

@@ -8,6 +8,7 @@ import msgspec
 
 from vacnet.api.answers import SpaceState
 from vacnet.api.processors import due_of
+from vacnet.api.rules import NO_JOB_KNOWN, Rule
 from vacnet.api.space import OutcomeState, TargetState
 from vacnet.console import model
 from vacnet.console.host_names import common_domain, short_name
@@ -172,10 +173,10 @@ def without_repeats(target: TargetState, common: str = "") -> TargetState:
     """Remove the texts that repeat one another, or the `common` warning above the table."""
     is_repeated = (
         target.here in {common, target.words}
-        or (target.held_here and target.here_rule == "hold.here")
+        or (target.held_here and target.here_rule == Rule.HOLD_HERE)
         # `here` comes from the last decision, and the state is newer
-        or (target.state, target.here_rule) in {("back-off", "window.back-off"), ("held", "hold.space")}
-        or (target.state == "empty" and target.here_rule.startswith("queue."))
+        or (target.state, target.here_rule) in {("back-off", Rule.WINDOW_BACK_OFF), ("held", Rule.HOLD_SPACE)}
+        or (target.state == "empty" and target.here_rule in NO_JOB_KNOWN)
     )
     return msgspec.structs.replace(
         target, words=target.detail or target.words, here="" if is_repeated else target.here

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from textwrap import wrap
 
 from vacnet.api.answers import DecisionState
-from vacnet.api.rules import ROOM_CONSTRAINTS, Reason
+from vacnet.api.rules import LACKS_ROOM, Reason, Rule
 from vacnet.api.why import FactoryCounts, HoldFacts, Why, describe_queue
 from vacnet.console import model
 from vacnet.console.why_room import room_lines
@@ -30,8 +30,6 @@ GAP = "  "
 TICKETS_SHOWN = 4
 CANDIDATES_SHOWN = 3
 FACTORIES_SHOWN = 20
-BACK_OFF_RULE = "window.back-off"
-HOLD_RULE = "hold.space"
 
 
 def proof(why: Why, width: int) -> str:
@@ -82,16 +80,18 @@ def _here(why: Why) -> list[str]:
             _back_off(why) if why.window.state == WindowState.BACK_OFF else "no job is known to be waiting"
         )
     # After the vetoes, `host.veto` would only repeat them.
-    if why.reason is not None and not (lines and why.reason.rule == "host.veto"):
+    if why.reason is not None and not (lines and why.reason.rule == Rule.HOST_VETO):
         lines.append(f"{_reason(why, why.reason)} ({why.reason.rule})")
     return lines or ["this factory has not considered the target yet"]
 
 
 def _reason(why: Why, reason: Reason) -> str:
     """Return the text of a reason; times in it are updated, because it comes from the last decision."""
-    if reason.rule == BACK_OFF_RULE and why.window.state == WindowState.BACK_OFF:
+    if reason.rule == Rule.WINDOW_BACK_OFF and why.window.state == WindowState.BACK_OFF:
         return _back_off(why)
-    return _describe_hold(why.hold) if reason.rule == HOLD_RULE and why.hold else model.clean(reason.words)
+    return (
+        _describe_hold(why.hold) if reason.rule == Rule.HOLD_SPACE and why.hold else model.clean(reason.words)
+    )
 
 
 def _back_off(why: Why) -> str:
@@ -101,12 +101,12 @@ def _back_off(why: Why) -> str:
 
 def waits_without_room(why: Why) -> bool:
     """Return whether the target lacks room here but also has no work, so that more room would not help."""
-    lacks_room = why.reason is not None and why.reason.rule in ROOM_CONSTRAINTS
+    lacks_room = why.reason is not None and why.reason.rule in LACKS_ROOM
     return lacks_room and why.window.state in {WindowState.BACK_OFF, WindowState.EMPTY} and not why.vetoes
 
 
 def _hold(why: Why) -> list[str]:
-    is_the_reason = why.reason is not None and why.reason.rule == HOLD_RULE
+    is_the_reason = why.reason is not None and why.reason.rule == Rule.HOLD_SPACE
     return [_describe_hold(why.hold)] if why.hold and not is_the_reason else []
 
 

@@ -14,7 +14,7 @@ from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.readiness import MARGIN, Host
 from vacnet.agent.scheduler import Scheduler
-from vacnet.api.rules import Decision, Reason
+from vacnet.api.rules import Decision, Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide.placement import GB, Resources
 from vacnet.decide.target_status import Claim, TargetStatus
@@ -33,14 +33,14 @@ def explain_target(scheduler: Scheduler, target: ScheduledTarget, now: float) ->
     """Return what the last decision said about a target, with its explanation."""
     if (reason := target.reason) is None:
         return None
-    explain = EXPLANATIONS[reason.rule]
+    explain = EXPLANATIONS[Rule(reason.rule)]
     words = explain if isinstance(explain, str) else explain(StartCheck(target, scheduler.capacity, now))
     return replace(reason, words=words)
 
 
 ISOLATED = Reason(
     "",
-    "host.isolated",
+    Rule.HOST_ISOLATED,
     "isolated: no contact with other factories, carrying on alone; run `vacnet peers check`",
 )
 """Shown together with the vetoes, but stops nothing."""
@@ -80,18 +80,20 @@ def _settling(host: Host) -> str:
     return "settling: waiting to hear from another factory"
 
 
-VETOES: Mapping[str, Callable[[Host], str]] = {
-    "host.draining": lambda host: host.facts.draining,
-    "host.settings": lambda host: host.facts.settings_bad,
-    "host.conflict": lambda host: host.conflict,
-    "host.deadline": lambda _: "the host's deadline has passed; change or remove shutdown_time in [factory]",
-    "host.crashes": lambda host: host.facts.crashes,
-    "host.settling": _settling,
-    "host.overload": _overload,
-    "host.memory": lambda host: _shortage(
+VETOES: Mapping[Rule, Callable[[Host], str]] = {
+    Rule.HOST_DRAINING: lambda host: host.facts.draining,
+    Rule.HOST_SETTINGS: lambda host: host.facts.settings_bad,
+    Rule.HOST_CONFLICT: lambda host: host.conflict,
+    Rule.HOST_DEADLINE: lambda _: (
+        "the host's deadline has passed; change or remove shutdown_time in [factory]"
+    ),
+    Rule.HOST_CRASHES: lambda host: host.facts.crashes,
+    Rule.HOST_SETTLING: _settling,
+    Rule.HOST_OVERLOAD: _overload,
+    Rule.HOST_MEMORY: lambda host: _shortage(
         "memory", host.facts.memory_free_bytes, host.settings.memory_free_bytes_min
     ),
-    "host.disk": lambda host: (
+    Rule.HOST_DISK: lambda host: (
         host.facts.disk_unusable
         or _shortage("disk", host.facts.disk_free_bytes, host.settings.disk_free_bytes_min)
     ),
@@ -291,47 +293,49 @@ def _numbers(check: StartCheck) -> Mapping[str, float | int | str]:
     return check.target.reason.numbers if check.target.reason else {}
 
 
-EXPLANATIONS: Mapping[str, str | Callable[[StartCheck], str]] = {
-    "share.none": lambda check: why_no_share(check.target),
-    "hold.space": lambda check: describe_hold(check.local.hold, check.now),
-    "hold.here": lambda check: check.host.facts.holds[check.target.name],
-    "host.veto": lambda check: VETOES[check.host.vetoes[0]](check.host),
-    "engine.away": lambda check: check.host.facts.engines_away[check.definition.machine_model],
-    "cloud.unfit": lambda check: check.host.facts.unfit[check.target.name],
-    "cvmfs.away": _repository,
-    "credentials.away": lambda check: check.host.facts.credentials[check.target.name],
-    "target.not-made": _not_made,
-    "local.suspect": _suspect,
-    "local.back-off": _failed_here,
-    "local.drained": _drained,
-    "cap.factory": _cap_factory,
-    "cap.space": lambda check: describe_cap(
+EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
+    Rule.SHARE_NONE: lambda check: why_no_share(check.target),
+    Rule.HOLD_SPACE: lambda check: describe_hold(check.local.hold, check.now),
+    Rule.HOLD_HERE: lambda check: check.host.facts.holds[check.target.name],
+    Rule.HOST_VETO: lambda check: VETOES[check.host.vetoes[0]](check.host),
+    Rule.ENGINE_AWAY: lambda check: check.host.facts.engines_away[check.definition.machine_model],
+    Rule.CLOUD_UNFIT: lambda check: check.host.facts.unfit[check.target.name],
+    Rule.CVMFS_AWAY: _repository,
+    Rule.CREDENTIALS_AWAY: lambda check: check.host.facts.credentials[check.target.name],
+    Rule.TARGET_NOT_MADE: _not_made,
+    Rule.LOCAL_SUSPECT: _suspect,
+    Rule.LOCAL_BACK_OFF: _failed_here,
+    Rule.LOCAL_DRAINED: _drained,
+    Rule.CAP_FACTORY: _cap_factory,
+    Rule.CAP_SPACE: lambda check: describe_cap(
         check.target.space.status, check.claims_before, check.target.claim.size
     ),
-    "quota.unknown": lambda _check: "the cloud has not yet told the project's quota",
-    "quota.used-up": lambda check: check.host.facts.quota[check.target.name],
-    "fit.never": lambda check: why_too_large(check.definition, check.capacity.whole()),
-    "time.short": _time,
-    "room.awaited": _awaited,
-    "room.filling": _filling,
-    "room.superslot": _superslot,
-    "room.kept": lambda check: (
+    Rule.QUOTA_UNKNOWN: lambda _check: "the cloud has not yet told the project's quota",
+    Rule.QUOTA_USED_UP: lambda check: check.host.facts.quota[check.target.name],
+    Rule.FIT_NEVER: lambda check: why_too_large(check.definition, check.capacity.whole()),
+    Rule.TIME_SHORT: _time,
+    Rule.ROOM_AWAITED: _awaited,
+    Rule.ROOM_FILLING: _filling,
+    Rule.ROOM_SUPERSLOT: _superslot,
+    Rule.ROOM_KEPT: lambda check: (
         f"the free room is being kept for targets that are below their share ({', '.join(check.kept_for)})"
     ),
-    "fit.none": _no_room,
-    "window.back-off": _back_off,
-    "queue.unanswered": "waiting for the first answer of work_command",
-    "queue.empty": "work_command says that no job is waiting",
-    "queue.served": _served,
-    "claim.outbid": "other factories have started the machines that were needed",
-    "cap.claimed": "this factory will start a machine in a moment, unless other factories start enough first",
-    "ticket.none-free": "no free tickets; each machine that finds work adds more",
-    "ticket.waiting": _in_line,
-    "ticket.ready-to-claim": _in_line,
-    "ticket.claimed": _claimed,
-    "open.not-drawn": _not_drawn,
-    "choice.pause": "this factory could start a machine, but it waits a moment between two choices",
-    "choice.kept": "this factory could start a machine, but the target it is keeping room for comes first",
-    "share.other": "another target was chosen this time; this factory will choose again in a moment",
-    "chosen": _chosen,
+    Rule.FIT_NONE: _no_room,
+    Rule.WINDOW_BACK_OFF: _back_off,
+    Rule.QUEUE_UNANSWERED: "waiting for the first answer of work_command",
+    Rule.QUEUE_EMPTY: "work_command says that no job is waiting",
+    Rule.QUEUE_SERVED: _served,
+    Rule.CLAIM_OUTBID: "other factories have started the machines that were needed",
+    Rule.CAP_CLAIMED: (
+        "this factory will start a machine in a moment, unless other factories start enough first"
+    ),
+    Rule.TICKET_NONE_FREE: "no free tickets; each machine that finds work adds more",
+    Rule.TICKET_WAITING: _in_line,
+    Rule.TICKET_READY_TO_CLAIM: _in_line,
+    Rule.TICKET_CLAIMED: _claimed,
+    Rule.OPEN_NOT_DRAWN: _not_drawn,
+    Rule.CHOICE_PAUSE: "this factory could start a machine, but it waits a moment between two choices",
+    Rule.CHOICE_KEPT: "this factory could start a machine, but the target it is keeping room for comes first",
+    Rule.SHARE_OTHER: "another target was chosen this time; this factory will choose again in a moment",
+    Rule.CHOSEN: _chosen,
 }

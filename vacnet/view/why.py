@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.scheduler import Scheduler
+from vacnet.api.rules import Rule
 from vacnet.api.why import (
     Candidate,
     FactoryCounts,
@@ -42,7 +43,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         row=scheduler.row(target, now),
         weight=settings.weight,
     )
-    lacks_room = target.reason is not None and target.reason.rule == "fit.none"
+    lacks_room = target.reason is not None and target.reason.rule == Rule.FIT_NONE
     counts = tuple(_counts(report, status, now) for report in (own, *target.space.others()))
     return Why(
         target=name,

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from tests import wording
 from vacnet.agent.agent import Agent
-from vacnet.agent.constraints import CONSTRAINTS
 from vacnet.agent.events import (
     AgentSettings,
     HostChanged,
@@ -23,7 +22,6 @@ from vacnet.agent.events import (
 )
 from vacnet.config.model import Model, Target
 from vacnet.decide.placement import Resources, fits
-from vacnet.view.reasons import EXPLANATIONS
 from vacnet.view.why import why_of
 
 GIB = 1 << 30
@@ -179,10 +177,6 @@ def test_a_claim_on_several_machines_takes_the_gpus_of_all():
     target = scheduler.targets["t"]
     target.claim.claim(target.status, 1, 3, 0.0, alone=False)
     assert scheduler.capacity.free(0.0).gpus == 1
-
-
-def test_each_constraint_has_an_explanation():
-    assert CONSTRAINTS.keys() <= EXPLANATIONS.keys()
 
 
 def _first_start(facts):

@@ -8,9 +8,8 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.unit.console.scenes import HEALTHY, NOW
-from vacnet.agent.claims import ClaimStep
 from vacnet.api.answers import DecisionState
-from vacnet.api.rules import Decision, Reason
+from vacnet.api.rules import ADVICE, NO_START, Decision, Reason
 from vacnet.api.why import (
     Candidate,
     FactoryCounts,
@@ -22,12 +21,11 @@ from vacnet.api.why import (
     WindowFacts,
 )
 from vacnet.console.why import past, proof
-from vacnet.console.why_answer import MAYBE_HARMLESS, NO_START, REMEDIES, ROOM_RULES, VERDICTS, answer
+from vacnet.console.why_answer import answer
 from vacnet.decide.shares import Choice, Contender, Deficit, Quota
 from vacnet.decide.tickets import NO_CAP
 
 PAGE = Path(__file__).parents[3] / "docs" / "why.md"
-SOURCES = Path(__file__).parents[3] / "vacnet"
 NAMES = ("vac01.example.org", "vac02.example.org", "vac03.example.org")
 LOTS = ("358baed30bab630a", "85e627dab4f62cec", "a51052e40da0c508")
 
@@ -209,7 +207,7 @@ def test_a_hold_is_shown_once_with_its_current_age():
     assert (shown["Here"], "Hold" in shown) == (f"{held} (hold.space)", False)
 
 
-@pytest.mark.parametrize(("chance", "verdict"), [(0.5, VERDICTS["open.not-drawn"]), (0.0, NO_START)])
+@pytest.mark.parametrize(("chance", "verdict"), [(0.5, ADVICE["open.not-drawn"].verdict), (0.0, NO_START)])
 def test_an_open_target_is_promised_a_machine_only_if_it_has_a_chance(chance, verdict):
     growth = replace(SCENES["open"].growth, chance=chance)
     reason = Reason("worker", "open.not-drawn", f"open: probability {chance}")
@@ -231,13 +229,13 @@ def test_the_short_answer_shows_only_the_deciding_reason():
     assert text.splitlines()[0].endswith(NO_START)
     assert list(steps(text)) == ["Here", "Space", "Do", "More"]
     assert steps(text)["Here"].startswith("DIMMs (host.draining)")
-    assert steps(text)["Do"] == REMEDIES["host.draining"]
+    assert steps(text)["Do"] == ADVICE["host.draining"].remedy
 
 
 def test_each_obstacle_has_its_remedy():
     vetoes = (Reason("", "host.overload", "load 9"), Reason("", "host.draining", "draining"))
     text = answer(replace(IDLE, vetoes=vetoes, reason=Reason("idle", "hold.here", "held")), 100)
-    remedies = (REMEDIES[rule] for rule in ("host.overload", "host.draining", "hold.here"))
+    remedies = (ADVICE[rule].remedy for rule in ("host.overload", "host.draining", "hold.here"))
     assert steps(text)["Do"] == " ".join(remedies).format(target="idle")
 
 
@@ -251,7 +249,7 @@ def test_back_off_decides_before_lack_of_room():
 @pytest.mark.parametrize("rule", ["fit.none", "quota.used-up", "room.kept", "room.superslot"])
 def test_an_empty_queue_decides_before_any_lack_of_room(rule):
     why = replace(IDLE, window=replace(WINDOW, state="empty"), reason=Reason("idle", rule, "full"))
-    assert answer(why, 100).splitlines()[0].endswith(VERDICTS["queue.empty"])
+    assert answer(why, 100).splitlines()[0].endswith(ADVICE["queue.empty"].verdict)
 
 
 def test_lack_of_room_names_the_targets_that_use_it():
@@ -274,17 +272,14 @@ def test_lack_of_room_names_the_targets_that_use_it():
 )
 def test_a_rule_has_a_verdict_and_leaves_calculations_to_the_proof(rule, has_verdict):
     text = answer(replace(GROWING, vetoes=(), reason=Reason("worker", rule, "so")), 100)
-    assert text.splitlines()[0].endswith(VERDICTS[rule] if has_verdict else NO_START)
+    assert text.splitlines()[0].endswith(ADVICE[rule].verdict if has_verdict else NO_START)
     assert steps(text).keys() <= {"Here", "Space", "Do", "More"}
 
 
-def test_every_rule_of_the_tables_exists():
-    files = (path for room in ("agent", "decide") for path in (SOURCES / room).glob("*.py"))
-    sources = "".join(path.read_text() for path in files)
-    rules = {rule for rule in re.findall(r'"([a-z]+(?:\.[a-z-]+)?)"', sources) if rule}
-    rules |= {f"ticket.{step.value.replace(' ', '-')}" for step in ClaimStep}
-    words = {rule.partition(".")[0] for rule in rules if "." in rule}
-    assert {*VERDICTS, *ROOM_RULES, *REMEDIES, *MAYBE_HARMLESS} <= rules | words | {""}
+def test_a_rule_of_a_newer_release_is_shown_without_advice():
+    text = answer(replace(GROWING, vetoes=(), reason=Reason("worker", "moon.full", "so")), 100)
+    assert text.splitlines()[0].endswith(NO_START)
+    assert (steps(text)["Here"], "Do" in steps(text)) == ("so (moon.full)", False)
 
 
 def test_many_factories_are_counted_and_not_named():

@@ -38,6 +38,7 @@ from vacnet.api.answers import (
     TimelineState,
     WhyState,
 )
+from vacnet.api.rules import Rule
 from vacnet.api.space import FactoryState
 from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
@@ -101,7 +102,10 @@ def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Conditi
 
 def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[str, Problem]]:
     for reason in host_conditions(agent.host):
-        if reason.rule not in {"host.settings", "host.crashes"}:  # reported as `restricted` and as a topic
+        if reason.rule not in {
+            Rule.HOST_SETTINGS,
+            Rule.HOST_CRASHES,
+        }:  # reported as `restricted` and as a topic
             yield reason.rule.removeprefix("host."), Problem(reason.rule, reason.words)
     yield from ((topic, problem) for topic in TOPICS for problem in warnings.about(topic))
     yield from (("wrong-key", problem) for problem in wrong_key_warnings(agent.gossip, now).values())
