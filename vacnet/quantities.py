@@ -14,6 +14,7 @@ DAY = 24 * HOUR
 _UNITS = ((DAY, "d", HOUR, "h"), (HOUR, "h", MINUTE, "m"), (MINUTE, "m", 1, "s"))
 _SIZES = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _KIBI = 1024
+_NUMBER_WORDS = ("no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten")
 _THREE_DIGITS = 100
 
 
@@ -29,6 +30,19 @@ def duration(seconds: float) -> str:
         if whole >= size:
             return f"{whole // size}{unit}{whole % size // next_size:02d}{next_unit}"
     return f"{whole}s"
+
+
+def duration_in_words(seconds: float) -> str:
+    """Return a round duration for a sentence: `an hour`, `ten minutes`, `15 minutes`, `90 seconds`."""
+    for length, one, many in ((HOUR, "an hour", "hours"), (MINUTE, "a minute", "minutes")):
+        if seconds % length == 0:
+            return one if seconds == length else f"{count_in_words(int(seconds // length))} {many}"
+    return f"{seconds:g} seconds"
+
+
+def count_in_words(count: int) -> str:
+    """Return a count for a sentence: a word up to ten, then digits."""
+    return _NUMBER_WORDS[count] if count < len(_NUMBER_WORDS) else str(count)
 
 
 def plural(count: int, noun: str) -> str:

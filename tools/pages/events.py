@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from tools.pages.markdown import table, with_blocks
-from vacnet.factory.api.answers import TOPICS
+from vacnet.api.conditions import TOPICS
 from vacnet.factory.logs import INFO_TOPICS
 
 TROUBLES = tuple(topic for topic in TOPICS if topic not in INFO_TOPICS)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from tools.pages.markdown import ROOT, table, with_blocks
-from vacnet.console.health import CONDITION_KINDS
+from vacnet.api.conditions import CONDITION_KINDS
 from vacnet.factory.metrics import DECISION_DESCRIPTION, DECISIONS, METRICS
 
 RULES: Final = ROOT / "conf/alerts/vacnet.rules.yml"

@@ -10,7 +10,6 @@ Output for Nagios", "Plugin Return Codes" and "Performance data"
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Literal
 
@@ -18,153 +17,12 @@ import msgspec
 
 from vacnet import quantities
 from vacnet.api.answers import Health, HealthNumbers
+from vacnet.api.conditions import CONDITION_KINDS, HostCondition, Measure, Status
 from vacnet.console import model
 from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.problems import Problem
 
-# --- conditions and thresholds -----------------------------------------------------------------------------
-
-
-class Status(enum.IntEnum):
-    """The status of a check; its number is the exit code of `vacnet health`."""
-
-    OK = 0
-    WARNING = 1
-    CRITICAL = 2
-    UNKNOWN = 3
-
-
-class ConditionKind(msgspec.Struct, frozen=True):
-    """A condition that a factory can report, and how bad it is by default; `--level` changes that."""
-
-    status: Status
-    meaning: str
-
-
-CONDITION_KINDS: Mapping[str, ConditionKind] = {
-    "restricted": ConditionKind(
-        Status.CRITICAL, "the factory started with invalid settings or no key, so no machines will start"
-    ),
-    "record": ConditionKind(
-        Status.CRITICAL, "the factory's record (`vacnet.db`) cannot be written, so no machines will start"
-    ),
-    "conflict": ConditionKind(
-        Status.CRITICAL, "another running factory has the same name, so no machines will start"
-    ),
-    "isolated": ConditionKind(Status.WARNING, "no contact with other factories; working alone"),
-    "draining": ConditionKind(
-        Status.WARNING, "the factory is draining because of `vacnet drain`, the settings or a downtime"
-    ),
-    "deadline": ConditionKind(Status.WARNING, "`shutdown_time` has passed, so no machines will start"),
-    "settling": ConditionKind(
-        Status.OK,
-        (
-            "the factory has just started or recovered from a stall; it is listening to other factories "
-            "before starting machines"
-        ),
-    ),
-    "overload": ConditionKind(
-        Status.WARNING, "the load per processor is above `overload_per_processor`, so no machines will start"
-    ),
-    "memory": ConditionKind(
-        Status.WARNING, "free memory is below `memory_free_min`, so no machines will start"
-    ),
-    "disk": ConditionKind(
-        Status.WARNING,
-        (
-            "free disk space is below `disk_free_min`, or the disk is nearly out of inodes, so no "
-            "machines will start"
-        ),
-    ),
-    "engine": ConditionKind(
-        Status.WARNING, "an engine that targets need, such as Docker, is missing or not responding"
-    ),
-    "black-hole": ConditionKind(
-        Status.WARNING, "a target's machines fail or find no work on this host, but not on others"
-    ),
-    "not-made": ConditionKind(
-        Status.WARNING,
-        (
-            "a target's machines cannot be created: something they need, such as an image, has been "
-            "unavailable for over a minute"
-        ),
-    ),
-    "machines": ConditionKind(
-        Status.WARNING,
-        (
-            "nothing gets done for a target: for six back-offs in a row its machines have failed, here and "
-            "wherever else they were tried, or for two hours none has done anything useful here; ends ten "
-            "minutes after one finds work"
-        ),
-    ),
-    "idle": ConditionKind(
-        Status.WARNING,
-        (
-            "nothing can start here: the machines of all targets are too large for this host, or the factory "
-            "has been settling for ten minutes"
-        ),
-    ),
-    "stuck": ConditionKind(
-        Status.WARNING,
-        (
-            "a machine does not end although it was killed, has been starting for over an hour, or wrote its "
-            "`shutdown_message` over an hour ago but still runs"
-        ),
-    ),
-    "faults": ConditionKind(
-        Status.WARNING,
-        "something that vacnet does regularly for its machines fails; ends 15 minutes after the last time",
-    ),
-    "snapshots": ConditionKind(
-        Status.WARNING, "the past is not kept, so the dashboard will not be able to go back to this time"
-    ),
-    "crashes": ConditionKind(
-        Status.WARNING,
-        (
-            "this host has crashed or lost power at least 3 times, each within 6 hours of the last; then no "
-            "machines start for 1 hour, and after each further crash for twice as long; ends after 6 hours "
-            "without a crash. Or the factory itself has ended unexpectedly 5 times in a row; ends after "
-            "1 hour. A restart of the factory ends both"
-        ),
-    ),
-    "wrong-key": ConditionKind(Status.WARNING, "some datagrams use unknown keys or come from another space"),
-    "namesakes": ConditionKind(Status.WARNING, "two other factories share a name"),
-    "settings": ConditionKind(
-        Status.WARNING, "the edited settings were rejected; the last good settings are still in use"
-    ),
-    "keys": ConditionKind(
-        Status.WARNING, "the key file is invalid (the last good keys are still in use) or world-readable"
-    ),
-    "peers": ConditionKind(Status.WARNING, "the peers file has an error or cannot be read"),
-    "pipes": ConditionKind(Status.WARNING, "a pipe is unavailable or has errors"),
-    "targets": ConditionKind(
-        Status.WARNING, "more targets are defined than a factory can handle; the rest are ignored"
-    ),
-    "metrics": ConditionKind(Status.WARNING, "the metrics cannot be served"),
-    "cvmfs": ConditionKind(Status.WARNING, "targets need a CernVM-FS repository that is hung or unavailable"),
-    "queues": ConditionKind(
-        Status.WARNING, "a `work_command` fails here; another host asks the queue, or machines look for work"
-    ),
-    "accounting": ConditionKind(
-        Status.WARNING, "accounting files lack a benchmark score, or cannot be written (they will be, later)"
-    ),
-    "vacquery": ConditionKind(
-        Status.WARNING, "queries from Vac 3 commands and monitoring tools cannot be answered"
-    ),
-    "downtime": ConditionKind(
-        Status.WARNING,
-        (
-            "GOCDB gave no valid answer (any previous answer still applies), or a downtime was "
-            "ignored because its dates are invalid"
-        ),
-    ),
-    "credentials": ConditionKind(
-        Status.WARNING,
-        "a proxy or token cannot be obtained; without a valid one, machines that need it cannot start",
-    ),
-    "override": ConditionKind(Status.OK, "settings in `override.toml` take precedence"),
-}
-"""All conditions by name, as in `docs/monitoring.md`. A condition that is not listed here is a warning."""
+# --- thresholds --------------------------------------------------------------------------------------------
 
 
 def default_severities() -> dict[str, Status]:
@@ -246,9 +104,11 @@ def unanswered(status: Status, problem: Problem) -> Assessment:
 def _conditions(health: Health, thresholds: Thresholds) -> Iterator[Finding]:
     # Older factories send no codes, and send their restrictions only joined with the record's trouble.
     joined = [Problem("health.restricted", health.words)] if health.words != health.trouble else []
-    problems = [("restricted", problem) for problem in health.restrictions or joined]
+    problems: list[tuple[str, Problem]] = [
+        (HostCondition.RESTRICTED, problem) for problem in health.restrictions or joined
+    ]
     if health.trouble:
-        problems.append(("record", Problem("health.record", health.trouble)))
+        problems.append((HostCondition.RECORD, Problem("health.record", health.trouble)))
     problems += [
         (one.name, one.problem or Problem(f"health.{one.name}", one.words)) for one in health.conditions
     ]
@@ -271,15 +131,17 @@ def _numbers(numbers: HealthNumbers | None, thresholds: Thresholds) -> Iterator[
     free, percent = quantities.size(numbers.disk_free_bytes), _free_percent(numbers)
     silent = len(numbers.peers_silent) + len(numbers.peers_unheard)
     if status := thresholds.silent.status(silent):
-        yield Finding(status, "silent", Problem("peers.silent", ", ".join(peers), "run `vacnet peers check`"))
+        yield Finding(
+            status, Measure.SILENT, Problem("peers.silent", ", ".join(peers), "run `vacnet peers check`")
+        )
     if status := thresholds.dropped.status(numbers.dropped_last_hour):
         text = f"the kernel dropped {lost} in the last hour (the lost data is resent)"
         remedy = "check this host's load, and run `vacnet doctor`"
-        yield Finding(status, "dropped", Problem("buffers.dropped", text, remedy))
+        yield Finding(status, Measure.DROPPED, Problem("buffers.dropped", text, remedy))
     if status := thresholds.disk_free.status(percent):
         text = f"only {free} ({percent:.0f}%) is left on the state directory's disk"
         remedy = "delete files outside that directory, enlarge the disk, or stop a machine that fills it"
-        yield Finding(status, "disk-free", Problem("disk.low", text, remedy))
+        yield Finding(status, Measure.DISK_FREE, Problem("disk.low", text, remedy))
 
 
 def _free_percent(numbers: HealthNumbers) -> float:

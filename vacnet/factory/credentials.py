@@ -6,6 +6,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
+from vacnet.api.conditions import Topic
 from vacnet.config.model import Target
 from vacnet.factory.host import HostMonitor, tick
 from vacnet.factory.logs import Warnings
@@ -61,7 +62,7 @@ class CredentialWatch:
 
     def _report(self) -> None:
         self._host.set_credentials({name: status.error for name, status in self._found.items()})
-        self._warnings.replace("credentials", _problems(self._found))
+        self._warnings.replace(Topic.CREDENTIALS, _problems(self._found))
 
 
 def _problems(found: Mapping[str, CredentialStatus]) -> Iterator[Problem]:

@@ -31,6 +31,7 @@ from vacnet.agent.events import (
     SettingsChanged,
     Stopping,
 )
+from vacnet.api.conditions import Topic
 from vacnet.config.model import FileProblem, Settings
 from vacnet.config.peers_file import Peer
 from vacnet.config.show import until_restart
@@ -144,7 +145,7 @@ class Factory:
         self._manager = self._make_manager(on_step)
         self._orders = self._make_orders()
         self._accounting = AccountingExport(
-            record, lambda: self.settings, partial(self._warnings.replace, "accounting")
+            record, lambda: self.settings, partial(self._warnings.replace, Topic.ACCOUNTING)
         )
         self._remote = RemoteFactories(lambda: self._agent.gossip, self._endpoint.send)
         self._decisions = decision_histogram()
@@ -225,13 +226,15 @@ class Factory:
         early, self._early_events = self._early_events or [], None
         for event in (HostChanged(self._host.facts), *early):  # the host first: it may forbid a start
             self._loop.feed(event)
-        self._warnings.replace("override", overrides_in_force(self.settings))
+        self._warnings.replace(Topic.OVERRIDE, overrides_in_force(self.settings))
 
     async def serve(self) -> None:
         """Begin to receive datagrams, and open the control socket (or raise `SocketFileError`)."""
         self._endpoint.watch(asyncio.get_running_loop(), self._agent.gossip.table.heartbeat)
         settings, servers = self.settings, self._servers
-        snapshots = Snapshots(Path(settings.state_directory), partial(self._warnings.replace, "snapshots"))
+        snapshots = Snapshots(
+            Path(settings.state_directory), partial(self._warnings.replace, Topic.SNAPSHOTS)
+        )
         servers.push_async_callback(snapshots.close)
         answers = self._answers(snapshots)
         control = ControlServer(Path(settings.control.socket), settings.control.group, answers, self._orders)
@@ -283,7 +286,7 @@ class Factory:
             try:
                 await server.start(address)
             except MetricsError as error:
-                self._warnings.replace("metrics", [error.problem.about("[metrics] listen")])
+                self._warnings.replace(Topic.METRICS, [error.problem.about("[metrics] listen")])
 
     def tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the background work that must run as long as the factory."""
@@ -344,7 +347,7 @@ class Factory:
         self._use_settings_problems(read.problems)
         if read.settings is None:
             return
-        self._warnings.replace("restart", waits_for_restart(self.settings, read.settings))
+        self._warnings.replace(Topic.RESTART, waits_for_restart(self.settings, read.settings))
         self._record.save_settings([(file.name, file.data) for file in read.files])
         self._restrictions.pop("settings", None)
         self.settings = settings = until_restart(self.settings, read.settings)
@@ -358,15 +361,15 @@ class Factory:
         self._downtimes.set_settings(settings.downtime)
         self._targets_changed()
         self._apply_orders()
-        self._warnings.replace("override", overrides_in_force(self.settings))
+        self._warnings.replace(Topic.OVERRIDE, overrides_in_force(self.settings))
 
     def _use_settings_problems(self, problems: tuple[FileProblem, ...]) -> None:
         self._targets.bad_settings = problems
-        self._warnings.replace("settings", problems)
+        self._warnings.replace(Topic.SETTINGS, problems)
 
     def use_keys(self, keys: KeysChanged | None, problems: Iterable[Problem]) -> None:
         """Use the keys of the key file. None means that it has none; the previous keys are kept."""
-        self._warnings.replace("keys", problems)
+        self._warnings.replace(Topic.KEYS, problems)
         if keys is not None:
             self._has_keys = True
             self._feed(keys)
@@ -375,7 +378,7 @@ class Factory:
 
     def use_peers(self, peers: Iterable[Peer] | None, problems: Iterable[Problem]) -> None:
         """Use the peers of the peers file. None means that it is unreadable; the previous peers are kept."""
-        self._warnings.replace("peers", problems)
+        self._warnings.replace(Topic.PEERS, problems)
         if peers is not None:
             self._resolver.use(peers)
 
@@ -411,7 +414,7 @@ class Factory:
 
     def _use_repositories(self, found: Mapping[str, Problem | None]) -> None:
         self._host.set_repositories(found)
-        self._warnings.replace("cvmfs", filter(None, found.values()))
+        self._warnings.replace(Topic.CVMFS, filter(None, found.values()))
 
     def _warn_of_pipes(self) -> None:
         self._targets.warn_of_pipes()

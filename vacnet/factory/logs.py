@@ -24,6 +24,7 @@ import structlog
 from structlog.typing import Processor, WrappedLogger
 
 from vacnet.agent.events import Notify
+from vacnet.api.conditions import FAULT_SHOWN_SECONDS, Topic
 from vacnet.config.model import FileProblem
 from vacnet.config.text import clean
 from vacnet.factory.host import boot_seconds
@@ -176,8 +177,6 @@ class _LibraryHandler(logging.Handler):
 
 # --- faults in the log ---------------------------------------------------------------------------------
 
-FAULT_SHOWN_SECONDS = 900.0
-"""How long a fault is shown after it was last logged. While it lasts, it is logged every ten minutes."""
 FAULTS_MAX = 20
 FAULT_REMEDY = "if this goes on, look for the cause in `journalctl -u vacnet`"
 
@@ -249,10 +248,10 @@ def recent_faults(now: float) -> list[Problem]:
 WARNINGS_MAX = 20
 """How many warnings a topic may have. A broken file can cause a thousand, but the first few are enough."""
 
-INFO_TOPICS: Mapping[str, tuple[str, str]] = MappingProxyType(
+INFO_TOPICS: Mapping[Topic, tuple[str, str]] = MappingProxyType(
     {
-        "restart": ("settings.waiting", "settings.waits-no-more"),
-        "override": ("override.in-force", "override.gone"),
+        Topic.RESTART: ("settings.waiting", "settings.waits-no-more"),
+        Topic.OVERRIDE: ("override.in-force", "override.gone"),
     }
 )
 """Topics that are shown but are not problems, with the events for their beginning and their end."""
@@ -272,10 +271,10 @@ class Warnings:
     def __init__(self, notify: Callable[[Notify], None]) -> None:
         """Call `notify` for each new warning, and for each topic whose last warning has gone."""
         self._notify = notify
-        self._topics: dict[str, tuple[Problem, ...]] = {}
+        self._topics: dict[Topic, tuple[Problem, ...]] = {}
         self._shown_until: dict[Problem, float] = {}
 
-    def replace(self, topic: str, problems: Iterable[Problem]) -> None:
+    def replace(self, topic: Topic, problems: Iterable[Problem]) -> None:
         """Replace all warnings of a topic."""
         began, ended = INFO_TOPICS.get(topic, (f"{topic}.bad", f"{topic}.good"))
         before = self._topics.pop(topic, ())
@@ -295,7 +294,7 @@ class Warnings:
         while len(self._shown_until) > WARNINGS_MAX:
             del self._shown_until[next(iter(self._shown_until))]
 
-    def about(self, topic: str) -> tuple[Problem, ...]:
+    def about(self, topic: Topic) -> tuple[Problem, ...]:
         return self._topics.get(topic, ())
 
     def temporary(self) -> tuple[Problem, ...]:

@@ -20,10 +20,10 @@ import msgspec
 from prometheus_client import Histogram
 
 from vacnet.api.answers import SpaceState
+from vacnet.api.conditions import CONDITIONS, TOPICS
 from vacnet.api.processors import due_of, in_use_by_target, processors_of
 from vacnet.api.space import FactoryState, MachineState
 from vacnet.decide.backoff import WindowState
-from vacnet.factory.api.answers import CONDITIONS, TOPICS
 from vacnet.factory.udp import Endpoint
 from vacnet.gossip import security
 from vacnet.gossip.rows import Flags

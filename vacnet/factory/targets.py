@@ -12,6 +12,7 @@ from itertools import chain, islice
 from msgspec.structs import replace
 
 from vacnet.api.answers import Flaw
+from vacnet.api.conditions import Topic
 from vacnet.config.model import FileProblem, Model, Settings, Target
 from vacnet.config.pipe import ParsedPipe
 from vacnet.factory.logs import Warnings, flatten
@@ -70,11 +71,11 @@ class TargetCatalog:
     def warn_of_pipes(self) -> None:
         """Warn of pipes that cannot be read, and of bad entries in the other pipes."""
         left_out = (problem for pipe in self._pipes.pipes.values() for problem in pipe.quarantined)
-        self._warnings.replace("pipes", (*self._pipes.problems.values(), *left_out))
+        self._warnings.replace(Topic.PIPES, (*self._pipes.problems.values(), *left_out))
 
     def warn_of_targets(self) -> None:
         self.warn_of_pipes()
-        self._warnings.replace("targets", too_many(self._settings(), self._pipes.pipes))
+        self._warnings.replace(Topic.TARGETS, too_many(self._settings(), self._pipes.pipes))
 
 
 def all_targets(settings: Settings, pipes: Pipes) -> tuple[Target, ...]:

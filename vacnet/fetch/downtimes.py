@@ -17,6 +17,7 @@ from urllib.parse import urlencode
 from msgspec.structs import replace
 
 from vacnet.agent.events import Notify
+from vacnet.api.conditions import Topic
 from vacnet.config.sections import DowntimeSettings
 from vacnet.fetch.fetcher import Check, FetchedFile, Fetcher, format_utc, is_valid, with_consequence
 from vacnet.fetch.gocdb import Outage, Outages, Service, read_outages, read_services
@@ -24,7 +25,6 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
 KIND = "downtimes"
-TOPIC = "downtime"
 BYTES_MAX = 2 << 20
 """Enough for 2,000 services; GOCDB lists every service of a downtime separately."""
 SERVICES_BYTES_MAX = 8 << 20
@@ -44,7 +44,7 @@ class Downtimes:
         fetcher: Fetcher,
         wall: Callable[[], float],
         changed: Callable[[], None],
-        report_problems: Callable[[str, Iterable[Problem]], None],
+        report_problems: Callable[[Topic, Iterable[Problem]], None],
         notify: Callable[[Notify], None],
     ) -> None:
         """No outages are known until `set_settings` is called.
@@ -53,7 +53,7 @@ class Downtimes:
             fetcher: fetches the documents.
             wall: returns Unix time.
             changed: called by `run` when `draining` or `deadline` has changed.
-            report_problems: called with `TOPIC` and all current problems after each poll.
+            report_problems: called with the topic and all current problems after each poll.
             notify: called with an event when a drain begins or ends.
         """
         self._fetcher = fetcher
@@ -98,7 +98,7 @@ class Downtimes:
             services = self._fetcher.copy(self._services_url(), kind=KIND) if settings.gocdb_url else None
             self._services = read_services(services.body) if services else frozenset()
         self._known = self._read(self._document) if self._document else Outages()
-        self._report_problems(TOPIC, self._known.problems)
+        self._report_problems(Topic.DOWNTIME, self._known.problems)
         self._settings_changed.set()
 
     def _cached_document(self) -> bytes:
@@ -176,7 +176,7 @@ class Downtimes:
             if self._known.others_until > self._wall():
                 problem = await self._fetch_services() or problem
         failed = [replace(problem, text=f"[downtime] {problem.text}")] if problem else []
-        self._report_problems(TOPIC, (*failed, *self._known.problems))
+        self._report_problems(Topic.DOWNTIME, (*failed, *self._known.problems))
         # Random, because all hosts of a site may have been started at the same time.
         return RETRY_SECONDS if problem else random.uniform(0.5, 1.0) * POLL_SECONDS
 

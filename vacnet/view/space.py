@@ -24,6 +24,7 @@ from vacnet.agent.events import AgentSettings
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.agent.space_target import members_of
+from vacnet.api.conditions import FAILING_STREAK
 from vacnet.api.processors import count_processors
 from vacnet.api.space import FactoryState, MachineState, OutcomeState, SpaceView, TargetState
 from vacnet.api.why import describe_queue
@@ -48,8 +49,6 @@ TOO_OLD = "too old to say why: run `vacnet space` there"
 WHY_THERE = "run `vacnet space` there to see why"
 """For a factory of this release whose row was passed on by an older one, which leaves out the note."""
 _EXPLAINED_THERE = Flags.DRAINING | Flags.CONFLICT | Flags.VETO | Flags.SUSPECT | Flags.TROUBLE
-FAILING_STREAK = 6
-"""After this many back-offs in a row, failures count as lasting. By default that takes over four minutes."""
 
 
 def view_of(agent: Agent, now: float) -> SpaceView:

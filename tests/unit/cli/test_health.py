@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from tests import wording
 from tests.unit.cli.canned import answering, answers
 from vacnet.api.answers import SCHEMA
+from vacnet.api.conditions import Status
 from vacnet.cli import peers
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.checks import health
 from vacnet.cli.files import load_config
-from vacnet.console.health import Status
 from vacnet.console.peers import CheckedPeer, PeerCheck
 from vacnet.problems import Problem
 

@@ -9,17 +9,8 @@ import pytest
 from tests import wording
 from tests.unit.console import past
 from vacnet.api.answers import Condition
-from vacnet.console.health import (
-    CONDITION_KINDS,
-    LINE_BYTES_MAX,
-    MORE,
-    Limits,
-    Status,
-    Thresholds,
-    judge,
-    line,
-    unanswered,
-)
+from vacnet.api.conditions import CONDITION_KINDS, Status
+from vacnet.console.health import LINE_BYTES_MAX, MORE, Limits, Thresholds, judge, line, unanswered
 from vacnet.problems import Problem
 
 DATUM = re.compile(r"(\w+)=(\d+)(B|s|c|%)?(;[\d:]*){0,4}")

@@ -12,10 +12,9 @@ from vacnet.agent.events import AgentSettings, HostChanged, HostFacts, KeysChang
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.space import FactoryState
 from vacnet.config.model import Model, Target
-from vacnet.console.health import CONDITION_KINDS
 from vacnet.decide.host_failures import Suspicion
 from vacnet.factory.api import answers
-from vacnet.factory.api.answers import CONDITIONS, conditions, keeps_failing_to_start, numbers
+from vacnet.factory.api.answers import conditions, keeps_failing_to_start, numbers
 from vacnet.factory.logs import Warnings
 from vacnet.problems import Problem
 
@@ -92,10 +91,6 @@ def test_the_report_ends_when_a_machine_runs_or_there_was_no_attempt_for_long():
     assert not keeps_failing_to_start(local, NOW + 200.0)
     local.begin(OwnMachine("u9", 1, Ticket(0, "", 0), created_at=NOW), NOW)
     assert _told(agent) == {}
-
-
-def test_every_condition_has_its_place_in_the_table_of_monitors():
-    assert set(CONDITION_KINDS) == {*CONDITIONS, "restricted", "record"}
 
 
 def _view(name, state, *, itself=False):

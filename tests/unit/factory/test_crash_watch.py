@@ -7,13 +7,8 @@ import pytest
 
 from tests import wording
 from tests.unit.record.record_samples import Clocks
-from vacnet.factory.health.crashes import (
-    FACTORY_STABLE_SECONDS,
-    HOST_STABLE_SECONDS,
-    NOTE,
-    WAIT_SECONDS,
-    CrashWatch,
-)
+from vacnet.api.conditions import CRASH_WAIT_SECONDS, FACTORY_STABLE_SECONDS, HOST_STABLE_SECONDS
+from vacnet.factory.health.crashes import NOTE, CrashWatch
 from vacnet.factory.logs import Warnings
 
 
@@ -53,9 +48,9 @@ async def test_a_third_crash_in_a_row_is_told_and_the_host_waits_for_an_hour(hos
     assert told == [False, False, False, True]
     assert host.waits.code == "host.crashes"
     assert host.events[-1].name == "crashes.bad"
-    (problem,) = await host.boot(up=WAIT_SECONDS, stops=False)
+    (problem,) = await host.boot(up=CRASH_WAIT_SECONDS, stops=False)
     wording.check([problem, host.waits], hide=re.findall(r"\d{4}-\d\d-\d\d \d\d:\d\d", str(host.waits)))
-    await host.run(up=2 * WAIT_SECONDS, stops=False)  # killed and started again
+    await host.run(up=2 * CRASH_WAIT_SECONDS, stops=False)  # killed and started again
     assert not host.waits
 
 

@@ -5,6 +5,7 @@ import io
 import pytest
 
 from tests import wording
+from vacnet.api.conditions import FAULT_SHOWN_SECONDS
 from vacnet.factory import logs
 
 
@@ -34,7 +35,7 @@ def test_a_fault_is_shown_until_it_has_been_over_for_a_while(clock, name):
     clock[0] += 600.0
     _fail(name, **fields)
     assert len(logs.recent_faults(clock[0] + 600.0)) == 1
-    assert logs.recent_faults(clock[0] + logs.FAULT_SHOWN_SECONDS) == []
+    assert logs.recent_faults(clock[0] + FAULT_SHOWN_SECONDS) == []
 
 
 @pytest.mark.parametrize("name", ["machine.step-failed", "loop.stalled"])

@@ -22,9 +22,10 @@ from vacnet.agent.events import (
     Woke,
 )
 from vacnet.agent.readiness import PeerContact
+from vacnet.api.conditions import RECOVERY_SECONDS
 from vacnet.config.model import Target
 from vacnet.factory.health import work
-from vacnet.factory.health.work import RECOVERY_SECONDS, WorkWatch
+from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.logs import Warnings
 from vacnet.outcomes import Ending, Policy, judge
 

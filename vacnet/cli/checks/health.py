@@ -23,22 +23,14 @@ from msgspec.structs import replace
 
 from vacnet import __version__
 from vacnet.api.client import ClientError
+from vacnet.api.conditions import Measure, Status
 from vacnet.cli.app import LOCAL, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import LoadedConfig, default_settings, load_config
 from vacnet.cli.output import WaitingLine, client_for, print_json, print_table
 from vacnet.config.model import FileProblem, Settings
 from vacnet.console import health as console_health
-from vacnet.console.health import (
-    Assessment,
-    Diagnosis,
-    Finding,
-    Status,
-    Thresholds,
-    good,
-    unanswered,
-    warning,
-)
+from vacnet.console.health import Assessment, Diagnosis, Finding, Thresholds, good, unanswered, warning
 from vacnet.exits import Exit
 from vacnet.gossip.security import key_id
 from vacnet.problems import Problem
@@ -260,7 +252,11 @@ def _check_key(loaded: LoadedConfig) -> Iterator[Finding]:
     yield good("key.loaded", f"{path} has {plural(len(loaded.keys), 'key')}: {ids}")
 
 
-_CHECK_NAMES = {"silent": "peers", "dropped": "buffers", "disk-free": "disk"}
+_CHECK_NAMES: Mapping[str, str] = {
+    Measure.SILENT: "peers",
+    Measure.DROPPED: "buffers",
+    Measure.DISK_FREE: "disk",
+}
 """Where the doctor lists a finding of `vacnet health`; all others are listed under `factory`."""
 
 
@@ -280,7 +276,7 @@ def check_factory(settings: Settings, options: FactoryOptions) -> Iterator[Findi
     findings = console_health.judge(health, Thresholds()).findings
     for finding in findings:
         problem = finding.problem
-        if finding.name == "dropped":  # its own remedy is to run `vacnet doctor`
+        if finding.name == Measure.DROPPED:  # its own remedy is to run `vacnet doctor`
             remedy = (
                 "if the other `buffers` line is a warning, fix that first; otherwise check this host's load"
             )

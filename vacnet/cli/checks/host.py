@@ -20,9 +20,10 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.api.conditions import Status
 from vacnet.config.model import Model, Settings
 from vacnet.config.sections import ProcessSettings
-from vacnet.console.health import Finding, Status, bad, good, warning
+from vacnet.console.health import Finding, bad, good, warning
 from vacnet.drivers.host import (
     CVMFS,
     KVM,

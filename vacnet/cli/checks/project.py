@@ -13,10 +13,11 @@ from pathlib import Path
 from typing import TypeVar
 from urllib.parse import urlsplit
 
+from vacnet.api.conditions import Status
 from vacnet.config.model import FileProblem, Network, Settings, Target
 from vacnet.config.sections import MIB
 from vacnet.config.text import is_loopback, parse_ip
-from vacnet.console.health import Finding, Status, good, warning
+from vacnet.console.health import Finding, good, warning
 from vacnet.drivers.base import RefusalError
 from vacnet.drivers.openstack.cloud import SECTION, Cloud
 from vacnet.drivers.openstack.driver import why_unfit

@@ -38,7 +38,7 @@ from vacnet.api.answers import (
     TimelineState,
     WhyState,
 )
-from vacnet.api.rules import Rule
+from vacnet.api.conditions import CONDITION_OF_RULE, NOT_MADE_SECONDS, TOPICS, HostCondition, Topic
 from vacnet.api.space import FactoryState
 from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
@@ -71,27 +71,12 @@ from vacnet.view.rule_versions import rule_version_trouble
 from vacnet.view.space import view_of, with_proofs
 from vacnet.view.why import why_of
 
-TOPICS = (
-    *("settings", "override", "keys", "peers", "pipes", "targets", "metrics", "cvmfs", "accounting"),
-    *("vacquery", "downtime", "credentials", "machines", "idle", "stuck", "crashes", "faults", "snapshots"),
-    "queues",
-)
-"""Topics of warnings that are reported as conditions and counted in the metrics."""
-CONDITIONS = (
-    *TOPICS,
-    *("conflict", "isolated", "draining", "deadline", "settling", "overload", "memory", "disk"),
-    *("engine", "black-hole", "not-made", "wrong-key", "namesakes"),
-)
-"""The names of all conditions."""
 ACCOUNTED_MAX = 5000
 """How many machines one answer may have, which is about 2 MB."""
 TIMELINE_SECONDS = 86_400
 TIMELINE_POINTS = 100
 DROPPED_SECONDS = 3600.0
 """Longer than the few minutes between two checks of a monitor, so that it misses no loss."""
-
-LASTING_SECONDS = 60.0
-"""Retries wait this long only after more than a minute of failures, which an admin should know about."""
 
 
 def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Condition]:
@@ -100,27 +85,30 @@ def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Conditi
         yield Condition(name=name, words=str(problem), problem=problem)
 
 
-def _problems(agent: Agent, warnings: Warnings, now: float) -> Iterator[tuple[str, Problem]]:
+def _problems(
+    agent: Agent, warnings: Warnings, now: float
+) -> Iterator[tuple[Topic | HostCondition, Problem]]:
     for reason in host_conditions(agent.host):
-        if reason.rule not in {
-            Rule.HOST_SETTINGS,
-            Rule.HOST_CRASHES,
-        }:  # reported as `restricted` and as a topic
-            yield reason.rule.removeprefix("host."), Problem(reason.rule, reason.words)
+        if condition := CONDITION_OF_RULE[reason.rule]:
+            yield condition, Problem(reason.rule, reason.words)
     yield from ((topic, problem) for topic in TOPICS for problem in warnings.about(topic))
-    yield from (("wrong-key", problem) for problem in wrong_key_warnings(agent.gossip, now).values())
-    yield from (("namesakes", problem) for problem in name_conflict_warnings(agent.gossip.table, now))
+    yield from (
+        (HostCondition.WRONG_KEY, problem) for problem in wrong_key_warnings(agent.gossip, now).values()
+    )
+    yield from (
+        (HostCondition.NAMESAKES, problem) for problem in name_conflict_warnings(agent.gossip.table, now)
+    )
     for model, why in agent.host.facts.engines_away.items():
-        yield "engine", Problem("engine.unavailable", f"{model}: {why}")
+        yield HostCondition.ENGINE, Problem("engine.unavailable", f"{model}: {why}")
     for name, target in agent.scheduler.targets.items():
         if (suspicion := target.local.self_check.suspicion).count:
             what = "find work elsewhere but not here" if suspicion.no_work else "fail here but not elsewhere"
             text = f"{name} machines {what}, so this host seems to be at fault"
             remedy = "`vacnet machines --ended 20` shows how they ended"
-            yield "black-hole", Problem("host.black-hole", text, remedy)
+            yield HostCondition.BLACK_HOLE, Problem("host.black-hole", text, remedy)
         if keeps_failing_to_start(target.local, now):
             text = f"{name} machines cannot start here: {target.local.not_made}"
-            yield "not-made", Problem("host.cannot-start", text)
+            yield HostCondition.NOT_MADE, Problem("host.cannot-start", text)
 
 
 def numbers(
@@ -226,7 +214,11 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             notes,
             name_conflict_addresses(gossip, now),
         )
-        own = (*self.warnings.about("peers"), *self.warnings.about("keys"), *self.warnings.temporary())
+        own = (
+            *self.warnings.about(Topic.PEERS),
+            *self.warnings.about(Topic.KEYS),
+            *self.warnings.temporary(),
+        )
         reports = wrong_key_warnings(gossip, now)
         noted = {peer.address for peer in peers if peer.state == factory_peers.UNKNOWN}
         others = (report for sender, report in reports.items() if format_address(*sender) not in noted)
@@ -378,4 +370,4 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
 
 def keeps_failing_to_start(local: LocalTarget, now: float) -> bool:
     """Return whether creating machines has failed for over a minute, and none has started since."""
-    return local.not_made_seconds >= LASTING_SECONDS and now < local.not_made_until + local.not_made_seconds
+    return local.not_made_seconds >= NOT_MADE_SECONDS and now < local.not_made_until + local.not_made_seconds

@@ -13,6 +13,14 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.api.conditions import (
+    CRASH_WAIT_SECONDS,
+    CRASHES_MIN,
+    FACTORY_STABLE_SECONDS,
+    FAILURES_MIN,
+    HOST_STABLE_SECONDS,
+    Topic,
+)
 from vacnet.factory.host import HostMonitor, boot_seconds, tick
 from vacnet.factory.logs import Warnings
 from vacnet.problems import Problem
@@ -21,17 +29,6 @@ from vacnet.record.store import Record
 NOTE = "run"
 """The key of the note in the record."""
 NOTE_SECONDS = 30.0
-HOST_STABLE_SECONDS = 21_600.0
-"""After this time without a crash, the host counts as healthy. It is shorter than a day, for pools that are
-switched off each night."""
-CRASHES_MIN = 3
-"""Crashes in a row that cause a warning. Two may be power failures."""
-WAIT_SECONDS = 3600.0
-"""How long the host starts no machines after CRASHES_MIN crashes. Each further crash doubles this."""
-FACTORY_STABLE_SECONDS = 3600.0
-"""After this time without a failure, the factory counts as healthy."""
-FAILURES_MIN = 5
-"""Failures in a row that cause a warning. A few may be an admin who killed the factory."""
 
 
 class Run(msgspec.Struct, frozen=True):
@@ -41,14 +38,16 @@ class Run(msgspec.Struct, frozen=True):
     began: float
     """When a factory first ran in this boot, in seconds of CLOCK_BOOTTIME."""
     crashes: int = 0
-    """Crashes of the host in a row, each within six hours of the last one."""
+    """Crashes of the host in a row, each within `HOST_STABLE_SECONDS` of the last one."""
     failures: int = 0
-    """Failures of the factory in a row in this boot, each within an hour of its start."""
+    """Failures of the factory in a row in this boot, each within `FACTORY_STABLE_SECONDS` of its start."""
 
     def waits_until(self) -> float:
         """Return the time until which no machine may start in this boot."""
         doubled = 2.0 ** min(self.crashes - CRASHES_MIN, 8)
-        return self.began + min(HOST_STABLE_SECONDS, WAIT_SECONDS * doubled) * (self.crashes >= CRASHES_MIN)
+        return self.began + min(HOST_STABLE_SECONDS, CRASH_WAIT_SECONDS * doubled) * (
+            self.crashes >= CRASHES_MIN
+        )
 
 
 class CrashWatch:
@@ -101,7 +100,7 @@ class CrashWatch:
                 "bug; please report a bug"
             )
             problems.append(Problem("factory.crashes", text, remedy))
-        self._warnings.replace("crashes", problems)
+        self._warnings.replace(Topic.CRASHES, problems)
         left = self._run.waits_until() - now
         until = time.strftime("%Y-%m-%d %H:%M", time.localtime(time.time() + left))
         remedy = f"{crashed.remedy}; until then, or {until}, no machines will start"

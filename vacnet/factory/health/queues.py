@@ -15,6 +15,7 @@ import msgspec
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import AskQueue, QueueAnswered
+from vacnet.api.conditions import Topic
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.factory.logs import Warnings
 from vacnet.fetch.queues import JobCounter
@@ -108,7 +109,7 @@ class QueueAsker:
             if commands.get(name) == failure.command and now < failure.works_since + QUIET_SECONDS
         }
         self._warnings.replace(
-            "queues", [one.problem for one in self._failures.values() if one.is_shown(now)]
+            Topic.QUEUES, [one.problem for one in self._failures.values() if one.is_shown(now)]
         )
 
 

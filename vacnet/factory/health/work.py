@@ -13,6 +13,15 @@ from pathlib import Path
 
 from vacnet.agent.agent import Agent
 from vacnet.agent.local_target import LocalTarget
+from vacnet.api.conditions import (
+    DONE_SECONDS,
+    FAILING_STREAK,
+    RECOVERY_SECONDS,
+    SETTLING_SECONDS,
+    STARTING_SECONDS,
+    USELESS_SECONDS,
+    Topic,
+)
 from vacnet.api.space import MachineState
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.factory.logs import Warnings, recent_faults
@@ -21,31 +30,22 @@ from vacnet.machines.lifecycle import State
 from vacnet.machines.spec import JOBOUTPUTS
 from vacnet.outcomes import Kind, means
 from vacnet.problems import Problem
-from vacnet.quantities import plural
+from vacnet.quantities import duration_in_words, plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
 from vacnet.view.reasons import why_too_large
-from vacnet.view.space import FAILING_STREAK, view_of
+from vacnet.view.space import view_of
 
 CHECK_SECONDS = 5.0
-RECOVERY_SECONDS = 600.0
-"""How long a target must work before its warning ends, so that the warning does not come and go."""
 MACHINES_READ = 100
 """How many ended machines are searched for the last one of a failing target."""
 MESSAGE_CHARACTERS_MAX = 200
-USELESS_SECONDS = 7200.0
 USELESS_ENDS = 6
 """Within `USELESS_SECONDS`, one of this many machines should find work or report that there is none."""
-SETTLING_SECONDS = 600.0
-"""More than enough to receive all rows after a start: a minute in a space of thousands."""
 KILLED_SECONDS = 60.0
 """A machine that is stopped is killed after its grace period, and should end long before this much more."""
-STARTING_SECONDS = 3600.0
-"""Long enough to download an image of many gigabytes."""
 DONE = "done"
-DONE_SECONDS = 3600.0
-"""Some payloads copy their logs away after their last message."""
-HOST_TOPICS = ("stuck", "crashes")
+HOST_TOPICS = (Topic.STUCK, Topic.CRASHES)
 """Topics of warnings about this host, which other factories should know."""
 
 USELESS = Problem("target.useless", "its machines have done nothing useful here for hours")
@@ -81,7 +81,7 @@ class WorkWatch:
 
     async def run(self) -> None:
         while True:
-            self._warnings.replace("faults", recent_faults(boot_seconds()))
+            self._warnings.replace(Topic.FAULTS, recent_faults(boot_seconds()))
             self.check_machines(time.monotonic())
             await self.check_targets(boot_seconds())
             await tick(CHECK_SECONDS)
@@ -96,7 +96,7 @@ class WorkWatch:
             for one, state in zip(machines, states, strict=True)
         ]
         # Machines cannot end while the record cannot be written, which is reported separately.
-        self._warnings.replace("stuck", [] if self._record.problem else filter(None, stuck))
+        self._warnings.replace(Topic.STUCK, [] if self._record.problem else filter(None, stuck))
         problems = (problem for topic in HOST_TOPICS for problem in self._warnings.about(topic))
         self._report_trouble(self._record.problem or next(problems, None))
 
@@ -113,8 +113,8 @@ class WorkWatch:
         for name, (_problem, until) in list(self._failing.items()):
             if name not in startable or now >= until:
                 del self._failing[name]
-        self._warnings.replace("machines", [problem for problem, _until in self._failing.values()])
-        self._warnings.replace("idle", _why_idle(agent, now))
+        self._warnings.replace(Topic.MACHINES, [problem for problem, _until in self._failing.values()])
+        self._warnings.replace(Topic.IDLE, _why_idle(agent, now))
 
     def _useless_targets(self, agent: Agent, now: float) -> list[str]:
         """Return the targets whose machines neither find work nor report that there is none."""
@@ -172,13 +172,15 @@ def _stuck_warning(machine: MachineState, state: str, seconds: float) -> Problem
     if state == DONE and seconds > DONE_SECONDS:
         return Problem(
             "machine.stuck-running",
-            f"machine {machine.id} wrote its shutdown_message over an hour ago but still runs, {blocked}",
+            f"machine {machine.id} wrote its shutdown_message over {duration_in_words(DONE_SECONDS)} ago "
+            f"but still runs, {blocked}",
             f"`vacnet logs {machine.id}` shows what it did last, and {stop} ends it",
         )
     if state in {State.CREATED, State.STARTING} and seconds > STARTING_SECONDS:
         return Problem(
             "machine.stuck-starting",
-            f"machine {machine.id} has been starting for over an hour, {blocked}",
+            f"machine {machine.id} has been starting for over {duration_in_words(STARTING_SECONDS)}, "
+            f"{blocked}",
             f"see `vacnet events --target {machine.target}`, and {stop} to give up",
         )
     return None
@@ -205,8 +207,8 @@ def _why_idle(agent: Agent, now: float) -> Iterator[Problem]:
     if agent.host.is_settling and now > agent.host.listening_since + SETTLING_SECONDS:
         yield Problem(
             "idle.not-synced",
-            "nothing starts here, because this factory hears others but has not got all their news for ten "
-            "minutes",
+            "nothing starts here, because this factory hears others but has not got all their news for "
+            f"{duration_in_words(SETTLING_SECONDS)}",
             "large datagrams may get lost on the way (MTU, firewall): run `vacnet peers check`",
         )
     whole, startable = agent.scheduler.capacity.whole(), _startable_targets(agent)

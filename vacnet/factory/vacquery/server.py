@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from vacnet import __version__
 from vacnet.agent.events import Notify
+from vacnet.api.conditions import Topic
 from vacnet.config.reader import show_value
 from vacnet.config.sections import VacQuerySettings
 from vacnet.factory.api.answers import FactoryAnswers
@@ -64,7 +65,7 @@ class VacResponder:
         except ListenError as error:
             until = "Vac 3 will get no answers until this is fixed and the factory is restarted"
             problem = replace(error.problem, remedy=f"{error.problem.remedy}; {until}")
-            self._factory.warnings.replace("vacquery", [problem.about("[vacquery] listen")])
+            self._factory.warnings.replace(Topic.VACQUERY, [problem.about("[vacquery] listen")])
             return
         self._endpoint.watch(asyncio.get_running_loop())
 

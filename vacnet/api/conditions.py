@@ -1,0 +1,272 @@
+"""The conditions that a factory reports to `vacnet health` and in its metrics, and what each means.
+
+The names are promised. Structs hold them as text, because a newer factory may report others.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Mapping
+
+import msgspec
+
+from vacnet.api.rules import Rule
+from vacnet.quantities import count_in_words, duration_in_words
+
+
+class Status(enum.IntEnum):
+    """The status of a check; its number is the exit code of `vacnet health`."""
+
+    OK = 0
+    WARNING = 1
+    CRITICAL = 2
+    UNKNOWN = 3
+
+
+class Topic(enum.StrEnum):
+    """What a warning is about. The part of the factory that raises a warning also ends it."""
+
+    SETTINGS = "settings"
+    OVERRIDE = "override"
+    KEYS = "keys"
+    PEERS = "peers"
+    PIPES = "pipes"
+    TARGETS = "targets"
+    METRICS = "metrics"
+    CVMFS = "cvmfs"
+    ACCOUNTING = "accounting"
+    VACQUERY = "vacquery"
+    DOWNTIME = "downtime"
+    CREDENTIALS = "credentials"
+    MACHINES = "machines"
+    IDLE = "idle"
+    STUCK = "stuck"
+    CRASHES = "crashes"
+    FAULTS = "faults"
+    SNAPSHOTS = "snapshots"
+    QUEUES = "queues"
+    RESTART = "restart"
+    """Edited settings wait for a restart. This is shown, but is no condition."""
+
+
+class HostCondition(enum.StrEnum):
+    """A condition that is read from the state of the factory when somebody asks."""
+
+    RESTRICTED = "restricted"
+    RECORD = "record"
+    CONFLICT = "conflict"
+    ISOLATED = "isolated"
+    DRAINING = "draining"
+    DEADLINE = "deadline"
+    SETTLING = "settling"
+    OVERLOAD = "overload"
+    MEMORY = "memory"
+    DISK = "disk"
+    ENGINE = "engine"
+    BLACK_HOLE = "black-hole"
+    NOT_MADE = "not-made"
+    WRONG_KEY = "wrong-key"
+    NAMESAKES = "namesakes"
+
+
+class Measure(enum.StrEnum):
+    """A number that `vacnet health` compares with limits."""
+
+    SILENT = "silent"
+    DROPPED = "dropped"
+    DISK_FREE = "disk-free"
+
+
+TOPICS = tuple(topic for topic in Topic if topic is not Topic.RESTART)
+"""The topics that are conditions."""
+OWN_FIELDS = (HostCondition.RESTRICTED, HostCondition.RECORD)
+"""Conditions that have fields of their own in the answer of `/v1/health`."""
+CONDITIONS = (*TOPICS, *(condition for condition in HostCondition if condition not in OWN_FIELDS))
+"""All that the list of conditions in that answer may have."""
+
+CONDITION_OF_RULE: Mapping[str, HostCondition | None] = {
+    Rule.HOST_DRAINING: HostCondition.DRAINING,
+    Rule.HOST_SETTINGS: None,  # reported as `restricted`
+    Rule.HOST_CONFLICT: HostCondition.CONFLICT,
+    Rule.HOST_DEADLINE: HostCondition.DEADLINE,
+    Rule.HOST_CRASHES: None,  # reported as a topic, also after the veto has ended
+    Rule.HOST_SETTLING: HostCondition.SETTLING,
+    Rule.HOST_OVERLOAD: HostCondition.OVERLOAD,
+    Rule.HOST_MEMORY: HostCondition.MEMORY,
+    Rule.HOST_DISK: HostCondition.DISK,
+    Rule.HOST_ISOLATED: HostCondition.ISOLATED,
+}
+
+# --- the numbers that meanings quote -----------------------------------------------------------------------
+
+NOT_MADE_SECONDS = 60.0
+"""Retries wait this long only after failures that have lasted longer, which an admin should know about."""
+FAILING_STREAK = 6
+"""After this many back-offs in a row, failures count as lasting. By default that takes over four minutes."""
+RECOVERY_SECONDS = 600.0
+"""How long a target must work before its warning ends, so that the warning does not come and go."""
+USELESS_SECONDS = 7200.0
+"""How long the machines of a target may neither find work nor report that there is none."""
+SETTLING_SECONDS = 600.0
+"""More than enough to receive all rows after a start: a minute in a space of thousands."""
+STARTING_SECONDS = 3600.0
+"""Long enough to download an image of many gigabytes."""
+DONE_SECONDS = 3600.0
+"""Some payloads copy their logs away after their last message."""
+FAULT_SHOWN_SECONDS = 900.0
+"""How long a fault is shown after it was last logged. While it lasts, it is logged every ten minutes."""
+HOST_STABLE_SECONDS = 21_600.0
+"""After this time without a crash, the host counts as healthy. It is shorter than a day, for pools that are
+switched off each night."""
+CRASHES_MIN = 3
+"""Crashes in a row that cause a warning. Two may be power failures."""
+CRASH_WAIT_SECONDS = 3600.0
+"""How long the host starts no machines after CRASHES_MIN crashes. Each further crash doubles this."""
+FACTORY_STABLE_SECONDS = 3600.0
+"""After this time without a failure, the factory counts as healthy."""
+FAILURES_MIN = 5
+"""Failures in a row that cause a warning. A few may be an admin who killed the factory."""
+
+
+class ConditionKind(msgspec.Struct, frozen=True):
+    """A condition that a factory can report, and how bad it is by default; `--level` changes that."""
+
+    status: Status
+    meaning: str
+
+
+CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
+    HostCondition.RESTRICTED: ConditionKind(
+        Status.CRITICAL, "the factory started with invalid settings or no key, so no machines will start"
+    ),
+    HostCondition.RECORD: ConditionKind(
+        Status.CRITICAL, "the factory's record (`vacnet.db`) cannot be written, so no machines will start"
+    ),
+    HostCondition.CONFLICT: ConditionKind(
+        Status.CRITICAL, "another running factory has the same name, so no machines will start"
+    ),
+    HostCondition.ISOLATED: ConditionKind(Status.WARNING, "no contact with other factories; working alone"),
+    HostCondition.DRAINING: ConditionKind(
+        Status.WARNING, "the factory is draining because of `vacnet drain`, the settings or a downtime"
+    ),
+    HostCondition.DEADLINE: ConditionKind(
+        Status.WARNING, "`shutdown_time` has passed, so no machines will start"
+    ),
+    HostCondition.SETTLING: ConditionKind(
+        Status.OK,
+        (
+            "the factory has just started or recovered from a stall; it is listening to other factories "
+            "before starting machines"
+        ),
+    ),
+    HostCondition.OVERLOAD: ConditionKind(
+        Status.WARNING, "the load per processor is above `overload_per_processor`, so no machines will start"
+    ),
+    HostCondition.MEMORY: ConditionKind(
+        Status.WARNING, "free memory is below `memory_free_min`, so no machines will start"
+    ),
+    HostCondition.DISK: ConditionKind(
+        Status.WARNING,
+        (
+            "free disk space is below `disk_free_min`, or the disk is nearly out of inodes, so no "
+            "machines will start"
+        ),
+    ),
+    HostCondition.ENGINE: ConditionKind(
+        Status.WARNING, "an engine that targets need, such as Docker, is missing or not responding"
+    ),
+    HostCondition.BLACK_HOLE: ConditionKind(
+        Status.WARNING, "a target's machines fail or find no work on this host, but not on others"
+    ),
+    HostCondition.NOT_MADE: ConditionKind(
+        Status.WARNING,
+        (
+            "a target's machines cannot be created: something they need, such as an image, has been "
+            f"unavailable for over {duration_in_words(NOT_MADE_SECONDS)}"
+        ),
+    ),
+    Topic.MACHINES: ConditionKind(
+        Status.WARNING,
+        (
+            f"nothing gets done for a target: for {count_in_words(FAILING_STREAK)} back-offs in a row its "
+            "machines have failed, here and wherever else they were tried, or for "
+            f"{duration_in_words(USELESS_SECONDS)} none has done anything useful here; ends "
+            f"{duration_in_words(RECOVERY_SECONDS)} after one finds work"
+        ),
+    ),
+    Topic.IDLE: ConditionKind(
+        Status.WARNING,
+        (
+            "nothing can start here: the machines of all targets are too large for this host, or the factory "
+            f"has been settling for {duration_in_words(SETTLING_SECONDS)}"
+        ),
+    ),
+    Topic.STUCK: ConditionKind(
+        Status.WARNING,
+        (
+            "a machine does not end although it was killed, has been starting for over "
+            f"{duration_in_words(STARTING_SECONDS)}, or wrote its `shutdown_message` over "
+            f"{duration_in_words(DONE_SECONDS)} ago but still runs"
+        ),
+    ),
+    Topic.FAULTS: ConditionKind(
+        Status.WARNING,
+        "something that vacnet does regularly for its machines fails; ends "
+        f"{duration_in_words(FAULT_SHOWN_SECONDS)} after the last time",
+    ),
+    Topic.SNAPSHOTS: ConditionKind(
+        Status.WARNING, "the past is not kept, so the dashboard will not be able to go back to this time"
+    ),
+    Topic.CRASHES: ConditionKind(
+        Status.WARNING,
+        (
+            f"this host has crashed or lost power at least {count_in_words(CRASHES_MIN)} times, each within "
+            f"{duration_in_words(HOST_STABLE_SECONDS)} of the last; then no machines start for "
+            f"{duration_in_words(CRASH_WAIT_SECONDS)}, and after each further crash for twice as long; ends "
+            f"after {duration_in_words(HOST_STABLE_SECONDS)} without a crash. Or the factory itself has "
+            f"ended unexpectedly {count_in_words(FAILURES_MIN)} times in a row; ends after "
+            f"{duration_in_words(FACTORY_STABLE_SECONDS)}. A restart of the factory ends both"
+        ),
+    ),
+    HostCondition.WRONG_KEY: ConditionKind(
+        Status.WARNING, "some datagrams use unknown keys or come from another space"
+    ),
+    HostCondition.NAMESAKES: ConditionKind(Status.WARNING, "two other factories share a name"),
+    Topic.SETTINGS: ConditionKind(
+        Status.WARNING, "the edited settings were rejected; the last good settings are still in use"
+    ),
+    Topic.KEYS: ConditionKind(
+        Status.WARNING, "the key file is invalid (the last good keys are still in use) or world-readable"
+    ),
+    Topic.PEERS: ConditionKind(Status.WARNING, "the peers file has an error or cannot be read"),
+    Topic.PIPES: ConditionKind(Status.WARNING, "a pipe is unavailable or has errors"),
+    Topic.TARGETS: ConditionKind(
+        Status.WARNING, "more targets are defined than a factory can handle; the rest are ignored"
+    ),
+    Topic.METRICS: ConditionKind(Status.WARNING, "the metrics cannot be served"),
+    Topic.CVMFS: ConditionKind(
+        Status.WARNING, "targets need a CernVM-FS repository that is hung or unavailable"
+    ),
+    Topic.QUEUES: ConditionKind(
+        Status.WARNING, "a `work_command` fails here; another host asks the queue, or machines look for work"
+    ),
+    Topic.ACCOUNTING: ConditionKind(
+        Status.WARNING, "accounting files lack a benchmark score, or cannot be written (they will be, later)"
+    ),
+    Topic.VACQUERY: ConditionKind(
+        Status.WARNING, "queries from Vac 3 commands and monitoring tools cannot be answered"
+    ),
+    Topic.DOWNTIME: ConditionKind(
+        Status.WARNING,
+        (
+            "GOCDB gave no valid answer (any previous answer still applies), or a downtime was "
+            "ignored because its dates are invalid"
+        ),
+    ),
+    Topic.CREDENTIALS: ConditionKind(
+        Status.WARNING,
+        "a proxy or token cannot be obtained; without a valid one, machines that need it cannot start",
+    ),
+    Topic.OVERRIDE: ConditionKind(Status.OK, "settings in `override.toml` take precedence"),
+}
+"""All conditions by name, as in `docs/monitoring.md`. A condition that is not listed here is a warning."""
