@@ -1,11 +1,31 @@
 """Promised names are declared once, in enums, and every table about them is complete."""
 
+import ast
+from pathlib import Path
+
 import msgspec
+import pytest
 
 from vacnet.agent.constraints import CONSTRAINTS
+from vacnet.api.answers import Condition, WakeResult
 from vacnet.api.conditions import CONDITION_KINDS, CONDITION_OF_RULE, TOPICS, HostCondition
 from vacnet.api.rules import ADVICE, Decision, Reason, Rule
+from vacnet.api.space import FactoryFlag, FactoryState, Unscheduled
+from vacnet.console import factories, machines, orders, peers, targets
+from vacnet.decide.backoff import WindowState
+from vacnet.gossip.liveness import Liveness
+from vacnet.gossip.rows import Flags
+from vacnet.machines.lifecycle import State
+from vacnet.outcomes import Kind
 from vacnet.view.reasons import EXPLANATIONS, ISOLATED, VETOES
+
+ROOT = Path(__file__).parent.parent
+SOURCES = sorted(
+    path for path in (ROOT / "vacnet").rglob("*.py") if "drivers" not in path.relative_to(ROOT).parts
+)
+"""Drivers read the states of engines, which are not our names."""
+NAME_FIELDS = {"rule", "here_rule", "state", "flags", "outcome"}
+"""Fields that hold a name as text, so that the type checker cannot see a misspelt one."""
 
 
 def test_every_rule_has_advice_and_one_explanation():
@@ -26,6 +46,91 @@ def test_every_state_of_the_host_has_its_condition():
     assert sorted(CONDITION_OF_RULE) == sorted([*VETOES, ISOLATED.rule])
 
 
+def test_every_flag_on_the_wire_has_a_name():
+    assert [flag.name for flag in Flags] == [flag.name for flag in FactoryFlag]
+
+
+def test_every_state_has_its_look():
+    shown = [state for state in Liveness if state is not Liveness.FORGOTTEN]
+    assert sorted(status.flag for status in factories.STATUSES) == sorted([*shown, *FactoryFlag])
+    assert sorted(peers.STATES) == sorted(shown)
+    assert sorted([*targets.STATES, Unscheduled.HELD]) == sorted([*WindowState, *Unscheduled])
+    assert sorted(orders.WAKE_RESULTS) == sorted(WakeResult)
+    assert sorted(targets.OUTCOMES) == sorted(Kind)
+    assert sorted([*machines.STATES, State.ABSENT]) == sorted(State)
+
+
+def test_a_factory_with_a_state_and_a_flag_of_a_newer_release_decodes():
+    text = b'{"name": "f", "state": "asleep", "flags": ["draining", "dreaming"]}'
+    factory = msgspec.json.decode(text, type=FactoryState)
+    assert (factory.state, factory.is_live, factory.is_draining) == ("asleep", False, True)
+
+
+def test_a_condition_of_a_newer_release_decodes():
+    assert msgspec.json.decode(b'{"name": "moon", "words": ""}', type=Condition).name == "moon"
+
+
 def test_a_decision_with_a_rule_of_a_newer_release_decodes():
     decision = Decision(1.0, "", (Reason("t", "moon.full"), Reason("u", Rule.FIT_NONE)))
     assert msgspec.json.decode(msgspec.json.encode(decision), type=Decision) == decision
+
+
+def test_no_source_spells_out_a_name():
+    places = [
+        f"{path.relative_to(ROOT)}:{node.lineno}"
+        for path in SOURCES
+        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))
+        if _spells_a_name(node)
+    ]
+    assert places == []
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "reason.rule == 'fit.nnoe'",
+        "rules[0] in {'fit.none', Rule.CHOSEN}",
+        "why.reason.rule.startswith('fit')",
+        "Reason(name, 'a' if x else Rule.CHOSEN)",
+        "'drainig' in factory.flags",
+        "(old.state, new.state) == ('live', 'silent')",
+        "TargetState(here_rule='fit.none')",
+    ],
+)
+def test_a_name_that_is_spelt_out_is_found(code):
+    assert any(map(_spells_a_name, ast.walk(ast.parse(code))))
+
+
+def _spells_a_name(node):
+    match node:
+        case ast.Compare(left=left, comparators=others):
+            return any(map(_holds_a_name, (left, *others))) and any(map(_is_text, (left, *others)))
+        case ast.Call(func=ast.Attribute(value=value), args=[first, *_]) if _holds_a_name(value):
+            return _is_text(first)
+        case ast.Call(func=ast.Name(id="Reason"), args=[_, rule, *_]):
+            return _is_text(rule)
+        case ast.keyword(arg=field, value=value):
+            return field in NAME_FIELDS and _is_text(value)
+    return False
+
+
+def _holds_a_name(node):
+    match node:
+        case ast.Attribute(attr=field):
+            return field in NAME_FIELDS
+        case ast.Name(id="rule" | "unmet") | ast.Subscript(value=ast.Name(id="rules")):
+            return True
+        case ast.Tuple(elts=parts):
+            return any(map(_holds_a_name, parts))
+    return False
+
+
+def _is_text(node):
+    match node:
+        case ast.Constant(str(text)):
+            return bool(text)
+        case ast.Set(elts=parts) | ast.Tuple(elts=parts) | ast.List(elts=parts):
+            return any(map(_is_text, parts))
+        case ast.IfExp(body=body, orelse=other):
+            return _is_text(body) or _is_text(other)
+    return isinstance(node, ast.JoinedStr)

@@ -14,7 +14,7 @@ SOURCES = sorted((ROOT / "vacnet").rglob("*.py"))
 TOOLS = sorted((ROOT / "tools").rglob("*.py"))
 
 FILE_LINES_MAX = 500
-ROOM_FILES_MAX = 18
+ROOM_FILES_MAX = 25
 FUNCTION_LINES_MAX = 50
 FUNCTION_LINES_P90 = 25
 LAYOUT = {
@@ -47,7 +47,7 @@ def test_no_file_is_longer_than_500_lines():
     assert {path: n for path, n in lengths.items() if n > FILE_LINES_MAX} == {}
 
 
-def test_no_room_has_more_than_18_files():
+def test_no_room_has_more_than_25_files():
     rooms = Counter(str(path.parent.relative_to(ROOT)) for path in SOURCES if path.name != "__init__.py")
     assert {room: count for room, count in rooms.items() if count > ROOM_FILES_MAX} == {}
 

@@ -33,8 +33,9 @@ from vacnet.decide.target_status import (
     status_from_totals,
 )
 from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS, FORGET_SECONDS
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.rows import BackoffWindow, TargetRow, merge_holds, merge_windows
-from vacnet.gossip.table import Liveness, Member, Table, rows_of_target
+from vacnet.gossip.table import Member, Table, rows_of_target
 
 RULE_VERSION = 3
 """The newest version of the rules. A space changes its rules at one moment, when its last host is updated."""

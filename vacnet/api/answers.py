@@ -6,6 +6,8 @@ are in `space.py`.
 
 from __future__ import annotations
 
+import enum
+
 import msgspec
 
 from vacnet.api.history import AccountedMachine, AccountingOwner, EventState, TallyState
@@ -90,6 +92,13 @@ class HealthNumbers(msgspec.Struct, frozen=True, kw_only=True):
     disk_free_bytes: int
     """Space that users other than root can use on the state directory's file system."""
     disk_total_bytes: int
+
+
+class Readiness(enum.StrEnum):
+    """The state of a factory in `Health`."""
+
+    READY = "ready"
+    RESTRICTED = "restricted"
 
 
 class Health(Response, frozen=True, kw_only=True):
@@ -234,6 +243,16 @@ class WakeOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """`POST /v1/targets/{target}/wake`. The body may be empty."""
 
     who: str = ""
+
+
+class WakeResult(enum.StrEnum):
+    """What waking a target did."""
+
+    BACK_OFF_ENDED = "back-off-ended"
+    QUEUE_ASKED = "queue-asked"
+    PAUSE_ENDED = "pause-ended"
+    PROBING = "probing"
+    NOTHING_TO_END = "nothing-to-end"
 
 
 class WakeState(Response, frozen=True, kw_only=True):

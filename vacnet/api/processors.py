@@ -9,9 +9,9 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Protocol
 
-from vacnet.api.space import FactoryState, ProcessorCounts, TargetState
+from vacnet.api.space import FactoryFlag, FactoryState, ProcessorCounts, TargetState
 
-_STARTS_NOTHING = frozenset({"draining", "veto"})
+_STARTS_NOTHING = frozenset({FactoryFlag.DRAINING, FactoryFlag.VETO})
 
 
 class Space(Protocol):
@@ -41,11 +41,11 @@ def count_processors(factories: Iterable[FactoryState]) -> ProcessorCounts:
     for factory in factories:
         by_target, total = factory.processors_by_target, factory.processors_total
         used = max(0, total - factory.processors_free) if by_target is None else sum(by_target.values())
-        if factory.state == "silent":
+        if factory.is_silent:
             silent += max(total, used)
             continue
         in_use += used
-        if factory.state == "live" and _STARTS_NOTHING.isdisjoint(factory.flags):
+        if factory.is_live and _STARTS_NOTHING.isdisjoint(factory.flags):
             idle += max(0, total - used)
         else:
             drained += max(0, total - used)
@@ -61,7 +61,7 @@ def in_use_by_target(space: Space) -> dict[str, float]:
         return {one.name: one.processors * scale for one in space.targets if one.processors * scale}
     used: Counter[str] = Counter()
     for factory in space.factories:
-        if factory.state != "silent":
+        if not factory.is_silent:
             used.update(factory.processors_by_target)
     return dict(used)
 

@@ -1,12 +1,35 @@
 """The targets, factories and machines of a space, as tables and the control API show them.
 
 `--json` prints these structs (docs/json.md), so fields may be added but never renamed. Durations are in
-seconds, sizes in bytes.
+seconds, sizes in bytes. States and flags are text, because a newer factory may have others.
 """
 
 from __future__ import annotations
 
+import enum
+
 import msgspec
+
+from vacnet.gossip.liveness import Liveness
+
+
+class FactoryFlag(enum.StrEnum):
+    """What a factory says about itself; `gossip.rows.Flags` has the bits. Its state is a `Liveness`."""
+
+    DRAINING = "draining"
+    VETO = "veto"
+    SETTLING = "settling"
+    ISOLATED = "isolated"
+    CONFLICT = "conflict"
+    SUSPECT = "suspect"
+    TROUBLE = "trouble"
+
+
+class Unscheduled(enum.StrEnum):
+    """The state of a target that gets no machines anywhere. Any other target shows its `WindowState`."""
+
+    HELD = "held"
+    NO_SHARE = "no share"
 
 
 class OutcomeState(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,6 +89,10 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     due: int | None = None
     """Its share of the processors that machines have or could have on live hosts; null: older releases."""
 
+    @property
+    def is_held_in_space(self) -> bool:
+        return self.state == Unscheduled.HELD
+
 
 class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     """A factory as seen by this one."""
@@ -98,6 +125,18 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     """`note` without the name of the state, if it begins with that; otherwise empty."""
     processors_by_target: dict[str, int] | None = None
     """Those of its running and starting machines, for targets that have any; null: not known."""
+
+    @property
+    def is_live(self) -> bool:
+        return self.state == Liveness.LIVE
+
+    @property
+    def is_silent(self) -> bool:
+        return self.state == Liveness.SILENT
+
+    @property
+    def is_draining(self) -> bool:
+        return FactoryFlag.DRAINING in self.flags
 
 
 class ProcessorCounts(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ import msgspec
 from vacnet.api.processors import Space, in_use_by_target, processors_of
 from vacnet.api.space import FactoryState
 from vacnet.config.model import KIND_OF_MODEL
+from vacnet.decide.backoff import WindowState
 
 POINTS_MAX = 1000
 OTHERS = "(others)"
@@ -215,14 +216,16 @@ def marks_between(
     targets = [(earlier[target.name], target) for target in after.targets if target.name in earlier]
     large = max(1.0, BACK_OFF_RATIO_MIN * processors_of(before).total)
     found = {
-        DRAIN: [new.name for old, new in pairs if "draining" in new.flags and "draining" not in old.flags],
-        SILENT: [new.name for old, new in pairs if (old.state, new.state) == ("live", "silent")],
+        DRAIN: [new.name for old, new in pairs if new.is_draining and not old.is_draining],
+        SILENT: [new.name for old, new in pairs if old.is_live and new.is_silent],
         BACK_OFF: [
             new.name
             for old, new in targets
-            if old.state in {"open", "growing"} and new.state == "back-off" and old.processors >= large
+            if old.state in {WindowState.OPEN, WindowState.GROWING}
+            and new.state == WindowState.BACK_OFF
+            and old.processors >= large
         ],
-        HOLD: [new.name for old, new in targets if new.state == "held" != old.state],
+        HOLD: [new.name for old, new in targets if new.is_held_in_space and not old.is_held_in_space],
     }
     yield from _updates(versions or {name: one.version for name, one in hosts.items()}, after.factories, time)
     yield from (mark_of(time, kind, names) for kind, names in found.items() if names)

@@ -35,6 +35,7 @@ from vacnet.console.machines import machines_view
 from vacnet.console.model import clean
 from vacnet.console.targets import targets_view
 from vacnet.exits import Exit
+from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem
 
 if TYPE_CHECKING:
@@ -390,7 +391,7 @@ def squid_lines(state: SpaceState) -> list[str]:
     seen = set()
     for factory, (host, _) in _addresses(state):
         net = _host_network(host)
-        if net not in seen and (factory.state != "unknown" or "/" in net):
+        if net not in seen and (factory.state != Liveness.UNKNOWN or "/" in net):
             seen.add(net)
             # Squid documents comments only at the beginning of a line.
             lines += [f"# {clean(factory.name)}", f"acl {ACL} src {net}"]
@@ -403,7 +404,7 @@ def without_address(state: SpaceState) -> list[str]:
     return [
         factory.name
         for factory in by_name(state.factories)
-        if factory.state != "departed" and factory.name not in with_address
+        if factory.state != Liveness.DEPARTED and factory.name not in with_address
     ]
 
 
@@ -414,7 +415,7 @@ def _addresses(state: SpaceState) -> Iterator[tuple[FactoryState, tuple[str, int
     """
     for factory in by_name(state.factories):
         address = parse_address(factory.address or factory.name, PORT_DEFAULT)
-        if factory.state != "departed" and address is not None:
+        if factory.state != Liveness.DEPARTED and address is not None:
             yield factory, address
 
 

@@ -43,6 +43,7 @@ from vacnet.console.model import age
 from vacnet.console.peers import CheckedPeer, PeerCheck, check_view, listed_view, peers_view
 from vacnet.exits import Exit
 from vacnet.gossip import messages
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, Hello, Type, Welcome
 from vacnet.gossip.observer import ObserverSession
 from vacnet.gossip.security import Key, Rejected
@@ -102,7 +103,7 @@ def _list_file(no_factory: ClientError, options: FactoryOptions) -> None:
             name=name,
             configured=True,
             address="",
-            state="unknown",
+            state=Liveness.UNKNOWN,
             heard_seconds=None,
             note="no factory answers",
         )
@@ -359,7 +360,6 @@ def _noting_errors(probe: Probe) -> Iterator[None]:
 # --- explaining the results, with the help of this host's factory -----------------------------------
 
 LOOKUPS_AT_ONCE = 8
-DEPARTED = "departed"
 """The state of a factory that was shut down; it is checked only if it is in the peers file."""
 LIVE_SECONDS = 2.0
 """Two heartbeats: a factory that was heard within this time is still running."""
@@ -411,7 +411,7 @@ def _names(config: Path | None, discovered: Iterable[PeerState]) -> list[str]:
     listed, problems = files.read_peers_file(files.peers_file(config))
     for problem in problems:
         output.print_message(str(problem))
-    others = (state for state in discovered if not state.configured and state.state != DEPARTED)
+    others = (state for state in discovered if not state.configured and state.state != Liveness.DEPARTED)
     names = [
         *(peer.name_as_written for peer in listed),
         *(state.address for state in others if state.address),
@@ -438,7 +438,7 @@ def _explain_silence(probe: Probe, state: PeerState | None, known: Peers | None)
         return Problem("peer.refused", why)
     if known and known.other_warnings is None and state and state.note:  # from an older daemon
         return Problem("peer.noted", state.note)
-    if state is not None and state.state == DEPARTED:
+    if state is not None and state.state == Liveness.DEPARTED:
         remedy = "if it should be running, run `systemctl start vacnet` on its host"
         return Problem("peer.stopped", f"the factory was stopped {age(state.heard_seconds)} ago", remedy)
     if probe.error or state is None or state.heard_seconds is None:

@@ -33,7 +33,9 @@ from vacnet.console.plot.colours import depth_of, palette_for
 from vacnet.console.plot.printed import print_plot
 from vacnet.console.plot.svg import POINTS, plot_svg
 from vacnet.console.simulate import simulate_view
+from vacnet.decide.backoff import WindowState
 from vacnet.exits import Exit
+from vacnet.outcomes import Kind
 from vacnet.quantities import duration, plural
 from vacnet.simulate.result import RunLog, build_result, timeline_of_run
 from vacnet.simulate.scenario import FACTORIES_MAX, Site, read_site
@@ -220,7 +222,7 @@ def _factories(space: SpaceState, superslot: int) -> tuple[Tables, list[str]]:
     working = [
         factory
         for factory in space.factories
-        if factory.state == "live" and "draining" not in factory.flags and factory.processors_total > 0
+        if factory.is_live and not factory.is_draining and factory.processors_total > 0
     ]
     if not working:
         raise CommandError(
@@ -277,9 +279,9 @@ def _target(
 
 def _payload(target: TargetState, machines: Sequence[MachineState]) -> tuple[dict[str, object], list[str]]:
     """Return how machines of a target behave, judging by those that have ended here, and the assumptions."""
-    worked = _lifetimes(machines, lambda machine: machine.outcome == "ok" or machine.proven)
-    empty = _lifetimes(machines, lambda machine: machine.outcome == "nowork")
-    found_none = bool(target.window_number) and target.state in {"back-off", "probing"}
+    worked = _lifetimes(machines, lambda machine: machine.outcome == Kind.OK or machine.proven)
+    empty = _lifetimes(machines, lambda machine: machine.outcome == Kind.NOWORK)
+    found_none = bool(target.window_number) and target.state in {WindowState.BACK_OFF, WindowState.PROBING}
     is_empty = found_none or target.waiting == 0
     payload: dict[str, object] = {"empty_hours": [[0, 1000]]} if is_empty else {}
     assumed = ["its queue stays empty" if is_empty else "it always has work"]

@@ -20,6 +20,7 @@ from vacnet.api.space import MachineState
 from vacnet.api.timeline import Mark, Sample, Timeline, marks_between, point_of, timeline_of
 from vacnet.cli.output import space_state
 from vacnet.exits import Exit
+from vacnet.machines.lifecycle import State
 from vacnet.problems import Problem
 from vacnet.simulate.agents import AgentSpace
 from vacnet.simulate.scenario import HOUR_SECONDS, Site
@@ -219,7 +220,7 @@ class SimulatedSource:
             uuid=machine.uuid,
             factory=factory,
             target=machine.target,
-            state="ended" if ended else "running" if started else "starting",
+            state=State.ENDED if ended else State.RUNNING if started else State.STARTING,
             processors=machine.processors,
             memory_bytes=MEMORY_BYTES * machine.processors,
             kind="PR",

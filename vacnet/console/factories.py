@@ -12,10 +12,11 @@ import msgspec
 
 from vacnet import quantities
 from vacnet.api.answers import SpaceState
-from vacnet.api.space import FactoryState
+from vacnet.api.space import FactoryFlag, FactoryState
 from vacnet.console import model
 from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.model import STALE_SECONDS, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
+from vacnet.gossip.liveness import Liveness
 
 LOAD_HIGH = 1.25
 """The load per processor above which a load is marked; it is the default of `overload_per_processor`."""
@@ -23,6 +24,7 @@ HIGH = "!"
 """The mark of a high load."""
 UNMEASURED_BYTES = 1 << 60
 """A size of this or more means that the factory has not measured it yet: no host has an exbibyte."""
+_EXPLAIN_A_VETO = frozenset({FactoryFlag.DRAINING, FactoryFlag.CONFLICT, FactoryFlag.SETTLING})
 
 
 class FactoryStatus(msgspec.Struct, frozen=True):
@@ -31,42 +33,42 @@ class FactoryStatus(msgspec.Struct, frozen=True):
     name: str
     glyph: str
     tone: Tone
-    flag: str
-    """The state or flag of factories with this status; empty: the status of all others."""
+    flag: Liveness | FactoryFlag
+    """The state or flag of factories with this status."""
     meaning: str = ""
     """What the status means and what to do, for a factory without a note."""
 
 
 STATUSES: tuple[FactoryStatus, ...] = (
-    FactoryStatus("silent", model.SILENT, Tone.BAD, "silent"),
-    FactoryStatus("departed", model.SILENT, Tone.FAINT, "departed"),
+    FactoryStatus("silent", model.SILENT, Tone.BAD, Liveness.SILENT),
+    FactoryStatus("departed", model.SILENT, Tone.FAINT, Liveness.DEPARTED),
     FactoryStatus(
         "conflict",
         model.ERROR,
         Tone.BAD,
-        "conflict",
+        FactoryFlag.CONFLICT,
         "two factories have this name; stop or rename one of them",
     ),
-    FactoryStatus("never heard from", model.SILENT, Tone.WARN, "unknown"),
-    FactoryStatus("draining", model.DRAINING, Tone.WARN, "draining", "not starting new machines"),
+    FactoryStatus("never heard from", model.SILENT, Tone.WARN, Liveness.UNKNOWN),
+    FactoryStatus("draining", model.DRAINING, Tone.WARN, FactoryFlag.DRAINING, "not starting new machines"),
     FactoryStatus(
         "settling",
         model.DRAINING,
         Tone.PLAIN,
-        "settling",
+        FactoryFlag.SETTLING,
         "listening to other factories before starting machines",
     ),
-    FactoryStatus("vetoed", model.DRAINING, Tone.WARN, "veto"),
+    FactoryStatus("vetoed", model.DRAINING, Tone.WARN, FactoryFlag.VETO),
     FactoryStatus(
         "isolated",
         model.DRAINING,
         Tone.WARN,
-        "isolated",
+        FactoryFlag.ISOLATED,
         "no contact with other factories, working alone; run `vacnet peers check` on this factory's host",
     ),
-    FactoryStatus("in trouble", model.DRAINING, Tone.WARN, "trouble"),
-    FactoryStatus("suspect", model.DRAINING, Tone.WARN, "suspect"),
-    FactoryStatus("live", model.LIVE, Tone.GOOD, ""),
+    FactoryStatus("in trouble", model.DRAINING, Tone.WARN, FactoryFlag.TROUBLE),
+    FactoryStatus("suspect", model.DRAINING, Tone.WARN, FactoryFlag.SUSPECT),
+    FactoryStatus("live", model.LIVE, Tone.GOOD, Liveness.LIVE),
 )
 """All statuses, the worst first. The first one that applies is shown."""
 LIVE = STATUSES[-1]
@@ -90,7 +92,7 @@ NO_FACTORIES = "No factories are known yet."
 
 def status_of(factory: FactoryState) -> FactoryStatus:
     """Return the worst status that applies to a factory."""
-    if factory.state == "live" and not factory.flags:
+    if factory.is_live and not factory.flags:
         return LIVE
     flags = {factory.state, *factory.flags}
     return next((status for status in STATUSES if status.flag in flags), LIVE)
@@ -103,15 +105,17 @@ def status_rank(factory: FactoryState) -> int:
 
 def factory_row(factory: FactoryState, late_seconds: float, domain: str = "") -> Row:
     """Return a factory's row for any view, its name without `domain`. `late_seconds` is the answer's age."""
-    status, known = status_of(factory), factory.state == "live"
+    status, known = status_of(factory), factory.is_live
     total, used = factory.processors_total, factory.processors_total - factory.processors_free
     heard = factory.heard_seconds
     high = known and _is_load_high(factory)
     load = f"{factory.load:.1f}{HIGH if high else ''}" if known else model.UNKNOWN
     starting = f"+{factory.machines_starting}" if known and factory.machines_starting else ""
     # The overview has no room to explain how the machines of absent factories are counted.
-    note = _with_deadline("" if factory.state in {"silent", "departed"} else _note(factory), factory)
-    if factory.state == "unknown":
+    note = _with_deadline(
+        "" if factory.state in {Liveness.SILENT, Liveness.DEPARTED} else _note(factory), factory
+    )
+    if factory.state == Liveness.UNKNOWN:
         processors = running = "?"
     else:
         processors = f"{used if known else '?'}/{total}"
@@ -135,7 +139,7 @@ def factory_row(factory: FactoryState, late_seconds: float, domain: str = "") ->
         "address": cell(model.clean(factory.address)),
         "version": cell(model.clean(factory.version)),
     }
-    return Row(cells=cells, stale=factory.state == "departed" or late_seconds > STALE_SECONDS)
+    return Row(cells=cells, stale=factory.state == Liveness.DEPARTED or late_seconds > STALE_SECONDS)
 
 
 def describe(factory: FactoryState) -> str:
@@ -154,14 +158,13 @@ def _is_load_high(factory: FactoryState) -> bool:
 
     The load alone does not tell, because the factory's settings may allow more than the default.
     """
-    flags = set(factory.flags)
-    vetoed = "veto" in flags and not flags & {"draining", "conflict", "settling"}  # these explain the veto
+    vetoed = FactoryFlag.VETO in factory.flags and _EXPLAIN_A_VETO.isdisjoint(factory.flags)
     return vetoed and factory.load > LOAD_HIGH * max(1, factory.processors_total)
 
 
 def factory_legend(factories: Iterable[FactoryState]) -> tuple[Cell, ...]:
     """Return the legend for the mark of a high load, if any factory has it."""
-    marked = any(factory.state == "live" and _is_load_high(factory) for factory in factories)
+    marked = any(factory.is_live and _is_load_high(factory) for factory in factories)
     return (model.with_sign(HIGH, Tone.WARN, "high load"),) if marked else ()
 
 
@@ -173,8 +176,12 @@ def _with_status(factory: FactoryState, status: FactoryStatus, text: str) -> Cel
     """Return a text after the name of the status, unless that is `live` or the note names it."""
     if status is LIVE:
         return cell(text)
-    is_named = factory.itself or status.flag == "draining"
-    if is_named and factory.note and status.flag in {"draining", "settling", "isolated"}:
+    is_named = factory.itself or status.flag == FactoryFlag.DRAINING
+    if (
+        is_named
+        and factory.note
+        and status.flag in {FactoryFlag.DRAINING, FactoryFlag.SETTLING, FactoryFlag.ISOLATED}
+    ):
         return cell(text, status.tone)
     return Cell((Span(status.name, status.tone), Span(f": {text}" if text else "")))
 
@@ -199,7 +206,7 @@ def factories_table(state: SpaceState, columns: tuple[Column, ...], now: float) 
 
 def status_counts(factories: Collection[FactoryState]) -> list[Cell]:
     """Return how many factories have each status, with its sign."""
-    others = [factory for factory in factories if factory.state != "live" or factory.flags]
+    others = [factory for factory in factories if not factory.is_live or factory.flags]
     counts = Counter(status_of(factory).name for factory in others)
     # Live factories are not looked at one by one: there may be thousands, and this runs every second.
     counts[LIVE.name] += len(factories) - len(others)

@@ -19,7 +19,7 @@ from vacnet.console import model
 from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.model import EMPTY, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
-from vacnet.outcomes import means
+from vacnet.outcomes import Kind, means
 
 HOUR = 3600.0
 RATE_SECONDS_MIN = 60.0
@@ -59,7 +59,7 @@ class Dimension(msgspec.Struct, frozen=True):
 
 
 _COUNTS = tuple(
-    Column(key=kind, title=sign.name, right=True, drop=2 if kind == "neutral" else 0)
+    Column(key=kind, title=sign.name, right=True, drop=2 if kind == Kind.NEUTRAL else 0)
     for kind, sign in OUTCOMES.items()
 )
 _ENDED = Column(key="ended", title="ended", right=True)

@@ -16,6 +16,7 @@ from vacnet.console import model
 from vacnet.console.host_names import natural_key
 from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
+from vacnet.machines.lifecycle import State
 
 # --- `vacnet machines` -------------------------------------------------------------------------------------
 
@@ -45,11 +46,11 @@ def _with_ended() -> tuple[Column, ...]:
 
 WITH_ENDED = _with_ended()
 STATES: Mapping[str, Tone] = {
-    "created": Tone.PLAIN,
-    "starting": Tone.STRONG,
-    "running": Tone.GOOD,
-    "stopping": Tone.WARN,
-    "ended": Tone.FAINT,
+    State.CREATED: Tone.PLAIN,
+    State.STARTING: Tone.STRONG,
+    State.RUNNING: Tone.GOOD,
+    State.STOPPING: Tone.WARN,
+    State.ENDED: Tone.FAINT,
 }
 EFFICIENCY_LOW = 0.2
 """The CPU efficiency below which a machine is marked, because it hardly uses its processors."""
@@ -116,7 +117,7 @@ def _message(machine: MachineState, now: float) -> Cell:
     """Return the last message of a machine or, if it has none, that it has shown no sign of work yet."""
     message = f'"{model.clean(machine.message)}"'
     if machine.ended is None:
-        is_unproven = machine.state == "running" and not machine.proven
+        is_unproven = machine.state == State.RUNNING and not machine.proven
         unproven = cell("no sign of work yet" if is_unproven else "", Tone.FAINT)
         return cell(message) if machine.message else unproven
     sign = OUTCOMES.get(machine.outcome)

@@ -8,16 +8,17 @@ last count still applies.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Literal
 
 import msgspec
 
 from vacnet import quantities
-from vacnet.api.answers import DrainState, HoldState, SpaceState, WakeState
+from vacnet.api.answers import DrainState, HoldState, SpaceState, WakeResult, WakeState
 from vacnet.api.space import FactoryState
 from vacnet.console import model
 from vacnet.console.model import clean
+from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem
 
 NEAR_SECONDS = 600.0
@@ -120,12 +121,12 @@ def _holds_in_force(state: HoldState | WakeState) -> list[str]:
     ]
 
 
-WAKE_RESULTS = {
-    "back-off-ended": "its back-off has ended across the space",
-    "queue-asked": "its queue is asked now",
-    "pause-ended": "its pause on this host has ended",
-    "probing": "it is being probed; if a machine has looked too early, another one follows",
-    "nothing-to-end": "it has no back-off to end",
+WAKE_RESULTS: Mapping[str, str] = {
+    WakeResult.BACK_OFF_ENDED: "its back-off has ended across the space",
+    WakeResult.QUEUE_ASKED: "its queue is asked now",
+    WakeResult.PAUSE_ENDED: "its pause on this host has ended",
+    WakeResult.PROBING: "it is being probed; if a machine has looked too early, another one follows",
+    WakeResult.NOTHING_TO_END: "it has no back-off to end",
 }
 
 
@@ -151,17 +152,17 @@ class GoalProgress(msgspec.Struct, frozen=True):
 def progress(state: SpaceState, goal: Goal) -> GoalProgress:
     """Return how far a space is from `idle` (no machines) or `drained` (none on draining factories)."""
     if goal == "idle":
-        factories = [factory for factory in state.factories if factory.state != "unknown"]
+        factories = [factory for factory in state.factories if factory.state != Liveness.UNKNOWN]
         where = quantities.plural(len(factories), "factory")
         done = f"{clean(state.space)} is idle: {where}, no machines"
     else:
-        factories = [factory for factory in state.factories if "draining" in factory.flags]
+        factories = [factory for factory in state.factories if factory.is_draining]
         done = f"no machines are left on {_format_names(factories)}"
     if not factories and goal == "drained":
         remedy = "run `vacnet drain --reason TEXT` on a host"
         problem = Problem("wait.none-draining", "no factory in the space is draining", remedy)
         return GoalProgress(done=False, text="", problem=problem)
-    busy = [factory for factory in factories if _machines(factory) or factory.state == "silent"]
+    busy = [factory for factory in factories if _machines(factory) or factory.is_silent]
     return GoalProgress(done=False, text=_left_on(busy)) if busy else GoalProgress(done=True, text=done)
 
 
@@ -171,7 +172,7 @@ def _machines(factory: FactoryState) -> int:
 
 def _left_on(busy: list[FactoryState]) -> str:
     machines = quantities.plural(sum(map(_machines, busy)), "machine")
-    silent = [factory for factory in busy if factory.state == "silent"]
+    silent = [factory for factory in busy if factory.is_silent]
     verb = "is" if len(silent) == 1 else "are"
     unknown = f"; {_format_names(silent)} {verb} silent, so the count may be out of date" if silent else ""
     return f"{machines} left on {_format_names(busy)}{unknown}"

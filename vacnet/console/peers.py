@@ -8,8 +8,10 @@ from collections.abc import Mapping
 import msgspec
 
 from vacnet.api.answers import Peers, PeerState
+from vacnet.api.space import FactoryFlag
 from vacnet.console import model
 from vacnet.console.model import Column, Row, Table, Tone, View, cell
+from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem
 from vacnet.quantities import plural
 
@@ -74,7 +76,7 @@ def _key_row(key: ListedKey) -> Row:
 
 def missing_key_warning(key: str, state: Peers) -> Problem | None:
     """Return a warning about live factories that have not used a key, and so may lack it."""
-    others = (peer for peer in state.peers if peer.state == "live" and peer.key != key)
+    others = (peer for peer in state.peers if peer.state == Liveness.LIVE and peer.key != key)
     live = sorted(peer.factory or peer.name for peer in others)
     if not live:
         return None
@@ -97,10 +99,10 @@ PEER_COLUMNS = (
     Column(key="note", title="note", drop=9, below=True, width=24),
 )
 STATES: Mapping[str, tuple[str, str, Tone]] = {
-    "live": (model.LIVE, "live", Tone.GOOD),
-    "silent": (model.SILENT, "silent", Tone.BAD),
-    "departed": (model.SILENT, "departed", Tone.FAINT),
-    "unknown": (model.SILENT, "never heard from", Tone.WARN),
+    Liveness.LIVE: (model.LIVE, "live", Tone.GOOD),
+    Liveness.SILENT: (model.SILENT, "silent", Tone.BAD),
+    Liveness.DEPARTED: (model.SILENT, "departed", Tone.FAINT),
+    Liveness.UNKNOWN: (model.SILENT, "never heard from", Tone.WARN),
 }
 """The sign, name and tone of each state; the names are the same as in `vacnet factories`."""
 NAME_CONFLICT = (model.ERROR, "conflict", Tone.BAD)
@@ -133,7 +135,7 @@ def listed_view(names: tuple[str, ...], file: str, problems: tuple[str, ...] = (
 
 def _peer_row(peer: PeerState, late_seconds: float) -> Row:
     glyph, state, tone = STATES.get(peer.state, ("?", peer.state, Tone.WARN))
-    if peer.state in {"live", "unknown"} and "conflict" in peer.flags:
+    if peer.state in {Liveness.LIVE, Liveness.UNKNOWN} and FactoryFlag.CONFLICT in peer.flags:
         glyph, state, tone = NAME_CONFLICT
     heard = None if peer.heard_seconds is None else peer.heard_seconds + late_seconds
     note = peer.detail or peer.note
@@ -150,7 +152,7 @@ def _peer_row(peer: PeerState, late_seconds: float) -> Row:
         "from": cell("file" if peer.configured else "met"),
         "note": cell(model.clean("; ".join(filter(None, (note, missing))))),
     }
-    return Row(cells=cells, stale=peer.state != "live")
+    return Row(cells=cells, stale=peer.state != Liveness.LIVE)
 
 
 # --- `vacnet peers check` ----------------------------------------------------------------------------------

@@ -88,7 +88,7 @@ def of_whole_space(state: SpaceState) -> list[TargetState]:
     if state.processors is None:
         has = Counter({name: round(count) for name, count in in_use_by_target(state).items()})
     elif counts.silent:
-        for silent in (factory for factory in state.factories if factory.state == "silent"):
+        for silent in (factory for factory in state.factories if factory.is_silent):
             has -= Counter(silent.processors_by_target)
     return [
         msgspec.structs.replace(
@@ -112,14 +112,14 @@ def unused(counts: ProcessorCounts, factories: Iterable[FactoryState]) -> list[t
 
     `counts.drained` includes the blocked ones, which are on hosts that nobody has drained.
     """
-    drained = count_processors(one for one in factories if "draining" in one.flags).drained
+    drained = count_processors(one for one in factories if one.is_draining).drained
     others = {"drained": drained, "blocked": max(0, counts.drained - drained), "silent": counts.silent}
     return [("idle", counts.idle), *((what, count) for what, count in others.items() if count)]
 
 
 def header_facts(state: SpaceState) -> tuple[Cell, ...]:
     """Return the header: the name of the space, the totals, and which factory's view this is."""
-    live = [factory for factory in state.factories if factory.state == "live"]
+    live = [factory for factory in state.factories if factory.is_live]
     counts = processors_of(state)
     rest = "".join(f", {count} {what}" for what, count in unused(counts, state.factories))
     running = sum(factory.machines_running for factory in live)

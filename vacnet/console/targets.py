@@ -9,10 +9,12 @@ import msgspec
 from vacnet.api.answers import SpaceState
 from vacnet.api.processors import due_of
 from vacnet.api.rules import NO_JOB_KNOWN, Rule
-from vacnet.api.space import OutcomeState, TargetState
+from vacnet.api.space import OutcomeState, TargetState, Unscheduled
 from vacnet.console import model
 from vacnet.console.host_names import common_domain, short_name
 from vacnet.console.model import STALE_SECONDS, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
+from vacnet.decide.backoff import WindowState
+from vacnet.outcomes import Kind
 
 
 class OutcomeSign(msgspec.Struct, frozen=True):
@@ -24,19 +26,19 @@ class OutcomeSign(msgspec.Struct, frozen=True):
 
 
 OUTCOMES: Mapping[str, OutcomeSign] = {
-    "ok": OutcomeSign(model.OK, Tone.GOOD, "ok"),
-    "nowork": OutcomeSign(model.NOWORK, Tone.PLAIN, "no work"),
-    "error": OutcomeSign(model.ERROR, Tone.BAD, "error"),
-    "neutral": OutcomeSign(model.NEUTRAL, Tone.FAINT, "neutral"),
+    Kind.OK: OutcomeSign(model.OK, Tone.GOOD, "ok"),
+    Kind.NOWORK: OutcomeSign(model.NOWORK, Tone.PLAIN, "no work"),
+    Kind.ERROR: OutcomeSign(model.ERROR, Tone.BAD, "error"),
+    Kind.NEUTRAL: OutcomeSign(model.NEUTRAL, Tone.FAINT, "neutral"),
 }
 OUTCOMES_SHOWN = 24
 STATES: Mapping[str, Tone] = {
-    "open": Tone.GOOD,
-    "growing": Tone.GOOD,
-    "probing": Tone.STRONG,
-    "back-off": Tone.WARN,
-    "empty": Tone.PLAIN,
-    "no share": Tone.FAINT,
+    WindowState.OPEN: Tone.GOOD,
+    WindowState.GROWING: Tone.GOOD,
+    WindowState.PROBING: Tone.STRONG,
+    WindowState.BACK_OFF: Tone.WARN,
+    WindowState.EMPTY: Tone.PLAIN,
+    Unscheduled.NO_SHARE: Tone.FAINT,
 }
 TARGET_LIST_COLUMNS = (
     Column(key="name", title="TARGET"),
@@ -113,7 +115,7 @@ def _outcomes(outcomes: tuple[OutcomeState, ...]) -> Cell:
 def target_state(target: TargetState) -> Cell:
     """Return the state and its explanation. The explanation of a hold already says that it is one."""
     text = model.clean(target.words)
-    if target.state == "held" or (target.held_here and target.state != "no share"):
+    if target.is_held_in_space or (target.held_here and target.state != Unscheduled.NO_SHARE):
         return cell(text, Tone.WARN)
     name = Span(target.state, STATES.get(target.state, Tone.PLAIN))
     return Cell((name, Span(f": {text}"))) if text else Cell((name,))
@@ -171,12 +173,13 @@ def targets_view(state: SpaceState, now: float) -> View:
 
 def without_repeats(target: TargetState, common: str = "") -> TargetState:
     """Remove the texts that repeat one another, or the `common` warning above the table."""
+    says_the_state = {(WindowState.BACK_OFF, Rule.WINDOW_BACK_OFF), (Unscheduled.HELD, Rule.HOLD_SPACE)}
     is_repeated = (
         target.here in {common, target.words}
         or (target.held_here and target.here_rule == Rule.HOLD_HERE)
         # `here` comes from the last decision, and the state is newer
-        or (target.state, target.here_rule) in {("back-off", Rule.WINDOW_BACK_OFF), ("held", Rule.HOLD_SPACE)}
-        or (target.state == "empty" and target.here_rule in NO_JOB_KNOWN)
+        or (target.state, target.here_rule) in says_the_state
+        or (target.state == WindowState.EMPTY and target.here_rule in NO_JOB_KNOWN)
     )
     return msgspec.structs.replace(
         target, words=target.detail or target.words, here="" if is_repeated else target.here

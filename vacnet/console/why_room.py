@@ -6,6 +6,7 @@ import math
 
 from vacnet.api.why import RoomFacts, Why
 from vacnet.console import model
+from vacnet.decide.backoff import WindowState
 from vacnet.decide.tickets import NO_CAP
 from vacnet.quantities import duration, plural
 
@@ -14,7 +15,7 @@ def room_remedy(why: Why) -> str:
     """Return what helps if machines of other targets take up the room."""
     holder = why.holders[0]
     if holder.yield_seconds:
-        unseen = why.queue is None and why.window.state == "probing"
+        unseen = why.queue is None and why.window.state == WindowState.PROBING
         wake = f"; if it has work, run `vacnet target wake {why.target}`" if unseen else ""
         return (
             f"wait: if {why.target} has shown work and is below its share for a minute, machines of "

@@ -22,10 +22,11 @@ from prometheus_client import Histogram
 from vacnet.api.answers import SpaceState
 from vacnet.api.conditions import CONDITIONS, TOPICS
 from vacnet.api.processors import due_of, in_use_by_target, processors_of
-from vacnet.api.space import FactoryState, MachineState
+from vacnet.api.space import FactoryState, MachineState, Unscheduled
 from vacnet.decide.backoff import WindowState
 from vacnet.factory.udp import Endpoint
 from vacnet.gossip import security
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.rows import Flags
 from vacnet.machines.lifecycle import State
 from vacnet.outcomes import Kind
@@ -35,8 +36,8 @@ from vacnet.record.rows import Count, RecordError
 GONE_SECONDS = 3600.0
 """How long the counts of a target that is no longer offered are reported after its last machine."""
 MACHINE_STATES = (State.CREATED, State.STARTING, State.RUNNING, State.STOPPING)
-TARGET_STATES = (*map(str, WindowState), "held", "no share")
-FACTORY_STATES = ("live", "silent", "departed", "unknown")
+TARGET_STATES = (*WindowState, *Unscheduled)
+FACTORY_STATES = tuple(state for state in Liveness if state is not Liveness.FORGOTTEN)
 PROCESSOR_STATES = ("in_use", "idle", "drained", "silent")
 
 

@@ -21,10 +21,11 @@ import psutil
 
 from vacnet.agent.events import PeersChanged
 from vacnet.api.answers import KeyState, PeerState
-from vacnet.api.space import FactoryState
+from vacnet.api.space import FactoryFlag, FactoryState
 from vacnet.config.peers_file import Peer
 from vacnet.config.text import format_address, is_loopback, parse_address, resolver_problem
 from vacnet.factory.host import boot_seconds
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address
 from vacnet.gossip.security import KeyRing
 from vacnet.gossip.table import Member, Table
@@ -39,8 +40,6 @@ THREADS_MAX = 4
 ADDRESSES_MAX = 4
 """Addresses kept per host name: IPv4 and IPv6 on two networks. A name with more is a round robin."""
 
-UNKNOWN = "unknown"
-CONFLICT = "conflict"
 """Flag of a factory that has the same name as another running factory."""
 NEVER_HEARD = Problem("peer.never-heard", "never heard from", "run `vacnet peers check`")
 
@@ -262,9 +261,9 @@ def _unheard_state(
     why = resolved.problem or next((notes[one] for one in addresses if one in notes), NEVER_HEARD)
     return FactoryState(
         name=resolved.peer.name_as_written,
-        state=UNKNOWN,
+        state=Liveness.UNKNOWN,
         address=format_address(*addresses[0]) if addresses else "",
-        flags=(CONFLICT,) if any(address in conflicts for address in addresses) else (),
+        flags=(FactoryFlag.CONFLICT,) if any(address in conflicts for address in addresses) else (),
         note=str(why),
         detail=NEVER_HEARD.remedy if why is NEVER_HEARD else "",
     )
@@ -319,8 +318,8 @@ def _peer_state(
         heard_seconds=factory.heard_seconds,
         note=factory.note,
         detail=factory.detail,
-        flags=tuple(flag for flag in factory.flags if flag == CONFLICT),
-        factory="" if factory.state == UNKNOWN else factory.name,
+        flags=tuple(flag for flag in factory.flags if flag == FactoryFlag.CONFLICT),
+        factory="" if factory.state == Liveness.UNKNOWN else factory.name,
         version=factory.version,
         key=link.key_id.hex() if link else "",
         round_trip_seconds=round_trip,

@@ -33,6 +33,7 @@ from random import Random
 from vacnet.gossip import constants, replication
 from vacnet.gossip.core import Core, addresses_of
 from vacnet.gossip.datagram_checks import ReceivedDatagram
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.membership import Membership
 from vacnet.gossip.messages import (
     Address,
@@ -48,7 +49,7 @@ from vacnet.gossip.messages import (
     unpack,
 )
 from vacnet.gossip.security import Reject, Rejected, factory_id
-from vacnet.gossip.table import Liveness, Member, Table
+from vacnet.gossip.table import Member, Table
 
 RowsFrom = tuple[Member, int]
 """A factory, and the version after which its rows are wanted."""

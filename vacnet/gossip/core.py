@@ -16,10 +16,11 @@ import msgspec
 
 from vacnet.gossip import constants
 from vacnet.gossip.discovery import AddressValidation, SeedAddresses
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, Message, Type, encode
 from vacnet.gossip.rows import FactoryRow, PendingQuery
 from vacnet.gossip.security import Counters, Header, Key, KeyRing, Reject, factory_id, seal
-from vacnet.gossip.table import Liveness, Member, RowChange, Table
+from vacnet.gossip.table import Member, RowChange, Table
 
 BURST_SECONDS = 0.1
 """A burst is what the rate allows in this time: 2,000 urgent datagrams, which fit into 4 MiB of buffer."""

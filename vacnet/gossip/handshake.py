@@ -40,6 +40,7 @@ from vacnet.gossip.anti_entropy import AntiEntropy
 from vacnet.gossip.core import AddressGivenUp, Core, NameConflict, TokenBucket, VersionMismatch
 from vacnet.gossip.datagram_checks import ReceivedDatagram
 from vacnet.gossip.discovery import SentNonce
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.membership import Membership
 from vacnet.gossip.messages import (
     VERSION_MAX,
@@ -53,7 +54,6 @@ from vacnet.gossip.messages import (
     canonical_address,
 )
 from vacnet.gossip.security import Key, Reject, Rejected, factory_id
-from vacnet.gossip.table import Liveness
 
 
 class Handshake:

@@ -32,9 +32,10 @@ from vacnet.gossip.core import (
     GossipEvent,
     RowsChanged,
 )
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, Announce, Evidence, Origin
 from vacnet.gossip.security import Header, Reject
-from vacnet.gossip.table import Link, Liveness, Member
+from vacnet.gossip.table import Link, Member
 
 LIVENESS_EVENTS: dict[Liveness, type[FactoryLive | FactorySilent | FactoryDeparted]] = {
     Liveness.LIVE: FactoryLive,

@@ -11,7 +11,6 @@
 
 from __future__ import annotations
 
-import enum
 import hashlib
 from collections import UserDict
 from collections.abc import Iterable
@@ -20,6 +19,7 @@ from typing import Any
 import msgspec
 
 from vacnet.gossip import codec, constants
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, WireTarget
 from vacnet.gossip.rows import FactoryRow, TargetRow
 from vacnet.gossip.security import ReplayWindow, factory_id
@@ -115,15 +115,6 @@ class TargetRows(UserDict[str, TargetRow]):
             return codec.target_to_wire(row, version, now)
         passed = codec.to_age(row.received_at, now)
         return codec.change_ages(row.wire, lambda age: codec.clamp(age + passed)) if passed else row.wire
-
-
-class Liveness(enum.StrEnum):
-    """Whether a factory is alive, judged by how long it has been silent."""
-
-    LIVE = "live"
-    SILENT = "silent"
-    DEPARTED = "departed"
-    FORGOTTEN = "forgotten"
 
 
 class HeartbeatInterval(msgspec.Struct):

@@ -26,7 +26,15 @@ from vacnet.agent.scheduler import Scheduler
 from vacnet.agent.space_target import members_of
 from vacnet.api.conditions import FAILING_STREAK
 from vacnet.api.processors import count_processors
-from vacnet.api.space import FactoryState, MachineState, OutcomeState, SpaceView, TargetState
+from vacnet.api.space import (
+    FactoryFlag,
+    FactoryState,
+    MachineState,
+    OutcomeState,
+    SpaceView,
+    TargetState,
+    Unscheduled,
+)
 from vacnet.api.why import describe_queue
 from vacnet.config.model import Target
 from vacnet.config.text import format_address
@@ -34,9 +42,10 @@ from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import TargetReport, TargetTotals, status_of
 from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.core import RowsChanged
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.observer import Observer
 from vacnet.gossip.rows import NO_HOLD, Asking, Flags, TargetRow, initial_window, merge_holds, merge_windows
-from vacnet.gossip.table import Liveness, Member
+from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration, plural
 from vacnet.view.notices import differences, name_conflict
@@ -107,7 +116,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             state=state.value,
             heard_seconds=0.0 if itself or member.heard_at is None else max(0.0, self.now - member.heard_at),
             address=row.advertise or (format_address(*member.address) if member.address else ""),
-            flags=tuple((flag.name or "").lower() for flag in Flags if flag & row.flags),
+            flags=tuple(flag.value for flag in FactoryFlag if Flags[flag.name] & row.flags),
             processors_total=row.processors_total,
             processors_free=row.processors_free,
             machines_running=sum(target.machines_running for target in member.targets.values()),
@@ -248,12 +257,12 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         """Return a target's state and what it means now."""
         model = target.definition.machine_model
         if no_share := why_no_share(target):
-            return "no share", no_share
+            return Unscheduled.NO_SHARE, no_share
         if held := describe_hold(target.local.hold, self.now):
-            return "held", held
+            return Unscheduled.HELD, held
         if self._has_no_engine(target):
             away = f"no live factory has a working engine for machine_model {model}"
-            return "no share", f"{away}, so other targets get this target's share"
+            return Unscheduled.NO_SHARE, f"{away}, so other targets get this target's share"
         queue = queue_of(target, self.scheduler.members(self.now).rule_version, self.now)
         parts = (describe_queue(queue) if queue else "", self._explain_window(target), _taking_back(target))
         state, words = target.status.state.value, "; ".join(filter(None, parts))

@@ -5,8 +5,8 @@ import pytest
 from tests.unit.gossip.net import Faults, Net, row_of, space
 from vacnet.gossip.constants import BUCKETS_LARGE_ABOVE
 from vacnet.gossip.core import RowsChanged
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Rows, Type
-from vacnet.gossip.table import Liveness
 
 
 def test_an_urgent_row_is_everywhere_after_one_flight():

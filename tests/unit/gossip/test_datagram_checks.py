@@ -21,9 +21,9 @@ from vacnet.gossip.constants import (
     SENDERS_MAX,
 )
 from vacnet.gossip.core import Datagram, WrongKey
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Announce, Hello, Origin, Rows, Type, Welcome, encode
 from vacnet.gossip.security import Header, KeyRing, Reject, derive_key, factory_id, key_id, read_header, seal
-from vacnet.gossip.table import Liveness
 
 HERE = ("10.6.6.6", 995)
 

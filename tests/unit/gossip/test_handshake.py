@@ -7,6 +7,7 @@ from tests.unit.gossip.net import SECRET, SPACE, Faults, Net, row_of, space
 from vacnet.gossip import constants, messages
 from vacnet.gossip.constants import EPOCH_STEP_MAX
 from vacnet.gossip.core import AddressValidated, FactoryLive, NameConflict, VersionMismatch
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Hello, Origin, Rival, Type, Welcome, decode, encode
 from vacnet.gossip.security import (
@@ -19,7 +20,6 @@ from vacnet.gossip.security import (
     read_header,
     seal,
 )
-from vacnet.gossip.table import Liveness
 from vacnet.view.notices import name_conflict_addresses, name_conflict_warnings, why_unheard
 
 

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from vacnet import __version__
 from vacnet.api.client import ClientError
 from vacnet.api.conditions import Measure, Status
+from vacnet.api.space import FactoryFlag
 from vacnet.cli.app import LOCAL, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.files import LoadedConfig, default_settings, load_config
@@ -222,7 +223,10 @@ def _factories_in_space(settings: Settings, options: FactoryOptions) -> set[str]
         space = client_for(options).space()
     except ClientError:
         return None
-    is_unsure = any(one.itself and {"isolated", "settling"} & set(one.flags) for one in space.factories)
+    is_unsure = any(
+        one.itself and {FactoryFlag.ISOLATED, FactoryFlag.SETTLING} & set(one.flags)
+        for one in space.factories
+    )
     return None if is_unsure or space.space != settings.space.name else {one.name for one in space.factories}
 
 

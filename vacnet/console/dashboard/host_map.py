@@ -145,7 +145,7 @@ def _sign(urgency: Urgency) -> Ink:
 
 def _cell(hosts: Sequence[FactoryState], inks: Mapping[str, Ink]) -> Ink:
     """Return the sign of the worst host or, if all are well, the largest part of the first."""
-    troubled = (host for host in hosts if host.note or host.flags or host.state != "live")
+    troubled = (host for host in hosts if host.note or host.flags or not host.is_live)
     urgency = min((one for one in map(host_urgency, troubled) if one is not None), default=None)
     if urgency is not None:
         return _sign(urgency)

@@ -40,13 +40,13 @@ class AdminOrder(msgspec.Struct, frozen=True, kw_only=True):
 def order_in_force(item: object) -> str:
     """Return the order that is in force for an item, so that its key would undo it; empty: none."""
     if isinstance(item, TargetState):
-        return "hold" if item.state == "held" or item.held_here else ""
-    return "drain" if isinstance(item, FactoryState) and "draining" in item.flags else ""
+        return "hold" if item.is_held_in_space or item.held_here else ""
+    return "drain" if isinstance(item, FactoryState) and item.is_draining else ""
 
 
 def hold(target: TargetState, here: str, who: str) -> AdminOrder:
     """Return the order that holds a target on the factory `here` or, if it is already held, releases it."""
-    in_space = target.state == "held"
+    in_space = target.is_held_in_space
     is_held = order_in_force(target) == "hold"
     where = "across the space" if in_space else f"on {here}"
     verb, option = "release" if is_held else "hold", ("--space",) if in_space else ()

@@ -35,7 +35,7 @@ class OtherHosts:
         """Add what has changed since each host was last seen live."""
         self._first = self._first or space
         for new in space.factories:
-            if new.itself or new.state != "live" or not new.version:
+            if new.itself or not new.is_live or not new.version:
                 continue
             old, self._last_live[new.name] = self._last_live.get(new.name, new), new
             if new.version != old.version:
@@ -76,7 +76,7 @@ class OtherHosts:
 
 
 def _drains(host: FactoryState) -> bool:
-    return "draining" in host.flags
+    return host.is_draining
 
 
 def _reason(host: FactoryState) -> str:

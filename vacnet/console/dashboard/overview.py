@@ -139,7 +139,7 @@ class Overview(msgspec.Struct, kw_only=True):
         if selected is not None:
             host = self.hosts[selected]
             used = f"{host.processors_total - host.processors_free} of {host.processors_total} in use"
-            facts = (factories.describe(host), *([used] if host.state == "live" else []))
+            facts = (factories.describe(host), *([used] if host.is_live else []))
             heading = Text.assemble(
                 (model.clean(short_name(host.name, domain)), "bold"), f"  {'; '.join(facts)}"
             )
@@ -179,13 +179,13 @@ def _processors_line(state: SpaceState, width: int) -> Text:
     rest = Text.assemble(*(Text.assemble("   ", (str(count), "bold"), f" {what}") for what, count in unused))
     line = Text.assemble(used, f" of {counts.total} processors in use", rest)
     line = line if line.cell_len <= width else Text.assemble(used, " in use", rest)
-    machines = sum(one.machines_running for one in state.factories if one.state == "live")
+    machines = sum(one.machines_running for one in state.factories if one.is_live)
     return _spread(line, Text(quantities.plural(machines, "machine"), "dim"), width)
 
 
 def _version(state: SpaceState, update: Mark | None) -> str:
     """Return which version runs, on how many hosts if not on all, and since when."""
-    versions = Counter([one.version for one in state.factories if one.version and one.state == "live"])
+    versions = Counter([one.version for one in state.factories if one.version and one.is_live])
     if update and (update.time > state.time or update.version not in versions):
         update = None
     version = update.version if update else max(versions, key=versions.__getitem__, default=state.version)

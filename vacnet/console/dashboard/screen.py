@@ -71,7 +71,7 @@ def _header(snapshot: ScreenData, mode: Mode, now: float) -> View:
         more = f"! (press ! for {len(all_warnings) - len(shown)} more) "
         shown[-1] = Cell((Span(more, Tone.WARN), *shown[-1].spans[1:]))
     differ = sum(factory.settings_differ for factory in state.factories)
-    held = sum(target.state == "held" for target in state.targets)
+    held = sum(target.is_held_in_space for target in state.targets)
     special = (
         model.cell("" if delay is None else f"gossip {_milliseconds(delay)}"),
         model.cell(f"settings differ on {quantities.plural(differ, 'factory')}" if differ else "", Tone.WARN),

@@ -16,6 +16,8 @@ from vacnet.console import model, table, targets
 from vacnet.console.dashboard.host_map import Ink
 from vacnet.console.dashboard.listing import Listing
 from vacnet.console.model import Cell, Column, Span, Tone
+from vacnet.decide.backoff import WindowState
+from vacnet.outcomes import Kind
 
 NOW_WIDTH = 27
 NAME_WIDTH_MIN, BAR_WIDTH_MAX, STRIP_WIDTH_MIN = 6, 40, 6
@@ -28,21 +30,25 @@ SIGNS = f"{model.OK} ok {model.NOWORK} no work {model.ERROR} error"
 
 def hindrance(target: TargetState) -> str:
     """Return why a target does not grow: `NO_WORK` or that it fails; empty: neither."""
-    if target.state == "empty":
+    if target.state == WindowState.EMPTY:
         return NO_WORK
-    last = next((one.kind for one in reversed(target.outcomes) if one.kind != "neutral"), "")
-    if target.state == "back-off" or (target.state == "probing" and last in {"error", "nowork"}):
-        return "fails" if last == "error" else NO_WORK
+    last = next((one.kind for one in reversed(target.outcomes) if one.kind != Kind.NEUTRAL), "")
+    if target.state == WindowState.BACK_OFF or (
+        target.state == WindowState.PROBING and last in {Kind.ERROR, Kind.NOWORK}
+    ):
+        return "fails" if last == Kind.ERROR else NO_WORK
     return ""
 
 
 def _now(target: TargetState) -> Cell:
     if why := hindrance(target):
         left = f", next try in {quantities.duration(target.back_off_left_seconds)}"
-        then = {"back-off": left, "empty": ", its queue is empty"}.get(target.state, ", trying again")
+        endings: dict[str, str] = {WindowState.BACK_OFF: left, WindowState.EMPTY: ", its queue is empty"}
+        then = endings.get(target.state, ", trying again")
         return Cell((Span(why, Tone.STRONG if why == NO_WORK else Tone.BAD), Span(then)))
     running = "running" if target.machines_running + target.machines_starting else "no machines"
-    text = {"open": running, "probing": "looking for work"}.get(target.state, model.clean(target.state))
+    texts: dict[str, str] = {WindowState.OPEN: running, WindowState.PROBING: "looking for work"}
+    text = texts.get(target.state, model.clean(target.state))
     return model.cell(f"{text}, held here" if target.held_here else text)
 
 
@@ -96,7 +102,9 @@ def _fitting(titles: Sequence[str], width: int) -> str:
 
 def _strip(target: TargetState, width: int) -> Text:
     """Return the last outcomes; those that are as they should be stay in the background."""
-    signs = (targets.OUTCOMES.get(one.kind, targets.OUTCOMES["neutral"]) for one in target.outcomes[-width:])
+    signs = (
+        targets.OUTCOMES.get(one.kind, targets.OUTCOMES[Kind.NEUTRAL]) for one in target.outcomes[-width:]
+    )
     runs = ((sign, len(list(run))) for sign, run in groupby(signs))
     return Text.assemble(
         *(

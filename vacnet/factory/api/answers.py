@@ -32,6 +32,7 @@ from vacnet.api.answers import (
     Machines,
     PastState,
     Peers,
+    Readiness,
     RefusedError,
     SpaceHistory,
     SpaceState,
@@ -53,6 +54,7 @@ from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import Warnings
 from vacnet.factory.peers import OwnAddresses, Resolver
 from vacnet.factory.targets import TargetCatalog
+from vacnet.gossip.liveness import Liveness
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
 from vacnet.machines.spec import CONSOLE
@@ -119,8 +121,8 @@ def numbers(
     others = tuple(factory for factory in known if not factory.itself)
     itself = next((factory for factory in known if factory.itself), None)
     return HealthNumbers(
-        peers_live=sum(factory.state == "live" for factory in others),
-        peers_silent=tuple(sorted(factory.name for factory in others if factory.state == "silent")),
+        peers_live=sum(factory.is_live for factory in others),
+        peers_silent=tuple(sorted(factory.name for factory in others if factory.is_silent)),
         peers_unheard=tuple(sorted(unheard)),
         machines_running=itself.machines_running if itself else 0,
         machines_starting=itself.machines_starting if itself else 0,
@@ -220,7 +222,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             *self.warnings.temporary(),
         )
         reports = wrong_key_warnings(gossip, now)
-        noted = {peer.address for peer in peers if peer.state == factory_peers.UNKNOWN}
+        noted = {peer.address for peer in peers if peer.state == Liveness.UNKNOWN}
         others = (report for sender, report in reports.items() if format_address(*sender) not in noted)
         return Peers(
             factory=self.settings().factory.name,
@@ -271,7 +273,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             factory=settings.factory.name,
             time=time.time(),
             version=__version__,
-            state="restricted" if why else "ready",
+            state=Readiness.RESTRICTED if why else Readiness.READY,
             words=why,
             up_seconds=now - self.started_at,
             pid=os.getpid(),

@@ -30,6 +30,7 @@ from vacnet.api.answers import (
     RefusedError,
     StopOrder,
     Stopped,
+    WakeResult,
     WakeState,
 )
 from vacnet.api.space import MachineState
@@ -41,7 +42,7 @@ from vacnet.fetch.downtimes import Downtimes
 from vacnet.fetch.gocdb import Outage
 from vacnet.gossip.constants import TEXT_BYTES_MAX
 from vacnet.gossip.rows import Hold
-from vacnet.machines.lifecycle import GRACE_SECONDS
+from vacnet.machines.lifecycle import GRACE_SECONDS, State
 from vacnet.machines.machine import VERDICT_REASONS
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.spec import machine_name
@@ -349,7 +350,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         self._refuse_if_unknown(target)
         result = wake.effect_of_waking(self.agent(), target, boot_seconds())
         await self.tell_agent(WakeOrdered(target))
-        if result == wake.BACK_OFF_ENDED and self._woken.is_due(target, who, boot_seconds()):
+        if result is WakeResult.BACK_OFF_ENDED and self._woken.is_due(target, who, boot_seconds()):
             self.notify(Notify("target.woken", {"target": target, "who": who}))
         factory, (here, space) = self.settings().factory.name, self._describe_holds(target)
         return WakeState(
@@ -410,7 +411,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         )
 
     def _refuse_if_ending(self, machine: MachineState) -> None:
-        if machine.state == "stopping":
+        if machine.state == State.STOPPING:
             text = f"{machine.name} is already being ended: {machine.message}"
             raise RefusedError(HTTPStatus.CONFLICT, "machine.is-stopping", text)
         if self.manager.start_unconfirmed(machine.uuid):
@@ -474,7 +475,7 @@ def _check_by(order: DrainOrder, now: float) -> None:
 
 def ends_by(machine: MachineState) -> float:
     """Return when a machine must end, in Unix seconds. One that is being stopped is soon killed."""
-    stopping = machine.state == "stopping"
+    stopping = machine.state == State.STOPPING
     return min(machine.deadline, time.time() + machine.grace_seconds) if stopping else machine.deadline
 
 

@@ -30,12 +30,13 @@ from vacnet.factory.api.space_history import NO_ANSWER, Period, own_history, par
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
 from vacnet.gossip.constants import ROWS_MAX, TARGET_NAME_BYTES_MAX
+from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, Topic, Type
 from vacnet.gossip.observer import QueryClient
 from vacnet.gossip.protocol import Gossip
 from vacnet.gossip.rows import Detail, MachineItem, PendingQuery, QueryResult
 from vacnet.gossip.security import Key, Rejected, frame_error, unpack_header
-from vacnet.gossip.table import Liveness, Member
+from vacnet.gossip.table import Member
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
 from vacnet.quantities import duration
