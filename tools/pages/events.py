@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from tools.pages.markdown import table, with_blocks
 from vacnet.api.conditions import TOPICS
-from vacnet.factory.logs import INFO_TOPICS
+from vacnet.factory.health.warnings import INFO_TOPICS
 
 TROUBLES = tuple(topic for topic in TOPICS if topic not in INFO_TOPICS)
 

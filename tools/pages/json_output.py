@@ -15,12 +15,12 @@ from vacnet import problems
 from vacnet.accounting import sums
 from vacnet.api import answers, rules, space, why
 from vacnet.api import history as api_history
-from vacnet.cli import config, history, key, logs, pipe
+from vacnet.cli import config, gossip, history, key, logs, pipe
+from vacnet.cli import health as cli_health
 from vacnet.cli import peers as cli_peers
-from vacnet.cli.checks import health as cli_health
 from vacnet.cli.checks import support
 from vacnet.config import model, show
-from vacnet.console import health, peers
+from vacnet.console import doctor, peers
 from vacnet.decide import placement, shares
 from vacnet.simulate import result
 
@@ -37,9 +37,10 @@ SOURCES = (
     config,
     key,
     logs,
+    gossip,
     pipe,
     support,
-    health,
+    doctor,
     peers,
     placement,
     shares,

@@ -64,7 +64,7 @@ def _report(error: Exception, words: Sequence[str]) -> int:
     """Print what went wrong and return the exit code. A bug in vacnet is raised again."""
     failure = _as_command_error(error)
     if words and words[0] == MONITORING_COMMAND:
-        from vacnet.cli.checks.health import report_unknown  # late: only this command needs it
+        from vacnet.cli.health import report_unknown  # late: only this command needs it
 
         code = report_unknown(error, failure.problem if failure else None, words)
     else:
@@ -106,7 +106,7 @@ def _as_command_error(error: BaseException) -> CommandError | None:
 
 
 def _explain_os_error(error: OSError) -> Problem:
-    from vacnet.cli.files import missing_file, or_sudo  # late: only failures need them
+    from vacnet.cli.load_config import missing_file, or_sudo  # late: only failures need them
     from vacnet.problems import Problem
 
     name = str(error.filename or error)

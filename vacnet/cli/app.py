@@ -122,7 +122,7 @@ COMMANDS = {
         "history:accounting",
         "Show machine resource usage, or export it for spreadsheets, APEL and AUDITOR.",
     ),
-    "why": ("lists:why", "Explain why a factory is or is not starting machines, and what would help."),
+    "why": ("why:why", "Explain why a factory is or is not starting machines, and what would help."),
     "simulate": (
         "simulate:simulate",
         "Simulate a site: target shares, idle processors, and machines that find no work.",
@@ -135,12 +135,9 @@ COMMANDS = {
         "logs:events",
         "Show this factory's events: machines, peers, settings, drains, holds, warnings.",
     ),
-    "health": (
-        "checks.health:health",
-        "Print this factory's health on one line, for Nagios, Icinga and others.",
-    ),
+    "health": ("health:health", "Print this factory's health on one line, for Nagios, Icinga and others."),
     "doctor": (
-        "checks.health:doctor",
+        "checks.doctor:doctor",
         (
             "Check the host, settings, key, disk, clock, ports, factory and peers, and say how to fix each "
             "problem."
@@ -176,7 +173,7 @@ COMMANDS = {
     "pipe": ("pipe:app", "Check a pipe you publish, or print the JSON Schema for pipes."),
     "key": ("key:app", "Create and change a space's secret keys."),
     "peers": ("peers:app", "List, check, add and remove peers."),
-    "gossip": ("logs:app", "Record and replay gossip, the datagrams that factories exchange."),
+    "gossip": ("gossip:app", "Record and replay gossip, the datagrams that factories exchange."),
 }
 """The `module:function` and help line of each command, in the order of `vacnet --help`.
 

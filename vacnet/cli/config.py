@@ -11,11 +11,11 @@ import msgspec
 from cyclopts import Parameter
 
 from vacnet.api.client import ClientError
-from vacnet.cli import files
 from vacnet.cli.app import DEFAULT_OUTPUT, FactoryOptions, OutputOptions, group
+from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, edit, write_new
 from vacnet.cli.errors import CommandError, UsageError
-from vacnet.cli.files import PEERS_NAME, LoadedConfig, load_config
 from vacnet.cli.key import new_key_line
+from vacnet.cli.load_config import PEERS_NAME, LoadedConfig, load_config, or_sudo, read_key_file, shell_path
 from vacnet.cli.output import WaitingLine, client_for, print_json, print_message, print_view
 from vacnet.config.key_file import read_keys
 from vacnet.config.model import FileProblem, Place, Settings
@@ -164,16 +164,14 @@ def _write_files(directory: Path, key: Path | None, space: str) -> dict[str, str
         raise CommandError(
             "file.no-permission",
             f"you do not have permission to write to {nearest}",
-            files.or_sudo("choose another directory with --config DIRECTORY"),
+            or_sudo("choose another directory with --config DIRECTORY"),
             exit_code=Exit.NO_PERMISSION,
         )
     texts = {MAIN_FILE: settings_text, PEERS_NAME: example_peers(), KEY_NAME: key_text}
     done = {}
     for file, text in texts.items():
         try:
-            files.write_new(
-                directory / file, text, files.MODE_SECRET if file == KEY_NAME else files.MODE_READABLE
-            )
+            write_new(directory / file, text, MODE_SECRET if file == KEY_NAME else MODE_READABLE)
             done[file] = "wrote"
         except FileExistsError:
             done[file] = "kept"
@@ -197,7 +195,7 @@ def _given_key(given: Path, existing: Path) -> str:
 
     Raise CommandError if it has errors, or if the file `existing` has different keys, because it would stay.
     """
-    data = files.read_key_file(given)
+    data = read_key_file(given)
     keys, problems = read_keys(SourceFile(str(given), data))
     if problems:
         raise CommandError(problems[0], exit_code=Exit.BAD_SETTINGS)
@@ -226,13 +224,13 @@ def _unit_commands() -> str:
 
 
 def _config_flag(directory: Path) -> str:
-    return "" if directory == CONFIG_DIRECTORY else f" --config {files.shell_path(directory)}"
+    return "" if directory == CONFIG_DIRECTORY else f" --config {shell_path(directory)}"
 
 
 def _next_steps(directory: Path, *, joins: bool) -> str:
     """Return the commands to run next on this host and, for a new space, on all other hosts."""
     is_default = directory == CONFIG_DIRECTORY
-    place = files.shell_path(directory)
+    place = shell_path(directory)
     flag = _config_flag(directory)
     start = f"{_unit_commands()}systemctl enable --now vacnet" if is_default else f"vacnet run{flag}"
     in_terminal = "     # or in a terminal: vacnet run" if is_default else ""
@@ -251,7 +249,7 @@ Next, on this host:
 {here}
 Keep the key secret: anyone with it can join the space. On every other host, after installing vacnet:
   mkdir -p {place}
-  ssh {os.uname().nodename} tar -c -C {files.shell_path(place)} {copied} | tar -x -C {place} &&
+  ssh {os.uname().nodename} tar -c -C {shell_path(place)} {copied} | tar -x -C {place} &&
     vacnet config init{flag} --space {settings.space.name if settings else "NAME"}
   vacnet peers add {os.uname().nodename}{flag}
   vacnet config check{flag}
@@ -291,7 +289,7 @@ def import_vac(
         texts = {main: converted.settings, main.with_name(PEERS_NAME): converted.peers}
         # A file that other users cannot read may contain a password.
         world_readable = all(Path(source.name).stat().st_mode & 0o004 for source in sources)
-        mode = files.MODE_READABLE if world_readable else files.MODE_SECRET
+        mode = MODE_READABLE if world_readable else MODE_SECRET
         written = _write_imported(
             {path: text for path, text in texts.items() if text}, force=force, mode=mode
         )
@@ -356,7 +354,7 @@ def _write_imported(texts: Mapping[Path, str], *, force: bool, mode: int) -> tup
 
 
 def _overwrite(path: Path, text: str, mode: int) -> None:
-    files.edit(path, lambda _old: text, str, mode)
+    edit(path, lambda _old: text, str, mode)
 
 
 def _after_import(main: Path, to_correct: int) -> str:
@@ -364,7 +362,7 @@ def _after_import(main: Path, to_correct: int) -> str:
     directory = main.parent
     edit = f"\n  edit {main}     # correct {plural(to_correct, 'problem')} listed above" if to_correct else ""
     key = directory / KEY_NAME
-    make_key = f"vacnet key new {files.shell_path(key)}"
+    make_key = f"vacnet key new {shell_path(key)}"
     new_key = f"\n  {make_key}     # first host only; all others get a copy of this file"
     return f"""
 Next, on this host:{edit}{"" if key.exists() else new_key}

@@ -19,7 +19,7 @@ def find_socket(socket: Path | None, config: Path | None) -> Path | None:
     """Return the control socket from --socket, VACNET_SOCKET or --config, in this order; None: the usual."""
     if socket or os.environ.get("VACNET_SOCKET") or (config is None and default_socket().exists()):
         return socket
-    from vacnet.cli.files import control_socket  # late: it reads the settings
+    from vacnet.cli.load_config import control_socket  # late: it reads the settings
 
     try:
         return control_socket(config)

@@ -16,9 +16,10 @@ from typing import Annotated, Literal
 import msgspec
 from cyclopts import Parameter
 
-from vacnet.cli import files
 from vacnet.cli.app import DEFAULT_OUTPUT, LOCAL, FactoryOptions, OutputOptions, group
+from vacnet.cli.edit_file import MODE_SECRET, edit, write_new
 from vacnet.cli.errors import CommandError
+from vacnet.cli.load_config import join_problems, key_file, read_key_file, shell_path
 from vacnet.cli.output import ask_if_running, print_json, print_message, print_result, print_table
 from vacnet.config.key_file import FILE_BYTES_MAX, Key, add_key, drop_key, format_key, read_keys, use_key
 from vacnet.config.model import EditError, FileProblem
@@ -72,7 +73,7 @@ class KeyFile(msgspec.Struct, frozen=True):
 
     def find(self, prefix: str) -> Key:
         """Return the key whose id has this prefix; raise CommandError unless there is exactly one."""
-        files.read_key_file(self.path)  # it must exist
+        read_key_file(self.path)  # it must exist
         found = [key for key in self.keys if prefix and _id(key).startswith(prefix.lower())]
         if len(found) != 1:
             count = "more than one key" if found else "no key"
@@ -91,7 +92,7 @@ class KeyFile(msgspec.Struct, frozen=True):
     def edit(self, change: Callable[[str], str]) -> bool:
         """Change the text of the file, and return whether it is different. Other users lose access to it."""
         try:
-            changed = files.edit(self.path, change, lambda: HEADER, files.MODE_SECRET)
+            changed = edit(self.path, change, lambda: HEADER, MODE_SECRET)
         except EditError as error:
             raise CommandError(error.problem.about(f"{self.path} was not changed")) from error
         mode = self.path.stat().st_mode & 0o7777
@@ -102,7 +103,7 @@ class KeyFile(msgspec.Struct, frozen=True):
 
 def _load(file: Path | None, config: Path | None) -> KeyFile:
     """Read a key file, by default the one that the settings name. If it does not exist, it has no keys."""
-    path = file or files.key_file(config)
+    path = file or key_file(config)
     if not path.exists():
         return KeyFile(path)
     return KeyFile(path, *read_keys(SourceFile(str(path), path.read_bytes()), for_factory=False))
@@ -152,13 +153,13 @@ def new(
             exit_code=Exit.NO_INPUT,
         )
     try:
-        files.write_new(file, f"# made by vacnet key new\n{line}\n", files.MODE_SECRET)
+        write_new(file, f"# made by vacnet key new\n{line}\n", MODE_SECRET)
     except FileExistsError as error:
         raise CommandError(
             "file.exists",
             f"{file} already exists and will not be overwritten",
             f"choose another name, or add a new key to this file with `vacnet key new --role {role} | vacnet "
-            f"key add - --file {files.shell_path(file)}`",
+            f"key add - --file {shell_path(file)}`",
         ) from error
     if as_json:
         print_json(KeyMade(role=role, file=str(file), line=None))
@@ -171,7 +172,7 @@ def new(
         else "that observers will connect to"
     )
     _print_next(
-        f"copy this file to every host {where}, and run `vacnet key add {files.shell_path(file.name)}` there"
+        f"copy this file to every host {where}, and run `vacnet key add {shell_path(file.name)}` there"
     )
 
 
@@ -189,7 +190,7 @@ def list_(*, file: Path | None = None, options: FactoryOptions = LOCAL) -> int:
         options: Whom to ask and how to print.
     """
     if file is not None:
-        files.read_key_file(file)  # a file that the user names must exist
+        read_key_file(file)  # a file that the user names must exist
     ring = _load(file, options.config)
     if ring.keys or options.json or not ring.problems:  # an empty table would tell the user to make a key
         print_table(KeyList(file=str(ring.path), keys=_with_users(ring, options)), keys_view, options)
@@ -240,7 +241,7 @@ def add(
         options: How to print.
     """
     from_stdin = source == Path("-")
-    data = sys.stdin.buffer.read(FILE_BYTES_MAX + 1) if from_stdin else files.read_key_file(source)
+    data = sys.stdin.buffer.read(FILE_BYTES_MAX + 1) if from_stdin else read_key_file(source)
     keys = _keys_in("stdin" if from_stdin else str(source), data)
     ring = _load(file, config)
 
@@ -262,7 +263,7 @@ def _keys_in(name: str, data: bytes) -> tuple[Key, ...]:
     """Return the keys in a file; raise CommandError if it has none, or lines that are not valid keys."""
     keys, problems = read_keys(SourceFile(name, data), for_factory=False)
     if problems:
-        raise CommandError(files.join_problems(problems), exit_code=Exit.NO_INPUT)
+        raise CommandError(join_problems(problems), exit_code=Exit.NO_INPUT)
     if not keys:
         remedy = "expected one made by `vacnet key new`"
         raise CommandError("keys.empty", f"no key in {name}", remedy, exit_code=Exit.NO_INPUT)

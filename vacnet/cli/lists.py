@@ -1,30 +1,19 @@
-"""Commands that list and explain: `vacnet machines`, `targets`, `factories` and `why`."""
+"""Commands that list: `vacnet machines`, `targets` and `factories`."""
 
 from __future__ import annotations
 
 import ipaddress
-import shutil
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from datetime import datetime
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from vacnet.api.answers import (
-    ENDED_MAX,
-    HISTORY_SECONDS_MAX,
-    REMOTE_ENDED_MAX,
-    History,
-    Machines,
-    SpaceState,
-    WhyState,
-)
+from vacnet.api.answers import ENDED_MAX, HISTORY_SECONDS_MAX, REMOTE_ENDED_MAX, History, Machines, SpaceState
 from vacnet.api.client import Client, ClientError
-from vacnet.api.rules import Rule
 from vacnet.api.space import FactoryState
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, NO_PEERS, TARGET, FactoryOptions, RemoteOptions
@@ -203,7 +192,7 @@ def machines(
     """
     if factory is not None and remote.peer:
         raise UsageError("usage.conflict", "use --factory or --peer, not both")
-    _check_factory(factory)
+    check_factory_name(factory)
     output.check_remote(remote)
     ended = ENDED_MAX if every else ended
     with output.WaitingLine(f"asking {factory or 'the factory'}"):
@@ -219,7 +208,7 @@ def machines(
     output.print_table(answer, lambda state: machines_view(state, time.time()), options)
 
 
-def _check_factory(factory: str | None) -> None:
+def check_factory_name(factory: str | None) -> None:
     if factory == "":
         raise UsageError("usage.empty", "--factory is empty", "`vacnet factories` lists the names")
 
@@ -245,114 +234,6 @@ def space_history(client: Client, begin: float, end: float, by: str, *, json: bo
     until = int(min(end, time.time() + 1))
     hours, factories = json or by in {"hour", "day"}, json or by == "factory"
     return client.space_history(int(begin), until, hours=hours, factories=factories)
-
-
-NO_TARGET = (
-    "this factory has no targets; add a [targets.NAME] or [pipes.PREFIX] section to its settings, then run "
-    "`vacnet config check`"
-)
-PROSE_COLUMNS = 100
-"""Width of the text if there is no terminal."""
-
-
-def why(
-    target: Annotated[str, TARGET] = "",
-    /,
-    *,
-    full: bool = False,
-    at: str = "",
-    factory: Annotated[str | None, FACTORY] = None,
-    options: FactoryOptions = LOCAL,
-) -> None:
-    """Explain why a factory is or is not starting machines, and what would help.
-
-    It shows the deciding reason first. Without TARGET, it explains every target.
-
-    Example: vacnet why lhcb-prod
-
-    Example: vacnet why lhcb-prod --at 03:10
-
-    Example: vacnet why lhcb-prod --factory vac02
-
-    Args:
-        target: Name of the target.
-        full: Show every number, and how it was calculated.
-        at: Show the last decision before this time: 03:10, 2026-11-24T03:10, or 2h for two hours ago.
-        factory: Name of another factory, or the first part of it; default: this one.
-        options: Whom to ask and how to print.
-    """
-    _check_factory(factory)
-    if at and factory:
-        remedy = f"run `vacnet why --at {at}` on {factory}, which alone records its decisions"
-        raise UsageError("usage.conflict", "use --at or --factory, not both", remedy)
-    client = output.client_for(options, REMOTE_ANSWER_SECONDS) if factory else output.client_for(options)
-    if at:
-        _explain_past(client, target, at, options)
-        return
-    state = client.space()
-    if target:
-        with suggest_target(client, target):
-            _explain(client, _ask_why(client, factory, target), state, options, full=full)
-        return
-    missing = [] if factory else [one.words for one in state.bad_pipes]
-    missing += [] if factory else [f"{one.name} cannot be used: {one.words}" for one in state.refused]
-    for each in state.targets:
-        try:
-            _explain(client, _ask_why(client, factory, each.name), state, options, full=full)
-        except ClientError as error:
-            if error.problem.code != "target.unknown":
-                raise
-            missing.append(error.problem.text)
-    for line in missing or ([] if state.targets else [NO_TARGET]):
-        (output.print_message if options.json else print)(clean(line))  # only JSON may go to stdout
-
-
-def _ask_why(client: Client, factory: str | None, target: str) -> WhyState:
-    return client.why_of(factory, target) if factory else client.why(target)
-
-
-def _first_end(client: Client, state: WhyState, space: SpaceState) -> float | None:
-    """Return when the first machine must end (Unix seconds) on a factory that has no room for a target."""
-    if state.why.reason is None or state.why.reason.rule != Rule.FIT_NONE:
-        return None
-    found = client.machines(0) if state.factory == space.factory else client.machines_of(state.factory)
-    return min((machine.deadline for machine in found.machines), default=None)
-
-
-def _explain(
-    client: Client, state: WhyState, space: SpaceState, options: FactoryOptions, *, full: bool
-) -> None:
-    from vacnet.console.why import proof  # late, like the next: they import the decision rules
-    from vacnet.console.why_answer import answer
-
-    if options.json:
-        output.print_json(state)
-        return
-    text = (
-        proof(state.why, _width())
-        if full
-        else answer(state.why, _width(), space, _first_end(client, state, space))
-    )
-    for paragraph in (text, *map(clean, state.flaws)):
-        print(paragraph, end="\n\n")
-
-
-def _explain_past(client: Client, target: str, at: str, options: FactoryOptions) -> None:
-    from vacnet.console import why as reasons  # late: see above
-
-    moment = output.time_option("--at", at)
-    meant = datetime.fromtimestamp(moment).astimezone()
-    if meant.date() != datetime.now().astimezone().date():  # in the morning, `23:00` means yesterday
-        output.print_message(f"vacnet: --at {at} means {meant:%Y-%m-%d %H:%M}")
-    state = client.decision(int(moment))
-    if options.json:
-        output.print_json(state)
-    else:
-        print(reasons.past(state, target, _width()))
-
-
-def _width() -> int:
-    return shutil.get_terminal_size((PROSE_COLUMNS, 24)).columns
 
 
 # --- factories for other programs: `vacnet factories --format` ---------------------------------------------

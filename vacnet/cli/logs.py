@@ -1,4 +1,4 @@
-"""Commands that show what happened: `vacnet logs`, `events`, and `gossip record` and `replay`.
+"""Commands that show what happened: `vacnet logs` and `vacnet events`.
 
 The output of a machine is copied byte for byte to a file or a pipe. On a terminal,
 escape sequences and other control characters are escaped.
@@ -6,39 +6,26 @@ escape sequences and other control characters are escaped.
 
 from __future__ import annotations
 
-import os
 import sys
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import suppress
 from fnmatch import fnmatchcase
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal, TypeVar
+from typing import Annotated, Literal, TypeVar
 
 import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from vacnet import __version__
-from vacnet.api.answers import SpaceState
 from vacnet.api.client import Client
 from vacnet.api.history import EventState
 from vacnet.cli import output
-from vacnet.cli.app import DEFAULT_OUTPUT, LOCAL, MACHINE, TARGET, FactoryOptions, OutputOptions, group
+from vacnet.cli.app import LOCAL, MACHINE, TARGET, FactoryOptions
 from vacnet.cli.errors import CommandError, UsageError, suggest, suggest_similar
-from vacnet.cli.files import load_config, read_named_keys, shell_path
 from vacnet.cli.orders import check_machine_name
 from vacnet.console.machines import event_line
 from vacnet.console.model import clean
-from vacnet.console.space import space_view
 from vacnet.exits import Exit
-from vacnet.gossip.security import key_id
 from vacnet.problems import Problem
-from vacnet.quantities import plural
-from vacnet.view.space import view_of
-
-if TYPE_CHECKING:
-    from vacnet.factory.api.recording_format import Replay
 
 EVENTS_SHOWN = 100
 """How many events are shown without --tail."""
@@ -301,147 +288,3 @@ def _check_known(what: str, name: str, known: Collection[str]) -> None:
         hint = suggest(name, known) or f"`vacnet {what}s` lists the current {what}s"
         text = f"no events have been recorded for {what} {name!r}"
         raise CommandError(f"{what}.unknown", text, hint, exit_code=Exit.NO_INPUT)
-
-
-# --- recordings of gossip ---------------------------------------------------------------------------
-
-
-class Recorded(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet gossip record` wrote."""
-
-    schema: int = 1
-    file: str
-    bytes: int
-
-
-class ReplayFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """A recording's contents and the replay's result."""
-
-    factory: str
-    space: str
-    version: str
-    begin: float
-    seconds: float
-    datagrams: int
-    events: int
-    sent: int
-    checks: int
-    """Comparisons of the factory's view of the space with the recorded one."""
-    broken: int
-
-
-class Replayed(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of `vacnet gossip replay`."""
-
-    schema: int = 1
-    replayed: ReplayFacts
-    space: SpaceState
-
-
-app = group("gossip")
-
-READ_BYTES = 1 << 16
-SECONDS_MAX = 7 * 86_400
-
-
-@app.command
-def record(
-    file: Path,
-    /,
-    *,
-    seconds: Annotated[int, Parameter(validator=Number(gte=0, lte=SECONDS_MAX))] = 0,
-    options: FactoryOptions = LOCAL,
-) -> None:
-    """Write all gossip of this host's factory into a new FILE, until Ctrl-C.
-
-    The file contains datagrams and the names of factories and targets, but no keys
-    and no user_data.
-
-    Example: vacnet gossip record /tmp/at-three.vacnet --seconds 300
-
-    Args:
-        file: New file; an existing one is never overwritten.
-        seconds: Stop after this many seconds; 0: no limit.
-        options: Whom to ask and how to print.
-    """
-    pieces = output.client_for(options).recording(seconds)
-    first = next(pieces, b"")  # before the file is created, so that none is left if no factory answers
-    written = len(first)
-    descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with os.fdopen(descriptor, "wb") as out:
-        output.print_message(
-            f"recording to {file}{f' for {seconds} s' if seconds else '; press Ctrl-C to stop'}"
-        )
-        with suppress(KeyboardInterrupt):
-            out.write(first)
-            for piece in pieces:
-                out.write(piece)
-                out.flush()
-                written += len(piece)
-    text = (
-        f"wrote {written / 1024:.0f} KiB to {file}; to replay the recording, run `vacnet gossip replay "
-        f"{shell_path(file)}`"
-    )
-    output.print_result(Recorded(file=str(file), bytes=written), text, options)
-
-
-@app.command
-def replay(
-    file: Path,
-    /,
-    *,
-    key: Path | None = None,
-    until: Annotated[float, Parameter(validator=Number(gte=0))] = 0.0,
-    options: OutputOptions = DEFAULT_OUTPUT,
-) -> None:
-    """Replay a recording, check that the factory would send the same datagrams, and show the space.
-
-    Nothing is sent or started. Exit code 1 if the factory would send anything
-    different.
-
-    Example: vacnet gossip replay /tmp/at-three.vacnet --until 120
-
-    Args:
-        file: Recording, written by `vacnet gossip record`.
-        key: File with keys of the recorded space that are not in this host's key file.
-        until: Stop this many seconds into the recording; 0: at its end.
-        options: How to print.
-    """
-    run = _replay(file, key, until)
-    header, counts = run.header, run.counts
-    state = output.space_state(view_of(run.agent, run.now), header.space, header.factory, run.wall)
-    state = msgspec.structs.replace(state, version=header.version)
-    if options.json:
-        facts = ReplayFacts(
-            factory=header.factory,
-            space=header.space,
-            version=header.version,
-            begin=header.wall,
-            seconds=run.seconds,
-            **{name: counts[name] for name in ("datagrams", "events", "sent", "checks", "broken")},
-        )
-        output.print_json(Replayed(replayed=facts, space=state))
-        return
-    output.print_message(
-        f"replayed {run.seconds:.0f} s of {header.factory}'s gossip, with "
-        f"{plural(counts['datagrams'], 'received datagram')} and {plural(counts['events'], 'other event')}; "
-        f"the replay produced the same {plural(counts['sent'], 'datagram')} that the factory sent"
-    )
-    output.print_view(space_view(state, state.time), options)
-
-
-def _replay(file: Path, key: Path | None, until: float) -> Replay:
-    from vacnet.factory.api.recording_format import RecordingError, entries, replay
-
-    keys = (*load_config(None).keys, *(read_named_keys(key) if key else ()))
-    secrets = {key_id(one.secret): one.secret for one in keys}
-    try:
-        return replay(entries(_read(file)), secrets, __version__, until)
-    except RecordingError as error:
-        raise CommandError(error.problem.about(str(file))) from error
-
-
-def _read(file: Path) -> Iterator[bytes]:
-    with file.open("rb") as source:
-        while piece := source.read(READ_BYTES):
-            yield piece

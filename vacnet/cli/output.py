@@ -47,7 +47,7 @@ def client_for(options: FactoryOptions, timeout_seconds: float = ANSWER_SECONDS)
 
 
 def _warn_if_overridden(config: Path, socket: Path) -> None:
-    from vacnet.cli.files import control_socket  # late: it reads the settings
+    from vacnet.cli.load_config import control_socket  # late: it reads the settings
 
     with suppress(CommandError):  # there are no settings at --config
         configured = control_socket(config)

@@ -23,7 +23,7 @@ import msgspec
 
 from vacnet.api.answers import Peers, PeerState
 from vacnet.api.client import ClientError
-from vacnet.cli import files, output
+from vacnet.cli import output
 from vacnet.cli.app import (
     DEFAULT_OUTPUT,
     LOCAL,
@@ -34,7 +34,9 @@ from vacnet.cli.app import (
     RemoteOptions,
     group,
 )
+from vacnet.cli.edit_file import edit
 from vacnet.cli.errors import CommandError, UsageError, suggest
+from vacnet.cli.load_config import load_config, peers_file, read_peers_file
 from vacnet.cli.remote import DATAGRAM_BYTES_MAX, access_for, address_family, resolve_peer
 from vacnet.config.model import EditError
 from vacnet.config.show import example_peers
@@ -89,10 +91,10 @@ def list_(*, options: FactoryOptions = LOCAL) -> None:
 def _list_file(no_factory: ClientError, options: FactoryOptions) -> None:
     """List the peers in the peers file, and print on stderr why the factory's list is missing."""
     try:
-        path = files.peers_file(options.config)
+        path = peers_file(options.config)
     except CommandError as error:
         raise no_factory from error
-    peers, problems = files.read_peers_file(path)
+    peers, problems = read_peers_file(path)
     names, warnings = tuple(peer.name_as_written for peer in peers), tuple(map(str, problems))
     output.print_message(f"vacnet: showing only the names in the peers file, because {no_factory}")
     if not options.json:
@@ -139,7 +141,7 @@ def _check_address(peer: str, config: Path | None) -> None:
     if address is None:
         text = f"{peer!r} is not a valid address: expected {ADDRESS_FORM}"
         raise UsageError("usage.bad-address", text, "nothing was changed")
-    settings = files.load_config(config).settings
+    settings = load_config(config).settings
     if settings is None:
         return
     listens = [found for found in map(parse_address, settings.space.listen) if found]
@@ -150,12 +152,12 @@ def _check_address(peer: str, config: Path | None) -> None:
 
 def _edit(config: Path | None, change: Callable[[str], str]) -> tuple[Path, bool]:
     """Change the peers file; return its path, and whether it is different."""
-    path = files.peers_file(config)
-    _, problems = files.read_peers_file(path)
+    path = peers_file(config)
+    _, problems = read_peers_file(path)
     if fatal := [problem for problem in problems if problem.fatal]:
         raise CommandError(fatal[0].code, str(fatal[0]), "nothing was changed", exit_code=Exit.BAD_SETTINGS)
     try:
-        return path, files.edit(path, change, example_peers)
+        return path, edit(path, change, example_peers)
     except EditError as error:
         raise CommandError(error.problem.about(f"{path} was not changed")) from error
 
@@ -197,7 +199,7 @@ def _why_not_listed(peer: str, path: Path, options: FactoryOptions) -> str:
         discovered = []
     if any(peer in {one.name, one.factory, one.address} for one in discovered):
         return DISCOVERED
-    names = [one.name_as_written for one in files.read_peers_file(path)[0]]
+    names = [one.name_as_written for one in read_peers_file(path)[0]]
     listed = "`vacnet peers list` shows the peers in the file" if names else "the file lists no peers"
     return suggest(peer, names) or listed
 
@@ -408,7 +410,7 @@ def check_peers(remote: RemoteOptions, options: FactoryOptions) -> PeerCheck:
 
 
 def _names(config: Path | None, discovered: Iterable[PeerState]) -> list[str]:
-    listed, problems = files.read_peers_file(files.peers_file(config))
+    listed, problems = read_peers_file(peers_file(config))
     for problem in problems:
         output.print_message(str(problem))
     others = (state for state in discovered if not state.configured and state.state != Liveness.DEPARTED)

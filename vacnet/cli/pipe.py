@@ -15,6 +15,7 @@ from vacnet import __version__
 from vacnet.cli import files
 from vacnet.cli.app import group
 from vacnet.cli.errors import CommandError
+from vacnet.cli.load_config import missing_file
 from vacnet.cli.output import print_json, print_message
 from vacnet.config.model import Model, PipeSource, Settings, Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
@@ -133,7 +134,7 @@ def _fetch(pipe: str, settings: Settings) -> bytes:
     address = pipe
     if not pipe.lower().startswith(("http://", "https://")):
         if not Path(pipe).exists():
-            raise CommandError(files.missing_file(pipe), exit_code=Exit.NO_INPUT)
+            raise CommandError(missing_file(pipe), exit_code=Exit.NO_INPUT)
         address = str(Path(pipe).resolve())
 
     async def get(cache: Path) -> bytes:

@@ -23,7 +23,7 @@ from vacnet.api.answers import Machines, SpaceState
 from vacnet.api.client import ClientError
 from vacnet.cli.app import RemoteOptions
 from vacnet.cli.errors import CommandError
-from vacnet.cli.files import LoadedConfig, load_config, read_named_keys
+from vacnet.cli.load_config import LoadedConfig, load_config, read_named_keys
 from vacnet.cli.output import space_state
 from vacnet.config.text import ADDRESS_FORM, parse_address, resolver_problem
 from vacnet.exits import Exit
@@ -231,7 +231,7 @@ def read_machines(access: Access, ended: int) -> Machines:
     """
     import asyncio  # late, like the next: reading the space needs neither
 
-    from vacnet.factory.api.remote import QuerySender
+    from vacnet.factory.queries.remote import QuerySender
 
     async def ask(sockets: Sockets) -> Machines:
         sender = QuerySender(sockets.send)

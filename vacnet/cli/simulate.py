@@ -23,8 +23,9 @@ from vacnet.api.client import Client
 from vacnet.api.space import MachineState, TargetState
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.errors import CommandError, UsageError
-from vacnet.cli.files import load_config, read_scenario_file
+from vacnet.cli.files import read_scenario_file
 from vacnet.cli.history import SvgFile
+from vacnet.cli.load_config import load_config
 from vacnet.cli.output import SimulationProgress, client_for, print_message, print_table
 from vacnet.config.model import Settings, Target
 from vacnet.config.toml import SourceFile

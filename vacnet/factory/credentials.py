@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 
 from vacnet.api.conditions import Topic
 from vacnet.config.model import Target
+from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import HostMonitor, tick
-from vacnet.factory.logs import Warnings
 from vacnet.factory.targets import TargetCatalog
 from vacnet.fetch.credentials import CredentialSource, CredentialStatus
 from vacnet.problems import Problem

@@ -30,7 +30,7 @@ from vacnet.config.model import FileProblem, Place, Settings
 from vacnet.config.peers_file import Peer
 from vacnet.factory import logs
 from vacnet.factory import settings as files
-from vacnet.factory.api.server import SocketFileError
+from vacnet.factory.control.server import SocketFileError
 from vacnet.factory.factory import Factory, OnStep
 from vacnet.factory.health.checks import check_open_secret
 from vacnet.factory.host import boot_id, boot_seconds, tick

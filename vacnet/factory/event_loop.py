@@ -24,7 +24,7 @@ from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import DatagramReceived, Effect, Event, GatherAnswer, Notify, PersistHold
 from vacnet.agent.timer import Timer
-from vacnet.factory.api.orders import Holds
+from vacnet.factory.holds_and_drains import Holds
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.udp import Endpoint
 from vacnet.machines.manager import MachineManager

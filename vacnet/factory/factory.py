@@ -36,22 +36,24 @@ from vacnet.config.model import FileProblem, Settings
 from vacnet.config.peers_file import Peer
 from vacnet.config.show import until_restart
 from vacnet.factory.accounting_export import AccountingExport
-from vacnet.factory.api import orders
-from vacnet.factory.api.answers import FactoryAnswers, conditions
-from vacnet.factory.api.recordings import Recorder, Snapshots
-from vacnet.factory.api.remote import QueryResponder, RemoteFactories
-from vacnet.factory.api.server import ControlServer
+from vacnet.factory.control import orders
+from vacnet.factory.control.answers import FactoryAnswers, conditions
+from vacnet.factory.control.server import ControlServer
 from vacnet.factory.credentials import CredentialWatch
 from vacnet.factory.drivers import Drivers
 from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers, restore
 from vacnet.factory.health.crashes import CrashWatch
-from vacnet.factory.health.queues import QueueAsker, commands_in_use
+from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity, tick
-from vacnet.factory.logs import Warnings, log_event, log_failure
+from vacnet.factory.logs import log_event, log_failure
 from vacnet.factory.metrics import RecordCounts, Scrape, counters, decision_histogram
 from vacnet.factory.metrics_server import MetricsError, MetricsServer, address_of
+from vacnet.factory.past.recorder import Recorder
+from vacnet.factory.past.snapshots import Snapshots
 from vacnet.factory.peers import OwnAddresses, Resolver
+from vacnet.factory.queries.remote import QueryResponder, RemoteFactories
+from vacnet.factory.queues import QueueAsker, commands_in_use
 from vacnet.factory.repositories import Repositories
 from vacnet.factory.settings import NO_KEY, LoadedSettings, for_agent, overrides_in_force, waits_for_restart
 from vacnet.factory.systemd import feed_watchdog, notify_systemd

@@ -1,4 +1,4 @@
-"""The log, the recent faults in it, and the list of current warnings.
+"""The log of a factory.
 
 Each event is one line on stderr, as text or as JSON. Event names are dotted and never change
 (`machine.started`, `settings.bad`). Everything that varies is in the fields, and they never contain secrets.
@@ -14,21 +14,13 @@ import logging
 import os
 import select
 import sys
-from collections.abc import Callable, Iterable, Mapping, MutableMapping
-from itertools import chain
-from types import MappingProxyType
+from collections.abc import Iterable, Mapping, MutableMapping
 from typing import Literal, TextIO, cast
 
-import msgspec
 import structlog
 from structlog.typing import Processor, WrappedLogger
 
-from vacnet.agent.events import Notify
-from vacnet.api.conditions import FAULT_SHOWN_SECONDS, Topic
-from vacnet.config.model import FileProblem
-from vacnet.config.text import clean
-from vacnet.factory.host import boot_seconds
-from vacnet.problems import Problem
+from vacnet.factory.health.faults import note_fault
 
 Form = Literal["people", "json"]
 
@@ -53,7 +45,7 @@ def set_up(form: Form, stream: TextIO | None = None) -> None:
         ),
         processors=[
             _shorten,
-            _note_fault,
+            note_fault,
             out.add_lost_count,
             structlog.processors.add_log_level,
             *(_as_json() if form == "json" else _as_text(out)),
@@ -173,135 +165,3 @@ class _LibraryHandler(logging.Handler):
         else:
             fields = {"library": record.name, "message": record.getMessage()}
             log_event("library", fields, warning=record.levelno >= logging.WARNING)
-
-
-# --- faults in the log ---------------------------------------------------------------------------------
-
-FAULTS_MAX = 20
-FAULT_REMEDY = "if this goes on, look for the cause in `journalctl -u vacnet`"
-
-
-class FaultKind(msgspec.Struct, frozen=True):
-    """A failure after which vacnet tries again, and which `vacnet health` shows."""
-
-    template: str
-    """The message, with the fields of the event as placeholders."""
-    delay_seconds: float = 0.0
-    """How long the fault must last before it is shown. When an engine restarts, a few steps always fail."""
-
-
-FAULTS: Mapping[str, FaultKind] = {
-    "engine.round-failed": FaultKind("{engine} machines: vacnet could not {doing}: {error}"),
-    "keeper.round-failed": FaultKind("this host's machines could not be checked: {error}"),
-    "loop.stalled": FaultKind(
-        "the factory stands still for seconds at a time, and starts nothing for a while after that: the "
-        "host is overloaded, or its disk hangs",
-        delay_seconds=300.0,
-    ),
-    "machine.broken": FaultKind("machine {id} meets a bug in vacnet: {error}"),
-    "machine.step-failed": FaultKind("machine {id}: the step {step} fails: {error}", delay_seconds=300.0),
-    "machine.unread": FaultKind("{engine} shows machine {id}, but it cannot be read: {why}"),
-    "metadata.failed": FaultKind(
-        "virtual machines may get no user_data, because of a bug in vacnet: {error}"
-    ),
-    "metadata.site-unreadable": FaultKind("{file}: {why}"),
-}
-"""The fault for each log event. Other warnings in the log have their own conditions, or need no action."""
-
-
-class _Fault(msgspec.Struct, frozen=True):
-    first: float
-    last: float
-    delay_seconds: float
-
-
-_faults: dict[Problem, _Fault] = {}
-"""Global, like the log."""
-
-
-def _note_fault(
-    _logger: WrappedLogger, _method: str, line: MutableMapping[str, object]
-) -> MutableMapping[str, object]:
-    """Remember a log line if it reports a fault."""
-    name = str(line.get("event"))
-    if kind := FAULTS.get(name):
-        problem, now = Problem(name, kind.template.format_map(line), FAULT_REMEDY), boot_seconds()
-        before = _faults.pop(problem, None)
-        first = before.first if before and now < before.last + FAULT_SHOWN_SECONDS else now
-        _faults[problem] = _Fault(first, now, kind.delay_seconds)
-        while len(_faults) > FAULTS_MAX:
-            del _faults[next(iter(_faults))]
-    return line
-
-
-def recent_faults(now: float) -> list[Problem]:
-    """Return current and recent faults; `now` is in seconds of CLOCK_BOOTTIME."""
-    return [
-        problem
-        for problem, fault in _faults.copy().items()
-        if now < fault.last + FAULT_SHOWN_SECONDS and fault.last - fault.first >= fault.delay_seconds
-    ]
-
-
-# --- warnings ------------------------------------------------------------------------------------------
-
-WARNINGS_MAX = 20
-"""How many warnings a topic may have. A broken file can cause a thousand, but the first few are enough."""
-
-INFO_TOPICS: Mapping[Topic, tuple[str, str]] = MappingProxyType(
-    {
-        Topic.RESTART: ("settings.waiting", "settings.waits-no-more"),
-        Topic.OVERRIDE: ("override.in-force", "override.gone"),
-    }
-)
-"""Topics that are shown but are not problems, with the events for their beginning and their end."""
-
-
-def flatten(problem: Problem) -> Problem:
-    """Move the place and key of a `FileProblem` into its text, because the control API has no such fields."""
-    if not isinstance(problem, FileProblem):
-        return problem
-    located = FileProblem(problem.code, problem.text, place=problem.place, key=problem.key)
-    return Problem(problem.code, str(located), clean(problem.remedy))
-
-
-class Warnings:
-    """The current warnings by topic (`settings`, `peers`, `keys`, `pipes` ...)."""
-
-    def __init__(self, notify: Callable[[Notify], None]) -> None:
-        """Call `notify` for each new warning, and for each topic whose last warning has gone."""
-        self._notify = notify
-        self._topics: dict[Topic, tuple[Problem, ...]] = {}
-        self._shown_until: dict[Problem, float] = {}
-
-    def replace(self, topic: Topic, problems: Iterable[Problem]) -> None:
-        """Replace all warnings of a topic."""
-        began, ended = INFO_TOPICS.get(topic, (f"{topic}.bad", f"{topic}.good"))
-        before = self._topics.pop(topic, ())
-        now = tuple(dict.fromkeys(map(flatten, problems)))[:WARNINGS_MAX]
-        for problem in now:
-            if problem not in before:
-                self._notify(Notify(began, {"why": str(problem)}, warning=topic not in INFO_TOPICS))
-        if now:
-            self._topics[topic] = now
-        elif before:
-            self._notify(Notify(ended))
-
-    def show_for(self, seconds: float, problem: Problem) -> None:
-        """Show a warning for some time. It is not logged, because its event is in the log already."""
-        self._shown_until.pop(problem, None)
-        self._shown_until[problem] = boot_seconds() + seconds
-        while len(self._shown_until) > WARNINGS_MAX:
-            del self._shown_until[next(iter(self._shown_until))]
-
-    def about(self, topic: Topic) -> tuple[Problem, ...]:
-        return self._topics.get(topic, ())
-
-    def temporary(self) -> tuple[Problem, ...]:
-        """Return the warnings of `show_for` whose time is not up."""
-        now = boot_seconds()
-        return tuple(problem for problem, until in self._shown_until.items() if now < until)
-
-    def current(self) -> tuple[Problem, ...]:
-        """Return all warnings: those of topics, oldest topic first, then the temporary ones."""
-        return (*chain.from_iterable(self._topics.values()), *self.temporary())

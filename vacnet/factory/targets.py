@@ -15,7 +15,7 @@ from vacnet.api.answers import Flaw
 from vacnet.api.conditions import Topic
 from vacnet.config.model import FileProblem, Model, Settings, Target
 from vacnet.config.pipe import ParsedPipe
-from vacnet.factory.logs import Warnings, flatten
+from vacnet.factory.health.warnings import Warnings, flatten
 from vacnet.fetch.pipes import PipePoller
 from vacnet.gossip.constants import TARGETS_MAX
 from vacnet.problems import Problem

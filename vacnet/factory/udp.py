@@ -30,8 +30,8 @@ from collections.abc import Callable
 from typing import Any
 
 from vacnet.agent.events import Notify
+from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import tick
-from vacnet.factory.logs import Warnings
 from vacnet.gossip.messages import Address
 from vacnet.gossip.table import HeartbeatInterval
 from vacnet.problems import Problem, ProblemError

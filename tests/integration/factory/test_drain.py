@@ -18,7 +18,7 @@ from tools.space.space import CHECKOUT, Member, Space, until
 from vacnet.api.answers import DrainOrder, DrainState
 from vacnet.api.client import ClientError
 from vacnet.api.space import MachineState
-from vacnet.factory.api.orders import DRAIN_KEY, Drain, encode
+from vacnet.factory.holds_and_drains import DRAIN_KEY, Drain, encode
 from vacnet.machines.lifecycle import GRACE_SECONDS
 
 MakeSpace = Callable[[int], Space]

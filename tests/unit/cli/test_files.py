@@ -10,8 +10,10 @@ from pathlib import Path
 import pytest
 
 from tests import wording
+from vacnet.cli.edit_file import MODE_SECRET, edit, write_new
 from vacnet.cli.errors import CommandError
-from vacnet.cli.files import FOLDER, MODE_SECRET, PARTS, edit, or_sudo, write_new
+from vacnet.cli.files import FOLDER, PARTS
+from vacnet.cli.load_config import or_sudo
 from vacnet.exits import Exit
 
 

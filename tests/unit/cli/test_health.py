@@ -13,8 +13,8 @@ from vacnet.api.answers import SCHEMA
 from vacnet.api.conditions import Status
 from vacnet.cli import peers
 from vacnet.cli.app import LOCAL, FactoryOptions
-from vacnet.cli.checks import health
-from vacnet.cli.files import load_config
+from vacnet.cli.checks.doctor import check_factory, check_known_peers, check_ports
+from vacnet.cli.load_config import load_config
 from vacnet.console.peers import CheckedPeer, PeerCheck
 from vacnet.problems import Problem
 
@@ -116,7 +116,7 @@ def test_the_doctor_suggests_a_check_only_if_no_cause_is_known(monkeypatch, code
         problem=Problem(code, "x"),
     )
     monkeypatch.setattr(peers, "check_peers", lambda *_: PeerCheck(space="s", peers=(peer,)))
-    (found,) = health.check_known_peers(SimpleNamespace(peers=(peer,)), LOCAL)
+    (found,) = check_known_peers(SimpleNamespace(peers=(peer,)), LOCAL)
     assert (found.status, found.problem.code) == (Status.CRITICAL, code)
     assert ("`vacnet peers check`" in str(found.problem)) == suggests_check
 
@@ -128,7 +128,7 @@ def test_the_doctor_reports_a_restriction_once(short_path, has_codes):
     given["/v1/health"] = replace(given["/v1/health"], words=str(problem), restrictions=restrictions)
     given["/v1/space"] = replace(given["/v1/space"], warnings=(str(problem),))
     with answering(short_path / "control.sock", given) as socket:
-        found = list(health.check_factory(None, FactoryOptions(socket=socket)))
+        found = list(check_factory(None, FactoryOptions(socket=socket)))
     assert [str(finding.problem) for finding in found].count(str(problem)) == 1
 
 
@@ -136,13 +136,13 @@ def test_a_port_that_another_program_has_for_ipv4_is_free_for_ipv6():
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
         other.bind(("127.0.0.1", 0))
         port = other.getsockname()[1]
-        found = health.check_ports((f"127.0.0.1:{port}", f"[::]:{port}"))
+        found = check_ports((f"127.0.0.1:{port}", f"[::]:{port}"))
         assert [one.problem.code for one in found] == ["listen.in-use", "sockets.free"]
 
 
 def test_the_doctor_calls_a_peers_file_empty_only_if_it_was_read(tmp_path):
     (tmp_path / "vacnet.toml").write_text('[space]\nname = "example"\n')
-    (found,) = health.check_known_peers(load_config(tmp_path), LOCAL)
+    (found,) = check_known_peers(load_config(tmp_path), LOCAL)
     assert found.problem.code == "peers.none"
     (tmp_path / "peers.toml").write_text("peers [")
-    assert not list(health.check_known_peers(load_config(tmp_path), LOCAL))
+    assert not list(check_known_peers(load_config(tmp_path), LOCAL))

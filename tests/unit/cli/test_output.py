@@ -16,7 +16,7 @@ from tests.unit.cli.conftest import ROOT
 from tests.unit.console import scenes
 from vacnet.api import client
 from vacnet.api.answers import Events
-from vacnet.cli import files
+from vacnet.cli import load_config
 from vacnet.cli.app import LOCAL
 from vacnet.cli.output import CLEAR, WaitingLine, client_for, print_message
 from vacnet.exits import Exit
@@ -314,10 +314,10 @@ def test_a_pipe_gets_no_status_line(monkeypatch):
 
 def test_the_settings_of_the_host_lead_to_its_factory_without_an_option(running, monkeypatch):
     """`state_directory` in /etc/vacnet moves the control socket."""
-    monkeypatch.setattr(files, "CONFIG_DIRECTORY", running)
+    monkeypatch.setattr(load_config, "CONFIG_DIRECTORY", running)
     monkeypatch.setattr(client, "SYSTEM_SOCKET", running / "none.sock")
     for name in ("VACNET_SOCKET", "XDG_RUNTIME_DIR", "XDG_STATE_HOME"):
         monkeypatch.setenv(name, str(running / "none") if name.startswith("XDG") else "")
     assert client_for(LOCAL).health().state
-    monkeypatch.setattr(files, "CONFIG_DIRECTORY", running / "none")
+    monkeypatch.setattr(load_config, "CONFIG_DIRECTORY", running / "none")
     assert client_for(LOCAL).socket_path == running / "none.sock"

@@ -10,11 +10,11 @@ from tests.unit.cli import states
 from tests.unit.cli.canned import answering
 from tests.unit.console import past, scenes
 from tests.unit.console.builders import drawn
-from vacnet.cli import files
 from vacnet.cli.app import FactoryOptions, build
-from vacnet.cli.checks import health
+from vacnet.cli.checks.doctor import check_factory
 from vacnet.cli.completion import pages
-from vacnet.console.health import Diagnosis, doctor_view
+from vacnet.cli.load_config import default_settings, load_config
+from vacnet.console.doctor import Diagnosis, doctor_view
 
 COMMANDS = {
     "why": "why lhcb-prod",
@@ -82,31 +82,31 @@ def _of_any_time(text):
 
 
 def test_the_doctor_says_what_the_factory_suffers_from_in_every_state(short_path, monkeypatch):
-    monkeypatch.setattr(health, "__version__", scenes.VERSION)
-    settings = files.default_settings(files.load_config(short_path).places)
+    monkeypatch.setattr("vacnet.cli.checks.doctor.__version__", scenes.VERSION)
+    settings = default_settings(load_config(short_path).places)
     assert settings is not None
     told = []
     for state in states.STATES:
         with answering(short_path / "control.sock", states.answers(state)) as socket:
-            found = tuple(health.check_factory(settings, FactoryOptions(socket=socket)))
+            found = tuple(check_factory(settings, FactoryOptions(socket=socket)))
         told.append(f"== {state}\n{drawn(doctor_view(Diagnosis.from_findings(found)), 80)}")
     wording.check_named("states-doctor-factory", "\n".join(told))
 
 
 def test_the_doctor_lists_a_drain_once(short_path):
-    settings = files.default_settings(files.load_config(short_path).places)
+    settings = default_settings(load_config(short_path).places)
     given = states.answers("draining")
     given["/v1/space"] = replace(given["/v1/space"], warnings=("DRAIN", "OTHER"), drain="DRAIN")
     with answering(short_path / "control.sock", given) as socket:
-        found = list(health.check_factory(settings, FactoryOptions(socket=socket)))
+        found = list(check_factory(settings, FactoryOptions(socket=socket)))
     assert [one.problem.text for one in found if one.problem.code == "factory.warning"] == ["OTHER"]
 
 
 def test_the_doctor_does_not_advise_to_run_the_doctor(short_path):
-    settings = files.default_settings(files.load_config(short_path).places)
+    settings = default_settings(load_config(short_path).places)
     given = {**states.answers("healthy"), "/v1/health": past.HEALTHS["in-need"]}
     with answering(short_path / "control.sock", given) as socket:
-        found = health.check_factory(settings, FactoryOptions(socket=socket))
+        found = check_factory(settings, FactoryOptions(socket=socket))
         (dropped,) = (one for one in found if one.name == "buffers")
     assert "vacnet doctor" not in str(dropped.problem)
 

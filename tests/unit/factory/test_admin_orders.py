@@ -7,8 +7,17 @@ import pytest
 
 from tests import wording
 from vacnet.config.sections import FactorySettings
-from vacnet.factory.api import orders
-from vacnet.factory.api.orders import Drain, Holds, HostHold, decode_holds, encode
+from vacnet.factory.control import orders
+from vacnet.factory.holds_and_drains import (
+    Drain,
+    Holds,
+    HostHold,
+    deadline,
+    decode_drain,
+    decode_holds,
+    draining,
+    encode,
+)
 from vacnet.fetch.gocdb import Outage
 from vacnet.gossip.rows import Hold
 
@@ -57,38 +66,38 @@ def test_another_day_is_reported_with_its_date():
 
 def test_a_stored_drain_is_restored_unless_a_reboot_ends_it():
     lasting, passing = _drain(by=5.0), _drain(boot_id="boot-1")
-    assert orders.decode_drain(orders.encode(lasting), "boot-2") == lasting
-    assert orders.decode_drain(orders.encode(passing), "boot-1") == passing
-    assert orders.decode_drain(orders.encode(passing), "boot-2") is None
-    assert orders.decode_drain(orders.encode(None), "boot-1") is None
+    assert decode_drain(encode(lasting), "boot-2") == lasting
+    assert decode_drain(encode(passing), "boot-1") == passing
+    assert decode_drain(encode(passing), "boot-2") is None
+    assert decode_drain(encode(None), "boot-1") is None
 
 
 @pytest.mark.parametrize("kept", ["{", "[]", '{"reason": 1}'])
 def test_an_invalid_stored_drain_is_an_error(kept):
     with pytest.raises(ValueError, match=r"."):
-        orders.decode_drain(kept, "boot-1")
+        decode_drain(kept, "boot-1")
 
 
 def test_either_the_settings_or_an_order_drain():
-    assert orders.draining(_settings(), None) == ""
-    assert orders.draining(_settings(draining=True), None) == "[factory] draining = true"
-    assert orders.draining(_settings(), _drain(since=0.0)) == _drain(since=0.0).summary()
-    both = orders.draining(_settings(draining=True), _drain(since=0.0))
+    assert draining(_settings(), None) == ""
+    assert draining(_settings(draining=True), None) == "[factory] draining = true"
+    assert draining(_settings(), _drain(since=0.0)) == _drain(since=0.0).summary()
+    both = draining(_settings(draining=True), _drain(since=0.0))
     assert both.endswith("(andrew); [factory] draining = true")
 
 
 def test_an_outage_of_the_site_drains_beside_an_order_with_its_own_deadline():
     outage = Outage(start=21_600.0, end=140_400.0, description="Cooling")
-    told = orders.draining(_settings(draining=True), _drain(since=0.0), outage)
+    told = draining(_settings(draining=True), _drain(since=0.0), outage)
     wording.check(told)
-    assert orders.deadline(_settings(shutdown_time=500), _drain(by=400.0), 300.0) == 300.0
+    assert deadline(_settings(shutdown_time=500), _drain(by=400.0), 300.0) == 300.0
 
 
 def test_the_earlier_of_two_deadlines_counts():
-    assert orders.deadline(_settings(), _drain()) is None
-    assert orders.deadline(_settings(shutdown_time=500), _drain(by=400.0)) == 400.0
-    assert orders.deadline(_settings(shutdown_time=300), _drain(by=400.0)) == 300
-    assert orders.deadline(_settings(), _drain(since=100.0, now=True)) == 100.0
+    assert deadline(_settings(), _drain()) is None
+    assert deadline(_settings(shutdown_time=500), _drain(by=400.0)) == 400.0
+    assert deadline(_settings(shutdown_time=300), _drain(by=400.0)) == 300
+    assert deadline(_settings(), _drain(since=100.0, now=True)) == 100.0
 
 
 HERE = HostHold(reason="bad image", who="andrew", since=1_700_000_000.0)

@@ -13,9 +13,9 @@ from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.space import FactoryState
 from vacnet.config.model import Model, Target
 from vacnet.decide.host_failures import Suspicion
-from vacnet.factory.api import answers
-from vacnet.factory.api.answers import conditions, keeps_failing_to_start, numbers
-from vacnet.factory.logs import Warnings
+from vacnet.factory.control import answers
+from vacnet.factory.control.answers import conditions, keeps_failing_to_start, numbers
+from vacnet.factory.health.warnings import Warnings
 from vacnet.problems import Problem
 
 NOW = 1000.0

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from tests.unit.factory.test_control_server import QUIET, SPACE, Canned, Ordered
 from tests.unit.factory.test_metrics import _Port
 from vacnet.factory import metrics_server
-from vacnet.factory.api import server
-from vacnet.factory.api.server import ControlServer
+from vacnet.factory.control import server
+from vacnet.factory.control.server import ControlServer
 
 PATIENCE_SECONDS = 120.0
 FEW = 4

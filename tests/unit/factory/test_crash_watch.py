@@ -9,7 +9,7 @@ from tests import wording
 from tests.unit.record.record_samples import Clocks
 from vacnet.api.conditions import CRASH_WAIT_SECONDS, FACTORY_STABLE_SECONDS, HOST_STABLE_SECONDS
 from vacnet.factory.health.crashes import NOTE, CrashWatch
-from vacnet.factory.logs import Warnings
+from vacnet.factory.health.warnings import Warnings
 
 
 class Host:

@@ -7,7 +7,7 @@ from tests import wording
 from vacnet.config.model import Target
 from vacnet.factory import credentials
 from vacnet.factory.credentials import UNCHECKED, CredentialWatch
-from vacnet.factory.logs import Warnings
+from vacnet.factory.health.warnings import Warnings
 from vacnet.fetch.credentials import CredentialStatus
 from vacnet.problems import Problem
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from vacnet.api.answers import History, RefusedError
 from vacnet.api.history import TallyState
-from vacnet.factory.api import documents, space_history
+from vacnet.factory.queries import documents, space_history
 from vacnet.gossip.rows import Detail
 
 TALLY = TallyState(

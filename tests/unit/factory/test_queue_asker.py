@@ -6,8 +6,8 @@ import pytest
 
 from vacnet.agent.events import AskQueue
 from vacnet.config.model import Target
-from vacnet.factory.health.queues import QUIET_SECONDS, QueueAsker
-from vacnet.factory.logs import Warnings
+from vacnet.factory.health.warnings import Warnings
+from vacnet.factory.queues import QUIET_SECONDS, QueueAsker
 
 
 class Queue:

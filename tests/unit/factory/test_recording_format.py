@@ -31,8 +31,8 @@ from vacnet.agent.events import (
     Woke,
 )
 from vacnet.config.model import Model, Target
-from vacnet.factory.api import recording_format as recording
-from vacnet.factory.api.recording_format import (
+from vacnet.factory.past import recording_format as recording
+from vacnet.factory.past.recording_format import (
     Entry,
     RecordingError,
     RecordingHeader,

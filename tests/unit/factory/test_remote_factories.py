@@ -13,10 +13,10 @@ from tests.unit.gossip.net import Net, ring
 from vacnet.api.answers import RefusedError
 from vacnet.api.client import ClientError
 from vacnet.cli import remote as cli_remote
-from vacnet.factory.api import remote
-from vacnet.factory.api.orders import unknown_machine
-from vacnet.factory.api.remote import RemoteFactories
+from vacnet.factory.control.orders import unknown_machine
 from vacnet.factory.host import boot_seconds
+from vacnet.factory.queries import remote
+from vacnet.factory.queries.remote import RemoteFactories
 from vacnet.gossip.core import Datagram, QueryReceived
 from vacnet.gossip.messages import Topic
 from vacnet.gossip.rows import Detail, MachineItem, QueryResult

@@ -14,8 +14,8 @@ from tests.unit.record.record_samples import accounting_rows
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, HostChanged, HostFacts, KeysChanged, Restored
 from vacnet.config.model import Target
-from vacnet.factory.api import orders
-from vacnet.factory.api.recordings import Snapshots
+from vacnet.factory.holds_and_drains import DRAIN_KEY, HOLDS_KEY, decode_drain, decode_holds
+from vacnet.factory.past.snapshots import Snapshots
 from vacnet.machines import directory
 from vacnet.machines.driver import MachineStatus
 from vacnet.machines.spec import HostIdentity
@@ -95,10 +95,10 @@ async def test_what_runs_goes_on_under_its_name_and_deadline(harness):
 
 
 async def test_the_drain_and_the_hold_of_its_admin_are_in_force(harness):
-    drained = orders.decode_drain(await harness.record.text(orders.DRAIN_KEY), BOOT_ID)
+    drained = decode_drain(await harness.record.text(DRAIN_KEY), BOOT_ID)
     assert drained is not None
     assert (drained.reason, drained.who, drained.now) == ("new memory on Monday", "root", False)
-    held = orders.decode_holds(await harness.record.text(orders.HOLDS_KEY)).summaries()
+    held = decode_holds(await harness.record.text(HOLDS_KEY)).summaries()
     assert list(held) == ["good"]
     assert "moving its software area" in held["good"]
 

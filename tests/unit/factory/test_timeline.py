@@ -8,8 +8,8 @@ import pytest
 from tests.unit.console.builders import make_factory, make_target, make_view
 from vacnet.api.processors import count_processors
 from vacnet.api.timeline import BANDS_MAX, OTHERS, Point
-from vacnet.factory.api import timeline as condensing
-from vacnet.factory.api.recordings import FILE, SnapshotContent, Snapshots, packed
+from vacnet.factory.past import timeline as condensing
+from vacnet.factory.past.snapshots import FILE, SnapshotContent, Snapshots, packed
 from vacnet.record.snapshots import SnapshotLog
 
 START = 1_795_500_000

@@ -9,7 +9,7 @@ import pytest
 
 from tests import wording
 from vacnet.factory import udp
-from vacnet.factory.logs import Warnings
+from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.udp import (
     DATAGRAMS_A_TURN,
     RECEIVE_BUFFER_BYTES,

@@ -13,7 +13,7 @@ from tests.unit.console.builders import NOW, make_machine, make_target
 from tests.unit.factory.vac_client import VacClient
 from vacnet.api.space import OutcomeState, SpaceView
 from vacnet.config.model import Target
-from vacnet.factory.logs import Warnings
+from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.vacquery import messages as vacquery
 from vacnet.factory.vacquery import server as responder
 from vacnet.factory.vacquery.messages import Status, answers, parse_query

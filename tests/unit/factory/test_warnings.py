@@ -3,8 +3,7 @@
 import pytest
 
 from vacnet.config.model import FileProblem, Place
-from vacnet.factory import logs
-from vacnet.factory.logs import WARNINGS_MAX, Warnings
+from vacnet.factory.health.warnings import WARNINGS_MAX, Warnings
 from vacnet.problems import Problem
 
 MANY = [Problem("test.many", str(number)) for number in range(100)]
@@ -54,7 +53,7 @@ def test_a_file_of_garbage_does_not_fill_the_header():
 
 def test_a_temporary_warning_expires_and_is_not_logged(monkeypatch):
     events, now = [], 100.0
-    monkeypatch.setattr(logs, "boot_seconds", lambda: now)
+    monkeypatch.setattr("vacnet.factory.health.warnings.boot_seconds", lambda: now)
     warnings = Warnings(events.append)
     for problem in MANY:
         warnings.show_for(10.0, problem)

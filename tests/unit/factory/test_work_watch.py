@@ -25,8 +25,8 @@ from vacnet.agent.readiness import PeerContact
 from vacnet.api.conditions import RECOVERY_SECONDS
 from vacnet.config.model import Target
 from vacnet.factory.health import work
+from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import WorkWatch
-from vacnet.factory.logs import Warnings
 from vacnet.outcomes import Ending, Policy, judge
 
 NO_SQUID = b"600 no squid answers"

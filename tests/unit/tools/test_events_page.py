@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tools.pages.events import TROUBLES, WORDS
 from vacnet.agent.inbox import MEMBER_NEWS
-from vacnet.factory.logs import INFO_TOPICS
+from vacnet.factory.health.warnings import INFO_TOPICS
 
 ROOT = Path(__file__).parents[3]
 ROOMS = ("agent", "drivers", "factory", "fetch", "machines")

@@ -23,7 +23,8 @@ from msgspec.structs import replace
 from vacnet.api.conditions import Status
 from vacnet.config.model import Model, Settings
 from vacnet.config.sections import ProcessSettings
-from vacnet.console.health import Finding, bad, good, warning
+from vacnet.console.doctor import bad, good, warning
+from vacnet.console.health import Finding
 from vacnet.drivers.host import (
     CVMFS,
     KVM,

@@ -17,7 +17,8 @@ from vacnet.api.conditions import Status
 from vacnet.config.model import FileProblem, Network, Settings, Target
 from vacnet.config.sections import MIB
 from vacnet.config.text import is_loopback, parse_ip
-from vacnet.console.health import Finding, good, warning
+from vacnet.console.doctor import good, warning
+from vacnet.console.health import Finding
 from vacnet.drivers.base import RefusalError
 from vacnet.drivers.openstack.cloud import SECTION, Cloud
 from vacnet.drivers.openstack.driver import why_unfit

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from vacnet.accounting.spool import check_benchmark
 from vacnet.cli.checks.project import project_problems
-from vacnet.cli.files import LoadedConfig
+from vacnet.cli.load_config import LoadedConfig
 from vacnet.cli.remote import resolve_peer
 from vacnet.config.model import FileProblem, Model, PipeSource, Place, Settings, Target
 from vacnet.config.pipe import ParsedPipe, read_pipe

@@ -25,8 +25,8 @@ import msgspec
 from vacnet import __version__
 from vacnet.api.client import ClientError
 from vacnet.cli.app import LOCAL, FactoryOptions
-from vacnet.cli.checks.health import diagnose
-from vacnet.cli.files import LoadedConfig, load_config, shell_path
+from vacnet.cli.checks.doctor import diagnose
+from vacnet.cli.load_config import LoadedConfig, load_config, shell_path
 from vacnet.cli.logs import EventFilter, select_events
 from vacnet.cli.output import WaitingLine, client_for, print_result
 from vacnet.config.key_file import Key
@@ -36,7 +36,7 @@ from vacnet.config.reader import KEY_FORM, SECRET_FORMS
 from vacnet.config.show import effective
 from vacnet.config.text import decode_text
 from vacnet.config.values import HIDDEN
-from vacnet.console.health import Diagnosis
+from vacnet.console.doctor import Diagnosis
 
 
 class ArchiveMade(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ from pathlib import Path
 from shlex import quote
 
 from vacnet.config.model import FileProblem, Place, Settings
-from vacnet.factory.api.server import SocketFileError, refuse_if_taken
+from vacnet.factory.control.server import SocketFileError, refuse_if_taken
 from vacnet.factory.settings import nearest_existing
 from vacnet.factory.udp import ListenError, bind
 from vacnet.problems import Problem

@@ -21,8 +21,8 @@ from vacnet.api.conditions import (
     HOST_STABLE_SECONDS,
     Topic,
 )
+from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import HostMonitor, boot_seconds, tick
-from vacnet.factory.logs import Warnings
 from vacnet.problems import Problem
 from vacnet.record.store import Record
 

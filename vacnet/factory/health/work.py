@@ -23,8 +23,9 @@ from vacnet.api.conditions import (
     Topic,
 )
 from vacnet.api.space import MachineState
+from vacnet.factory.health.faults import recent_faults
+from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds, tick
-from vacnet.factory.logs import Warnings, recent_faults
 from vacnet.machines.directory import SHUTDOWN_MESSAGE, modified_ns
 from vacnet.machines.lifecycle import State
 from vacnet.machines.spec import JOBOUTPUTS

@@ -24,7 +24,7 @@ from vacnet.agent.events import Notify
 from vacnet.api.conditions import Topic
 from vacnet.config.reader import show_value
 from vacnet.config.sections import VacQuerySettings
-from vacnet.factory.api.answers import FactoryAnswers
+from vacnet.factory.control.answers import FactoryAnswers
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.udp import Endpoint, ListenError
 from vacnet.factory.vacquery.messages import Query, Status, answers, parse_query

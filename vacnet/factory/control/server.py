@@ -38,12 +38,12 @@ from vacnet.api.answers import (
 )
 from vacnet.api.timeline import POINTS_MAX
 from vacnet.config.patterns import SOCKET_PATH_MAX, UNFINISHED_SOCKET_SUFFIX
-from vacnet.factory.api.answers import FactoryAnswers
-from vacnet.factory.api.orders import AdminOrders
-from vacnet.factory.api.space_history import Period
 from vacnet.factory.connections import Bounds, ConnectionLimit
+from vacnet.factory.control.answers import FactoryAnswers
+from vacnet.factory.control.orders import AdminOrders
 from vacnet.factory.host import tick
 from vacnet.factory.logs import log_failure
+from vacnet.factory.queries.space_history import Period
 from vacnet.problems import Problem, ProblemError
 from vacnet.record.rows import RecordError
 

@@ -1,24 +1,18 @@
-"""Snapshots of the space, and console logs in pieces."""
+"""Snapshots of the space."""
 
 import asyncio
-import functools
-import os
 import sqlite3
 import zlib
 from typing import cast
 
 import msgspec
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from tests.unit.console import scenes
 from tests.unit.console.builders import make_machine
 from vacnet.api.answers import Machines
-from vacnet.drivers.process.supervisor import Console as ProcessConsole
-from vacnet.factory.api import recordings
-from vacnet.factory.api.recordings import FILE, SnapshotContent, Snapshots, console_pieces, packed, unpacked
-from vacnet.machines import directory
+from vacnet.factory.past import snapshots
+from vacnet.factory.past.snapshots import FILE, SnapshotContent, Snapshots, packed, unpacked
 from vacnet.record.snapshots import Snapshot, SnapshotLog, interval_seconds
 
 PAGE = SnapshotContent(scenes.DRAINING, scenes.MACHINES["ended"].machines)
@@ -46,7 +40,7 @@ def told(monkeypatch):
     """Return what the log is told."""
     lines = []
     monkeypatch.setattr(
-        recordings,
+        snapshots,
         "log_event",
         lambda name, fields, *, warning: lines.append(f"{name} {fields['why']} {warning}"),
     )
@@ -59,7 +53,7 @@ def waits(monkeypatch):
     asked = []
 
     async def at_once(seconds):
-        if seconds >= recordings.FIRST_SECONDS:  # below that it is the test that waits
+        if seconds >= snapshots.FIRST_SECONDS:  # below that it is the test that waits
             asked.append(seconds)
         await real(0)
 
@@ -85,7 +79,7 @@ def test_snapshots_of_older_and_newer_versions_can_be_read():
 
 
 def test_a_bomb_is_not_unpacked():
-    bomb = zlib.compress(b"\0" * (recordings.UNPACKED_BYTES_MAX + 1))
+    bomb = zlib.compress(b"\0" * (snapshots.UNPACKED_BYTES_MAX + 1))
     with pytest.raises((msgspec.MsgspecError, zlib.error)):
         unpacked(Snapshot(1.0, bomb))
 
@@ -95,7 +89,7 @@ async def test_snapshots_are_stored_regularly_and_can_be_found(tmp_path, waits, 
     album.begin(seen)
     await until(lambda: seen.looks >= 4)
     await album.close()
-    assert waits[0] == recordings.FIRST_SECONDS
+    assert waits[0] == snapshots.FIRST_SECONDS
     size = len(packed(SnapshotContent(scenes.HEALTHY, seen.machines_now.machines)))
     assert waits[1:] == [pytest.approx(interval_seconds(size), rel=0.01)] * len(waits[1:])
     again = Snapshots(tmp_path)
@@ -195,116 +189,3 @@ async def test_an_unreadable_snapshot_has_its_time_and_can_be_skipped(tmp_path):
     await album.close()
     assert [answer.made for answer in found] == [3.0, 2.0, 1.0]
     assert [answer.space is None for answer in found] == [True, True, False]
-
-
-async def _ended():
-    return True
-
-
-async def _all(log, tail=None):
-    return b"".join([piece async for piece in console_pieces(log, tail, follow=False, ended=_ended)])
-
-
-async def test_a_log_larger_than_a_piece_comes_whole(tmp_path):
-    log = tmp_path / "console.log"
-    log.write_bytes(bytes(range(256)) * 1000)
-    assert await _all(log) == bytes(range(256)) * 1000
-
-
-async def test_no_log_yet_is_an_empty_one(tmp_path):
-    assert await _all(tmp_path / "none", 5) == b""
-
-
-async def test_a_link_in_place_of_a_log_is_not_followed(tmp_path):
-    (tmp_path / "secret").write_bytes(b"secret")
-    (tmp_path / "console.log").symlink_to(tmp_path / "secret")
-    assert await _all(tmp_path / "console.log") == b""
-
-
-@given(text=st.lists(st.sampled_from([b"a", b"bb", b"\n"]), max_size=60), lines=st.integers(1, 8))
-def test_the_last_lines_are_those_that_splitting_gives(tmp_path_factory, text, lines):
-    log = tmp_path_factory.mktemp("log") / "console.log"
-    whole = b"".join(text)
-    log.write_bytes(whole)
-    expected = b"".join(whole.splitlines(keepends=True)[-lines:])
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(recordings, "PIECE_BYTES", 3)
-        assert asyncio.run(_all(log, lines)) == expected
-
-
-async def test_following_a_log_yields_new_output_until_the_machine_ends(tmp_path, monkeypatch):
-    monkeypatch.setattr(recordings, "POLL_SECONDS", 0.001)
-    log = tmp_path / "console.log"
-    log.write_bytes(b"first ")
-    gone = asyncio.Event()
-
-    async def ended():
-        return gone.is_set()
-
-    following = console_pieces(log, None, follow=True, ended=ended)
-    assert await anext(following) == b"first "
-    log.write_bytes(b"first second")
-    assert await anext(following) == b"second"
-    log.write_bytes(b"again")
-    assert await anext(following) == b"again"
-    gone.set()
-    assert [piece async for piece in following] == []
-
-
-def _cut(log):
-    directory.trim_log(log)
-
-
-def _cut_by_a_process(log):
-    """As the keeper of a process does, when what it said last has no room."""
-    source, said = os.pipe()
-    writer = ProcessConsole(source, str(log))
-    os.write(said, b"the last straw\n")
-    os.close(said)
-    writer.drain()
-
-
-@functools.cache
-def _lines():
-    """Return a straw less than a process's log may have, or more than the others by one more line."""
-    return b"".join(b"line %d\n" % number for number in range(960_000))
-
-
-@pytest.mark.parametrize("tail", [0, 10])
-@pytest.mark.parametrize(
-    ("cut", "over", "expected"),
-    [(_cut, 1, b""), (_cut_by_a_process, 0, b"the last straw\n")],
-    ids=["from outside", "by its keeper"],
-)
-async def test_following_a_log_survives_the_removal_of_its_middle(
-    tmp_path, monkeypatch, cut, over, expected, tail
-):
-    monkeypatch.setattr(recordings, "POLL_SECONDS", 0.0)
-    log = tmp_path / "console.log"
-    log.write_bytes(_lines()[-directory.LOG_BYTES_MAX - over :])
-    looks = iter((lambda: None, lambda: cut(log), lambda: _add(log, b"one new line\n")))
-
-    async def ended():
-        do = next(looks, None)
-        if do is not None:
-            do()
-        return do is None
-
-    sent = b"".join([piece async for piece in console_pieces(log, tail, follow=True, ended=ended)])
-    assert log.stat().st_size < directory.LOG_BYTES_MAX // 2 + directory.LOG_HEAD_BYTES
-    old = b"".join(_lines().splitlines(keepends=True)[-tail:]) if tail else b""
-    assert sent == old + expected + b"one new line\n"
-
-
-def _add(log, words):
-    with log.open("ab") as file:
-        file.write(words)
-
-
-async def test_a_reader_inside_the_removed_part_gets_the_line_that_replaces_it(tmp_path):
-    log = tmp_path / "console.log"
-    log.write_bytes(b"head\nbody\n")
-    place = recordings.LogReader(log, 0)
-    assert b"".join(place.new()) == b"head\nbody\n"
-    log.write_bytes(b"head\n\n[vacnet: 9 bytes left out here]\ntail\n")
-    assert b"".join(place.new()) == b"\n[vacnet: 9 bytes left out here]\ntail\n"

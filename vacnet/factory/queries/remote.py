@@ -25,10 +25,10 @@ from vacnet.agent.events import Event, GatherAnswer, QuestionAnswered
 from vacnet.api.answers import REMOTE_ENDED_MAX, History, Machines, RefusedError, SpaceHistory, WhyState
 from vacnet.api.space import MachineState
 from vacnet.api.why import Why
-from vacnet.factory.api.documents import PIECES_MAX, SUBJECT, Documents, unpack
-from vacnet.factory.api.space_history import NO_ANSWER, Period, own_history, parse_period, space_history
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
+from vacnet.factory.queries.documents import PIECES_MAX, SUBJECT, Documents, unpack
+from vacnet.factory.queries.space_history import NO_ANSWER, Period, own_history, parse_period, space_history
 from vacnet.gossip.constants import ROWS_MAX, TARGET_NAME_BYTES_MAX
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, Topic, Type

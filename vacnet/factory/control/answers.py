@@ -46,13 +46,15 @@ from vacnet.config.show import restart_values
 from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
 from vacnet.factory.accounting_export import accounting_owner
-from vacnet.factory.api.orders import unknown_machine
-from vacnet.factory.api.recordings import Recorder, Snapshots, console_pieces
-from vacnet.factory.api.remote import RemoteFactories
-from vacnet.factory.api.space_history import Period
+from vacnet.factory.control.console_log import console_pieces
+from vacnet.factory.control.orders import unknown_machine
+from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds
-from vacnet.factory.logs import Warnings
+from vacnet.factory.past.recorder import Recorder
+from vacnet.factory.past.snapshots import Snapshots
 from vacnet.factory.peers import OwnAddresses, Resolver
+from vacnet.factory.queries.remote import RemoteFactories
+from vacnet.factory.queries.space_history import Period
 from vacnet.factory.targets import TargetCatalog
 from vacnet.gossip.liveness import Liveness
 from vacnet.machines.manager import MachineManager

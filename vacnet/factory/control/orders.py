@@ -1,20 +1,14 @@
 """The orders of admins: drain and undrain a host, hold, release and wake a target, and stop a machine.
 
-Drains and holds are stored in the record as JSON, before the order is answered. They stay in force after
-restarts, upgrades and reboots, except a drain that was ordered until the next reboot. They use wall time,
-because admins do, and because it survives a reboot.
-
-The settings apply as well: `[factory] draining` also drains the host, and if both `shutdown_time` and a drain
-set a deadline, the earlier one counts.
-
-Each answer asks the engines which machines are left, and does not conclude it from earlier orders.
+Drains and holds are stored in the record before the order is answered. Each answer asks the engines which
+machines are left, and does not conclude it from earlier orders.
 """
 
 from __future__ import annotations
 
 import re
 import time
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from http import HTTPStatus
 
@@ -35,13 +29,26 @@ from vacnet.api.answers import (
 )
 from vacnet.api.space import MachineState
 from vacnet.config.model import Settings, Target
-from vacnet.config.sections import FactorySettings
-from vacnet.factory.api import wake
+from vacnet.factory.holds_and_drains import (
+    DRAIN_KEY,
+    HOLDS_KEY,
+    IN_SETTINGS,
+    Drain,
+    Holds,
+    HostHold,
+    _outage_notice,
+    clock_time,
+    deadline,
+    decode_drain,
+    decode_holds,
+    describe_outage,
+    drained_by_settings,
+    draining,
+    encode,
+)
 from vacnet.factory.host import boot_id, boot_seconds
 from vacnet.fetch.downtimes import Downtimes
-from vacnet.fetch.gocdb import Outage
 from vacnet.gossip.constants import TEXT_BYTES_MAX
-from vacnet.gossip.rows import Hold
 from vacnet.machines.lifecycle import GRACE_SECONDS, State
 from vacnet.machines.machine import VERDICT_REASONS
 from vacnet.machines.manager import MachineManager
@@ -50,172 +57,14 @@ from vacnet.quantities import plural
 from vacnet.record.rows import MachineRecord
 from vacnet.record.store import Record
 from vacnet.throttle import Throttle
+from vacnet.view.work import effect_of_waking
 
-DRAIN_KEY = "drain"
-HOLDS_KEY = "holds"
-"""The keys of drains and holds in the record."""
-
-IN_SETTINGS = "[factory] draining = true"
-NEAR_SECONDS = 600.0
-"""Deadlines that are nearer than this are shown with seconds."""
 REASON_CHARACTERS_MAX = 200
 BY_SECONDS_MAX = 366 * 86_400.0
 LOCAL_TIME_MAX = 1e11
 """The largest Unix time that is converted to a date."""
-
-
-# --- drains and holds, as they are stored --------------------------------------------------------------
-
-
-class Drain(msgspec.Struct, frozen=True, kw_only=True):
-    """A drain that an admin ordered. Times are in Unix seconds."""
-
-    reason: str
-    who: str
-    since: float
-    by: float | None = None
-    """When the last machine must have ended. None: machines end by themselves."""
-    now: bool = False
-    """Whether all machines are stopped at once."""
-    boot_id: str = ""
-    """The boot with which the drain ends. Empty: only `vacnet undrain` ends it."""
-
-    def summary(self) -> str:
-        """Return a short description for tables, which show the deadline in a column."""
-        since = clock_time(self.since)
-        return f"draining since {since}{', ending machines' * self.now}: {self.reason} ({self.who})"
-
-    def in_full(self) -> str:
-        """Return a description with the deadline and what ends the drain."""
-        gone = ""
-        if self.by is not None:
-            near = self.by - self.since < NEAR_SECONDS
-            seconds = time.strftime(":%S", time.localtime(self.by)) if near else ""
-            gone = f"; machines must end by {clock_time(self.by)}{seconds}"
-        end = "the next reboot" if self.boot_id else "`vacnet undrain`"
-        return f"{self.summary()}{gone}; the drain ends with {end}"
-
-
-def decode_drain(stored: str, boot_id: str) -> Drain | None:
-    """Return the drain from the record, or None if there is none or a reboot has ended it.
-
-    Raises:
-        ValueError: the record was written by an unknown version.
-    """
-    drain = msgspec.json.decode(stored, type=Drain) if stored else None
-    return drain if drain and drain.boot_id in {"", boot_id} else None
-
-
-def draining(settings: FactorySettings, drain: Drain | None, outage: Outage | None = None) -> str:
-    """Return why the host is drained, by an order or for another reason, or an empty string."""
-    return "; ".join(filter(None, (drain.summary() if drain else "", _drained_by_settings(settings, outage))))
-
-
-def _drained_by_settings(settings: FactorySettings, outage: Outage | None) -> str:
-    """Return what drains the host except an order (settings and outages), or an empty string."""
-    return "; ".join(filter(None, (IN_SETTINGS if settings.draining else "", _outage_notice(outage))))
-
-
-def _outage_notice(outage: Outage | None) -> str:
-    return f"[downtime] draining for {_describe_outage(outage)}" if outage else ""
-
-
-def _describe_outage(outage: Outage) -> str:
-    times = f"from {clock_time(outage.start)} to {clock_time(outage.end)}"
-    return f"an outage announced in GOCDB, {times}: {outage.description or 'no description'}"
-
-
-def deadline(settings: FactorySettings, drain: Drain | None, outage_at: float | None = None) -> float | None:
-    """Return when all machines must have ended, in Unix seconds, or None."""
-    ordered = drain and (drain.since if drain.now else drain.by)
-    return min((at for at in (settings.shutdown_time, ordered, outage_at) if at), default=None)
-
-
-class HostHold(msgspec.Struct, frozen=True, kw_only=True):
-    """A hold that applies only to this host; `since` is in Unix seconds."""
-
-    reason: str
-    who: str
-    since: float
-
-    def summary(self) -> str:
-        return f"held on this host since {clock_time(self.since)}: {self.reason} ({self.who})"
-
-
-class SpaceHold(msgspec.Struct, frozen=True, kw_only=True):
-    """The last hold or release of a target in the whole space; `at` is in Unix seconds.
-
-    Releases are stored too. Otherwise a factory that was offline would bring back an old hold.
-    """
-
-    number: int
-    author: str
-    at: float
-    held: bool
-    reason: str
-
-    def summary(self) -> str:
-        """Return a description of the hold, or an empty string if the target was released."""
-        if not self.held:
-            return ""
-        return f"held across the space since {clock_time(self.at)} by {self.author}: {self.reason}"
-
-
-class Holds(msgspec.Struct, frozen=True, kw_only=True):
-    """All holds of this host and of the space, by target."""
-
-    here: Mapping[str, HostHold] = {}
-    space: Mapping[str, SpaceHold] = {}
-
-    def with_here(self, target: str, hold: HostHold | None) -> Holds:
-        """Return a copy in which a target's hold on this host is replaced, or removed if `hold` is None."""
-        others = {name: other for name, other in self.here.items() if name != target}
-        return msgspec.structs.replace(self, here=others | ({target: hold} if hold else {}))
-
-    def with_space(self, target: str, hold: Hold, wall: float, now: float) -> Holds:
-        """Return a copy with a new hold for the space; `wall` and `now` are the same moment on two clocks."""
-        stored = SpaceHold(
-            number=hold.number,
-            author=hold.author,
-            at=wall - (now - hold.at),
-            held=hold.held,
-            reason=hold.reason,
-        )
-        return msgspec.structs.replace(self, space={**self.space, target: stored})
-
-    def summaries(self) -> dict[str, str]:
-        """Return the targets that are held on this host, each with a description of the hold."""
-        return {target: hold.summary() for target, hold in self.here.items()}
-
-    def for_gossip(self, wall: float, now: float) -> dict[str, Hold]:
-        """Return the holds of the space for gossip; `wall` and `now` are the same moment on two clocks."""
-        return {
-            target: Hold(one.number, one.author, now - max(0.0, wall - one.at), one.held, one.reason)
-            for target, one in self.space.items()
-        }
-
-
-def encode(stored: Drain | Holds | None) -> str:
-    """Return the JSON for the record, or an empty string for None."""
-    return msgspec.json.encode(stored).decode() if stored else ""
-
-
-def decode_holds(stored: str) -> Holds:
-    """Return the holds from the record.
-
-    Raises:
-        ValueError: the record was written by an unknown version.
-    """
-    return msgspec.json.decode(stored, type=Holds) if stored else Holds()
-
-
-def clock_time(at: float) -> str:
-    """Return a time in the local time zone, with the date unless it is today."""
-    date, clock = time.strftime("%Y-%m-%d %H:%M", time.localtime(at)).split(" ")
-    return clock if date == time.strftime("%Y-%m-%d") else f"{date} {clock}"
-
-
-# --- orders ---------------------------------------------------------------------------------------------
+WAKE_LOG_SECONDS = 600.0
+"""How often the end of a back-off is logged at most, by target and user: hooks may wake all the time."""
 
 
 class AdminOrders(msgspec.Struct, kw_only=True):
@@ -233,7 +82,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     """Called when `ordered_drain` or `holds` has changed."""
     ordered_drain: Drain | None = None
     holds: Holds = msgspec.field(default_factory=Holds)
-    _woken: Throttle = msgspec.field(default_factory=lambda: Throttle(wake.LOG_SECONDS))
+    _woken: Throttle = msgspec.field(default_factory=lambda: Throttle(WAKE_LOG_SECONDS))
 
     async def load(self) -> None:
         """Load drain and holds from the record."""
@@ -311,9 +160,9 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             by=drain.by if drain else None,
             now=bool(drain and drain.now),
             until_reboot=bool(drain and drain.boot_id),
-            in_settings=_drained_by_settings(settings, outage),
+            in_settings=drained_by_settings(settings, outage),
             setting=IN_SETTINGS if settings.draining else "",
-            outage=_describe_outage(outage) if outage else "",
+            outage=describe_outage(outage) if outage else "",
             before=replaced.in_full() if replaced else "",
             before_summary=replaced.summary() if replaced else "",
             left=tuple(sorted(remaining.ids)),
@@ -348,7 +197,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     async def wake(self, target: str, who: str) -> WakeState:
         """End a target's back-off across the space, or ask its queue now."""
         self._refuse_if_unknown(target)
-        result = wake.effect_of_waking(self.agent(), target, boot_seconds())
+        result = effect_of_waking(self.agent(), target, boot_seconds())
         await self.tell_agent(WakeOrdered(target))
         if result is WakeResult.BACK_OFF_ENDED and self._woken.is_due(target, who, boot_seconds()):
             self.notify(Notify("target.woken", {"target": target, "who": who}))

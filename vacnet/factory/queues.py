@@ -16,8 +16,8 @@ import msgspec
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import AskQueue, QueueAnswered
 from vacnet.api.conditions import Topic
+from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds, tick
-from vacnet.factory.logs import Warnings
 from vacnet.fetch.queues import JobCounter
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem

@@ -1,13 +1,10 @@
-"""What an order to wake a target does. A hook of a queue may give it many times a second."""
+"""What the daemon needs to know about the targets of its agent: whether they work, and what is asked."""
 
 from __future__ import annotations
 
 from vacnet.agent.agent import Agent
 from vacnet.api.answers import WakeResult
 from vacnet.decide.backoff import WindowState
-
-LOG_SECONDS = 600.0
-"""How often the end of one target's back-off is logged at most, unless another user ends it."""
 
 
 def effect_of_waking(agent: Agent, name: str, now: float) -> WakeResult:

@@ -1,0 +1,157 @@
+"""`vacnet health`, for monitoring systems.
+
+Unlike all other commands, `vacnet health` follows the convention of monitoring
+plugins: it always prints its line to stdout, even for errors, and its exit codes
+are 0 OK, 1 WARNING, 2 CRITICAL and 3 UNKNOWN. It is CRITICAL if the factory does
+not answer. It is UNKNOWN if there is no permission to ask, or if the command line
+is wrong.
+"""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from collections.abc import Mapping, Sequence
+from typing import Annotated
+
+import msgspec
+from cyclopts import Parameter
+from cyclopts.validators import Number
+
+from vacnet.api.client import ClientError
+from vacnet.api.conditions import Status
+from vacnet.cli.app import LOCAL, FactoryOptions
+from vacnet.cli.errors import UsageError
+from vacnet.cli.output import client_for, print_json
+from vacnet.console import health as console_health
+from vacnet.console.health import Assessment, Thresholds, unanswered
+from vacnet.exits import Exit
+from vacnet.problems import Problem
+
+
+class HealthFinding(msgspec.Struct, frozen=True, kw_only=True):
+    """One thing that is wrong."""
+
+    status: str
+    """`OK`, `WARNING`, `CRITICAL` or `UNKNOWN`."""
+    name: str
+    """A condition, `silent`, `dropped` or `disk-free`; empty if the factory did not answer."""
+    words: str
+    """What is wrong, and what to do."""
+    code: str = ""
+    """What is wrong, for programs, such as `peers.silent`."""
+
+
+class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of `vacnet health`."""
+
+    schema: int = 1
+    status: str
+    """The worst status of all findings."""
+    findings: tuple[HealthFinding, ...]
+    """The worst first."""
+    summary: str
+    performance: str
+    """The performance data, as printed after the `|`."""
+
+
+def health(
+    *,
+    silent: str = "1,",
+    dropped: str = "1,",
+    disk_free: str = "10,5",
+    level: Annotated[tuple[str, ...], Parameter(consume_multiple=False)] = (),
+    timeout: Annotated[float, Parameter(validator=Number(gt=0))] = 10.0,
+    options: FactoryOptions = LOCAL,
+) -> int:
+    """Print this factory's health on one line, for Nagios, Icinga and others.
+
+    With `--silent 2,5`, two unheard peers are a WARNING, and five are CRITICAL.
+    Either number may be left out.
+
+    Example: vacnet health --level draining=ok --silent 2,5
+
+    Args:
+        silent: Limits WARNING,CRITICAL for the number of peers that are not heard [default: 1,].
+        dropped: Limits WARNING,CRITICAL for datagrams that the kernel dropped in the last hour [default: 1,].
+        disk_free: Limits WARNING,CRITICAL for free space on the state directory's disk, in % [default: 10,5].
+        level: Set how bad a condition is: CONDITION=ok, =warning or =critical; may be repeated.
+        timeout: Seconds that the factory may take to answer [default: 10].
+        options: Whom to ask and how to print.
+    """
+    try:
+        thresholds = Thresholds(
+            silent=_limits("--silent", silent),
+            dropped=_limits("--dropped", dropped),
+            disk_free=_limits("--disk-free", disk_free, below=True),
+            severities=_severities(level),
+        )
+        result = console_health.judge(client_for(options, timeout).health(), thresholds)
+    except ClientError as error:
+        is_dead = error.exit_code in {Exit.NO_DAEMON, Exit.TOO_SLOW}
+        result = unanswered(Status.CRITICAL if is_dead else Status.UNKNOWN, error.problem)
+    _print(result, as_json=options.json, in_ascii=options.ascii)
+    return result.status.value
+
+
+def report_unknown(error: Exception, problem: Problem | None, arguments: Sequence[str]) -> int:
+    """Print why `vacnet health` failed, and return its exit code.
+
+    `problem` explains the error. Without one the error is a bug, and its traceback is printed on stderr.
+    """
+    if problem is None:
+        traceback.print_exception(error)
+        problem = Problem("health.bug", "internal error in `vacnet health`", f"please report it: {error!r}")
+    _print(
+        unanswered(Status.UNKNOWN, problem), as_json="--json" in arguments, in_ascii="--ascii" in arguments
+    )
+    return Status.UNKNOWN.value
+
+
+def _print(result: Assessment, *, as_json: bool, in_ascii: bool) -> None:
+    if not as_json:
+        print(console_health.line(result, "ascii" if in_ascii else sys.stdout.encoding or "ascii"))
+        return
+    findings = tuple(
+        HealthFinding(status=one.status.name, name=one.name, words=str(one.problem), code=one.problem.code)
+        for one in result.findings
+    )
+    print_json(
+        HealthReport(
+            status=result.status.name,
+            findings=findings,
+            summary=result.summary,
+            performance=result.performance,
+        )
+    )
+
+
+_SEE_HELP = "see `vacnet health --help`"
+
+
+def _limits(option: str, text: str, *, below: bool = False) -> console_health.Limits:
+    """Parse `WARNING,CRITICAL`, either of which may be empty."""
+    parts = text.partition(",")[::2]
+    if not all(part.isascii() and part.isdecimal() for part in parts if part):
+        raise UsageError(
+            "health.bad-limits",
+            f"{option} {text!r}: expected whole numbers WARNING,CRITICAL, such as `1,5`; either may be left "
+            "out, as in `1,` or `,5`",
+            _SEE_HELP,
+        )
+    first, second = (float(part) if part else None for part in parts)
+    return console_health.Limits(first, second, below)
+
+
+def _severities(levels: tuple[str, ...]) -> Mapping[str, Status]:
+    chosen = console_health.default_severities()
+    for option in levels:
+        name, _, level = option.partition("=")
+        if name not in chosen:
+            text = f"there is no condition {name!r}; the conditions are {', '.join(chosen)}"
+            raise UsageError("health.unknown-condition", f"--level {option!r}: {text}", _SEE_HELP)
+        if level not in {"ok", "warning", "critical"}:
+            text = f"expected {name}=ok, {name}=warning or {name}=critical"
+            raise UsageError("health.bad-level", f"--level {option!r}: {text}", _SEE_HELP)
+        chosen[name] = Status[level.upper()]
+    return chosen

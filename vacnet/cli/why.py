@@ -1,0 +1,120 @@
+"""`vacnet why`: why a factory is or is not starting machines."""
+
+from __future__ import annotations
+
+import shutil
+from datetime import datetime
+from typing import Annotated
+
+from vacnet.api.answers import SpaceState, WhyState
+from vacnet.api.client import Client, ClientError
+from vacnet.api.rules import Rule
+from vacnet.cli import output
+from vacnet.cli.app import FACTORY, LOCAL, TARGET, FactoryOptions
+from vacnet.cli.errors import UsageError
+from vacnet.cli.lists import REMOTE_ANSWER_SECONDS, check_factory_name, suggest_target
+from vacnet.console.model import clean
+from vacnet.console.why import past, proof
+from vacnet.console.why_answer import answer
+
+NO_TARGET = (
+    "this factory has no targets; add a [targets.NAME] or [pipes.PREFIX] section to its settings, then run "
+    "`vacnet config check`"
+)
+PROSE_COLUMNS = 100
+"""Width of the text if there is no terminal."""
+
+
+def why(
+    target: Annotated[str, TARGET] = "",
+    /,
+    *,
+    full: bool = False,
+    at: str = "",
+    factory: Annotated[str | None, FACTORY] = None,
+    options: FactoryOptions = LOCAL,
+) -> None:
+    """Explain why a factory is or is not starting machines, and what would help.
+
+    It shows the deciding reason first. Without TARGET, it explains every target.
+
+    Example: vacnet why lhcb-prod
+
+    Example: vacnet why lhcb-prod --at 03:10
+
+    Example: vacnet why lhcb-prod --factory vac02
+
+    Args:
+        target: Name of the target.
+        full: Show every number, and how it was calculated.
+        at: Show the last decision before this time: 03:10, 2026-11-24T03:10, or 2h for two hours ago.
+        factory: Name of another factory, or the first part of it; default: this one.
+        options: Whom to ask and how to print.
+    """
+    check_factory_name(factory)
+    if at and factory:
+        remedy = f"run `vacnet why --at {at}` on {factory}, which alone records its decisions"
+        raise UsageError("usage.conflict", "use --at or --factory, not both", remedy)
+    client = output.client_for(options, REMOTE_ANSWER_SECONDS) if factory else output.client_for(options)
+    if at:
+        _explain_past(client, target, at, options)
+        return
+    state = client.space()
+    if target:
+        with suggest_target(client, target):
+            _explain(client, _ask_why(client, factory, target), state, options, full=full)
+        return
+    missing = [] if factory else [one.words for one in state.bad_pipes]
+    missing += [] if factory else [f"{one.name} cannot be used: {one.words}" for one in state.refused]
+    for each in state.targets:
+        try:
+            _explain(client, _ask_why(client, factory, each.name), state, options, full=full)
+        except ClientError as error:
+            if error.problem.code != "target.unknown":
+                raise
+            missing.append(error.problem.text)
+    for line in missing or ([] if state.targets else [NO_TARGET]):
+        (output.print_message if options.json else print)(clean(line))  # only JSON may go to stdout
+
+
+def _ask_why(client: Client, factory: str | None, target: str) -> WhyState:
+    return client.why_of(factory, target) if factory else client.why(target)
+
+
+def _first_end(client: Client, state: WhyState, space: SpaceState) -> float | None:
+    """Return when the first machine must end (Unix seconds) on a factory that has no room for a target."""
+    if state.why.reason is None or state.why.reason.rule != Rule.FIT_NONE:
+        return None
+    found = client.machines(0) if state.factory == space.factory else client.machines_of(state.factory)
+    return min((machine.deadline for machine in found.machines), default=None)
+
+
+def _explain(
+    client: Client, state: WhyState, space: SpaceState, options: FactoryOptions, *, full: bool
+) -> None:
+    if options.json:
+        output.print_json(state)
+        return
+    text = (
+        proof(state.why, _width())
+        if full
+        else answer(state.why, _width(), space, _first_end(client, state, space))
+    )
+    for paragraph in (text, *map(clean, state.flaws)):
+        print(paragraph, end="\n\n")
+
+
+def _explain_past(client: Client, target: str, at: str, options: FactoryOptions) -> None:
+    moment = output.time_option("--at", at)
+    meant = datetime.fromtimestamp(moment).astimezone()
+    if meant.date() != datetime.now().astimezone().date():  # in the morning, `23:00` means yesterday
+        output.print_message(f"vacnet: --at {at} means {meant:%Y-%m-%d %H:%M}")
+    state = client.decision(int(moment))
+    if options.json:
+        output.print_json(state)
+    else:
+        print(past(state, target, _width()))
+
+
+def _width() -> int:
+    return shutil.get_terminal_size((PROSE_COLUMNS, 24)).columns

@@ -1,0 +1,1 @@
+"""Questions between factories, for what is too long for a gossip row."""
