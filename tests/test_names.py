@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from vacnet.agent.constraints import CONSTRAINTS
+from vacnet.agent.constraints import CONSTRAINTS, Blocked
 from vacnet.api.answers import Condition, WakeResult
 from vacnet.api.conditions import CONDITION_KINDS, CONDITION_OF_RULE, TOPICS, HostCondition
 from vacnet.api.rules import ADVICE, Decision, Reason, Rule
@@ -31,6 +31,10 @@ NAME_FIELDS = {"rule", "here_rule", "state", "flags", "outcome"}
 def test_every_rule_has_advice_and_one_explanation():
     assert sorted(ADVICE) == sorted(Rule)
     assert sorted([*EXPLANATIONS, *VETOES, ISOLATED.rule]) == sorted(Rule)
+
+
+def test_each_blocked_constraint_reads_its_own_rule():
+    assert all(test.rule is rule for rule, test in CONSTRAINTS.items() if isinstance(test, Blocked))
 
 
 def test_constraints_are_tried_in_the_order_of_the_rules():

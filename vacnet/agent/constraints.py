@@ -83,6 +83,16 @@ class StartCheck(msgspec.Struct, frozen=True, dict=True):
         )
 
 
+class Blocked(msgspec.Struct, frozen=True):
+    """The test for a constraint that the daemon checks. It is its own explanation."""
+
+    rule: Rule
+
+    def __call__(self, check: StartCheck) -> str:
+        """Return why the target is blocked; empty if it is not."""
+        return check.host.facts.why_blocked(self.rule, check.target.name)
+
+
 def _is_suspect(check: StartCheck) -> bool:
     suspicion = check.local.self_check.suspicion
     return suspicion.count > 0 and (check.now < suspicion.until or check.local.on_trial())
@@ -120,17 +130,17 @@ CONSTRAINTS: Mapping[Rule, Callable[[StartCheck], object]] = {
     Rule.HOLD_HERE: lambda check: check.host.facts.holds.get(check.target.name),
     Rule.HOST_VETO: lambda check: check.host.vetoes,
     Rule.ENGINE_AWAY: lambda check: check.host.facts.engines_away.get(check.definition.machine_model),
-    Rule.CLOUD_UNFIT: lambda check: check.host.facts.unfit.get(check.target.name),
+    Rule.CLOUD_UNFIT: Blocked(Rule.CLOUD_UNFIT),
     Rule.CVMFS_AWAY: lambda check: check.unreadable_repository,
-    Rule.CREDENTIALS_AWAY: lambda check: check.host.facts.credentials.get(check.target.name),
+    Rule.CREDENTIALS_AWAY: Blocked(Rule.CREDENTIALS_AWAY),
     Rule.TARGET_NOT_MADE: lambda check: check.local.not_made and check.now < check.local.not_made_until,
     Rule.LOCAL_SUSPECT: _is_suspect,
     Rule.LOCAL_BACK_OFF: _is_paused_here,
     Rule.LOCAL_DRAINED: lambda check: check.now < check.local.drained_until,
     Rule.CAP_FACTORY: _is_at_host_cap,
     Rule.CAP_SPACE: _is_at_space_cap,
-    Rule.QUOTA_UNKNOWN: lambda check: check.host.facts.quota_unknown,
-    Rule.QUOTA_USED_UP: lambda check: check.host.facts.quota.get(check.target.name),
+    Rule.QUOTA_UNKNOWN: Blocked(Rule.QUOTA_UNKNOWN),
+    Rule.QUOTA_USED_UP: Blocked(Rule.QUOTA_USED_UP),
     Rule.FIT_NEVER: lambda check: not placement.fits(check.definition, check.capacity.whole()),
     Rule.TIME_SHORT: lambda check: not placement.has_time(check.definition, check.room, check.now),
     Rule.ROOM_AWAITED: lambda check: check.target.awaited.processors and not check.fits,

@@ -13,7 +13,7 @@ from types import MappingProxyType
 
 import msgspec
 
-from vacnet.api.rules import Decision
+from vacnet.api.rules import Decision, Rule
 from vacnet.config.model import Model, Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.gossip.membership import MetMember
@@ -223,6 +223,10 @@ class MachineNotMade(msgspec.Struct, frozen=True):
     retry_seconds: float
 
 
+EVERY_TARGET = ""
+"""In `HostFacts.blocked`, stands for all targets, also those that are added later."""
+
+
 class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Measurements of the host, and its admin's orders."""
 
@@ -240,16 +244,10 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Machine models that are unavailable, and why."""
     repositories: Mapping[str, str] | None = None
     """CernVM-FS repositories that were checked, and why one is unreadable; None if none are checked."""
-    credentials: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
-    """Targets with credentials, and why their machines would get none; empty: they would."""
     holds: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     """Targets that the admin holds on this host and why."""
-    unfit: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
-    """Targets whose machines can never be servers of this factory's cloud, and why."""
-    quota: Mapping[str, str] = msgspec.field(default_factory=lambda: MappingProxyType({}))
-    """Targets for which a cloud's quota has no room now, and why."""
-    quota_unknown: bool = False
-    """The cloud has not answered since the factory started."""
+    blocked: Mapping[Rule, Mapping[str, str]] = msgspec.field(default_factory=lambda: MappingProxyType({}))
+    """For constraints that only the daemon can check: the targets that each blocks, and why."""
     processors_max: Mapping[str, int] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     """Targets whose machines cannot get all of their `max_processors` here, and how many they can get."""
     crashes: str = ""
@@ -258,6 +256,11 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """What is wrong with the host or its machines."""
     settings_bad: str = ""
     """Why nothing may start: the settings in force are a last good copy read at start."""
+
+    def why_blocked(self, rule: Rule, target: str) -> str:
+        """Return why a constraint in `blocked` stops a target; empty if it does not."""
+        reasons = self.blocked.get(rule)
+        return reasons.get(target) or reasons.get(EVERY_TARGET, "") if reasons else ""
 
 
 class HostChanged(msgspec.Struct, frozen=True):

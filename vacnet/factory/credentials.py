@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 
 from vacnet.api.conditions import Topic
+from vacnet.api.rules import Rule
 from vacnet.config.model import Target
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import HostMonitor, tick
@@ -61,7 +62,8 @@ class CredentialWatch:
             self._report()
 
     def _report(self) -> None:
-        self._host.set_credentials({name: status.error for name, status in self._found.items()})
+        errors = {name: status.error for name, status in self._found.items()}
+        self._host.set_blocked(Rule.CREDENTIALS_AWAY, errors)
         self._warnings.replace(Topic.CREDENTIALS, _problems(self._found))
 
 

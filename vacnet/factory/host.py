@@ -17,8 +17,9 @@ from types import MappingProxyType
 import psutil
 from msgspec.structs import replace
 
-from vacnet.agent.events import HostFacts
+from vacnet.agent.events import EVERY_TARGET, HostFacts
 from vacnet.agent.readiness import MARGIN
+from vacnet.api.rules import Rule
 from vacnet.config.model import Model, Settings
 from vacnet.drivers.host import is_low_on_inodes
 from vacnet.drivers.openstack.quota import Offer
@@ -31,6 +32,7 @@ PROBE_SECONDS = 10.0
 PROBE_TIMEOUT_SECONDS = 8.0
 """Docker under load needs seconds to answer. An engine that is slower could not start a machine either."""
 
+QUOTA_UNKNOWN = "the cloud has not yet told the project's quota"
 NO_INODES = Problem(
     "disk.no-inodes",
     "less than 1% of the inodes on the state directory's disk are free",
@@ -114,17 +116,20 @@ class HostMonitor:
         """Set the CernVM-FS repositories that were checked, each with its problem."""
         self._update(repositories=_as_text(found))
 
-    def set_credentials(self, found: Mapping[str, Problem | None]) -> None:
-        """Set the targets that need credentials, each with why they are missing."""
-        self._update(credentials=_as_text(found))
+    def set_blocked(self, rule: Rule, found: Mapping[str, Problem | None]) -> None:
+        """Set the targets that were checked for a constraint, each with the problem that blocks it."""
+        self._update(blocked=MappingProxyType({**self.facts.blocked, rule: _as_text(found)}))
 
     def set_offer(self, offer: Offer) -> None:
         """Set what the factory's project has room for. This host's load and repositories no longer count."""
         self._is_project = True
-        self._update(
-            quota=offer.no_room,
-            quota_unknown=not offer.is_known,
-            unfit=offer.unfit,
+        blocked = {
+            Rule.CLOUD_UNFIT: offer.unfit,
+            Rule.QUOTA_UNKNOWN: {} if offer.is_known else {EVERY_TARGET: QUOTA_UNKNOWN},
+            Rule.QUOTA_USED_UP: offer.no_room,
+        }
+        self._update(  # all at once, or a machine could start in between
+            blocked=MappingProxyType({**self.facts.blocked, **blocked}),
             processors_max=offer.processors_max,
             repositories=None,
         )

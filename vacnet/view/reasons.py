@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec.structs import replace
 
 from vacnet.agent.capacity import ScheduledTarget
-from vacnet.agent.constraints import StartCheck
+from vacnet.agent.constraints import CONSTRAINTS, Blocked, StartCheck
 from vacnet.agent.readiness import MARGIN, Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Decision, Reason, Rule
@@ -294,14 +294,13 @@ def _numbers(check: StartCheck) -> Mapping[str, float | int | str]:
 
 
 EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
+    **{rule: test for rule, test in CONSTRAINTS.items() if isinstance(test, Blocked)},
     Rule.SHARE_NONE: lambda check: why_no_share(check.target),
     Rule.HOLD_SPACE: lambda check: describe_hold(check.local.hold, check.now),
     Rule.HOLD_HERE: lambda check: check.host.facts.holds[check.target.name],
     Rule.HOST_VETO: lambda check: VETOES[check.host.vetoes[0]](check.host),
     Rule.ENGINE_AWAY: lambda check: check.host.facts.engines_away[check.definition.machine_model],
-    Rule.CLOUD_UNFIT: lambda check: check.host.facts.unfit[check.target.name],
     Rule.CVMFS_AWAY: _repository,
-    Rule.CREDENTIALS_AWAY: lambda check: check.host.facts.credentials[check.target.name],
     Rule.TARGET_NOT_MADE: _not_made,
     Rule.LOCAL_SUSPECT: _suspect,
     Rule.LOCAL_BACK_OFF: _failed_here,
@@ -310,8 +309,6 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.CAP_SPACE: lambda check: describe_cap(
         check.target.space.status, check.claims_before, check.target.claim.size
     ),
-    Rule.QUOTA_UNKNOWN: lambda _check: "the cloud has not yet told the project's quota",
-    Rule.QUOTA_USED_UP: lambda check: check.host.facts.quota[check.target.name],
     Rule.FIT_NEVER: lambda check: why_too_large(check.definition, check.capacity.whole()),
     Rule.TIME_SHORT: _time,
     Rule.ROOM_AWAITED: _awaited,

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from tests import wording
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
+    EVERY_TARGET,
     AgentSettings,
     HostChanged,
     HostFacts,
@@ -20,6 +21,7 @@ from vacnet.agent.events import (
     Ticket,
     Woke,
 )
+from vacnet.api.rules import Rule
 from vacnet.config.model import Model, Target
 from vacnet.decide.placement import Resources, fits
 from vacnet.view.why import why_of
@@ -136,7 +138,9 @@ def test_a_repository_that_hangs_or_is_unknown_keeps_only_those_from_starting_th
 )
 def test_a_target_starts_nothing_while_its_credentials_are_lacking(credentials, is_out):
     target = Target(name="t", target_share=1.0)
-    assert (_unmet(target, HostFacts(credentials=credentials)) == "credentials.away") is is_out
+    assert (
+        _unmet(target, HostFacts(blocked={Rule.CREDENTIALS_AWAY: credentials})) == "credentials.away"
+    ) is is_out
 
 
 @pytest.mark.parametrize(("name", "room_in"), [("other", 5 * HOUR), ("running", None)])
@@ -191,9 +195,9 @@ def _first_start(facts):
 
 
 def test_a_quota_that_is_used_up_is_the_reason_and_a_largest_size_is_kept():
-    started, reason = _first_start(HostFacts(quota={"t": "QUOTA"}))
+    started, reason = _first_start(HostFacts(blocked={Rule.QUOTA_USED_UP: {"t": "QUOTA"}}))
     assert (started, reason.rule, reason.words) == ([], "quota.used-up", "QUOTA")
-    started, reason = _first_start(HostFacts(quota_unknown=True))
+    started, reason = _first_start(HostFacts(blocked={Rule.QUOTA_UNKNOWN: {EVERY_TARGET: "WHY"}}))
     assert (started, reason.rule) == ([], "quota.unknown")
     assert _first_start(HostFacts(processors_max={"t": 4}))[0] == [4]
     assert _first_start(HostFacts())[0] == [8]

@@ -252,7 +252,7 @@ def test_of_all_texts_about_a_host_only_the_reasons_of_the_admin_get_into_its_no
     texts = {one.name: "SECRET" for one in fields if one.type is str}
     tables = {one.name: {"SECRET": "SECRET"} for one in fields if "Mapping" in str(one.type)}
     assert "trouble" in texts
-    assert "credentials" in tables
+    assert "blocked" in tables
     host = _host(texts | tables | {"draining": "new disks", "holds": {"atlas": "held: bad image"}})
     host.note_conflict("SECRET", NOW)
     host.update(PeerContact(0, None), NOW)

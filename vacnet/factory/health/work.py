@@ -22,6 +22,7 @@ from vacnet.api.conditions import (
     USELESS_SECONDS,
     Topic,
 )
+from vacnet.api.rules import Rule
 from vacnet.api.space import MachineState
 from vacnet.factory.health.faults import recent_faults
 from vacnet.factory.health.warnings import Warnings
@@ -216,10 +217,13 @@ def _why_idle(agent: Agent, now: float) -> Iterator[Problem]:
     targets = [one.definition for name, one in agent.scheduler.targets.items() if name in startable]
     too_large = [why_too_large(target, whole) for target in targets if target.target_share > 0]
     facts = agent.host.facts
-    unfit = [facts.unfit.get(target.name) for target in targets if target.target_share > 0]
+    unfit = [
+        facts.why_blocked(Rule.CLOUD_UNFIT, target.name) for target in targets if target.target_share > 0
+    ]
+    waits_for_quota = facts.blocked.get(Rule.QUOTA_USED_UP) or facts.blocked.get(Rule.QUOTA_UNKNOWN)
     if unfit and all(unfit):
         yield Problem("idle.unfit", f"nothing starts here, because no target fits the project: {unfit[0]}")
-    elif too_large and all(too_large) and not (facts.quota or facts.quota_unknown):  # others use a quota
+    elif too_large and all(too_large) and not waits_for_quota:  # then the host only seems small
         yield Problem(
             "idle.too-small",
             f"nothing starts here, because no target's machines fit: {too_large[0]}",
