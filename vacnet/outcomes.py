@@ -30,10 +30,10 @@ from vacnet.quantities import plural, size
 MESSAGE_BYTES_MAX = 1024
 """Only this much of a message is read and kept."""
 
-DRAINED = 290
+EMPTIED = 290
 """The machine did work, and then found its queue empty."""
 QUEUE_EMPTY = 390
-"""The queue is empty, and the machine cannot say whether it did work. It becomes `DRAINED` or `NO_WORK`."""
+"""The queue is empty, and the machine cannot say whether it did work. It becomes `EMPTIED` or `NO_WORK`."""
 NO_WORK = 300
 
 _MESSAGE = re.compile(r"([1-9][0-9][0-9])(?![0-9]):?(.*)", re.DOTALL)
@@ -231,7 +231,7 @@ def _resolve(code: int, ending: Ending) -> int:
     """Replace `QUEUE_EMPTY` by what it means for this machine."""
     if code != QUEUE_EMPTY:
         return code
-    return DRAINED if ending.showed_work else NO_WORK
+    return EMPTIED if ending.showed_work else NO_WORK
 
 
 def _cause(ending: Ending, policy: Policy) -> Message | None:

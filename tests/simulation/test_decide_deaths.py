@@ -220,7 +220,7 @@ def test_a_mutant_to_whom_the_dead_hold_their_tickets_for_ever_is_caught(monkeyp
         assert node is not None
         die(node)
 
-    monkeypatch.setattr("vacnet.agent.space_target.TICKET_KEEP_SECONDS", math.inf)
+    monkeypatch.setattr("vacnet.agent.members.TICKET_KEEP_SECONDS", math.inf)
     with pytest.raises(BrokenPromiseError, match="stuck since"):
         play(
             lambda: {"slow": Scripted(lambda *_: says(300), trial_seconds=3000)},

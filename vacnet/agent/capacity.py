@@ -18,6 +18,7 @@ from vacnet.api.rules import Reason
 from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.placement import Allocation, Placement, Resources, Superslot
+from vacnet.decide.shares import Contender
 from vacnet.decide.target_status import TargetStatus
 
 
@@ -68,6 +69,11 @@ class ScheduledTarget(msgspec.Struct):
     def processors_claimed(self) -> int:
         """Return the processors of its claim or reservation. A claim uses the room that was kept."""
         return max(self.claim.processors, self.reservation.processors)
+
+    def contender(self, awaited: float = 0.0) -> Contender:
+        """Return it with its share and use. Room that is kept for a machine does not count as used."""
+        work = self.status.work - sum(kept.processors * kept.weight for kept in self.status.reservations)
+        return Contender(self.name, self.group, self.definition.target_share, work + awaited)
 
 
 class Capacity(msgspec.Struct):

@@ -136,7 +136,7 @@ CONSTRAINTS: Mapping[Rule, Callable[[StartCheck], object]] = {
     Rule.TARGET_NOT_MADE: lambda check: check.local.not_made and check.now < check.local.not_made_until,
     Rule.LOCAL_SUSPECT: _is_suspect,
     Rule.LOCAL_BACK_OFF: _is_paused_here,
-    Rule.LOCAL_DRAINED: lambda check: check.now < check.local.drained_until,
+    Rule.LOCAL_DRAINED: lambda check: check.now < check.local.emptied_until,
     Rule.CAP_FACTORY: _is_at_host_cap,
     Rule.CAP_SPACE: _is_at_space_cap,
     Rule.QUOTA_UNKNOWN: Blocked(Rule.QUOTA_UNKNOWN),

@@ -4,9 +4,9 @@ The row is computed from the machines each time, so its counts are right after a
 a restart.
 `SavedTarget` is what stays of a target while it is not offered: a pipe may leave it out for a while.
 
-A machine proves that it found work by a file, by its own 2xx message, or by its age. A proof by age is taken
-back if the machine ends with message 300 before `TAKE_BACK` times `fizzle_seconds`: it was only waiting for
-work.
+A machine proves that it found work by a file, by its own 2xx message, or by its age. A proof by age is
+revoked if the machine ends with message 300 before `REVOKE_FACTOR` times `fizzle_seconds`: it was only
+waiting for work.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from msgspec import structs
 
 from vacnet.agent.own_machine import (
     GOOD_VERDICT_SECONDS,
-    TAKE_BACK,
+    REVOKE_FACTOR,
     EndKind,
     MachineCounts,
     OwnMachine,
@@ -79,7 +79,7 @@ class LocalTarget(msgspec.Struct):
     error_at: float | None = None
     verdict_at: float | None = None
     """When a machine last showed that this host is sound."""
-    drained_until: float = 0.0
+    emptied_until: float = 0.0
     """Until when this host starts no machine, because one has found the queue empty after its work."""
     processors_possible: int = 0
     """How many processors this host could give to the target; only known if it takes any back."""
@@ -138,7 +138,7 @@ class LocalTarget(msgspec.Struct):
         """Try the target again on this host. A suspicion stays, because hooks may call this often."""
         self.back_off = structs.replace(self.back_off, until=0.0)
         self.not_made_until = 0.0
-        self.drained_until, self.nowork_ends = 0.0, []
+        self.emptied_until, self.nowork_ends = 0.0, []
 
     def excuse_noworks(self, empty_at: float) -> bool:
         """Forget noworks and a back-off from before the queue was empty; return whether there were any."""
@@ -152,7 +152,7 @@ class LocalTarget(msgspec.Struct):
 
     def age_needed(self) -> float:
         """Return the age in seconds at which a machine counts as proven."""
-        most = float(TAKE_BACK * self.target.fizzle_seconds)
+        most = float(REVOKE_FACTOR * self.target.fizzle_seconds)
         return min(most, max(float(self.target.fizzle_seconds), self.proof_age_seconds))
 
     def proof_seconds(self) -> float:
@@ -222,13 +222,13 @@ class LocalTarget(msgspec.Struct):
             self.message_code, self.message_at = outcome.wire_code, now
         if kind is EndKind.OK:
             self.prove(machine, now)
-        elif kind is EndKind.DRAINED:
-            self._end_drained(machine, now)
+        elif kind is EndKind.EMPTIED:
+            self._end_emptied(machine, now)
         elif kind is EndKind.NOWORK:
             self._end_without_work(machine, lived_seconds, now)
         elif kind in (EndKind.LOCAL_ERROR, EndKind.SILENT):
             self._end_badly(machine, outcome, now)
-        has_successor = kind is not EndKind.DRAINED and not machine.is_leaving
+        has_successor = kind is not EndKind.EMPTIED and not machine.is_leaving
         if has_successor and machine.proved_at is not None and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
             self.open_vacancies(now).append(now + VACANCY_LIVES * lived_seconds)
         if machine.is_inconclusive(lived_seconds):
@@ -263,8 +263,8 @@ class LocalTarget(msgspec.Struct):
         by_age = machine.proved_at is None or machine.proved_by_age
         if by_age and lived_seconds < self.target.fizzle_seconds:
             self._unprove(machine)
-        elif by_age and outcome.unreadable and lived_seconds < TAKE_BACK * self.target.fizzle_seconds:
-            self._take_back(machine, lived_seconds)
+        elif by_age and outcome.unreadable and lived_seconds < REVOKE_FACTOR * self.target.fizzle_seconds:
+            self._revoke_proof(machine, lived_seconds)
         elif self._is_of_age(machine, lived_seconds):
             self.prove(machine, now, by_age=True)
 
@@ -272,28 +272,28 @@ class LocalTarget(msgspec.Struct):
         by_age = self.target.proof is Proof.FIZZLE and not machine.silent
         return by_age and lived_seconds >= max(self.age_needed(), LIFE_SECONDS_MIN)
 
-    def _take_back(self, machine: OwnMachine, lived_seconds: float) -> None:
-        """Take back a proof by age, and require a higher age from the next machines."""
+    def _revoke_proof(self, machine: OwnMachine, lived_seconds: float) -> None:
+        """Revoke a proof by age, and require a higher age from the next machines."""
         self._unprove(machine)
-        most = float(TAKE_BACK * self.target.fizzle_seconds)
+        most = float(REVOKE_FACTOR * self.target.fizzle_seconds)
         self.proof_age_seconds = max(self.proof_age_seconds, min(most, PROOF_AGE_FACTOR * lived_seconds))
 
     def _unprove(self, machine: OwnMachine) -> None:
         if machine.proved_at is not None:
-            self.self_check.take_back()
+            self.self_check.revoke_success()
         machine.proved_at, machine.proved_by_age = None, False
 
-    def _end_drained(self, machine: OwnMachine, now: float) -> None:
+    def _end_emptied(self, machine: OwnMachine, now: float) -> None:
         """Record work, and that there is no more. If the queue is asked, its next answer says so anyway."""
         self.prove(machine, now)
         if self.queue.since is None:
             self.nowork_ends = [*self.nowork_ends, now][-NOWORKS_KEPT:]
         pause = self.target.backoff_seconds if self.queue.since is None else self.target.work_seconds
-        self.drained_until = now + pause
+        self.emptied_until = now + pause
 
     def _end_without_work(self, machine: OwnMachine, lived_seconds: float, now: float) -> None:
         if machine.proved_at is not None:
-            self._take_back(machine, lived_seconds)
+            self._revoke_proof(machine, lived_seconds)
         self.self_check.record_no_work(machine.created_at, now)
         self.nowork_life_seconds = max(self.nowork_life_seconds, lived_seconds)
         self.nowork_ends = [*self.nowork_ends, now][-NOWORKS_KEPT:]
@@ -366,7 +366,7 @@ class LocalTarget(msgspec.Struct):
             self.self_check.suspicion.until,
             self.window.ends_at(),
         ]
-        due += [self.counts(now).changes_at, self.drained_until, self.queue.due]
+        due += [self.counts(now).changes_at, self.emptied_until, self.queue.due]
         return min((at for at in due if at > now), default=math.inf)
 
     # --- the row ----------------------------------------------------------------------------------------

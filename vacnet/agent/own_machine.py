@@ -13,10 +13,10 @@ from vacnet.agent.events import Ticket
 from vacnet.config.model import Proof, Target
 from vacnet.decide.target_status import WindowIdentity
 from vacnet.gossip.rows import BackoffWindow, TargetRow
-from vacnet.outcomes import DRAINED, Blame, Kind, Outcome
+from vacnet.outcomes import EMPTIED, Blame, Kind, Outcome
 
-TAKE_BACK = 6
-"""A message 300 before this many times `fizzle_seconds` takes back a proof by age."""
+REVOKE_FACTOR = 6
+"""A message 300 before this many times `fizzle_seconds` revokes a proof by age."""
 GOOD_VERDICT_SECONDS = 30.0
 """A machine that lives this long shows that the host is sound."""
 
@@ -27,7 +27,7 @@ class EndKind(enum.StrEnum):
     OK = "ok"
     NOWORK = "nowork"
     """It found no work, or failed through the target's fault before it found any."""
-    DRAINED = "drained"
+    EMPTIED = "emptied"
     """It did work, and then found its queue empty."""
     LOCAL_ERROR = "local error"
     SILENT = "ended without a message"
@@ -91,14 +91,14 @@ class OwnMachine(msgspec.Struct):
 def end_kind_of(machine: OwnMachine, outcome: Outcome, lived_seconds: float, target: Target) -> EndKind:
     """Return what a machine's end means, given whether it had found work before."""
     if outcome.kind is Kind.OK:
-        return EndKind.DRAINED if outcome.message.code == DRAINED else EndKind.OK
+        return EndKind.EMPTIED if outcome.message.code == EMPTIED else EndKind.OK
     if outcome.kind is Kind.ERROR and outcome.blame is Blame.FACTORY:
         return EndKind.LOCAL_ERROR
     if outcome.kind is Kind.NEUTRAL:
         silent = lived_seconds < target.fizzle_seconds and machine.proved_at is None and not outcome.stopped
         return EndKind.SILENT if silent else EndKind.NEUTRAL
     only_lived = machine.proved_by_age or target.proof is Proof.HEARTBEAT
-    was_waiting = only_lived and lived_seconds < TAKE_BACK * target.fizzle_seconds
+    was_waiting = only_lived and lived_seconds < REVOKE_FACTOR * target.fizzle_seconds
     if machine.proved_at is None or (outcome.kind is Kind.NOWORK and was_waiting):
         return EndKind.NOWORK
     return EndKind.NEUTRAL
@@ -198,5 +198,5 @@ def _count_tickets(
         window=window,
         tickets=sum(1 << number for number in taken),
         proofs=sum(machine.proved_at is not None for machine in on_tickets),
-        noworks=sum(machine.end_kind in {EndKind.NOWORK, EndKind.DRAINED} for machine in on_tickets),
+        noworks=sum(machine.end_kind in {EndKind.NOWORK, EndKind.EMPTIED} for machine in on_tickets),
     )

@@ -13,7 +13,7 @@ import math
 import msgspec
 
 from vacnet.agent.events import AgentSettings, HostFacts
-from vacnet.agent.space_target import RULE_VERSION
+from vacnet.agent.members import RULE_VERSION
 from vacnet.api.rules import Rule
 from vacnet.gossip.constants import CONFLICT_SECONDS
 from vacnet.gossip.membership import PeerContact

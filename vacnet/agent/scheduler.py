@@ -3,7 +3,7 @@
 `schedule` makes one decision. It runs when something has changed or a timer is due, never on a fixed cycle:
 
     status of each target in the space (`space_target`)
-        -> room for targets below their share (`take_back`, `claims`)
+        -> room for targets below their share (`take_back`, `reservation`)
         -> per target: what keeps it from starting here (`constraints`), then its ticket (`claims`)
         -> pick one of the targets that could start now, at random by share -> claim it, or start the machine
 
@@ -17,26 +17,27 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from random import Random
 from uuid import UUID
 
 from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
-from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation, RoomDemand
+from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import AgentSettings, Effect, StartMachine, Ticket
 from vacnet.agent.local_target import LocalTarget, SavedTarget, new_local_target
+from vacnet.agent.members import CountedMembers, members_of, rule_version_of
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
-from vacnet.agent.space_target import CountedMembers, members_of, new_space_target, rule_version_of
+from vacnet.agent.reservation import KeepRoom
+from vacnet.agent.space_target import new_space_target
 from vacnet.agent.take_back import TakeBack, surplus_by_target
 from vacnet.api.rules import LACKS_ROOM, Decision, Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
-from vacnet.decide.shares import Choice, Contender, Quota, draw, free_soon
+from vacnet.decide.shares import Choice, draw, free_soon
 from vacnet.gossip.rows import CAN_START_MAX, NO_CLAIM, RESERVATION, TargetRow
 from vacnet.gossip.table import Member, Table
 
@@ -200,7 +201,8 @@ class Scheduler:
         updates = (target.space.next_update(now) for target in self.targets.values())
         self.wake(min(updates, default=members.changes_at))
         for name in self.large:
-            self._review_reservation(self.targets[name], members, now)
+            self.keep_room(now).review(self.targets[name])
+            self.wake(self.targets[name].reservation.next_change(now))
         ready = [target for target in self.targets.values() if self._advance_claim(target, now)]
         choice = self._choose(ready, members, now) if ready else None
         vetoes = (Reason("", veto) for veto in self.host.vetoes)
@@ -245,65 +247,11 @@ class Scheduler:
             self.effects += look.review(target)
             self.wake(target.awaited.due)
 
-    def _review_reservation(self, target: ScheduledTarget, members: CountedMembers, now: float) -> None:
-        """Decide whether to keep room for a large target, before others claim what is left."""
-        check = StartCheck(target, self.capacity, now)
-        unmet = check.first_unmet()
-        if unmet is None or unmet in LACKS_ROOM:
-            demand = self._room_demand(target, members, check, able_here=unmet is None)
-            target.reservation.review(demand, partial(self._room_in, target, now), now, self.rng)
-        else:
-            target.reservation.withdraw()
-        self.wake(target.reservation.next_change(now))
-
-    def _room_in(self, target: ScheduledTarget, now: float) -> float | None:
-        """Return the seconds until there is room if this factory keeps it; None if keeping it is no use."""
-        if not placement.frees_gradually(target.definition, self.capacity.whole(), self.capacity.machines()):
-            return None
-        return self.capacity.room_in(target, now)
-
-    def _room_demand(
-        self, target: ScheduledTarget, members: CountedMembers, check: StartCheck, *, able_here: bool
-    ) -> RoomDemand:
-        status = target.space.status
-        others = [self.targets[name] for name in self.large if name != target.name]
-        others_first = any(other.reservation.processors for other in others)
-        if status.state is WindowState.PROBING:
-            kept = (reservation for other in others for reservation in other.space.status.reservations)
-            others_first |= any(placement.can_reuse(target.definition, one, check.now) for one in kept)
-        is_idle = not able_here and check.free.processors > 0
-        return RoomDemand(
-            target=target.definition,
-            window=status.window,
-            allowed=self.quota(target).allowed,
-            patience_seconds=placement.patience_seconds(status, has_free=is_idle),
-            holders=tuple(reservation.factory for reservation in status.reservations),
-            able=able_here or bool(status.candidates),
-            able_here=able_here,
-            idle_here=is_idle,
-            others_first=others_first,
-            factories=members.live + 1,
-        )
-
-    def quota(self, target: ScheduledTarget) -> Quota:
-        """Return how many machines of a target the whole space may keep room for."""
-        with_work = (
-            other
-            for other in self.targets.values()
-            if other is target or not (other.local.hold.held or other.space.status.is_paused)
-        )
-        status, settings = target.space.status, self.settings
-        return Quota(
-            target=target.name,
-            contenders=tuple(
-                _contender(one, one.space.status.processors_awaited * settings.weight)
-                for one in with_work
-                if one.has_share
-            ),
-            capacity=self.space_capacity,
-            size=target.definition.min_processors * settings.weight,
-            startable=placement.startable(status, self.space_processors, settings.factory),
-            left=placement.allowed_by_limits(status),
+    def keep_room(self, now: float) -> KeepRoom:
+        """Return a look at the room that is kept for large targets."""
+        factories = self.members(now).live + 1
+        return KeepRoom(
+            self.capacity, self.large, self.space_processors, self.space_capacity, factories, self.rng, now
         )
 
     def _advance_claim(self, target: ScheduledTarget, now: float) -> bool:
@@ -372,7 +320,7 @@ class Scheduler:
     def _draw_by_share(
         self, targets: Sequence[ScheduledTarget], members: CountedMembers, now: float
     ) -> Choice:
-        contenders = [_contender(target) for target in targets]
+        contenders = [target.contender() for target in targets]
         size = max(target.definition.max_processors for target in targets)
         own = free_soon(self.capacity.free(now).processors, size, self.pause) * self.settings.weight
         running = sum(contender.running for contender in contenders)
@@ -481,13 +429,6 @@ class Scheduler:
             processors_claimed=target.processors_claimed,
             processors_awaited=target.awaited.processors,
         )
-
-
-def _contender(target: ScheduledTarget, awaited: float = 0.0) -> Contender:
-    """Return a target with its share and use. Room that is kept for a machine does not count as used."""
-    definition, status = target.definition, target.status
-    work = status.work - sum(kept.processors * kept.weight for kept in status.reservations)
-    return Contender(definition.name, target.group, definition.target_share, work + awaited)
 
 
 def _pass_over(targets: Sequence[ScheduledTarget], rule: Rule) -> None:

@@ -64,7 +64,7 @@ class SelfCheck(msgspec.Struct):
         if created_at >= self.suspicion.since:
             self.suspicion = host_failures.NOT_SUSPECTED
 
-    def take_back(self) -> None:
+    def revoke_success(self) -> None:
         """Uncount a machine that seemed to have found work, but was only waiting for some."""
         self.found = max(0.0, self.found - 1.0)
 

@@ -1,147 +1,35 @@
 """One target across the space: what all rows say about it, and how that changes its window.
 
-`CountedMembers` are the other factories that count at the moment; `SpaceTarget` follows their rows of one
-target. In its `update`, a machine that ended on one host stops new starts on the others. It opens the next
+In `SpaceTarget.update`, a machine that ended on one host stops new starts on the others. It opens the next
 window if a threshold is passed and a machine of this factory is among the causes, or adopts a window that
 another factory opened. Apart from a restart, nothing else changes a window.
 
-The machines of a silent factory count until it is forgotten, and its tickets for `TICKET_KEEP_SECONDS`. A
-factory that hears no other does not wait for those tickets, because it may be the last one left.
+A factory that hears no other does not wait for the tickets of silent ones, because it may be the last left.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.events import AgentSettings, AskQueue, PersistHold, PersistWindow
 from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.members import CountedMembers
 from vacnet.agent.waking import WakeOrders
 from vacnet.decide import backoff
 from vacnet.decide.backoff import Scale, WindowState
 from vacnet.decide.host_failures import fails_on_most_hosts
-from vacnet.decide.shares import free_soon
 from vacnet.decide.target_status import (
     RESERVATION_SECONDS_MAX,
-    TICKET_KEEP_SECONDS,
     TargetReport,
     TargetStatus,
     TargetTotals,
     status_from_totals,
 )
-from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS, FORGET_SECONDS
-from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.rows import BackoffWindow, TargetRow, merge_holds, merge_windows
-from vacnet.gossip.table import Member, Table, rows_of_target
-
-RULE_VERSION = 3
-"""The newest version of the rules. A space changes its rules at one moment, when its last host is updated."""
-
-
-class OtherFactory(msgspec.Struct, frozen=True, gc=False):
-    """Another factory whose machines count."""
-
-    member: Member
-    live: bool
-    keeps_tickets: bool
-    """Whether its tickets count."""
-    rule_version: int
-
-    def report(self, target: str) -> TargetReport | None:
-        """Return what it reports about a target, or None if it does not offer the target."""
-        row = self.member.targets.find(target)
-        if row is None or row.gone:
-            return None
-        return TargetReport(self.member.name, self.live, self.keeps_tickets, row, self.member.row.weight)
-
-    def is_unchanged(self, report: TargetReport) -> bool:
-        """Return whether nothing has changed since this report."""
-        same = (
-            self.member.targets.find(report.row.target) is report.row
-            and self.member.row.weight == report.weight
-        )
-        return same and (self.live, self.keeps_tickets) == (report.live, report.keeps_tickets)
-
-
-class CountedMembers(msgspec.Struct, frozen=True):
-    """All other factories that count at the moment, silent ones included."""
-
-    by_name: Mapping[str, OtherFactory]
-    live: int
-    """How many of them are live."""
-    changes_at: float
-    """When a silent factory next loses its tickets, or stops counting at all."""
-    rule_version: int
-    """The version of the rules that the space follows: the lowest that a live factory announces."""
-
-    @property
-    def silent(self) -> frozenset[str]:
-        """Return the names of factories that fell silent without saying that they leave."""
-        silent = (one.member for one in self.by_name.values() if not one.live)
-        return frozenset(member.name for member in silent if member.departed_at is None)
-
-    def reports(self, target: str) -> list[TargetReport]:
-        """Return the reports of all factories that offer a target."""
-        factories = self.by_name.values()
-        rows = rows_of_target([one.member.targets for one in factories], target)
-        return [
-            TargetReport(one.member.name, one.live, one.keeps_tickets, row, one.member.row.weight)
-            for one, row in zip(factories, rows, strict=True)
-            if row is not None and not row.gone
-        ]
-
-    def free_work(self, size: int, choice_seconds: Callable[[int], float]) -> float:
-        """Return how much live factories can soon fill with machines of `size`, in processors x weight.
-
-        `choice_seconds` returns how long a factory pauses between two choices, given its processors.
-        """
-        rows = [one.member.row for one in self.by_name.values() if one.live]
-        return sum(
-            free_soon(row.processors_free, size, choice_seconds(row.processors_total)) * row.weight
-            for row in rows
-        )
-
-    def capacity(self) -> float:
-        """Return the capacity of live factories, in processors x weight."""
-        rows = [one.member.row for one in self.by_name.values() if one.live]
-        return sum(row.processors_total * row.weight for row in rows)
-
-    def processors(self) -> int:
-        """Return the processors of all these factories."""
-        return sum(one.member.row.processors_total for one in self.by_name.values())
-
-    def free_processors(self) -> int:
-        """Return the free processors of live factories."""
-        return sum(one.member.row.processors_free for one in self.by_name.values() if one.live)
-
-
-def members_of(table: Table, now: float) -> CountedMembers:
-    """Return the other factories that count at the moment."""
-    found = {}
-    for member in table.counted(now):
-        if member is not table.me:
-            live = member.liveness(now) is Liveness.LIVE
-            keeps_tickets = live or member.heard_at + TICKET_KEEP_SECONDS > now
-            found[member.name] = OtherFactory(member, live, keeps_tickets, rule_version_of(member))
-    ends = (end for one in found.values() if not one.live for end in _ends(one.member))
-    changes_at = min((end for end in ends if end > now), default=math.inf)
-    versions = [one.rule_version for one in found.values() if one.live]
-    return CountedMembers(found, len(versions), changes_at, min([RULE_VERSION, *versions]))
-
-
-def rule_version_of(member: Member) -> int:
-    """Return the newest rules that a factory has. Until its row has arrived, it holds nobody back."""
-    return member.row.rule_version if member.row_version else RULE_VERSION
-
-
-def _ends(member: Member) -> tuple[float, float]:
-    """Return when a factory that is not live loses its tickets, and when it no longer counts."""
-    if member.departed_at is not None:
-        return member.heard_at + TICKET_KEEP_SECONDS, member.departed_at + DEPARTED_COUNTED_SECONDS
-    return member.heard_at + TICKET_KEEP_SECONDS, member.heard_at + FORGET_SECONDS
 
 
 def own_report(local: LocalTarget, settings: AgentSettings, now: float) -> TargetReport:
@@ -319,8 +207,8 @@ class SpaceTarget(msgspec.Struct):
         )
         passed = local.pass_time(now)
         local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)
-        if status.waiting and status.answer.at > local.drained_until - local.target.work_seconds:
-            local.drained_until = 0.0  # the queue has filled again
+        if status.waiting and status.answer.at > local.emptied_until - local.target.work_seconds:
+            local.emptied_until = 0.0  # the queue has filled again
         excused = status.waiting == 0 and local.excuse_noworks(status.answer.at)
         return learned or passed or excused or local.window is not window
 

@@ -53,7 +53,7 @@ from vacnet.factory.past.recorder import Recorder
 from vacnet.factory.past.snapshots import Snapshots
 from vacnet.factory.peers import OwnAddresses, Resolver
 from vacnet.factory.queries.remote import QueryResponder, RemoteFactories
-from vacnet.factory.queues import QueueAsker, commands_in_use
+from vacnet.factory.queues import QueueAsker
 from vacnet.factory.repositories import Repositories
 from vacnet.factory.settings import NO_KEY, LoadedSettings, for_agent, overrides_in_force, waits_for_restart
 from vacnet.factory.systemd import feed_watchdog, notify_systemd
@@ -72,6 +72,7 @@ from vacnet.quantities import plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
 from vacnet.view.notices import OTHER_VERSION, wrong_key_warnings
+from vacnet.view.work import commands_in_use
 
 TRACEBACKS_MAX = 10
 """How many datagrams that crashed the agent are logged with a traceback. All of them are counted."""
@@ -462,9 +463,8 @@ class Factory:
         log_event(event.name, event.fields, warning=event.warning)
         self._record.add_event(event.name, event.fields, warning=event.warning)
         if event.name == OTHER_VERSION:
-            self._warnings.show_for(
-                OTHER_VERSION_SHOWN_SECONDS, Problem(event.name, str(event.fields["why"]))
-            )
+            problem = Problem(event.name, str(event.fields["why"]))
+            self._warnings.show_for(OTHER_VERSION_SHOWN_SECONDS, problem)
 
     # --- numbers ----------------------------------------------------------------------------------------
 

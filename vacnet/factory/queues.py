@@ -13,7 +13,6 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from vacnet.agent.agent import Agent
 from vacnet.agent.events import AskQueue, QueueAnswered
 from vacnet.api.conditions import Topic
 from vacnet.factory.health.warnings import Warnings
@@ -111,9 +110,3 @@ class QueueAsker:
         self._warnings.replace(
             Topic.QUEUES, [one.problem for one in self._failures.values() if one.is_shown(now)]
         )
-
-
-def commands_in_use(agent: Agent) -> dict[str, str]:
-    """Return the `work_command` of each target. None is used while the space follows older rules."""
-    targets = agent.scheduler.targets.items()
-    return {name: one.definition.work_command for name, one in targets if one.local.queue.since is not None}

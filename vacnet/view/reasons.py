@@ -228,8 +228,8 @@ def _awaited(check: StartCheck) -> str:
     return f"machines of other targets were asked to leave; this host waits up to {left} for {processors}"
 
 
-def _drained(check: StartCheck) -> str:
-    left = _until(check, check.local.drained_until)
+def _emptied(check: StartCheck) -> str:
+    left = _until(check, check.local.emptied_until)
     return f"a machine here has just found the queue empty; next attempt in {left}"
 
 
@@ -304,7 +304,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.TARGET_NOT_MADE: _not_made,
     Rule.LOCAL_SUSPECT: _suspect,
     Rule.LOCAL_BACK_OFF: _failed_here,
-    Rule.LOCAL_DRAINED: _drained,
+    Rule.LOCAL_DRAINED: _emptied,
     Rule.CAP_FACTORY: _cap_factory,
     Rule.CAP_SPACE: lambda check: describe_cap(
         check.target.space.status, check.claims_before, check.target.claim.size

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from vacnet.agent.space_target import RULE_VERSION
+from vacnet.agent.members import RULE_VERSION
 from vacnet.gossip.table import Member
 
 NONE_ANNOUNCED = 0

@@ -21,9 +21,9 @@ from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.events import AgentSettings
+from vacnet.agent.members import members_of
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
-from vacnet.agent.space_target import members_of
 from vacnet.api.conditions import FAILING_STREAK
 from vacnet.api.processors import count_processors
 from vacnet.api.space import (

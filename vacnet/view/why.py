@@ -164,7 +164,7 @@ def _growth(scheduler: Scheduler, target: ScheduledTarget) -> GrowthFacts:
 
 
 def _room(scheduler: Scheduler, target: ScheduledTarget, now: float) -> RoomFacts:
-    quota, reservation = scheduler.quota(target), target.reservation
+    quota, reservation = scheduler.keep_room(now).quota(target), target.reservation
     return RoomFacts(
         quota=quota,
         lack=quota.deficit,

@@ -2,9 +2,28 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from vacnet.agent.agent import Agent
+from vacnet.agent.local_target import LocalTarget
 from vacnet.api.answers import WakeResult
+from vacnet.api.conditions import (
+    FAILING_STREAK,
+    NOT_MADE_SECONDS,
+    SETTLING_SECONDS,
+    USELESS_SECONDS,
+    HostCondition,
+)
+from vacnet.api.rules import Rule
 from vacnet.decide.backoff import WindowState
+from vacnet.outcomes import Kind, means
+from vacnet.problems import Problem
+from vacnet.quantities import duration_in_words
+from vacnet.view.reasons import why_too_large
+from vacnet.view.space import view_of
+
+USELESS_ENDS = 6
+"""Within `USELESS_SECONDS`, one of this many machines should find work or report that there is none."""
 
 
 def effect_of_waking(agent: Agent, name: str, now: float) -> WakeResult:
@@ -14,7 +33,119 @@ def effect_of_waking(agent: Agent, name: str, now: float) -> WakeResult:
     results = {
         WakeResult.BACK_OFF_ENDED: status.state is WindowState.BACK_OFF,
         WakeResult.QUEUE_ASKED: local.queue.since is not None,
-        WakeResult.PAUSE_ENDED: now < max(local.back_off.until, local.not_made_until, local.drained_until),
+        WakeResult.PAUSE_ENDED: now < max(local.back_off.until, local.not_made_until, local.emptied_until),
         WakeResult.PROBING: status.state is WindowState.PROBING,
     }
     return next((result for result, applies in results.items() if applies), WakeResult.NOTHING_TO_END)
+
+
+def commands_in_use(agent: Agent) -> dict[str, str]:
+    """Return the `work_command` of each target. None is used while the space follows older rules."""
+    targets = agent.scheduler.targets.items()
+    return {name: one.definition.work_command for name, one in targets if one.local.queue.since is not None}
+
+
+def keeps_failing_to_start(local: LocalTarget, now: float) -> bool:
+    """Return whether creating machines has failed for over a minute, and none has started since."""
+    return local.not_made_seconds >= NOT_MADE_SECONDS and now < local.not_made_until + local.not_made_seconds
+
+
+def _did_well(local: LocalTarget, since: float) -> bool:
+    """Return whether a machine found work since then, or the last one succeeded or reported no work."""
+    ended_well = means(local.message_code, Kind.OK) or means(local.message_code, Kind.NOWORK)
+    return ended_well or (local.proof_at is not None and local.proof_at > since)
+
+
+def startable_targets(agent: Agent) -> frozenset[str]:
+    """Return the targets that this host may start, which excludes drains and holds."""
+    facts = agent.host.facts
+    if facts.draining:
+        return frozenset()
+    targets = agent.scheduler.targets.items()
+    offered = {name for name, one in targets if one.offered and not one.local.hold.held}
+    return frozenset(offered - facts.holds.keys())
+
+
+def why_idle(agent: Agent, now: float) -> Iterator[Problem]:
+    """Yield why this host can never start a machine, if no single veto or constraint shows the problem."""
+    if agent.host.is_settling and now > agent.host.listening_since + SETTLING_SECONDS:
+        yield Problem(
+            "idle.not-synced",
+            "nothing starts here, because this factory hears others but has not got all their news for "
+            f"{duration_in_words(SETTLING_SECONDS)}",
+            "large datagrams may get lost on the way (MTU, firewall): run `vacnet peers check`",
+        )
+    whole, startable = agent.scheduler.capacity.whole(), startable_targets(agent)
+    targets = [one.definition for name, one in agent.scheduler.targets.items() if name in startable]
+    too_large = [why_too_large(target, whole) for target in targets if target.target_share > 0]
+    facts = agent.host.facts
+    unfit = [
+        facts.why_blocked(Rule.CLOUD_UNFIT, target.name) for target in targets if target.target_share > 0
+    ]
+    waits_for_quota = facts.blocked.get(Rule.QUOTA_USED_UP) or facts.blocked.get(Rule.QUOTA_UNKNOWN)
+    if unfit and all(unfit):
+        yield Problem("idle.unfit", f"nothing starts here, because no target fits the project: {unfit[0]}")
+    elif too_large and all(too_large) and not waits_for_quota:  # then the host only seems small
+        yield Problem(
+            "idle.too-small",
+            f"nothing starts here, because no target's machines fit: {too_large[0]}",
+            "raise this host's limits in [factory], or give it a target with smaller machines",
+        )
+
+
+def failing_targets(agent: Agent, now: float) -> list[str]:
+    """Return the targets that fail on all hosts, including this one.
+
+    A target is left out while one of its earlier machines still works here.
+    """
+    here = [
+        name
+        for name, one in agent.scheduler.targets.items()
+        if one.status.window.streak >= FAILING_STREAK
+        and means(one.local.message_code, Kind.ERROR)
+        and not one.local.counts(now).row.proven_running
+    ]
+    return (
+        [one.name for one in view_of(agent, now).targets if one.failing and one.name in here] if here else []
+    )
+
+
+class UselessTargets:
+    """Follows which targets do nothing useful on this host."""
+
+    def __init__(self) -> None:
+        self._useful: dict[str, tuple[float, int]] = {}
+        """By target: when a machine was last useful here, and how many machines had started by then."""
+
+    def find(self, agent: Agent, now: float) -> list[str]:
+        """Return the targets whose machines neither find work nor report that there is none."""
+        before, self._useful, useless = self._useful, {}, []
+        for name, target in agent.scheduler.targets.items():
+            local, running = target.local, target.local.counts(now).row
+            started = local.self_check.starts
+            ended = started - running.machines_running
+            at, started_then = before.get(name, (now, started))
+            if running.proven_running or _did_well(local, at):
+                at, started_then = now, started
+            self._useful[name] = at, started_then
+            # Targets that fail only on this host are reported separately.
+            if (
+                now >= at + USELESS_SECONDS
+                and ended >= started_then + USELESS_ENDS  # without earlier ones, which a drain may have ended
+                and not local.self_check.suspicion.count
+            ):
+                useless.append(name)
+        return useless
+
+
+def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition, Problem]]:
+    """Yield the targets that fail only on this host, and those whose machines cannot be created."""
+    for name, target in agent.scheduler.targets.items():
+        if (suspicion := target.local.self_check.suspicion).count:
+            what = "find work elsewhere but not here" if suspicion.no_work else "fail here but not elsewhere"
+            text = f"{name} machines {what}, so this host seems to be at fault"
+            remedy = "`vacnet machines --ended 20` shows how they ended"
+            yield HostCondition.BLACK_HOLE, Problem("host.black-hole", text, remedy)
+        if keeps_failing_to_start(target.local, now):
+            text = f"{name} machines cannot start here: {target.local.not_made}"
+            yield HostCondition.NOT_MADE, Problem("host.cannot-start", text)

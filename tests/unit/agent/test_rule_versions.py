@@ -10,9 +10,9 @@ from tests.simulation.talker import Talker
 from tests.simulation.world import Scenario, World
 from tests.unit.gossip.net import space
 from vacnet.agent.events import AgentSettings
+from vacnet.agent.members import RULE_VERSION
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
-from vacnet.agent.space_target import RULE_VERSION
 from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.rows import FactoryRow
 from vacnet.view.rule_versions import rule_version_trouble

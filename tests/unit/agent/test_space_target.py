@@ -7,8 +7,9 @@ from tests.unit.agent.test_local_target import outcome
 from tests.unit.gossip.net import row_of, space
 from vacnet.agent.events import AgentSettings, Ticket
 from vacnet.agent.local_target import new_local_target
+from vacnet.agent.members import members_of
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.space_target import members_of, new_space_target
+from vacnet.agent.space_target import new_space_target
 from vacnet.config.model import Target
 from vacnet.decide.backoff import Scale
 from vacnet.decide.target_status import status_of

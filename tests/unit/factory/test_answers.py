@@ -14,9 +14,10 @@ from vacnet.api.space import FactoryState
 from vacnet.config.model import Model, Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.factory.control import answers
-from vacnet.factory.control.answers import conditions, keeps_failing_to_start, numbers
+from vacnet.factory.control.answers import conditions, numbers
 from vacnet.factory.health.warnings import Warnings
 from vacnet.problems import Problem
+from vacnet.view.work import keeps_failing_to_start
 
 NOW = 1000.0
 

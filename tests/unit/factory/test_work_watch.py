@@ -86,7 +86,7 @@ async def test_machines_that_go_on_failing_are_told_once_with_the_last_reason(sa
 
 
 async def test_machines_that_do_nothing_useful_for_hours_are_told_however_they_end(monkeypatch):
-    monkeypatch.setattr(work, "USELESS_SECONDS", LONG)
+    monkeypatch.setattr("vacnet.view.work.USELESS_SECONDS", LONG)
     site = Site()
     assert await site.run(LONG - 60.0, b"100 removed by a cleaner") == ()
     (problem,) = await site.run(120.0, b"100 removed by a cleaner")
@@ -95,8 +95,8 @@ async def test_machines_that_do_nothing_useful_for_hours_are_told_however_they_e
 
 
 async def test_machines_that_a_drain_has_ended_are_no_failures(monkeypatch):
-    monkeypatch.setattr(work, "USELESS_SECONDS", LONG)
-    monkeypatch.setattr(work, "USELESS_ENDS", 2)
+    monkeypatch.setattr("vacnet.view.work.USELESS_SECONDS", LONG)
+    monkeypatch.setattr("vacnet.view.work.USELESS_ENDS", 2)
     site = Site()
     await site.run(60.0, DONE)
     site.agent.handle(HostChanged(HostFacts(draining="new DIMMs")), site.now)
@@ -107,7 +107,7 @@ async def test_machines_that_a_drain_has_ended_are_no_failures(monkeypatch):
 
 @pytest.mark.parametrize("said", [EMPTY, DONE])
 async def test_an_empty_queue_and_work_are_no_fault(said, monkeypatch):
-    monkeypatch.setattr(work, "USELESS_SECONDS", LONG / 2)
+    monkeypatch.setattr("vacnet.view.work.USELESS_SECONDS", LONG / 2)
     site = Site()
     assert await site.run(LONG, said) == ()
     assert await site.run(60.0, NO_SQUID) == ()

@@ -21,10 +21,10 @@ from vacnet.agent.events import (
     Woke,
 )
 from vacnet.agent.local_target import new_local_target
+from vacnet.agent.members import members_of
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
-from vacnet.agent.space_target import members_of
 from vacnet.config.model import Model, Target
 from vacnet.decide.target_status import status_of
 from vacnet.gossip.activity import RecentActivity

@@ -19,7 +19,6 @@ import msgspec
 
 from vacnet import __version__
 from vacnet.agent.agent import Agent
-from vacnet.agent.local_target import LocalTarget
 from vacnet.api.answers import (
     HISTORY_SECONDS_MAX,
     Accounting,
@@ -39,7 +38,7 @@ from vacnet.api.answers import (
     TimelineState,
     WhyState,
 )
-from vacnet.api.conditions import CONDITION_OF_RULE, NOT_MADE_SECONDS, TOPICS, HostCondition, Topic
+from vacnet.api.conditions import CONDITION_OF_RULE, TOPICS, HostCondition, Topic
 from vacnet.api.space import FactoryState
 from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
@@ -74,6 +73,7 @@ from vacnet.view.reasons import host_conditions
 from vacnet.view.rule_versions import rule_version_trouble
 from vacnet.view.space import view_of, with_proofs
 from vacnet.view.why import why_of
+from vacnet.view.work import target_conditions
 
 ACCOUNTED_MAX = 5000
 """How many machines one answer may have, which is about 2 MB."""
@@ -104,15 +104,7 @@ def _problems(
     )
     for model, why in agent.host.facts.engines_away.items():
         yield HostCondition.ENGINE, Problem("engine.unavailable", f"{model}: {why}")
-    for name, target in agent.scheduler.targets.items():
-        if (suspicion := target.local.self_check.suspicion).count:
-            what = "find work elsewhere but not here" if suspicion.no_work else "fail here but not elsewhere"
-            text = f"{name} machines {what}, so this host seems to be at fault"
-            remedy = "`vacnet machines --ended 20` shows how they ended"
-            yield HostCondition.BLACK_HOLE, Problem("host.black-hole", text, remedy)
-        if keeps_failing_to_start(target.local, now):
-            text = f"{name} machines cannot start here: {target.local.not_made}"
-            yield HostCondition.NOT_MADE, Problem("host.cannot-start", text)
+    yield from target_conditions(agent, now)
 
 
 def numbers(
@@ -370,8 +362,3 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         links = ((one.name, one.link) for one in self.agent.gossip.table.factories.values())
         answered = {address: name for name, link in links if link for address in link.sources}
         return factory_peers.pair(self.resolver.peers(), factories, self.own_addresses(), answered)
-
-
-def keeps_failing_to_start(local: LocalTarget, now: float) -> bool:
-    """Return whether creating machines has failed for over a minute, and none has started since."""
-    return local.not_made_seconds >= NOT_MADE_SECONDS and now < local.not_made_until + local.not_made_seconds

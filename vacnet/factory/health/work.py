@@ -7,22 +7,12 @@ empty queue is not a problem, and neither is a host that is drained, held, or ha
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from vacnet.agent.agent import Agent
-from vacnet.agent.local_target import LocalTarget
-from vacnet.api.conditions import (
-    DONE_SECONDS,
-    FAILING_STREAK,
-    RECOVERY_SECONDS,
-    SETTLING_SECONDS,
-    STARTING_SECONDS,
-    USELESS_SECONDS,
-    Topic,
-)
-from vacnet.api.rules import Rule
+from vacnet.api.conditions import DONE_SECONDS, RECOVERY_SECONDS, STARTING_SECONDS, Topic
 from vacnet.api.space import MachineState
 from vacnet.factory.health.faults import recent_faults
 from vacnet.factory.health.warnings import Warnings
@@ -30,20 +20,16 @@ from vacnet.factory.host import boot_seconds, tick
 from vacnet.machines.directory import SHUTDOWN_MESSAGE, modified_ns
 from vacnet.machines.lifecycle import State
 from vacnet.machines.spec import JOBOUTPUTS
-from vacnet.outcomes import Kind, means
 from vacnet.problems import Problem
 from vacnet.quantities import duration_in_words, plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
-from vacnet.view.reasons import why_too_large
-from vacnet.view.space import view_of
+from vacnet.view.work import UselessTargets, failing_targets, startable_targets, why_idle
 
 CHECK_SECONDS = 5.0
 MACHINES_READ = 100
 """How many ended machines are searched for the last one of a failing target."""
 MESSAGE_CHARACTERS_MAX = 200
-USELESS_ENDS = 6
-"""Within `USELESS_SECONDS`, one of this many machines should find work or report that there is none."""
 KILLED_SECONDS = 60.0
 """A machine that is stopped is killed after its grace period, and should end long before this much more."""
 DONE = "done"
@@ -76,8 +62,7 @@ class WorkWatch:
         self._report_trouble = report_trouble
         self._since: dict[tuple[str, str], float] = {}
         """When each machine was first seen in its state, by id and state."""
-        self._useful: dict[str, tuple[float, int]] = {}
-        """By target: when a machine was last useful here, and how many machines had started by then."""
+        self._useless = UselessTargets()
         self._failing: dict[str, tuple[Problem, float]] = {}
         """By target: its warning, which does not change, and the earliest time at which it may end."""
 
@@ -105,9 +90,9 @@ class WorkWatch:
     async def check_targets(self, now: float) -> None:
         """Warn of failing targets; `now` is in seconds of CLOCK_BOOTTIME."""
         agent = self._agent()
-        startable = _startable_targets(agent)
-        found = dict.fromkeys(self._useless_targets(agent, now), USELESS) | dict.fromkeys(
-            _failing_targets(agent, now), FAILING
+        startable = startable_targets(agent)
+        found = dict.fromkeys(self._useless.find(agent, now), USELESS) | dict.fromkeys(
+            failing_targets(agent, now), FAILING
         )
         for name, cause in found.items():
             problem = self._failing[name][0] if name in self._failing else await self._describe(name, cause)
@@ -116,27 +101,7 @@ class WorkWatch:
             if name not in startable or now >= until:
                 del self._failing[name]
         self._warnings.replace(Topic.MACHINES, [problem for problem, _until in self._failing.values()])
-        self._warnings.replace(Topic.IDLE, _why_idle(agent, now))
-
-    def _useless_targets(self, agent: Agent, now: float) -> list[str]:
-        """Return the targets whose machines neither find work nor report that there is none."""
-        before, self._useful, useless = self._useful, {}, []
-        for name, target in agent.scheduler.targets.items():
-            local, running = target.local, target.local.counts(now).row
-            started = local.self_check.starts
-            ended = started - running.machines_running
-            at, started_then = before.get(name, (now, started))
-            if running.proven_running or _did_well(local, at):
-                at, started_then = now, started
-            self._useful[name] = at, started_then
-            # Targets that fail only on this host are reported separately.
-            if (
-                now >= at + USELESS_SECONDS
-                and ended >= started_then + USELESS_ENDS  # without earlier ones, which a drain may have ended
-                and not local.self_check.suspicion.count
-            ):
-                useless.append(name)
-        return useless
+        self._warnings.replace(Topic.IDLE, why_idle(agent, now))
 
     async def _describe(self, target: str, cause: Problem) -> Problem:
         """Return a warning for a target, with the message of its last machine here, and what to do."""
@@ -186,63 +151,3 @@ def _stuck_warning(machine: MachineState, state: str, seconds: float) -> Problem
             f"see `vacnet events --target {machine.target}`, and {stop} to give up",
         )
     return None
-
-
-def _did_well(local: LocalTarget, since: float) -> bool:
-    """Return whether a machine found work since then, or the last one succeeded or reported no work."""
-    ended_well = means(local.message_code, Kind.OK) or means(local.message_code, Kind.NOWORK)
-    return ended_well or (local.proof_at is not None and local.proof_at > since)
-
-
-def _startable_targets(agent: Agent) -> frozenset[str]:
-    """Return the targets that this host may start, which excludes drains and holds."""
-    facts = agent.host.facts
-    if facts.draining:
-        return frozenset()
-    targets = agent.scheduler.targets.items()
-    offered = {name for name, one in targets if one.offered and not one.local.hold.held}
-    return frozenset(offered - facts.holds.keys())
-
-
-def _why_idle(agent: Agent, now: float) -> Iterator[Problem]:
-    """Yield why this host can never start a machine, if no single veto or constraint shows the problem."""
-    if agent.host.is_settling and now > agent.host.listening_since + SETTLING_SECONDS:
-        yield Problem(
-            "idle.not-synced",
-            "nothing starts here, because this factory hears others but has not got all their news for "
-            f"{duration_in_words(SETTLING_SECONDS)}",
-            "large datagrams may get lost on the way (MTU, firewall): run `vacnet peers check`",
-        )
-    whole, startable = agent.scheduler.capacity.whole(), _startable_targets(agent)
-    targets = [one.definition for name, one in agent.scheduler.targets.items() if name in startable]
-    too_large = [why_too_large(target, whole) for target in targets if target.target_share > 0]
-    facts = agent.host.facts
-    unfit = [
-        facts.why_blocked(Rule.CLOUD_UNFIT, target.name) for target in targets if target.target_share > 0
-    ]
-    waits_for_quota = facts.blocked.get(Rule.QUOTA_USED_UP) or facts.blocked.get(Rule.QUOTA_UNKNOWN)
-    if unfit and all(unfit):
-        yield Problem("idle.unfit", f"nothing starts here, because no target fits the project: {unfit[0]}")
-    elif too_large and all(too_large) and not waits_for_quota:  # then the host only seems small
-        yield Problem(
-            "idle.too-small",
-            f"nothing starts here, because no target's machines fit: {too_large[0]}",
-            "raise this host's limits in [factory], or give it a target with smaller machines",
-        )
-
-
-def _failing_targets(agent: Agent, now: float) -> list[str]:
-    """Return the targets that fail on all hosts, including this one.
-
-    A target is left out while one of its earlier machines still works here.
-    """
-    here = [
-        name
-        for name, one in agent.scheduler.targets.items()
-        if one.status.window.streak >= FAILING_STREAK
-        and means(one.local.message_code, Kind.ERROR)
-        and not one.local.counts(now).row.proven_running
-    ]
-    return (
-        [one.name for one in view_of(agent, now).targets if one.failing and one.name in here] if here else []
-    )

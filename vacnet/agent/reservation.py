@@ -1,0 +1,91 @@
+"""Decides whether this host keeps room for a large target, which smaller machines would otherwise starve.
+
+`claims.OwnReservation` has the steps of a reservation; this module works out what the space needs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from random import Random
+
+import msgspec
+
+from vacnet.agent.capacity import Capacity, ScheduledTarget
+from vacnet.agent.claims import RoomDemand
+from vacnet.agent.constraints import StartCheck
+from vacnet.api.rules import LACKS_ROOM
+from vacnet.decide import placement
+from vacnet.decide.backoff import WindowState
+from vacnet.decide.shares import Quota
+
+
+class KeepRoom(msgspec.Struct, frozen=True):
+    """One look at the large targets of a host."""
+
+    capacity: Capacity
+    large: Sequence[str]
+    space_processors: int
+    space_capacity: float
+    """Processors x weight of live factories."""
+    factories: int
+    rng: Random
+    now: float
+
+    def review(self, target: ScheduledTarget) -> None:
+        """Move the room that this host keeps for a target one step on, before others claim what is left."""
+        check = StartCheck(target, self.capacity, self.now)
+        unmet = check.first_unmet()
+        if unmet is None or unmet in LACKS_ROOM:
+            demand = self._demand(check, able_here=unmet is None)
+            target.reservation.review(demand, partial(self._room_in, target), self.now, self.rng)
+        else:
+            target.reservation.withdraw()
+
+    def quota(self, target: ScheduledTarget) -> Quota:
+        """Return how many machines of a target the whole space may keep room for."""
+        with_work = (
+            other
+            for other in self.capacity.targets.values()
+            if other is target or not (other.local.hold.held or other.space.status.is_paused)
+        )
+        status, settings = target.space.status, self.capacity.host.settings
+        return Quota(
+            target=target.name,
+            contenders=tuple(
+                one.contender(one.space.status.processors_awaited * settings.weight)
+                for one in with_work
+                if one.has_share
+            ),
+            capacity=self.space_capacity,
+            size=target.definition.min_processors * settings.weight,
+            startable=placement.startable(status, self.space_processors, settings.factory),
+            left=placement.allowed_by_limits(status),
+        )
+
+    def _room_in(self, target: ScheduledTarget) -> float | None:
+        """Return the seconds until there is room if this factory keeps it; None if keeping it is no use."""
+        if not placement.frees_gradually(target.definition, self.capacity.whole(), self.capacity.machines()):
+            return None
+        return self.capacity.room_in(target, self.now)
+
+    def _demand(self, check: StartCheck, *, able_here: bool) -> RoomDemand:
+        target, status = check.target, check.target.space.status
+        others = [self.capacity.targets[name] for name in self.large if name != target.name]
+        others_first = any(other.reservation.processors for other in others)
+        if status.state is WindowState.PROBING:
+            kept = (reservation for other in others for reservation in other.space.status.reservations)
+            others_first |= any(placement.can_reuse(target.definition, one, self.now) for one in kept)
+        is_idle = not able_here and check.free.processors > 0
+        return RoomDemand(
+            target=target.definition,
+            window=status.window,
+            allowed=self.quota(target).allowed,
+            patience_seconds=placement.patience_seconds(status, has_free=is_idle),
+            holders=tuple(reservation.factory for reservation in status.reservations),
+            able=able_here or bool(status.candidates),
+            able_here=able_here,
+            idle_here=is_idle,
+            others_first=others_first,
+            factories=self.factories,
+        )
