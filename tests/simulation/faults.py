@@ -16,7 +16,7 @@ from random import Random
 from msgspec.structs import replace
 
 from tests.simulation import strangers
-from tests.simulation.talker import Talker
+from tests.simulation.gossip_only import GossipOnly
 from tests.simulation.world import Disk
 from vacnet.agent.events import KeysChanged, RestoredMachine, Stopping, Ticket
 from vacnet.gossip.rows import BackoffWindow
@@ -261,7 +261,7 @@ def _edit_keys(storm, keys, rng):
 
 def _change_rules(storm, rng):
     node = _some(rng, storm.up())
-    if node is not None and isinstance(node.agent, Talker):
+    if node is not None and isinstance(node.agent, GossipOnly):
         storm.did["rule-versions"] += 1
         node.agent.restate(node.now, rng.randint(1, 3))
         node.carry_out()

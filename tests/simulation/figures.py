@@ -12,9 +12,9 @@ from functools import partial
 from random import Random
 
 from tests.simulation.checkers import Checker
+from tests.simulation.gossip_only import GossipOnly
 from tests.simulation.guards import IP_UDP_BYTES
 from tests.simulation.storm import Plan, Storm
-from tests.simulation.talker import Talker
 from tests.simulation.world import Weather
 from vacnet.config.model import Target
 from vacnet.gossip.constants import SAVED_MEMBERS_MAX, heartbeat_seconds
@@ -179,8 +179,8 @@ def _write_on(space, node, rng):
 def _write(node, rng, *, urgent):
     """Write a row and return its stamp."""
     target = rng.choice(TARGETS).name
-    if not isinstance(node.agent, Talker):
-        raise TypeError(f"{node.name} is no talker that runs")
+    if not isinstance(node.agent, GossipOnly):
+        raise TypeError(f"{node.name} is no running factory that only gossips")
     node.agent.write(target, node.now, urgent=urgent)
     node.carry_out()
     return node.agent.gossip.table.me.targets[target].digest

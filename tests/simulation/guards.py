@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tests.simulation.checkers import BrokenPromiseError, Checker, OneMachineATicket, TablesEqual
-from tests.simulation.talker import Wrote
+from tests.simulation.gossip_only import Wrote
 from tests.simulation.world import Booted
 from vacnet.agent.events import PersistEpoch
 from vacnet.gossip import replication

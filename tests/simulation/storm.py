@@ -18,8 +18,8 @@ from random import Random
 
 from tests.simulation import faults
 from tests.simulation.checkers import BrokenPromiseError
+from tests.simulation.gossip_only import GossipOnly
 from tests.simulation.payloads import Always, Queue
-from tests.simulation.talker import Talker
 from tests.simulation.world import Scenario, Weather, World
 from vacnet.agent.agent import Agent
 from vacnet.config.model import Proof, Target
@@ -30,7 +30,7 @@ FACTORIES = (3, 200)
 AGENTS_MAX = 24
 """Of whole agents fewer: each decides, which costs ten times the gossip."""
 AGENTS_EVERY = 4
-"""One seed in so many is of whole agents, the others of talkers."""
+"""One seed in so many is of whole agents, the others of factories that only gossip."""
 CHAOS_SECONDS = 600.0
 SHORTEST_SECONDS = 60.0
 """Of chaos, when a plan is narrowed."""
@@ -38,8 +38,8 @@ WEATHERS = ("loss", "duplicates", "delay", "reordering", "flips")
 EVENTS = tuple(faults.EVENTS)
 KINDS = (*WEATHERS, *EVENTS)
 """Every kind of fault, by its name on the command line."""
-FOR_TALKERS = frozenset({"rule-versions"})
-"""What only a talker can be told to do: an agent's rule version is its release's."""
+GOSSIP_ONLY_FAULTS = frozenset({"rule-versions"})
+"""What a whole agent cannot be told to do: its rule version is its release's."""
 UNTIMELY = frozenset({
     "loss", "flips", "reordering", "partition", "one-way", "pause", "twin", "rename", "new-address",
     "wiped-disk", "key-rotation", "clock-step",
@@ -64,14 +64,14 @@ class Plan:
     faults: frozenset[str]
     seconds: float = CHAOS_SECONDS
     agents: bool = False
-    """Whole agents with toy machines; else talkers."""
+    """Whole agents with toy machines; else factories that only gossip."""
 
     def rng(self, purpose):
         """Return the generator of a purpose: the same whatever else the plan holds."""
         return Random(f"{self.seed} {purpose}")
 
     def cost(self):
-        """Return about how many datagrams it takes, one of an agent counted as ten of a talker."""
+        """Return about how many datagrams it takes, one of a whole agent counted as ten."""
         each = self.factories / 5 + 6  # a beat of five seconds to each other, syncs, and what faults bring
         return self.seconds * self.factories * each * (10 if self.agents else 1)
 
@@ -79,7 +79,7 @@ class Plan:
         """Return the command that replays it."""
         kinds = ",".join(kind for kind in KINDS if kind in self.faults) or "none"
         size = f"--factories {self.factories} --chaos {self.seconds:g}"
-        of = "agents" if self.agents else "talkers"
+        of = "agents" if self.agents else "gossip"
         return f"python -m tests.simulation.swarm --seeds {self.seed} {size} --of {of} --faults {kinds}"
 
 
@@ -90,7 +90,7 @@ def draw(seed):
     least, most = FACTORIES[0], AGENTS_MAX if agents else FACTORIES[1]
     factories = round(least * (most / least) ** rng.random())
     tossed = frozenset(kind for kind in KINDS if rng.random() < 1 / 2)
-    return Plan(seed, factories, tossed - FOR_TALKERS if agents else tossed, agents=agents)
+    return Plan(seed, factories, tossed - GOSSIP_ONLY_FAULTS if agents else tossed, agents=agents)
 
 
 def narrower(plan):
@@ -124,8 +124,8 @@ def weather(plan):
 def worked_on(plan):
     """Return the targets: agents work on one without work and on a queue that is filled twice.
 
-    Talkers only talk of theirs: few or many, with names short or long, so that tables take one datagram or
-    several.
+    The others only gossip of theirs: few or many, with names short or long, so that tables take one
+    datagram or several.
     """
     if plan.agents:
         return tuple(
@@ -158,7 +158,7 @@ class Storm(World):
             behaviours=lambda: {"idle": Always(300), "queue": Queue(JOBS, work_seconds=30)},
             weather=weather(plan),
             seconds=plan.seconds,
-            make=Agent if plan.agents else Talker,
+            make=Agent if plan.agents else GossipOnly,
             random_hosts=True,
         )
         super().__init__(scenario, plan.seed, guards, plan.rng("space"), plan.rng("network"))

@@ -122,7 +122,7 @@ def main(words):
     parser.add_argument("--factories", type=int, help="instead of what the seed draws")
     parser.add_argument("--faults", help=f"instead of what the seed draws: none, or of {','.join(KINDS)}")
     parser.add_argument("--chaos", type=float, default=600.0, help="virtual seconds of faults")
-    parser.add_argument("--of", choices=("talkers", "agents"), help="instead of what the seed draws")
+    parser.add_argument("--of", choices=("gossip", "agents"), help="instead of what the seed draws")
     parser.add_argument("--narrow", action="store_true", help="narrow what fails")
     given = parser.parse_args(words)
     began, plans = time.monotonic(), _plans(given)

@@ -17,8 +17,8 @@ from msgspec.structs import replace
 from tests.simulation.checkers import BrokenPromiseError
 from tests.simulation.decide_space import HOUR, LOSSY, play, scheduler, target
 from tests.simulation.payloads import Queue
-from tests.simulation.pencil import wrong
 from tests.simulation.reserved import NoMoreThanLacking
+from tests.simulation.why_checker import wrong
 from vacnet.agent.claims import RoomDemand
 from vacnet.agent.scheduler import Scheduler
 from vacnet.decide.shares import Quota
@@ -88,7 +88,7 @@ def test_room_that_is_kept_in_vain_is_given_up_and_others_have_their_turn():
 
 
 @pytest.mark.slow
-def test_a_pencil_finds_the_same_quota():
+def test_the_quota_in_a_proof_follows_from_its_other_numbers():
     wrongs: list[list[str]] = []
     kept: list[int] = []
 

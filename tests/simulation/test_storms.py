@@ -67,12 +67,18 @@ def test_every_kind_of_fault_takes_effect_where_it_is_asked_for():
 
 def test_each_fault_is_in_half_of_the_seeds_and_sizes_are_log_uniform():
     plans = [draw(seed) for seed in range(2000)]
-    talkers = [plan for plan in plans if not plan.agents]
+    gossip_only = [plan for plan in plans if not plan.agents]
     for kind in EVENTS:
-        assert 0.4 < sum(kind in plan.faults for plan in talkers) / len(talkers) < 0.6
-    small = sum(plan.factories <= 24 for plan in talkers) / len(talkers)  # 24 is the middle of 3 and 200
+        assert 0.4 < sum(kind in plan.faults for plan in gossip_only) / len(gossip_only) < 0.6
+    small = sum(plan.factories <= 24 for plan in gossip_only) / len(
+        gossip_only
+    )  # 24 is the middle of 3 and 200
     assert 0.45 < small < 0.55
-    assert {min(plan.factories for plan in talkers), max(plan.factories for plan in talkers)} <= {3, 199, 200}
+    assert {min(plan.factories for plan in gossip_only), max(plan.factories for plan in gossip_only)} <= {
+        3,
+        199,
+        200,
+    }
 
 
 def test_a_failing_plan_is_narrowed_and_tells_how_to_replay_it(monkeypatch):
@@ -82,7 +88,7 @@ def test_a_failing_plan_is_narrowed_and_tells_how_to_replay_it(monkeypatch):
     monkeypatch.setattr("tests.simulation.swarm.attempt", fails_by_crashes_of_four)
     words = narrowed(Plan(5, 100, frozenset(KINDS)), "it failed")
     assert words == (
-        "python -m tests.simulation.swarm --seeds 5 --factories 6 --chaos 60 --of talkers --faults crash"
+        "python -m tests.simulation.swarm --seeds 5 --factories 6 --chaos 60 --of gossip --faults crash"
     )
 
 

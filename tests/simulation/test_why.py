@@ -1,4 +1,4 @@
-"""Every proof that an agent gives at any moment of its life can be checked with a pencil."""
+"""Every proof that an agent gives at any moment of its life follows from its own numbers."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from tests.simulation.payloads import Always, Queue
-from tests.simulation.pencil import wrong
+from tests.simulation.why_checker import wrong
 from tests.simulation.world import Scenario, Weather, run
 from vacnet.agent.agent import Agent
 from vacnet.config.model import Proof, Target
@@ -69,7 +69,7 @@ def _proofs(seed, check):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_a_pencil_finds_the_same(seed):
+def test_every_number_of_a_proof_follows_from_the_others(seed):
     states = Counter()
     wrongs = Counter()
 

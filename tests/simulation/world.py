@@ -299,7 +299,7 @@ class Scenario:
     calm_seconds: float = 30.0
     """At the end, with good weather and no partition."""
     make: Callable[..., Any] = Agent
-    """What a factory is: an agent, or a talker."""
+    """What a factory is: an agent, or one that only gossips."""
     random_hosts: bool = False
     """Factories list any one before them, and their monotonic clocks begin anywhere."""
 

@@ -29,9 +29,9 @@ from random import Random
 import msgspec
 from textual.pilot import Pilot
 
-from tests.unit.cli.canned import answering
-from tests.unit.console import scenes
-from tests.unit.console.builders import GIB, make_factory, make_machine, make_target, make_view
+from tests.support import scenes
+from tests.support.answer_builders import GIB, make_factory, make_machine, make_target, make_view
+from tests.support.canned_factory import answering
 from tools.bench.figure import Figure, quantile, quantiles
 from tools.bench.plain_screen import PlainScreen
 from tools.bench.start_up import seconds_of

@@ -101,10 +101,17 @@ def judge_commit(commit: str, names: Sequence[str], seed: int) -> Verdicts:
         kept = () if (tree / "vacnet" / "agent" / "timer.py").exists() else ("node.py",)
         ours, theirs = CHECKOUT / "vacnet" / "simulate", tree / "vacnet" / "simulate"
         shutil.copytree(ours, theirs, ignore=shutil.ignore_patterns("__pycache__", *kept), dirs_exist_ok=True)
+        shutil.copytree(ours.parent, theirs.parent, copy_function=_copy_if_missing, dirs_exist_ok=True)
         command = (sys.executable, "-m", __spec__.name, *names, "--seed", str(seed), "--json", str(file))
         environment = {**os.environ, "PYTHONPATH": str(CHECKOUT)}  # after the directory that it runs in
         subprocess.run(command, cwd=tree, env=environment, stdout=subprocess.DEVNULL, check=True)
         return msgspec.json.decode(file.read_bytes(), type=dict[str, Verdict])
+
+
+def _copy_if_missing(source: str, destination: str) -> None:
+    """Add a module that our simulation may import. The rules of a commit import none that it lacks."""
+    if source.endswith(".py") and not Path(destination).exists():
+        shutil.copy(source, destination)
 
 
 def compare(commit: str, names: Sequence[str], seed: int) -> None:

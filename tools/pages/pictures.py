@@ -16,7 +16,7 @@ from pathlib import Path
 from rich.terminal_theme import TerminalTheme
 from textual.filter import NoColor
 
-from tests.unit.console.builders import NOW
+from tests.support.answer_builders import NOW
 from tools.pages.screen_svg import DARK, LIGHT, screen_svg, screen_text
 from tools.pages.sites import DRAINING, OVERLOADED, SILENT, SUSPECT, Site, SiteSource
 from vacnet.cli.files import read_scenario_file

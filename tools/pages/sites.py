@@ -11,8 +11,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from tests.unit.console import scenes
-from tests.unit.console.builders import NOW, make_factory, make_target, make_view
+from tests.support import scenes
+from tests.support.answer_builders import NOW, make_factory, make_target, make_view
 from vacnet.api.answers import SpaceState
 from vacnet.api.client import Client
 from vacnet.api.processors import count_processors

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.console.builders import make_factory, make_view
+from tests.support.answer_builders import make_factory, make_view
 from tools.demo.picture import Canvas
 from tools.demo.screen import TerminalScreen
 from tools.demo.server import Progress

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from tests.unit.console.builders import make_factory, make_target, make_view
+from tests.support.answer_builders import make_factory, make_target, make_view
 from tools.demo.server import Progress
 from tools.demo.story import STORY, WORKER, Action, Observation, Story
 

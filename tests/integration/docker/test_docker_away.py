@@ -13,7 +13,7 @@ import pytest
 
 from tests import codes
 from tests.integration.docker.conftest import put_image
-from tests.integration.docker.docker_floor import Floor, until
+from tests.integration.docker.docker_host import DockerHost, until
 from tests.integration.docker.docker_site import Site
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.base import AwayError
@@ -167,45 +167,45 @@ GONE = {
 @pytest.mark.slow
 @pytest.mark.parametrize("how", GONE)
 async def test_machines_that_end_with_their_engine_end_neutral_and_once(own_site, engine, how):
-    floor = Floor(own_site, SLEEP)
-    await floor.open_record()
-    async with floor.keeping() as keeper:
+    host = DockerHost(own_site, SLEEP)
+    await host.open_record()
+    async with host.keeping() as keeper:
         for _ in range(4):
-            keeper.start(floor.wish())
+            keeper.start(host.wish())
         await until(lambda: [view.state for view in keeper.live()] == ["running"] * 4, "all run")
         await asyncio.to_thread(getattr(engine, how))
-        await until(lambda: any(note.name == "engine.away" for note in floor.notes), "it is missed")
+        await until(lambda: any(note.name == "engine.away" for note in host.notes), "it is missed")
         await asyncio.to_thread(engine.start)
-        await floor.settled(keeper)
-        keeper.start(floor.wish())
+        await host.settled(keeper)
+        keeper.start(host.wish())
         await until(lambda: [view.state for view in keeper.live()] == ["running"], "the next one runs")
         keeper.stop(keeper.live()[0].uuid, "drain")
-        await floor.settled(keeper)
-    messages = [str(end.outcome.message) for end in floor.ends()]
+        await host.settled(keeper)
+    messages = [str(end.outcome.message) for end in host.ends()]
     assert len(messages) == 5
     assert messages[-1] == "100 drain"
     assert set(messages[:-1]) <= GONE[how]
-    assert await floor.what_is_wrong() == []
-    await floor.record.close()
+    assert await host.what_is_wrong() == []
+    await host.record.close()
 
 
 @pytest.mark.slow
 async def test_machines_that_end_with_their_engine_while_no_factory_lives_are_reported_the_same(
     own_site, engine
 ):
-    floor = Floor(own_site, SLEEP)
-    await floor.open_record()
-    async with floor.keeping() as keeper:
+    host = DockerHost(own_site, SLEEP)
+    await host.open_record()
+    async with host.keeping() as keeper:
         for _ in range(3):
-            keeper.start(floor.wish())
+            keeper.start(host.wish())
         await until(lambda: [view.state for view in keeper.live()] == ["running"] * 3, "all run")
     await asyncio.to_thread(engine.kill)
     await asyncio.to_thread(engine.start)
-    async with floor.keeping() as keeper:
-        await floor.settled(keeper)
-    assert [str(end.outcome.message) for end in floor.ends()] == ["100 engine restarted"] * 3
-    assert await floor.what_is_wrong() == []
-    await floor.record.close()
+    async with host.keeping() as keeper:
+        await host.settled(keeper)
+    assert [str(end.outcome.message) for end in host.ends()] == ["100 engine restarted"] * 3
+    assert await host.what_is_wrong() == []
+    await host.record.close()
 
 
 @pytest.mark.slow
@@ -223,27 +223,27 @@ async def test_an_exit_code_outlives_a_restart_of_the_engine(own_site, engine):
 
 @pytest.mark.slow
 async def test_after_the_record_is_lost_all_that_runs_is_adopted(own_site):
-    floor = Floor(
+    host = DockerHost(
         own_site, "while ! [ -e $JOBOUTPUTS/go ]; do sleep 0.1; done; echo 200 > $JOBOUTPUTS/shutdown_message"
     )
-    await floor.open_record()
-    async with floor.keeping() as keeper:
+    await host.open_record()
+    async with host.keeping() as keeper:
         for _ in range(10):
-            keeper.start(floor.wish())
+            keeper.start(host.wish())
         await until(lambda: [view.state for view in keeper.live()] == ["running"] * 10, "all run")
         before = {view.id: (view.uuid, view.name) for view in keeper.live()}
-    await floor.lose_record()
-    async with floor.keeping() as keeper:
+    await host.lose_record()
+    async with host.keeping() as keeper:
         await until(lambda: [view.state for view in keeper.live()] == ["running"] * 10, "all are adopted")
         assert {view.id: (view.uuid, view.name) for view in keeper.live()} == before
-        adopted = [note.fields["id"] for note in floor.notes if note.name == "machine.adopted"]
+        adopted = [note.fields["id"] for note in host.notes if note.name == "machine.adopted"]
         assert sorted(map(str, adopted)) == sorted(before)
         for machine_id in before:
             (own_site.root / "machines" / machine_id / "joboutputs" / "go").touch()
-        await floor.settled(keeper)
-    assert sorted(end.uuid for end in floor.ends()) == sorted(one for one, _ in before.values())
-    assert {str(end.outcome.message) for end in floor.ends()} == {"200"}
-    await floor.record.close()
+        await host.settled(keeper)
+    assert sorted(end.uuid for end in host.ends()) == sorted(one for one, _ in before.values())
+    assert {str(end.outcome.message) for end in host.ends()} == {"200"}
+    await host.record.close()
 
 
 @pytest.mark.slow
@@ -251,18 +251,18 @@ async def test_after_the_record_is_lost_all_that_runs_is_adopted(own_site):
 async def test_nothing_is_lost_left_over_or_double_over_many_restarts_of_the_engine(own_site, engine):
     seed = random.randrange(1 << 30)
     lots = random.Random(seed)
-    floor = Floor(own_site, "sleep $((RANDOM % 10 * 4)); echo 200 done > $JOBOUTPUTS/shutdown_message")
-    await floor.open_record()
-    async with floor.keeping() as keeper:
+    host = DockerHost(own_site, "sleep $((RANDOM % 10 * 4)); echo 200 done > $JOBOUTPUTS/shutdown_message")
+    await host.open_record()
+    async with host.keeping() as keeper:
         for _ in range(20):
             for _ in range(lots.randrange(1, 5)):
-                keeper.start(floor.wish())
+                keeper.start(host.wish())
             await asyncio.sleep(lots.uniform(0, 4.0))  # the moment of the kill is what is random
             await asyncio.to_thread(engine.kill)
             await asyncio.to_thread(engine.start)
-        await floor.settled(keeper)
-    assert await floor.what_is_wrong() == [], f"seed {seed}"
-    told = {str(end.outcome.message) for end in floor.ends()}
+        await host.settled(keeper)
+    assert await host.what_is_wrong() == [], f"seed {seed}"
+    told = {str(end.outcome.message) for end in host.ends()}
     assert told <= {"200 done", "100 engine restarted"}, f"seed {seed}"
     assert "100 engine restarted" in told
-    await floor.record.close()
+    await host.record.close()

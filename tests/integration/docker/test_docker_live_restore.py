@@ -6,7 +6,7 @@ import psutil
 import pytest
 
 from tests.integration.docker.conftest import put_image
-from tests.integration.docker.docker_floor import Floor, until
+from tests.integration.docker.docker_host import DockerHost, until
 from tests.integration.docker.docker_site import Site
 from vacnet.drivers.docker.status import ENGINE_RESTARTED
 
@@ -29,25 +29,25 @@ async def kept(keeping_engine, root):
 
 @pytest.mark.slow
 async def test_machines_run_on_and_one_that_ends_meanwhile_is_reported_as_it_ended(kept, keeping_engine):
-    floor = Floor(kept, WAITS)
-    await floor.open_record()
-    async with floor.keeping() as keeper:
+    host = DockerHost(kept, WAITS)
+    await host.open_record()
+    async with host.keeping() as keeper:
         for _ in range(3):
-            keeper.start(floor.wish())
+            keeper.start(host.wish())
         await until(lambda: [view.state for view in keeper.live()] == ["running"] * 3, "all run")
         first, *others = (view.id for view in keeper.live())
         await asyncio.to_thread(keeping_engine.kill)
-        await until(lambda: any(note.name == "engine.away" for note in floor.notes), "it is missed")
+        await until(lambda: any(note.name == "engine.away" for note in host.notes), "it is missed")
         _let_go(kept, first)
         await asyncio.to_thread(keeping_engine.start)
         await until(lambda: [view.id for view in keeper.live()] == others, "the end is seen, and one only")
         assert {view.state for view in keeper.live()} == {"running"}
         for machine in others:
             _let_go(kept, machine)
-        await floor.settled(keeper)
-    assert [str(end.outcome.message) for end in floor.ends()] == ["200 done"] * 3
-    assert await floor.what_is_wrong() == []
-    await floor.record.close()
+        await host.settled(keeper)
+    assert [str(end.outcome.message) for end in host.ends()] == ["200 done"] * 3
+    assert await host.what_is_wrong() == []
+    await host.record.close()
 
 
 async def test_one_that_an_upgraded_engine_does_not_find_again_does_not_run_on(kept, keeping_engine):

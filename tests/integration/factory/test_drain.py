@@ -215,7 +215,7 @@ def test_until_reboot_ends_with_the_boot(factory: Member) -> None:
 
 
 @pytest.mark.slow
-def test_the_settings_drain_beside_it(factory: Member) -> None:
+def test_undrain_fails_and_names_the_setting_that_still_drains(factory: Member) -> None:
     vacnet(factory, "drain", "--reason", "new DIMMs")
     settings.add(factory, "quiet", "[factory]\ndraining = true\n")
     until(lambda: drained(factory).in_settings != "", PATIENCE_SECONDS, "the settings are read")

@@ -149,7 +149,9 @@ def test_down_ends_a_testbed_whose_up_was_killed(name: str, way: str) -> None:
 @pytest.mark.parametrize(
     ("words", "told"), [(["status"], "start one with `up`"), (["pause", "1"], "start one with `up`")]
 )
-def test_what_cannot_be_done_is_said(words: list[str], told: str, capfd: pytest.CaptureFixture[str]) -> None:
+def test_a_command_that_cannot_be_done_exits_1_and_says_why(
+    words: list[str], told: str, capfd: pytest.CaptureFixture[str]
+) -> None:
     assert main(["--name", "never-made", *words]) == 1
     assert told in capfd.readouterr().err
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.simulation.talker import Talker
+from tests.simulation.gossip_only import GossipOnly
 from tests.simulation.world import Scenario, World
 from tests.unit.gossip.net import space
 from vacnet.agent.events import AgentSettings
@@ -95,7 +95,7 @@ def test_only_a_version_that_this_release_lacks_is_a_warning(net):
 def test_an_agent_changes_its_rules_when_another_announces_a_new_version():
     world = World(Scenario(factories=2), 1, ())
     here, there = world.nodes
-    there.make = Talker
+    there.make = GossipOnly
     for node in world.nodes:
         node.boot()
     for version in (1, 2, 1):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.console.builders import make_factory, make_target, make_view
+from tests.support.answer_builders import make_factory, make_target, make_view
 from vacnet.api.processors import count_processors, due_of, in_use_by_target
 from vacnet.api.space import ProcessorCounts
 from vacnet.api.timeline import marks_between

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.cli.canned import answering, answers
+from tests.support.canned_factory import answering, answers
 from vacnet.cli import run
 
 ROOT = Path(__file__).parents[3]

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from tests.unit.cli.canned import LOG
-from tests.unit.console import past, scenes
+from tests.support import past, scenes
+from tests.support.canned_factory import LOG
 from tests.unit.console.test_console_why import GROWING, IDLE, NAMES, SCENES
 from vacnet.api.answers import (
     DrainState,

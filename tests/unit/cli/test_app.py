@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests import wording
-from tests.unit.cli.canned import MISSING, answering, answers
+from tests.support.canned_factory import MISSING, answering, answers
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from vacnet.api.answers import SCHEMA, ErrorAnswer
 from vacnet.api.client import Client, ClientError

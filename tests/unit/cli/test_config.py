@@ -10,9 +10,9 @@ import sys
 import pytest
 
 from tests import wording
-from tests.unit.cli.canned import answering
+from tests.support import past
+from tests.support.canned_factory import answering
 from tests.unit.cli.conftest import PROGRAM
-from tests.unit.console import past
 from tools.space.space import free_ports
 from vacnet.config.key_file import read_keys
 from vacnet.config.toml import SourceFile

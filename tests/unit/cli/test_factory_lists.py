@@ -10,8 +10,8 @@ import msgspec
 import pytest
 
 from tests import wording
-from tests.unit.console import scenes
-from tests.unit.console.builders import make_factory
+from tests.support import scenes
+from tests.support.answer_builders import make_factory
 from vacnet.cli.lists import ACL, prometheus_targets, squid_lines, without_address
 
 LABEL = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.cli.canned import answering, answers
+from tests.support.canned_factory import answering, answers
 from vacnet.api.answers import SCHEMA
 from vacnet.api.conditions import Status
 from vacnet.cli import peers

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests import wording
-from tests.unit.cli.canned import answering, answers
+from tests.support.canned_factory import answering, answers
 from vacnet.api.timeline import OTHERS
 from vacnet.console.plot.svg import DARK
 

@@ -10,9 +10,9 @@ import pytest
 from msgspec import structs
 
 from tests import wording
+from tests.support import scenes
+from tests.support.canned_factory import answering, answers
 from tests.unit.accounting.test_accounting_formats import MACHINE, OWNER
-from tests.unit.cli.canned import answering, answers
-from tests.unit.console import scenes
 from tests.unit.console.test_console_why import IDLE
 from vacnet.api.answers import Accounting, Flaw, WhyState
 from vacnet.cli.app import FactoryOptions

@@ -8,9 +8,9 @@ import sys
 import pytest
 
 from tests import wording
-from tests.unit.cli.canned import answering
+from tests.support import past, scenes
+from tests.support.canned_factory import answering
 from tests.unit.cli.conftest import PROGRAM, ROOT
-from tests.unit.console import past, scenes
 from vacnet.api.answers import Events
 from vacnet.cli.logs import EventFilter, select_events
 from vacnet.exits import Exit

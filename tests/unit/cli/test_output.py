@@ -11,9 +11,9 @@ import msgspec
 import pytest
 
 from tests import wording
-from tests.unit.cli.canned import answering, answers
+from tests.support import scenes
+from tests.support.canned_factory import answering, answers
 from tests.unit.cli.conftest import ROOT
-from tests.unit.console import scenes
 from vacnet.api import client
 from vacnet.api.answers import Events
 from vacnet.cli import load_config

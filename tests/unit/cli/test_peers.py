@@ -12,9 +12,9 @@ import msgspec
 import pytest
 
 from tests import wording
-from tests.unit.cli.canned import answering, answers
+from tests.support import scenes
+from tests.support.canned_factory import answering, answers
 from tests.unit.cli.conftest import PROGRAM, ROOT
-from tests.unit.console import scenes
 from vacnet.cli.app import LOCAL, RemoteOptions
 from vacnet.cli.peers import DISCOVERED, Prober, check_peers
 from vacnet.console.peers import PeerCheck

@@ -11,8 +11,8 @@ import pytest
 
 from tests import wording
 from tests.guest.sector import disk
-from tests.unit.cli.canned import answering
-from tests.unit.console import past
+from tests.support import past
+from tests.support.canned_factory import answering
 from tests.unit.fetch.certificates import write_site
 from tools.space.space import free_ports
 from vacnet.config.show import NEEDS_RESTART

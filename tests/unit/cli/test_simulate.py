@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from tests import wording
-from tests.unit.cli.canned import answering, answers
-from tests.unit.console import scenes
+from tests.support import scenes
+from tests.support.canned_factory import answering, answers
 from tests.unit.console.test_console_why import IDLE
 from vacnet.api.answers import WhyState
 from vacnet.cli.app import FactoryOptions

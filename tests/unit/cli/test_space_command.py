@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from tests import wording
-from tests.unit.cli.canned import answering, answers
+from tests.support import scenes
+from tests.support.answer_builders import make_factory
+from tests.support.canned_factory import answering, answers
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from tests.unit.cli.terminal import SCREEN_GIVEN_BACK, SCREEN_TAKEN, terminal
-from tests.unit.console import scenes
-from tests.unit.console.builders import make_factory
 from vacnet.cli import output
 from vacnet.console.dashboard import rows
 from vacnet.exits import Exit

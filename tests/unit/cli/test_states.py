@@ -6,10 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
+from tests.support import past, scenes
+from tests.support.answer_builders import drawn
+from tests.support.canned_factory import answering
 from tests.unit.cli import states
-from tests.unit.cli.canned import answering
-from tests.unit.console import past, scenes
-from tests.unit.console.builders import drawn
 from vacnet.cli.app import FactoryOptions, build
 from vacnet.cli.checks.doctor import check_factory
 from vacnet.cli.completion import pages

@@ -9,7 +9,7 @@ import pytest
 from aiohttp import ClientSession, WSMsgType, web
 
 from tests import wording
-from tests.unit.cli.canned import answering, answers
+from tests.support.canned_factory import answering, answers
 from vacnet.api.client import Client
 from vacnet.cli.web import VISITORS_MAX, DashboardServer, serve
 from vacnet.console.plot.svg import DARK, LIGHT

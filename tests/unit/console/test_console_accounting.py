@@ -3,8 +3,8 @@
 import pytest
 
 from tests import wording
-from tests.unit.console import scenes
-from tests.unit.console.builders import drawn
+from tests.support import scenes
+from tests.support.answer_builders import drawn
 from vacnet.accounting.sums import Sum
 from vacnet.console.accounting import accounting_view
 

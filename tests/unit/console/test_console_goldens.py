@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from tests import wording
-from tests.unit.console import scenes
-from tests.unit.console.builders import drawn, make_target, make_view
+from tests.support import scenes
+from tests.support.answer_builders import drawn, make_target, make_view
 from vacnet.console.factories import factories_view
 from vacnet.console.machines import machines_view
 from vacnet.console.model import ascii_only

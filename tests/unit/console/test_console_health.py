@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests import wording
-from tests.unit.console import past
+from tests.support import past
 from vacnet.api.answers import Condition
 from vacnet.api.conditions import CONDITION_KINDS, Status
 from vacnet.console.health import LINE_BYTES_MAX, MORE, Limits, Thresholds, judge, line, unanswered

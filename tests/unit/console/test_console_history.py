@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from tests import wording
-from tests.unit.console import past, scenes
-from tests.unit.console.builders import drawn
+from tests.support import past, scenes
+from tests.support.answer_builders import drawn
 from vacnet.console.history import DIMENSIONS, HOUR, history_view
 from vacnet.console.machines import event_line
 from vacnet.console.model import date_time

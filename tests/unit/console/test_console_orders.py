@@ -5,9 +5,9 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.console import scenes
-from tests.unit.console.builders import make_factory, make_view
-from tests.unit.console.scenes import NOW
+from tests.support import scenes
+from tests.support.answer_builders import make_factory, make_view
+from tests.support.scenes import NOW
 from vacnet.api.answers import DrainState, HoldState
 from vacnet.console import orders
 from vacnet.console.orders import held, progress

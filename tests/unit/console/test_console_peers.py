@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from tests import wording
-from tests.unit.console import scenes
-from tests.unit.console.builders import drawn
+from tests.support import scenes
+from tests.support.answer_builders import drawn
 from vacnet.console.peers import (
     LIKELY_CAUSES,
     CheckedPeer,

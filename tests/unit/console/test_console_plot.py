@@ -7,7 +7,7 @@ import pytest
 from rich.console import Console
 
 from tests import wording
-from tests.unit.console.timelines import SHARES, SINCE, eventful, steady
+from tests.support.timelines import SHARES, SINCE, eventful, steady
 from vacnet.api.timeline import OTHERS, UPDATE, Mark, Point, Timeline, mark_of
 from vacnet.console.plot import axes
 from vacnet.console.plot.cells import GUTTER, plot_lines, points_for

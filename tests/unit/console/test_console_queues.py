@@ -6,9 +6,9 @@ import msgspec
 from msgspec.structs import replace
 
 from tests import wording
-from tests.simulation.pencil import wrong
 from tests.simulation.test_queues import break_command
 from tests.simulation.test_take_back import three
+from tests.simulation.why_checker import wrong
 from tests.simulation.workers import ASKS, Run
 from vacnet.agent.readiness import Host
 from vacnet.console.why import proof
@@ -91,7 +91,7 @@ def test_a_starved_target_is_told_about_yield_seconds():
     wording.check(answer(why(run, "dask"), 100))
 
 
-def test_a_pencil_finds_the_same_with_queues():
+def test_every_number_of_a_proof_with_a_queue_follows_from_the_others():
     payloads = {
         "few": "work_seconds = 30\njobs = [[0.01, 3], [0.03, 40]]",
         "large": "work_seconds = 30\njobs = [[0.02, 4]]",

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from tests import wording
-from tests.unit.console.builders import drawn
+from tests.support.answer_builders import drawn
 from vacnet.console.model import LEVELS, area, ascii_only
 from vacnet.console.simulate import simulate_view
 from vacnet.simulate.result import STEPS, Result, TargetResult

@@ -2,8 +2,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.console import scenes
-from tests.unit.console.builders import drawn, make_view
+from tests.support import scenes
+from tests.support.answer_builders import drawn, make_view
 from vacnet.api.answers import Flaw
 from vacnet.console.factories import factory_row
 from vacnet.console.machines import machine_row, machines_view

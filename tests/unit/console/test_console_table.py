@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from rich.console import Console
 
-from tests.unit.console import scenes
-from tests.unit.console.builders import drawn, make_factory, make_machine, make_target
+from tests.support import scenes
+from tests.support.answer_builders import drawn, make_factory, make_machine, make_target
 from vacnet.console.machines import machines_view
 from vacnet.console.model import Column, Row, Table, View, cell
 from vacnet.console.space import space_view

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.console.scenes import HEALTHY, NOW
+from tests.support.scenes import HEALTHY, NOW
 from vacnet.api.answers import DecisionState
 from vacnet.api.rules import ADVICE, NO_START, Decision, Reason
 from vacnet.api.why import (

@@ -4,12 +4,12 @@ import asyncio
 import sys
 from pathlib import Path
 
-from tests.unit.factory.metadata_floor import having_a_floor
+from tests.unit.factory.metadata_service import running_service
 
 
 async def serve(home):
-    async with having_a_floor(home) as floor:
-        sys.stdout.write(f"{floor.port}\n")
+    async with running_service(home) as service:
+        sys.stdout.write(f"{service.port}\n")
         sys.stdout.flush()
         await asyncio.Event().wait()
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests import wording
-from tests.unit.console.builders import make_factory
+from tests.support.answer_builders import make_factory
 from vacnet.agent.events import PeersChanged
 from vacnet.config.peers_file import Peer, read_peers
 from vacnet.config.text import resolver_problem

@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 
 from tests import wording
-from tests.unit.factory.metadata_floor import FIRST, NOBODY, SECOND, having_a_floor
+from tests.unit.factory.metadata_service import FIRST, NOBODY, SECOND, running_service
 from tests.unit.machines.metadata_samples import USER_DATA, resident
 from vacnet.factory import connections, metadata_server
 from vacnet.factory.metadata_server import BOUNDS, MetadataServer
@@ -31,141 +31,141 @@ def below(directory):
 
 
 @pytest.fixture
-async def floor(tmp_path):
-    async with having_a_floor(tmp_path) as found:
+async def service(tmp_path):
+    async with running_service(tmp_path) as found:
         yield found
 
 
-async def test_a_machine_is_known_by_its_address(floor):
-    for by, machine in floor.machines.items():
-        assert await floor.ask("/latest/meta-data/instance-id", by=by) == (200, machine.spec.uuid.encode())
-    assert await floor.ask("/latest/user-data") == (200, USER_DATA)
-    status, body = await floor.ask("/", by=NOBODY)
+async def test_a_machine_is_known_by_its_address(service):
+    for by, machine in service.machines.items():
+        assert await service.ask("/latest/meta-data/instance-id", by=by) == (200, machine.spec.uuid.encode())
+    assert await service.ask("/latest/user-data") == (200, USER_DATA)
+    status, body = await service.ask("/", by=NOBODY)
     assert status == 403
     wording.check(body.decode())
 
 
-async def test_it_keeps_who_has_asked(floor):
-    first, second = (floor.machines[by].spec.directory / NEVER_ASKED for by in (FIRST, SECOND))
+async def test_it_keeps_who_has_asked(service):
+    first, second = (service.machines[by].spec.directory / NEVER_ASKED for by in (FIRST, SECOND))
     first.touch()
     second.touch()
-    await floor.ask("/latest/user-data")
+    await service.ask("/latest/user-data")
     assert (first.exists(), second.exists()) == (False, True)
 
 
-async def test_what_it_puts_is_its_own_joboutput(floor):
+async def test_what_it_puts_is_its_own_joboutput(service):
     message = b"300 Nothing to do"
-    assert await floor.ask("/joboutputs/shutdown_message", method="PUT", data=message) == (201, b"")
-    assert read_message(floor.outputs()) == message
-    assert list(floor.outputs(SECOND).iterdir()) == []
-    assert (await floor.ask("/joboutputs/job_started", method="PUT", data=b""))[0] == 201
-    assert shows_proof(floor.machines[FIRST].spec)
-    assert (await floor.ask("/joboutputs/x", method="PUT", data=b"x", by=NOBODY))[0] == 403
+    assert await service.ask("/joboutputs/shutdown_message", method="PUT", data=message) == (201, b"")
+    assert read_message(service.outputs()) == message
+    assert list(service.outputs(SECOND).iterdir()) == []
+    assert (await service.ask("/joboutputs/job_started", method="PUT", data=b""))[0] == 201
+    assert shows_proof(service.machines[FIRST].spec)
+    assert (await service.ask("/joboutputs/x", method="PUT", data=b"x", by=NOBODY))[0] == 403
 
 
 @pytest.mark.parametrize(
     "path",
     ["/joboutputs/../../x", "/joboutputs/%2e%2e%2f%2e%2e%2fx", "/joboutputs/..%2fx", "/joboutputs/a%00b"],
 )
-async def test_no_path_leaves_the_directory(floor, path, tmp_path):
+async def test_no_path_leaves_the_directory(service, path, tmp_path):
     before = below(tmp_path)
-    told = await floor.raw(f"PUT {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nx".encode())
+    told = await service.raw(f"PUT {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\nx".encode())
     assert told.startswith((b"HTTP/1.1 403", b"HTTP/1.1 400"))
     assert below(tmp_path) == before
 
 
-async def test_ten_gigabytes_are_refused_before_they_come(floor):
+async def test_ten_gigabytes_are_refused_before_they_come(service):
     head = b"PUT /joboutputs/big HTTP/1.1\r\nHost: x\r\nContent-Length: 10737418240\r\n"
-    told = await floor.raw(head + b"Expect: 100-continue\r\n\r\n")
+    told = await service.raw(head + b"Expect: 100-continue\r\n\r\n")
     assert told.startswith(b"HTTP/1.1 413")
     assert b"10.0 GiB" in told
-    assert list(floor.outputs().iterdir()) == []
+    assert list(service.outputs().iterdir()) == []
 
 
-async def test_who_expects_it_is_told_to_go_on(floor):
+async def test_who_expects_it_is_told_to_go_on(service):
     head = b"PUT /joboutputs/log HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\nExpect: 100-continue\r\n\r\n"
-    told = await floor.raw(head + b"end")
+    told = await service.raw(head + b"end")
     assert told.startswith(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 201")
-    assert (floor.outputs() / "log").read_bytes() == b"end"
+    assert (service.outputs() / "log").read_bytes() == b"end"
 
 
-async def test_a_body_that_is_broken_off_is_no_file_and_holds_up_nobody(floor):
-    _, writer = await asyncio.open_connection("127.0.0.1", floor.port, local_addr=(FIRST, 0))
+async def test_a_body_that_is_broken_off_is_no_file_and_holds_up_nobody(service):
+    _, writer = await asyncio.open_connection("127.0.0.1", service.port, local_addr=(FIRST, 0))
     writer.write(b"PUT /joboutputs/log HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\nhalf")
-    home = floor.machines[FIRST].spec.directory
+    home = service.machines[FIRST].spec.directory
     while not list(home.glob(".incoming-*")):  # noqa: ASYNC110 (a file has no event)
         await asyncio.sleep(0.001)
     for by in (FIRST, SECOND):
-        assert (await floor.ask("/joboutputs/heartbeat", method="PUT", data=b"", by=by))[0] == 201
+        assert (await service.ask("/joboutputs/heartbeat", method="PUT", data=b"", by=by))[0] == 201
     writer.close()
     while list(home.glob(".incoming-*")):  # noqa: ASYNC110 (the same)
         await asyncio.sleep(0.001)
-    assert [path.name for path in floor.outputs().iterdir()] == ["heartbeat"]
+    assert [path.name for path in service.outputs().iterdir()] == ["heartbeat"]
 
 
-async def test_what_is_no_http_ends_in_silence_and_the_next_is_answered(floor, caplog):
+async def test_what_is_no_http_ends_in_silence_and_the_next_is_answered(service, caplog):
     for garbage in GARBAGE:
-        _, writer = await asyncio.open_connection("127.0.0.1", floor.port, local_addr=(FIRST, 0))
+        _, writer = await asyncio.open_connection("127.0.0.1", service.port, local_addr=(FIRST, 0))
         writer.write(garbage)
         writer.close()
-    told = await floor.raw(b"GET /latest/user-data HTTP/1.1\r\nHost: x\r\nContent-Length: -5\r\n\r\n")
+    told = await service.raw(b"GET /latest/user-data HTTP/1.1\r\nHost: x\r\nContent-Length: -5\r\n\r\n")
     assert told.startswith(b"HTTP/1.") and b" 400 " in told.split(b"\r\n")[0]  # noqa: PT018 (one statement)
-    assert (await floor.ask("/latest/user-data"))[0] == 200
+    assert (await service.ask("/latest/user-data"))[0] == 200
     assert caplog.text == ""
 
 
-async def test_a_machine_has_a_few_connections_and_others_are_answered(floor):
+async def test_a_machine_has_a_few_connections_and_others_are_answered(service):
     idle = [
-        await asyncio.open_connection("127.0.0.1", floor.port, local_addr=(FIRST, 0))
+        await asyncio.open_connection("127.0.0.1", service.port, local_addr=(FIRST, 0))
         for _ in range(BOUNDS.per_group)
     ]
-    assert (await floor.raw(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")).startswith(b"HTTP/1.1 200")
+    assert (await service.raw(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")).startswith(b"HTTP/1.1 200")
     assert await idle[0][0].read() == b"", "the oldest that said nothing made room"
-    assert len(floor.connections[FIRST]) < BOUNDS.per_group
+    assert len(service.connections[FIRST]) < BOUNDS.per_group
     for _, writer in idle:
         writer.close()
 
 
-async def test_a_machine_that_has_all_its_connections_at_work_gets_no_more(floor):
+async def test_a_machine_that_has_all_its_connections_at_work_gets_no_more(service):
     head = b"PUT /joboutputs/log HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n"
     busy = [
-        await asyncio.open_connection("127.0.0.1", floor.port, local_addr=(FIRST, 0))
+        await asyncio.open_connection("127.0.0.1", service.port, local_addr=(FIRST, 0))
         for _ in range(BOUNDS.per_group)
     ]
     for _, writer in busy:
         writer.write(head)
-    while [one.active for one in floor.connections.get(FIRST, [])] != [True] * len(busy):  # noqa: ASYNC110 (no event)
+    while [one.active for one in service.connections.get(FIRST, [])] != [True] * len(busy):  # noqa: ASYNC110 (no event)
         await asyncio.sleep(0.001)
-    assert await floor.raw(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n") == b""
-    assert (await floor.ask("/", by=SECOND))[0] == 200
+    assert await service.raw(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n") == b""
+    assert (await service.ask("/", by=SECOND))[0] == 200
     for _, writer in busy:
         writer.close()
 
 
-async def test_who_sends_no_head_is_closed(floor):
-    floor.limit(patience_seconds=0.01)
-    assert await floor.raw(b"GET /latest/us") == b""
+async def test_who_sends_no_head_is_closed(service):
+    service.limit(patience_seconds=0.01)
+    assert await service.raw(b"GET /latest/us") == b""
 
 
-async def test_a_machine_that_asks_without_end_is_slowed_and_others_are_not(floor, monkeypatch):
+async def test_a_machine_that_asks_without_end_is_slowed_and_others_are_not(service, monkeypatch):
     monkeypatch.setattr(metadata_server, "boot_seconds", lambda: 1000.0)  # so no token is added
-    for machine in floor.machines.values():
-        floor.server.add_client(machine)
-    told = [(await floor.ask("/latest/meta-data/mac"))[0] for _ in range(302)]
+    for machine in service.machines.values():
+        service.server.add_client(machine)
+    told = [(await service.ask("/latest/meta-data/mac"))[0] for _ in range(302)]
     assert told.count(200) == 300
     assert told[-2:] == [429, 429]
-    assert (await floor.ask("/latest/meta-data/mac", by=SECOND))[0] == 200
+    assert (await service.ask("/latest/meta-data/mac", by=SECOND))[0] == 200
 
 
-async def test_a_token_does_not_get_beyond_the_machine(floor):
-    status, token = await floor.ask("/latest/api/token", method="PUT", headers={TTL_HEADER: "60"})
+async def test_a_token_does_not_get_beyond_the_machine(service):
+    status, token = await service.ask("/latest/api/token", method="PUT", headers={TTL_HEADER: "60"})
     assert status == 200
     shown = {"X-aws-ec2-metadata-token": token.decode()}
-    assert (await floor.ask("/latest/user-data", headers=shown))[0] == 200
-    assert (await floor.ask("/latest/user-data", by=SECOND, headers=shown))[0] == 401
+    assert (await service.ask("/latest/user-data", headers=shown))[0] == 200
+    assert (await service.ask("/latest/user-data", by=SECOND, headers=shown))[0] == 401
 
 
-async def test_the_hops_of_a_token_are_one(floor, monkeypatch):
+async def test_the_hops_of_a_token_are_one(service, monkeypatch):
     hops = []
     respond = connections.Connection.connection_lost
 
@@ -175,81 +175,81 @@ async def test_the_hops_of_a_token_are_one(floor, monkeypatch):
         respond(self, exc)
 
     monkeypatch.setattr(connections.Connection, "connection_lost", lost)
-    await floor.ask("/latest/api/token", method="PUT", headers={TTL_HEADER: "60"})
+    await service.ask("/latest/api/token", method="PUT", headers={TTL_HEADER: "60"})
     while not hops:  # noqa: ASYNC110 (the end of a connection has no event here)
         await asyncio.sleep(0.001)
     assert hops == [1]
 
 
-async def test_a_machine_that_is_dismissed_is_nobody(floor):
-    await floor.server.remove_client(floor.machines[FIRST].spec.id)
-    assert (await floor.ask("/"))[0] == 403
-    assert (await floor.ask("/", by=SECOND))[0] == 200
-    await floor.server.remove_client("of no machine")
+async def test_a_machine_that_is_dismissed_is_nobody(service):
+    await service.server.remove_client(service.machines[FIRST].spec.id)
+    assert (await service.ask("/"))[0] == 403
+    assert (await service.ask("/", by=SECOND))[0] == 200
+    await service.server.remove_client("of no machine")
 
 
-async def test_an_address_is_its_newest_machine_s(floor, tmp_path):
+async def test_an_address_is_its_newest_machine_s(service, tmp_path):
     newer = resident(tmp_path, 7, address=FIRST)
-    floor.server.add_client(newer)
-    assert await floor.ask("/latest/meta-data/instance-id") == (200, newer.spec.uuid.encode())
+    service.server.add_client(newer)
+    assert await service.ask("/latest/meta-data/instance-id") == (200, newer.spec.uuid.encode())
 
 
-async def test_a_door_is_one_machine_s_wherever_it_comes_from(floor, tmp_path):
+async def test_a_door_is_one_machine_s_wherever_it_comes_from(service, tmp_path):
     inside = resident(tmp_path, 8, address="")
-    port, key = await floor.server.open_port(inside), f"/{inside.spec.uuid}"
-    assert await floor.server.open_port(inside) == port
+    port, key = await service.server.open_port(inside), f"/{inside.spec.uuid}"
+    assert await service.server.open_port(inside) == port
     for by in (FIRST, NOBODY):
-        told = await floor.ask(f"{key}/latest/meta-data/instance-id", by=by, port=port)
+        told = await service.ask(f"{key}/latest/meta-data/instance-id", by=by, port=port)
         assert told == (200, inside.spec.uuid.encode())
-    assert (await floor.ask(key, port=port))[1].startswith(b"1.0\n")
-    put = await floor.ask(f"{key}/joboutputs/log", port=port, method="PUT", data=b"x")
-    assert (put, floor.outputs_of(inside)) == ((201, b""), ["log"])
-    listing = await floor.ask(f"{key}/jobfeatures/", port=port)
+    assert (await service.ask(key, port=port))[1].startswith(b"1.0\n")
+    put = await service.ask(f"{key}/joboutputs/log", port=port, method="PUT", data=b"x")
+    assert (put, service.outputs_of(inside)) == ((201, b""), ["log"])
+    listing = await service.ask(f"{key}/jobfeatures/", port=port)
     link = f'<a href="http://169.254.169.254:{port}{key}/jobfeatures/job_id">'
     assert link.encode() in listing[1]
-    await floor.server.remove_client(inside.spec.id)
+    await service.server.remove_client(inside.spec.id)
     with pytest.raises(aiohttp.ClientConnectionError):
-        await floor.ask("/", port=port)
-    assert await floor.server.open_port(inside, port) == port, "after a restart it has the same port"
+        await service.ask("/", port=port)
+    assert await service.server.open_port(inside, port) == port, "after a restart it has the same port"
 
 
-async def test_a_seed_disk_tells_a_machine_its_own_door(floor, tmp_path):
+async def test_a_seed_disk_tells_a_machine_its_own_door(service, tmp_path):
     script = b"curl -T x http://169.254.169.253/joboutputs/\n"
     inside = resident(tmp_path, 9, address="", user_data=script)
-    assert script in floor.server.seed(inside)
-    port = await floor.server.open_port(inside)
+    assert script in service.server.seed(inside)
+    port = await service.server.open_port(inside)
     moved = f"curl -T x http://169.254.169.254:{port}/{inside.spec.uuid}/joboutputs/\n"
-    assert moved.encode() in floor.server.seed(inside)
+    assert moved.encode() in service.server.seed(inside)
 
 
-async def test_an_address_that_cannot_be_had_is_told(floor):
+async def test_an_address_that_cannot_be_had_is_told(service):
     with wording.raises(UnavailableError, "metadata.cannot-listen"):
-        await floor.server.listen("192.0.2.1")
+        await service.server.listen("192.0.2.1")
     other = MetadataServer()
-    with wording.raises(UnavailableError, "metadata.cannot-listen", hide=[floor.port]):
-        await other.listen("127.0.0.1", floor.port)
+    with wording.raises(UnavailableError, "metadata.cannot-listen", hide=[service.port]):
+        await other.listen("127.0.0.1", service.port)
     await other.close()
-    assert await floor.server.listen("127.0.0.1", 0) == floor.port
+    assert await service.server.listen("127.0.0.1", 0) == service.port
 
 
-async def test_a_fault_of_ours_is_told_as_one(floor, monkeypatch):
+async def test_a_fault_of_ours_is_told_as_one(service, monkeypatch):
     def broken():
         raise ValueError
 
-    monkeypatch.setattr(floor.server, "_site", broken)
-    assert (await floor.ask("/vendor-data"))[0] == 500
-    assert (await floor.ask("/latest/user-data"))[0] == 200
+    monkeypatch.setattr(service.server, "_site", broken)
+    assert (await service.ask("/vendor-data"))[0] == 500
+    assert (await service.ask("/latest/user-data"))[0] == 200
 
 
-async def test_who_never_ends_is_closed_and_leaves_nothing(floor):
-    floor.limit(life_seconds=0.1)
+async def test_who_never_ends_is_closed_and_leaves_nothing(service):
+    service.limit(life_seconds=0.1)
     head = b"PUT /joboutputs/log HTTP/1.1\r\nHost: x\r\nContent-Length: 100000\r\n\r\n"
-    await floor.raw(head + b"drip")
-    home = floor.machines[FIRST].spec.directory
+    await service.raw(head + b"drip")
+    home = service.machines[FIRST].spec.directory
     while list(home.glob(".incoming-*")):  # noqa: ASYNC110 (a file has no event)
         await asyncio.sleep(0.001)
-    assert list(floor.outputs().iterdir()) == []
-    assert not floor.connections
+    assert list(service.outputs().iterdir()) == []
+    assert not service.connections
 
 
 @contextmanager
@@ -265,23 +265,23 @@ def systemd(monkeypatch):
 async def test_a_last_word_that_comes_while_no_factory_runs_is_taken_by_the_next(tmp_path, monkeypatch):
     first = 200  # a test's own descriptors stand where systemd's would
     with systemd(monkeypatch) as store:
-        async with having_a_floor(tmp_path) as floor:
+        async with running_service(tmp_path) as service:
             pass
         told, (kept,), _, _ = socket.recv_fds(store, 1000, 1)
         name = told.decode().partition("FDNAME=")[2]
         assert told.startswith(b"FDSTORE=1\n")
-        word = asyncio.create_task(floor.ask("/joboutputs/shutdown_message", method="PUT", data=b"200 ok"))
+        word = asyncio.create_task(service.ask("/joboutputs/shutdown_message", method="PUT", data=b"200 ok"))
         os.dup2(kept, first)
         os.close(kept)
         for key, value in {"PID": os.getpid(), "FDS": 1, "FDNAMES": name}.items():
             monkeypatch.setenv(f"LISTEN_{key}", str(value))
         server = MetadataServer(kept=KeptSockets(first))
         assert not [key for key in os.environ if key.startswith("LISTEN_")], "no machine is to have them"
-        server.add_client(floor.machines[FIRST])
-        assert await server.listen("127.0.0.1", floor.port) == floor.port
+        server.add_client(service.machines[FIRST])
+        assert await server.listen("127.0.0.1", service.port) == service.port
         assert (await word)[0] == 201
         await server.close()
-    assert read_message(floor.outputs()) == b"200 ok"
+    assert read_message(service.outputs()) == b"200 ok"
 
 
 async def test_the_door_of_a_machine_that_is_gone_is_not_kept(tmp_path, monkeypatch):

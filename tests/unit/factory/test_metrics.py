@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.console import scenes
+from tests.support import scenes
 from vacnet.factory import metrics, metrics_server
 from vacnet.factory.metrics import RecordCounts, Scrape, decision_histogram
 from vacnet.factory.metrics_server import FactoryCollector, MetricsError, MetricsServer, address_of

@@ -8,8 +8,8 @@ from typing import cast
 import msgspec
 import pytest
 
-from tests.unit.console import scenes
-from tests.unit.console.builders import make_machine
+from tests.support import scenes
+from tests.support.answer_builders import make_machine
 from vacnet.api.answers import Machines
 from vacnet.factory.past import snapshots
 from vacnet.factory.past.snapshots import FILE, SnapshotContent, Snapshots, packed, unpacked

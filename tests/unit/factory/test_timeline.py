@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from tests.unit.console.builders import make_factory, make_target, make_view
+from tests.support.answer_builders import make_factory, make_target, make_view
 from vacnet.api.processors import count_processors
 from vacnet.api.timeline import BANDS_MAX, OTHERS, Point
 from vacnet.factory.past import timeline as condensing

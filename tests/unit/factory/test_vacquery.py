@@ -9,7 +9,7 @@ import pytest
 
 from tests import wording
 from tests.builders import make_settings
-from tests.unit.console.builders import NOW, make_machine, make_target
+from tests.support.answer_builders import NOW, make_machine, make_target
 from tests.unit.factory.vac_client import VacClient
 from vacnet.api.space import OutcomeState, SpaceView
 from vacnet.config.model import Target

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.console.builders import make_machine
+from tests.support.answer_builders import make_machine
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,

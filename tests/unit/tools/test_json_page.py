@@ -11,8 +11,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.support.canned_factory import answering
 from tests.unit.cli import states
-from tests.unit.cli.canned import answering
 from tools.pages.json_output import COMMANDS, SOURCES, json_page, parts_of
 from tools.pages.json_output import answers as documented
 from vacnet.cli import run

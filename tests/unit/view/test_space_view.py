@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from tests import wording
-from tests.unit.console.builders import make_machine
+from tests.support.answer_builders import make_machine
 from tests.unit.gossip.net import space
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import (

@@ -10,8 +10,8 @@ from rich.console import Console
 from textual import events
 from textual.pilot import Pilot
 
+from tests.support.scenes import NOW
 from tests.unit.console.dashboard.sources import FakeSource
-from tests.unit.console.scenes import NOW
 from vacnet.cli.output import parse_time
 from vacnet.console.dashboard.app import Dashboard
 from vacnet.console.dashboard.screen import DashboardOptions

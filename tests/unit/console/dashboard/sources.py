@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from tests.unit.console import past, scenes
-from tests.unit.console.scenes import NOW
+from tests.support import past, scenes
+from tests.support.scenes import NOW
 from tests.unit.console.test_console_why import IDLE
 from vacnet.api.answers import (
     DecisionState,

@@ -7,11 +7,11 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.console import scenes
-from tests.unit.console.builders import make_machine
+from tests.support import scenes
+from tests.support.answer_builders import make_machine
+from tests.support.past import event
+from tests.support.scenes import NOW
 from tests.unit.console.dashboard.sources import GONE, HERE, FakeSource
-from tests.unit.console.past import event
-from tests.unit.console.scenes import NOW
 from tests.unit.console.test_console_why import HAS, IDLE
 from vacnet.api.answers import DecisionState, Machines, WhyState
 from vacnet.api.rules import Decision, Reason

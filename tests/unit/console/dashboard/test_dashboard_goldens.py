@@ -5,8 +5,8 @@ from collections.abc import Mapping
 import pytest
 
 from tests import wording
-from tests.unit.console import past, scenes
-from tests.unit.console.builders import make_factory
+from tests.support import past, scenes
+from tests.support.answer_builders import make_factory
 from tests.unit.console.dashboard.screens import LARGE, SMALL, opened
 from tests.unit.console.dashboard.sources import GONE, HERE, SNAPSHOTS, FakeSource
 

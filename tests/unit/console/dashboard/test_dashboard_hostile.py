@@ -3,12 +3,12 @@
 import msgspec
 import pytest
 
-from tests.unit.console import scenes
-from tests.unit.console.builders import make_factory, make_machine
+from tests.support import scenes
+from tests.support.answer_builders import make_factory, make_machine
+from tests.support.scenes import NOW
 from tests.unit.console.dashboard.screens import LARGE, opened
 from tests.unit.console.dashboard.sources import DECIDED, GONE, HERE, SNAPSHOTS, FakeSource
 from tests.unit.console.dashboard.test_dashboard_pane import HOSTILE, ODD
-from tests.unit.console.scenes import NOW
 from vacnet.api.answers import Machines
 from vacnet.console.factories import NO_FACTORIES
 from vacnet.console.targets import NO_TARGETS

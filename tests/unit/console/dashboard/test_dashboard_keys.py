@@ -7,10 +7,10 @@ from rich.cells import cell_len
 from textual.widgets import Input
 
 from tests import wording
-from tests.unit.console import scenes
+from tests.support import scenes
+from tests.support.past import event
 from tests.unit.console.dashboard.screens import LARGE, opened
 from tests.unit.console.dashboard.sources import HERE, SNAPSHOTS, FakeSource
-from tests.unit.console.past import event
 from vacnet.console.dashboard import keys as dashboard_keys
 from vacnet.console.dashboard.app import Dashboard
 from vacnet.console.dashboard.pane import LinePopup, TextPopup

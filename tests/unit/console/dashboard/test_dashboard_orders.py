@@ -8,8 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests import wording
-from tests.unit.console import scenes
-from tests.unit.console.builders import make_machine, make_target
+from tests.support import scenes
+from tests.support.answer_builders import make_machine, make_target
 from tests.unit.console.dashboard.screens import LARGE, opened
 from tests.unit.console.dashboard.sources import HERE, FakeSource
 from vacnet.api.answers import DrainOrder, HoldOrder, StopOrder

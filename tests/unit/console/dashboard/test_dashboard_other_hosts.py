@@ -3,9 +3,9 @@
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.console.builders import NOW, make_factory
+from tests.support.answer_builders import NOW, make_factory
+from tests.support.past import event
 from tests.unit.console.dashboard.sources import FakeSource
-from tests.unit.console.past import event
 from vacnet.api.timeline import DRAIN, UPDATE, mark_of
 from vacnet.console.dashboard import story
 from vacnet.console.dashboard.other_hosts import OtherHosts

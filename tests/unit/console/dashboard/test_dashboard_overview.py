@@ -4,11 +4,11 @@ import pytest
 from rich.cells import cell_len
 
 from tests import wording
-from tests.unit.console import scenes
-from tests.unit.console.builders import NOW, make_factory
+from tests.support import scenes
+from tests.support.answer_builders import NOW, make_factory
+from tests.support.past import event
 from tests.unit.console.dashboard.screens import SMALL, opened
 from tests.unit.console.dashboard.sources import GONE, SNAPSHOTS, FakeSource
-from tests.unit.console.past import event
 from tools.pages.sites import DRAINING, OVERLOADED, SILENT, Site, SiteSource
 from vacnet.api.client import ClientError
 from vacnet.api.processors import count_processors

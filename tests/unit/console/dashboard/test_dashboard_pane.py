@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from tests.unit.console import past, scenes
-from tests.unit.console.builders import make_factory, make_machine, make_target
-from tests.unit.console.scenes import NOW
+from tests.support import past, scenes
+from tests.support.answer_builders import make_factory, make_machine, make_target
+from tests.support.scenes import NOW
 from vacnet.api.history import EventState
 from vacnet.console.dashboard.pane import (
     DETAILS,

@@ -4,11 +4,11 @@ import msgspec
 import pytest
 
 from tests import wording
-from tests.unit.console import scenes
+from tests.support import scenes
+from tests.support.past import event
+from tests.support.scenes import NOW
 from tests.unit.console.dashboard.screens import LARGE, opened
 from tests.unit.console.dashboard.sources import SNAPSHOTS, FakeSource
-from tests.unit.console.past import event
-from tests.unit.console.scenes import NOW
 from vacnet.console.dashboard import screen
 from vacnet.console.dashboard.data import TimeTravel
 from vacnet.console.dashboard.pane import LinePopup, TextPopup

@@ -14,7 +14,7 @@ from vacnet.factory.metadata_server import MetadataServer
 FIRST, SECOND, NOBODY = "127.0.0.11", "127.0.0.12", "127.0.0.99"
 
 
-class Floor:
+class MetadataService:
     """A service with two machines, known by addresses of loopback."""
 
     def __init__(self, server, port, machines):
@@ -60,11 +60,11 @@ class Floor:
 
 
 @asynccontextmanager
-async def having_a_floor(home):
+async def running_service(home):
     """Serve two machines for as long as a block runs."""
     server = MetadataServer(lambda: SITE)
     machines = {by: resident(home, n, address=by) for n, by in enumerate((FIRST, SECOND))}
     for machine in machines.values():
         server.add_client(machine)
-    yield Floor(server, await server.listen("127.0.0.1", 0), machines)
+    yield MetadataService(server, await server.listen("127.0.0.1", 0), machines)
     await server.close()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from tests.unit.console.builders import GIB, NOW
+from tests.support.answer_builders import GIB, NOW
 from vacnet.api.answers import Condition, Events, Health, HealthNumbers, History, SpaceHistory
 from vacnet.api.history import EventState, TallyState
 from vacnet.view.reasons import ISOLATED

@@ -1,4 +1,4 @@
-"""A talker: a factory that only gossips, with the face of an agent.
+"""A factory that only gossips, with the interface of an agent.
 
 It has the real gossip and rows that mean nothing, each with a stamp of its own, so that whose it is can be
 told wherever it is found. It costs a fraction of an agent, so that many more storms fit into a night.
@@ -44,7 +44,7 @@ class Wrote:
 Outcome = Effect | Datagram | Wrote | RowsChanged | FactoryChanged
 
 
-class Talker:
+class GossipOnly:
     """One factory's gossip behind the calls of an agent."""
 
     def __init__(self, settings, restored, keys, rng, now):
@@ -82,7 +82,7 @@ class Talker:
             case Stopping():
                 self.gossip.goodbye(now)
             case _:
-                """What machines and host do is nothing to a talker."""
+                """What machines and host do does not concern it."""
 
     def receive(self, data, address, now):
         """Take a datagram."""

@@ -16,7 +16,7 @@ from urllib.parse import parse_qs, urlparse
 
 import msgspec
 
-from tests.unit.console import past, scenes, timelines
+from tests.support import past, scenes, timelines
 from vacnet.api.answers import Accounting, ErrorAnswer, Events, SpaceState, TimelineState
 
 MISSING = ErrorAnswer(error="there is no such machine")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from tests.unit.console.builders import NOW, VERSION, make_factory, make_machine, make_target, make_view
+from tests.support.answer_builders import NOW, VERSION, make_factory, make_machine, make_target, make_view
 from vacnet.api.answers import Machines, Peers, PeerState
 from vacnet.api.space import OutcomeState
 from vacnet.view.reasons import ISOLATED

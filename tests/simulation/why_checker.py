@@ -1,4 +1,4 @@
-"""Checks the proof of `vacnet why --json` with a pencil: every number again, from the numbers beside it.
+"""Checks the proof of `vacnet why --json`: works out every number again, from the numbers beside it.
 
 It knows the rules of `docs/why.md` and nothing of vacnet's code.
 """

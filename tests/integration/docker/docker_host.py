@@ -41,7 +41,7 @@ class Script:
         raise NotImplementedError
 
 
-class Floor:
+class DockerHost:
     """What outlives a keeper."""
 
     def __init__(self, site, script):
