@@ -8,7 +8,7 @@ from tests.simulation.decide_space import HOUR, play, scheduler, target
 from tests.simulation.payloads import Scripted, says, works
 from vacnet.agent.agent import Agent
 from vacnet.decide.host_failures import NOT_SUSPECTED, Suspicion
-from vacnet.view.space import WHY_THERE, view_of
+from vacnet.view.space import view_of
 
 BROKEN = "factory1.sim.example.org"
 
@@ -30,8 +30,10 @@ def test_a_restart_forgets_no_suspicion():
     seen: list[Suspicion] = []
     told: list[tuple[str, tuple[str, ...]]] = []
     told_to_another: list[tuple[str, tuple[str, ...]]] = []
+    notes_sent: list[str] = []
 
     def look(world):
+        notes_sent.append(world.nodes[1].agent.gossip.table.me.row.note)
         seen.append(scheduler(world, 1).targets["work"].local.self_check.suspicion)
         told.append(_told(world, 1))
         told_to_another.append(_told(world, 2))
@@ -54,5 +56,5 @@ def test_a_restart_forgets_no_suspicion():
     assert told[0] == told[1]
     assert (told[0][0].split()[0], told[0][1]) == ("work", ("suspect",))
     assert [flags for _, flags in told_to_another] == [("suspect",)] * 2
-    assert all(WHY_THERE in note for note, _ in told_to_another)
+    assert all(sent and sent in note for sent, (note, _) in zip(notes_sent, told_to_another, strict=True))
     assert [start.at for start in counts.starts if start.factory == BROKEN and start.at > HOUR] == []
