@@ -223,7 +223,7 @@ def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[f
     """Return whether too many machines have found no work, and one of this factory is among them."""
     if status.state is WindowState.OPEN:
         limit = backoff.uncontradicted_limit(
-            status.unproven, status.machines_running + status.machines_starting
+            status.unproven, status.machines_running + status.machines_starting, status.proven_running
         )
         # Running workers may have taken the jobs that were counted. Only a later answer shows a real fault.
         counts_until = math.inf if status.waiting is None else status.answer.at

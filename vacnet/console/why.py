@@ -13,7 +13,13 @@ from vacnet.api.rules import LACKS_ROOM, Reason, Rule
 from vacnet.api.why import FactoryCounts, HoldFacts, Why, describe_queue
 from vacnet.console import model
 from vacnet.console.why_room import room_lines
-from vacnet.decide.backoff import MACHINES_PER_NOWORK, PROOFS_PER_NOWORK, UNCONTRADICTED_MIN, WindowState
+from vacnet.decide.backoff import (
+    MACHINES_PER_NOWORK,
+    PROOFS_PER_NOWORK,
+    UNCONTRADICTED_MIN,
+    WindowState,
+    uncontradicted_limit,
+)
 from vacnet.decide.shares import Choice, Deficit
 from vacnet.decide.tickets import (
     ALLOWANCE_MIN,
@@ -187,10 +193,12 @@ def _next_window(why: Why) -> list[str]:
         return [f"{count}; the next back-off begins when this number exceeds {limit}"]
     if window.state == WindowState.OPEN:
         machines = sum(one.machines_running + one.machines_starting for one in why.has)
-        most = max(UNCONTRADICTED_MIN, window.unproven / PROOFS_PER_NOWORK, machines / MACHINES_PER_NOWORK)
+        proven = sum(one.proven for one in why.has if one.live)
+        most = uncontradicted_limit(window.unproven, machines, proven)
         limit = (
             f"max({UNCONTRADICTED_MIN}, {window.unproven} unproven / {PROOFS_PER_NOWORK}, "
-            f"{plural(machines, 'machine')} / {MACHINES_PER_NOWORK}) = {most:g}"
+            f"min({plural(machines, 'machine')} / {MACHINES_PER_NOWORK}, {machines - proven} without proof)) "
+            f"= {most:g}"
         )
         noworks = window.uncontradicted
         count = f"machines that found no work since the newest proven machine started: {noworks}"

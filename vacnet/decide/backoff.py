@@ -99,9 +99,13 @@ def too_many_noworks(proofs: int, noworks: int) -> bool:
     return noworks * PROOFS_PER_NOWORK > proofs
 
 
-def uncontradicted_limit(unproven: int, machines: int) -> float:
-    """Return how many noworks close an open target, if no machine that started later has found work."""
-    return max(UNCONTRADICTED_MIN, unproven / PROOFS_PER_NOWORK, machines / MACHINES_PER_NOWORK)
+def uncontradicted_limit(unproven: int, machines: int, proven: int) -> float:
+    """Return how many noworks close an open target, if no machine that started later has found work.
+
+    Many machines excuse noworks only as far as some have yet to prove: the others can contradict nothing.
+    """
+    excused = min(machines / MACHINES_PER_NOWORK, machines - proven)
+    return max(UNCONTRADICTED_MIN, unproven / PROOFS_PER_NOWORK, excused)
 
 
 PROBES_PART = 1 / 16
