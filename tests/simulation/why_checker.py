@@ -66,7 +66,7 @@ def order(why):
 def chosen(choice):
     lots, room = choice["lots"], choice["running"] + choice["free"]
     share = sum(x["share"] for x in lots)
-    dues = [x["share"] / share * room for x in lots]
+    dues = [x["share"] / share * room + x["ending"] for x in lots]
     lacks = [max(0.0, due - x["running"]) for due, x in zip(dues, lots, strict=True)]
     groups = {}
     for due, x in zip(dues, lots, strict=True):

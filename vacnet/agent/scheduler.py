@@ -37,7 +37,7 @@ from vacnet.api.rules import LACKS_ROOM, Decision, Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
-from vacnet.decide.shares import Choice, draw, free_soon
+from vacnet.decide.shares import KNOWN_SECONDS, Choice, draw, free_soon
 from vacnet.gossip.rows import CAN_START_MAX, NO_CLAIM, RESERVATION, TargetRow
 from vacnet.gossip.table import Member, Table
 
@@ -325,7 +325,14 @@ class Scheduler:
         own = free_soon(self.capacity.free(now).processors, size, self.pause) * self.settings.weight
         running = sum(contender.running for contender in contenders)
         free = members.free_work(size, self._choice_seconds) + own
-        return draw(contenders, running, free, self.rng)
+        return draw(contenders, running, free, self.rng, self._ending(targets, now))
+
+    def _ending(self, targets: Sequence[ScheduledTarget], now: float) -> dict[str, float]:
+        """Credit all recent ends on other hosts to the target whose machine has just ended here."""
+        at, name = max((target.local.message_at or -math.inf, target.name) for target in targets)
+        if now >= at + KNOWN_SECONDS:
+            return {}
+        return {name: round(sum(one.space.turnover.recent(now) for one in targets)) * self.settings.weight}
 
     # --- claims and machines ----------------------------------------------------------------------------
 

@@ -22,6 +22,7 @@ from vacnet.agent.waking import WakeOrders
 from vacnet.decide import backoff
 from vacnet.decide.backoff import Scale, WindowState
 from vacnet.decide.host_failures import fails_on_most_hosts
+from vacnet.decide.shares import Turnover
 from vacnet.decide.target_status import (
     RESERVATION_SECONDS_MAX,
     TargetReport,
@@ -52,6 +53,7 @@ class SpaceTarget(msgspec.Struct):
     """The status with it. Both stay the same objects until something changes."""
     changed: set[str] = msgspec.field(default_factory=set)
     """Factories whose rows have changed since they were read."""
+    turnover: Turnover = msgspec.field(default_factory=Turnover)
     _valid_until: float | None = None
     """When the time alone outdates the status; None if a change already has."""
     _members: CountedMembers | None = None
@@ -96,7 +98,7 @@ class SpaceTarget(msgspec.Struct):
         """Update the window and the status, and yield what to do about them."""
         self._scale = scale
         local, window, hold = self.local, self.local.window, self.local.hold
-        self._read_rows(members)
+        self._read_rows(members, now)
         status = self._update_window(settings, now)
         local.self_check.review(local.target, self.others, now)
         if not members.live:
@@ -116,13 +118,17 @@ class SpaceTarget(msgspec.Struct):
 
     # --- rows of others -----------------------------------------------------------------------------------
 
-    def _read_rows(self, members: CountedMembers) -> None:
+    def _read_rows(self, members: CountedMembers, now: float) -> None:
         if members is not self._members:
             self._members = members
             self._read_all(members)
         for factory in sorted(self.changed):
             one = members.by_name.get(factory)
-            self._read(factory, one.report(self.local.target.name) if one else None)
+            before = self.totals.reports.get(factory)
+            after = one.report(self.local.target.name) if one else None
+            if before and after and (freed := _processors_freed(before.row, after.row)):
+                self.turnover.add(freed, now)
+            self._read(factory, after)
         self.changed.clear()
 
     def _read_all(self, members: CountedMembers) -> None:
@@ -217,6 +223,12 @@ class SpaceTarget(msgspec.Struct):
         local = self.local
         failed_here = local.error_at is not None and local.error_at > local.window.opened_at
         return failed_here and fails_on_most_hosts(local.target, (own, *self.others()), now)
+
+
+def _processors_freed(old: TargetRow, new: TargetRow) -> float:
+    """Return about how many processors the machines had that ended between two rows of a factory."""
+    ended = min(old.machines_running, new.starts - old.starts + old.machines_running - new.machines_running)
+    return ended * old.processors_running / old.machines_running if ended > 0 else 0.0
 
 
 def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[float]) -> bool:

@@ -315,7 +315,8 @@ def _lot(choice: Choice, lot: Deficit, total_share: float) -> str:
     group = f" (group {lot.group})" if lot.group != lot.target else ""
     room = f"({choice.running:g} running + {choice.free:g} free)"
     due = f"{lot.share:g} / {total_share:g} x {room} = {lot.due:.3f}"
-    return f"{lot.target}{group}: due {due}, has {lot.running:g}, weight {lot.weight:.3f}"
+    ending = f" less {lot.ending:g} that are ending" if lot.ending else ""
+    return f"{lot.target}{group}: due {due}, has {lot.running:g}{ending}, weight {lot.weight:.3f}"
 
 
 def past(state: DecisionState, target: str, width: int) -> str:

@@ -8,6 +8,9 @@ What is due to a target is its share of all processors that are in use or can be
 `KNOWN_SECONDS`. If all free processors counted, a space that fills up would correct early imbalances only at
 the end; if fewer counted, factories would all pick the same target.
 
+In a full space nothing is free, but many machines may end at once. A factory then assumes that other hosts
+see what it sees: the target whose machine has just ended here is also losing machines there.
+
 Unlike in Vac 3, a group's due is the sum of its members' shares, and their processors are summed before
 dividing.
 """
@@ -17,11 +20,13 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from random import Random
+from types import MappingProxyType
 
 import msgspec
 
 KNOWN_SECONDS = 2.0
 """How long it takes until all factories know what one has started."""
+NONE_ENDING: Mapping[str, float] = MappingProxyType({})
 
 
 class Contender(msgspec.Struct, frozen=True):
@@ -43,6 +48,8 @@ class Deficit(msgspec.Struct, frozen=True):
     due: float
     running: float
     weight: float
+    ending: float = 0.0
+    """What is taken to end on other hosts at this moment, because one of its machines has ended here."""
 
 
 class Choice(msgspec.Struct, frozen=True):
@@ -69,18 +76,35 @@ def free_soon(processors: int, size: int, choice_seconds: float) -> int:
     return max(0, min(processors, round(KNOWN_SECONDS / choice_seconds) * size))
 
 
-def deficits(contenders: Sequence[Contender], running: float, free: float) -> tuple[Deficit, ...]:
+class Turnover(msgspec.Struct):
+    """How many processors of a target came free on other hosts in about the last `KNOWN_SECONDS`."""
+
+    _processors: float = 0.0
+    _at: float = -math.inf
+
+    def add(self, processors: float, now: float) -> None:
+        self._processors, self._at = self.recent(now) + processors, now
+
+    def recent(self, now: float) -> float:
+        return self._processors * math.exp((self._at - now) / KNOWN_SECONDS)
+
+
+def deficits(
+    contenders: Sequence[Contender], running: float, free: float, ending: Mapping[str, float] = NONE_ENDING
+) -> tuple[Deficit, ...]:
     """Return how far each contender is below its due. Shares are renormalised over the contenders.
 
     Args:
         contenders: Targets that could start a machine now.
         running: What the contenders' machines use across the space, in processors x weight.
         free: What can soon be filled across the space, this factory included, in processors x weight.
+        ending: By target, what is taken to end on other hosts at this moment, in processors x weight.
     """
     total = sum(c.share for c in contenders)
     dues = {c.target: c.share / total * (running + free) if total else 0.0 for c in contenders}
+    wanted = {target: due + ending.get(target, 0.0) for target, due in dues.items()}
     groups = _groups(contenders)
-    group_weights = {name: _group_deficit(members, dues) for name, members in groups.items()}
+    group_weights = {name: _group_deficit(members, wanted) for name, members in groups.items()}
     if not any(group_weights.values()):
         group_weights = {name: sum(c.share for c in members) for name, members in groups.items()}
     return tuple(
@@ -90,15 +114,22 @@ def deficits(contenders: Sequence[Contender], running: float, free: float) -> tu
             share=c.share,
             due=dues[c.target],
             running=c.running,
-            weight=group_weights[c.group] * _part(c, groups[c.group], dues),
+            weight=group_weights[c.group] * _part(c, groups[c.group], wanted),
+            ending=ending.get(c.target, 0.0),
         )
         for c in contenders
     )
 
 
-def draw(contenders: Sequence[Contender], running: float, free: float, rng: Random) -> Choice:
+def draw(
+    contenders: Sequence[Contender],
+    running: float,
+    free: float,
+    rng: Random,
+    ending: Mapping[str, float] = NONE_ENDING,
+) -> Choice:
     """Pick one of the contenders at random, weighted by deficit; `deficits` explains the arguments."""
-    lots, mark = deficits(contenders, running, free), rng.random()
+    lots, mark = deficits(contenders, running, free, ending), rng.random()
     return Choice(lots, running, free, mark, choose(lots, mark))
 
 

@@ -199,6 +199,11 @@ def test_room_for_a_large_target_follows_from_its_deficit(kept):
     wording.check(steps(proof(replace(IDLE, target="big", kept=kept), 300))["Room"])
 
 
+def test_a_choice_shows_what_was_taken_to_end_elsewhere():
+    choice = replace(DRAWN, lots=(replace(LOT, ending=4.0, weight=10.0),))
+    wording.check(steps(proof(replace(IDLE, choice=choice), 200))["Share"])
+
+
 def test_a_hold_is_shown_once_with_its_current_age():
     hold = HoldFacts(number=1, author=NAMES[1], ago=300.0, held=True, reason="bad image")
     held = steps(proof(replace(IDLE, hold=hold), 100))["Hold"]

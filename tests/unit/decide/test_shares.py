@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vacnet.decide.shares import Contender, choose, deficits, draw
+from vacnet.decide.shares import Contender, Turnover, choose, deficits, draw
 
 
 def contender(name: str, share: float, running: float, group: str = "") -> Contender:
@@ -19,6 +19,20 @@ def test_what_lacks_most_has_the_best_chance_and_what_has_enough_none() -> None:
     assert lots["a"].due == pytest.approx(7.5)
     assert lots["a"].weight == pytest.approx(7.5)
     assert lots["b"].weight == 0
+
+
+def test_what_is_ending_adds_to_the_chance_of_its_target_but_not_to_its_due():
+    lots = deficits([contender("a", 1, 46), contender("b", 1, 53)], 99, 1, {"b": 20.0})
+    assert [(lot.due, lot.ending, lot.weight) for lot in lots] == [(50, 0, 4), (50, 20, 17)]
+
+
+def test_steady_turnover_is_what_ends_in_two_seconds_and_fades_when_it_stops():
+    turnover = Turnover()
+    assert turnover.recent(0.0) == 0
+    for tenth in range(300):
+        turnover.add(1.0, tenth / 10)
+    assert turnover.recent(30.0) == pytest.approx(20, abs=1)
+    assert turnover.recent(40.0) < 0.5
 
 
 def test_when_nothing_lacks_the_shares_themselves_are_the_chances() -> None:
