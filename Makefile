@@ -51,7 +51,7 @@ test: ## the tests (make check has those of style); ENGINES=install brings missi
 	@[ -d tests/unit/gossip/__pycache__ ] || $(PYTHON_BIN) -m pytest --collect-only -q tests >/dev/null 2>&1 & \
 	$(PYTHON_BIN) -m tests.engines run -- $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup -m "not slow" --durations=20 --ignore=tests/test_tidy.py --ignore=tests/test_words.py --ignore=tests/test_names.py $(TESTS)
 
-test-part: ## one of the sixty parts of the slow tests: PART=3, or the one of this commit
+test-part: ## some of the sixty parts of the slow tests: PART=3,4, or the six of this commit
 	@tools/bootstrap dev
 	@$(PYTHON_BIN) -m tests.engines run -- $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup --part $(PART) --durations=20 tests
 

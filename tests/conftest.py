@@ -48,17 +48,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    part = parts.part_asked_for(config)
-    return [f"slow tests, part {part} of {parts.PARTS}; again: make test-part PART={part}"] if part else []
+    asked = ",".join(map(str, config.getoption("--part")))
+    return [f"slow tests in parts; again: make test-part PART={asked}"] if asked else []
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Begin with the test that takes longest, so that the other workers do the rest meanwhile."""
     parts.mark_further_seeds(items)
     parts.take_turns(items)
-    if part := parts.part_asked_for(config):
-        config.hook.pytest_deselected(items=[item for item in items if not parts.belongs(item, part)])
-        items[:] = [item for item in items if parts.belongs(item, part)]
+    if asked := config.getoption("--part"):
+        config.hook.pytest_deselected(items=[item for item in items if not parts.belongs(item, asked)])
+        items[:] = [item for item in items if parts.belongs(item, asked)]
     items.sort(key=lambda item: not item.nodeid.startswith(_LONGEST))
 
 

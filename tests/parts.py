@@ -1,11 +1,12 @@
-"""The slow tests in parts, for CI: each commit runs one, drawn from its name, so that all have their turn.
+"""The slow tests in parts, for CI: each commit runs some, drawn from its name, so that all have their turn.
 
-`--part 3` runs the third part, `--part drawn` the one of the commit that is checked out.
+`--part 3,4` runs the third and fourth part, `--part drawn` those of the commit that is checked out.
 """
 
 from __future__ import annotations
 
 import subprocess
+from argparse import ArgumentTypeError
 from collections import defaultdict
 from functools import lru_cache
 from pathlib import Path
@@ -18,27 +19,32 @@ PARTS = 60
 SECONDS_MAX = 1200
 """Tests that may take longer, such as whole sites simulated for days, are for `make test-all` alone."""
 DRAWN = "drawn"
+DRAWN_PARTS = 6
+"""As many as keep `.ci/run` under 40 minutes on two cores."""
 
 
 def add_option(parser: pytest.Parser) -> None:
     """Have the option `--part`."""
-    choices = [DRAWN, *map(str, range(1, PARTS + 1))]
-    parser.addoption("--part", choices=choices, help=f"run only this of the {PARTS} parts of the slow tests")
+    text = f"run only these of the {PARTS} parts of the slow tests: `3`, `3,4` or `{DRAWN}`"
+    parser.addoption("--part", type=read_parts, default=[], help=text)
 
 
-def part_asked_for(config: pytest.Config) -> int:
-    """Return the part that is asked for, or 0: all tests."""
-    asked = config.getoption("--part")
-    return drawn(commit()) if asked == DRAWN else int(asked or 0)
+def read_parts(text: str) -> list[int]:
+    """Return the parts that `--part` names."""
+    if text == DRAWN:
+        return drawn(commit())
+    if not {*text.split(",")} <= {*map(str, range(1, PARTS + 1))}:
+        raise ArgumentTypeError(f"{text!r}: expected `{DRAWN}`, or numbers from 1 to {PARTS} with commas")
+    return [int(part) for part in text.split(",")]
 
 
-def belongs(item: pytest.Item, part: int) -> bool:
-    """Tell whether a test is in a part."""
+def belongs(item: pytest.Item, parts: list[int]) -> bool:
+    """Tell whether a test is in one of these parts."""
     bound = item.get_closest_marker("timeout")
     quick = item.get_closest_marker("slow") is None
     if quick or (bound is not None and bound.args[0] > SECONDS_MAX):
         return False
-    return crc32(item.nodeid.encode()) % PARTS + 1 == part
+    return crc32(item.nodeid.encode()) % PARTS + 1 in parts
 
 
 def mark_further_seeds(items: list[pytest.Item]) -> None:
@@ -65,9 +71,9 @@ def take_turns(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.slow)
 
 
-def drawn(commit: str) -> int:
-    """Return the part that a commit runs."""
-    return int(commit[:8], 16) % PARTS + 1
+def drawn(commit: str) -> list[int]:
+    """Return the parts that a commit runs."""
+    return [(int(commit[:8], 16) + step) % PARTS + 1 for step in range(DRAWN_PARTS)]
 
 
 @lru_cache
