@@ -33,6 +33,11 @@ def test_every_rule_has_advice_and_one_explanation():
     assert sorted([*EXPLANATIONS, *VETOES, ISOLATED.rule]) == sorted(Rule)
 
 
+@pytest.mark.parametrize("rule", Rule)
+def test_a_remedy_has_only_known_placeholders(rule):
+    assert "{" not in ADVICE[rule].remedy.format(target="t", opener="f")
+
+
 def test_each_blocked_constraint_reads_its_own_rule():
     assert all(test.rule is rule for rule, test in CONSTRAINTS.items() if isinstance(test, Blocked))
 
@@ -98,6 +103,11 @@ def test_no_source_spells_out_a_name():
         "Reason(name, 'a' if x else Rule.CHOSEN)",
         "'drainig' in factory.flags",
         "(old.state, new.state) == ('live', 'silent')",
+        "match target.state:\n case 'back-of': pass",
+        "{'back-of': 1}.get(target.state)",
+        "{'drainig'} & set(factory.flags)",
+        "outcome.kind == 'nowrk'",
+        "STATES['opne']",
         "TargetState(here_rule='fit.none')",
     ],
 )
@@ -109,8 +119,14 @@ def _spells_a_name(node):
     match node:
         case ast.Compare(left=left, comparators=others):
             return any(map(_holds_a_name, (left, *others))) and any(map(_is_text, (left, *others)))
-        case ast.Call(func=ast.Attribute(value=value), args=[first, *_]) if _holds_a_name(value):
-            return _is_text(first)
+        case (
+            ast.BinOp(left=one, right=other)
+            | ast.Call(func=ast.Attribute(value=one), args=[other, *_])
+            | ast.Subscript(value=one, slice=other)
+        ) if _holds_a_name(one) or _holds_a_name(other):
+            return _is_text(one) or _is_text(other)
+        case ast.Match(subject=subject, cases=cases) if _holds_a_name(subject):
+            return any(_is_text(part) for case in cases for part in ast.walk(case.pattern))
         case ast.Call(func=ast.Name(id="Reason"), args=[_, rule, *_]):
             return _is_text(rule)
         case ast.keyword(arg=field, value=value):
@@ -121,8 +137,12 @@ def _spells_a_name(node):
 def _holds_a_name(node):
     match node:
         case ast.Attribute(attr=field):
-            return field in NAME_FIELDS
-        case ast.Name(id="rule" | "unmet") | ast.Subscript(value=ast.Name(id="rules")):
+            return field in NAME_FIELDS or ast.unparse(node) in {"outcome.kind", "one.kind"}
+        case ast.Call(func=ast.Name(id="set"), args=[names]):
+            return _holds_a_name(names)
+        case (
+            ast.Name(id="rule" | "unmet" | "STATES" | "OUTCOMES") | ast.Subscript(value=ast.Name(id="rules"))
+        ):
             return True
         case ast.Tuple(elts=parts):
             return any(map(_holds_a_name, parts))
@@ -133,7 +153,7 @@ def _is_text(node):
     match node:
         case ast.Constant(str(text)):
             return bool(text)
-        case ast.Set(elts=parts) | ast.Tuple(elts=parts) | ast.List(elts=parts):
+        case ast.Set(elts=parts) | ast.Tuple(elts=parts) | ast.List(elts=parts) | ast.Dict(keys=parts):
             return any(map(_is_text, parts))
         case ast.IfExp(body=body, orelse=other):
             return _is_text(body) or _is_text(other)

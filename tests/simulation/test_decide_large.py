@@ -20,7 +20,7 @@ from tests.simulation.payloads import Queue
 from tests.simulation.reserved import NoMoreThanLacking
 from tests.simulation.why_checker import wrong
 from vacnet.agent.claims import RoomDemand
-from vacnet.agent.scheduler import Scheduler
+from vacnet.agent.reservation import KeepRoom
 from vacnet.decide.shares import Quota
 from vacnet.view.why import why_of
 
@@ -114,12 +114,12 @@ def _plain(why):
 
 @pytest.mark.slow
 def test_factories_that_do_not_hear_of_others_reservations_are_caught(monkeypatch):
-    demand: Callable[..., RoomDemand] = Scheduler._room_demand
+    demand: Callable[..., RoomDemand] = KeepRoom._demand
 
     def deaf(self, *args, **more):
         return replace(demand(self, *args, **more), holders=())
 
-    monkeypatch.setattr(Scheduler, "_room_demand", deaf)
+    monkeypatch.setattr(KeepRoom, "_demand", deaf)
     with pytest.raises(BrokenPromiseError, match="keep room and 1 may"):
         _scenario(factories=6, seconds=1500)
 

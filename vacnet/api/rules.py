@@ -41,7 +41,7 @@ class Rule(enum.StrEnum):
     TARGET_NOT_MADE = "target.not-made"
     LOCAL_SUSPECT = "local.suspect"
     LOCAL_BACK_OFF = "local.back-off"
-    LOCAL_DRAINED = "local.drained"
+    LOCAL_DRAINED = "local.drained"  # a queue was emptied; no host is drained
     CAP_FACTORY = "cap.factory"
     CAP_SPACE = "cap.space"
     QUOTA_UNKNOWN = "quota.unknown"

@@ -362,7 +362,6 @@ def _noting_errors(probe: Probe) -> Iterator[None]:
 # --- explaining the results, with the help of this host's factory -----------------------------------
 
 LOOKUPS_AT_ONCE = 8
-"""The state of a factory that was shut down; it is checked only if it is in the peers file."""
 LIVE_SECONDS = 2.0
 """Two heartbeats: a factory that was heard within this time is still running."""
 STILL_HEARD = (

@@ -40,7 +40,6 @@ THREADS_MAX = 4
 ADDRESSES_MAX = 4
 """Addresses kept per host name: IPv4 and IPv6 on two networks. A name with more is a round robin."""
 
-"""Flag of a factory that has the same name as another running factory."""
 NEVER_HEARD = Problem("peer.never-heard", "never heard from", "run `vacnet peers check`")
 
 

@@ -1,1 +1,1 @@
-"""What people are shown: the state of the space, and why a target was or was not chosen."""
+"""Reads an agent for people and for the daemon: the space, reasons for decisions, and what gets done."""

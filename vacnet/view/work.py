@@ -45,17 +45,6 @@ def commands_in_use(agent: Agent) -> dict[str, str]:
     return {name: one.definition.work_command for name, one in targets if one.local.queue.since is not None}
 
 
-def keeps_failing_to_start(local: LocalTarget, now: float) -> bool:
-    """Return whether creating machines has failed for over a minute, and none has started since."""
-    return local.not_made_seconds >= NOT_MADE_SECONDS and now < local.not_made_until + local.not_made_seconds
-
-
-def _did_well(local: LocalTarget, since: float) -> bool:
-    """Return whether a machine found work since then, or the last one succeeded or reported no work."""
-    ended_well = means(local.message_code, Kind.OK) or means(local.message_code, Kind.NOWORK)
-    return ended_well or (local.proof_at is not None and local.proof_at > since)
-
-
 def startable_targets(agent: Agent) -> frozenset[str]:
     """Return the targets that this host may start, which excludes drains and holds."""
     facts = agent.host.facts
@@ -138,6 +127,12 @@ class UselessTargets:
         return useless
 
 
+def _did_well(local: LocalTarget, since: float) -> bool:
+    """Return whether a machine found work since then, or the last one succeeded or reported no work."""
+    ended_well = means(local.message_code, Kind.OK) or means(local.message_code, Kind.NOWORK)
+    return ended_well or (local.proof_at is not None and local.proof_at > since)
+
+
 def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition, Problem]]:
     """Yield the targets that fail only on this host, and those whose machines cannot be created."""
     for name, target in agent.scheduler.targets.items():
@@ -149,3 +144,8 @@ def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition,
         if keeps_failing_to_start(target.local, now):
             text = f"{name} machines cannot start here: {target.local.not_made}"
             yield HostCondition.NOT_MADE, Problem("host.cannot-start", text)
+
+
+def keeps_failing_to_start(local: LocalTarget, now: float) -> bool:
+    """Return whether creating machines has failed for over a minute, and none has started since."""
+    return local.not_made_seconds >= NOT_MADE_SECONDS and now < local.not_made_until + local.not_made_seconds

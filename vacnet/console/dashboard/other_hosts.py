@@ -40,9 +40,9 @@ class OtherHosts:
             old, self._last_live[new.name] = self._last_live.get(new.name, new), new
             if new.version != old.version:
                 self._add(space.time, "factory.updated", new.name, version=new.version)
-            if _drains(new) and not _drains(old):
+            if new.is_draining and not old.is_draining:
                 self._add(space.time, "factory.draining", new.name, why=_reason(new))
-            if _drains(old) and not _drains(new):
+            if old.is_draining and not new.is_draining:
                 self._add(space.time, "factory.undrained", new.name)
 
     def recall(self, marks: Sequence[Mark]) -> None:
@@ -51,7 +51,7 @@ class OtherHosts:
         if first is None or self._has_marks:
             return
         self._has_marks = True
-        reasons = {host.name: _reason(host) for host in first.factories if _drains(host)}
+        reasons = {host.name: _reason(host) for host in first.factories if host.is_draining}
         for mark in sorted(marks, key=lambda mark: -mark.time):
             for name in mark.names:
                 if name == first.factory or mark.time > first.time:
@@ -73,10 +73,6 @@ class OtherHosts:
             warning=name == "factory.draining",
         )
         self.events = sorted([*self.events, event], key=lambda event: event.time)[-EVENTS_KEPT:]
-
-
-def _drains(host: FactoryState) -> bool:
-    return host.is_draining
 
 
 def _reason(host: FactoryState) -> str:
