@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.simulation.checkers import BrokenPromiseError, Counts, OneMachineATicket, TablesEqual
-from tests.simulation.payloads import Always, Queue
+from tests.simulation.payloads import Always, Queue, Shifts
 from tests.simulation.world import Scenario, Weather, run
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import SettingsChanged, Stopping
@@ -146,6 +146,31 @@ def test_shares_are_met():
         got = [moment[name] for moment in moments]
         assert mean(got) == pytest.approx(due, abs=2)
         assert got == pytest.approx([due] * len(got), abs=3)
+
+
+@pytest.mark.slow
+def test_long_jobs_beside_very_short_ones_give_back_what_they_have_above_their_share():
+    """The long ones fill the site before the short ones have work, and are due 4.8 of its 96 places."""
+    seen = []
+
+    def look(world):
+        node = world.nodes[0]
+        seen.append(
+            next(one for one in view_of(node.agent, node.now).targets if one.name == "long").processors
+        )
+
+    def behaviours():
+        return {"short": Shifts(lambda now: now > 40, 1, 1, 6), "long": Shifts(lambda _: True, 1, 1, 120)}
+
+    targets = (target("short", 95, backoff=5), target("long", 5, backoff=5))
+    looks = [(float(at), look) for at in range(200, 500, 50)]
+    run(
+        Scenario(
+            factories=6, processors=16, targets=targets, behaviours=behaviours, faults=looks, seconds=500
+        ),
+        1,
+    )
+    assert mean(seen) <= 7
 
 
 def _shares(seed):

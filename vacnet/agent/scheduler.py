@@ -328,11 +328,11 @@ class Scheduler:
         return draw(contenders, running, free, self.rng, self._ending(targets, now))
 
     def _ending(self, targets: Sequence[ScheduledTarget], now: float) -> dict[str, float]:
-        """Credit all recent ends on other hosts to the target whose machine has just ended here."""
+        """Credit a surge of ends on other hosts to the target whose machine has just ended here."""
         at, name = max((target.local.message_at or -math.inf, target.name) for target in targets)
         if now >= at + KNOWN_SECONDS:
             return {}
-        return {name: round(sum(one.space.turnover.recent(now) for one in targets)) * self.settings.weight}
+        return {name: round(sum(target.space.turnover.surge(now) for target in targets), 1)}
 
     # --- claims and machines ----------------------------------------------------------------------------
 

@@ -26,6 +26,8 @@ import msgspec
 
 KNOWN_SECONDS = 2.0
 """How long it takes until all factories know what one has started."""
+USUAL_SECONDS = 20.0
+"""Machines that keep ending at one rate for this long are no surge."""
 NONE_ENDING: Mapping[str, float] = MappingProxyType({})
 
 
@@ -77,16 +79,25 @@ def free_soon(processors: int, size: int, choice_seconds: float) -> int:
 
 
 class Turnover(msgspec.Struct):
-    """How many processors of a target came free on other hosts in about the last `KNOWN_SECONDS`."""
+    """What the machines of a target that ended on other hosts had used, in processors x weight."""
 
-    _processors: float = 0.0
+    _recent: float = 0.0
+    _usual: float = 0.0
+    """Sums that fade over `KNOWN_SECONDS` and over `USUAL_SECONDS`."""
     _at: float = -math.inf
 
-    def add(self, processors: float, now: float) -> None:
-        self._processors, self._at = self.recent(now) + processors, now
+    def add(self, work: float, now: float) -> None:
+        recent, usual = self._faded(now)
+        self._recent, self._usual, self._at = recent + work, usual + work, now
 
-    def recent(self, now: float) -> float:
-        return self._processors * math.exp((self._at - now) / KNOWN_SECONDS)
+    def surge(self, now: float) -> float:
+        """Return how much more than usual has ended in the last `KNOWN_SECONDS`."""
+        recent, usual = self._faded(now)
+        return max(0.0, recent - usual * KNOWN_SECONDS / USUAL_SECONDS)
+
+    def _faded(self, now: float) -> tuple[float, float]:
+        age = now - self._at
+        return self._recent * math.exp(-age / KNOWN_SECONDS), self._usual * math.exp(-age / USUAL_SECONDS)
 
 
 def deficits(

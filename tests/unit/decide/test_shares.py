@@ -26,13 +26,15 @@ def test_what_is_ending_adds_to_the_chance_of_its_target_but_not_to_its_due():
     assert [(lot.due, lot.ending, lot.weight) for lot in lots] == [(50, 0, 4), (50, 20, 17)]
 
 
-def test_steady_turnover_is_what_ends_in_two_seconds_and_fades_when_it_stops():
+def test_ends_at_a_steady_rate_are_no_surge_but_many_at_once_are_for_a_moment():
     turnover = Turnover()
-    assert turnover.recent(0.0) == 0
-    for tenth in range(300):
+    assert turnover.surge(0.0) == 0
+    for tenth in range(1200):
         turnover.add(1.0, tenth / 10)
-    assert turnover.recent(30.0) == pytest.approx(20, abs=1)
-    assert turnover.recent(40.0) < 0.5
+    assert turnover.surge(120.0) < 0.5
+    turnover.add(50.0, 120.0)
+    assert turnover.surge(120.0) == pytest.approx(45, abs=1)
+    assert turnover.surge(130.0) == 0
 
 
 def test_when_nothing_lacks_the_shares_themselves_are_the_chances() -> None:
