@@ -171,3 +171,15 @@ def test_machines_of_hosts_that_are_gone_keep_nobody_from_known_work(away):
     )
     near = [end for end in counts.ends if end.start.factory not in far and end.at > gone_at]
     assert len(near) >= 0.9 * places * (until - gone_at) / 40  # trial, life and the wait for a draw
+
+
+@pytest.mark.slow
+def test_a_busy_target_stays_open_when_one_machine_in_seven_begins_to_find_no_work():
+    def course(_factory, now, rng):
+        return says(300, 20) if now > 600 and rng.random() < 0.15 else works(1200 * rng.uniform(0.2, 1.8), 30)
+
+    counts, _ = play(
+        lambda: {"work": Scripted(course)}, (target("work"),), factories=6, processors=32, seconds=HOUR
+    )
+    assert counts.useless("work") > 50
+    assert counts.opened("work", since=1.0) == []

@@ -127,7 +127,7 @@ class SpaceTarget(msgspec.Struct):
             before = self.totals.reports.get(factory)
             after = one.report(self.local.target.name) if one else None
             if before and after and (freed := _processors_freed(before.row, after.row)):
-                self.turnover.add(freed, now)
+                self.turnover.add(freed * after.weight, now)
             self._read(factory, after)
         self.changed.clear()
 
@@ -234,9 +234,7 @@ def _processors_freed(old: TargetRow, new: TargetRow) -> float:
 def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[float]) -> bool:
     """Return whether too many machines have found no work, and one of this factory is among them."""
     if status.state is WindowState.OPEN:
-        limit = backoff.uncontradicted_limit(
-            status.unproven, status.machines_running + status.machines_starting, status.proven_running
-        )
+        limit = backoff.uncontradicted_limit(status.unproven, status.machines, status.recent_machines)
         # Running workers may have taken the jobs that were counted. Only a later answer shows a real fault.
         counts_until = math.inf if status.waiting is None else status.answer.at
         return bool(nowork_ends) and nowork_ends[0] < counts_until and status.uncontradicted >= limit

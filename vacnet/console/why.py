@@ -192,18 +192,23 @@ def _next_window(why: Why) -> list[str]:
         )
         return [f"{count}; the next back-off begins when this number exceeds {limit}"]
     if window.state == WindowState.OPEN:
-        machines = sum(one.machines_running + one.machines_starting for one in why.has)
-        proven = sum(one.proven for one in why.has if one.live)
-        most = uncontradicted_limit(window.unproven, machines, proven)
-        limit = (
-            f"max({UNCONTRADICTED_MIN}, {window.unproven} unproven / {PROOFS_PER_NOWORK}, "
-            f"min({plural(machines, 'machine')} / {MACHINES_PER_NOWORK}, {machines - proven} without proof)) "
-            f"= {most:g}"
-        )
+        limit = _uncontradicted_limit(why)
         noworks = window.uncontradicted
         count = f"machines that found no work since the newest proven machine started: {noworks}"
         return [f"{count}; the next back-off begins when this number reaches {limit}"]
     return []
+
+
+def _uncontradicted_limit(why: Why) -> str:
+    machines = sum(one.machines_running + one.machines_starting for one in why.has)
+    unproven, recent = why.window.unproven, why.window.recent_machines
+    excused = f"{plural(machines, 'machine')} / {MACHINES_PER_NOWORK}"
+    if recent is None:  # for older releases, all machines count
+        recent = machines
+    else:
+        excused = f"min({excused}, {recent} recent / {PROOFS_PER_NOWORK})"
+    most = uncontradicted_limit(unproven, machines, recent)
+    return f"max({UNCONTRADICTED_MIN}, {unproven} unproven / {PROOFS_PER_NOWORK}, {excused}) = {most:g}"
 
 
 def _growth(why: Why) -> list[str]:

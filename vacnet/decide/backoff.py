@@ -99,12 +99,13 @@ def too_many_noworks(proofs: int, noworks: int) -> bool:
     return noworks * PROOFS_PER_NOWORK > proofs
 
 
-def uncontradicted_limit(unproven: int, machines: int, proven: int) -> float:
+def uncontradicted_limit(unproven: int, machines: int, recent: int) -> float:
     """Return how many noworks close an open target, if no machine that started later has found work.
 
-    Many machines excuse noworks only as far as some have yet to prove: the others can contradict nothing.
+    Machines that found work long ago say nothing about the queue, so only the `recent` ones excuse noworks:
+    those that have yet to prove, and those that proved in about the last hour.
     """
-    excused = min(machines / MACHINES_PER_NOWORK, machines - proven)
+    excused = min(machines / MACHINES_PER_NOWORK, recent / PROOFS_PER_NOWORK)
     return max(UNCONTRADICTED_MIN, unproven / PROOFS_PER_NOWORK, excused)
 
 

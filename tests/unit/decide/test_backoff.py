@@ -48,14 +48,14 @@ def test_one_nowork_closes_while_probing_and_more_than_an_eighth_while_growing()
 
 
 def test_an_open_target_closes_at_two_an_eighth_of_the_unproven_or_a_sixteenth_of_all():
-    assert uncontradicted_limit(unproven=0, machines=10, proven=0) == 2
-    assert uncontradicted_limit(unproven=100, machines=100, proven=0) == 12.5
-    assert uncontradicted_limit(unproven=10, machines=160, proven=0) == 10
+    assert uncontradicted_limit(unproven=0, machines=10, recent=10) == 2
+    assert uncontradicted_limit(unproven=100, machines=100, recent=100) == 12.5
+    assert uncontradicted_limit(unproven=10, machines=160, recent=160) == 10
 
 
-def test_proven_machines_excuse_no_noworks():
-    assert uncontradicted_limit(unproven=0, machines=1600, proven=1600) == 2
-    assert uncontradicted_limit(unproven=7, machines=1600, proven=1593) == 7
+def test_machines_that_proved_long_ago_excuse_no_noworks():
+    assert uncontradicted_limit(unproven=0, machines=1600, recent=0) == 2
+    assert uncontradicted_limit(unproven=7, machines=1600, recent=80) == 10
 
 
 def test_back_off_doubles_with_each_window_without_a_proof_up_to_the_maximum():
