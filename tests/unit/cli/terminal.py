@@ -35,6 +35,10 @@ class Terminal:
         self.decoder = codecs.getincrementaldecoder("utf-8")()
         self.seen = ""
 
+    def last_text(self) -> str:
+        """Return about the last screen that was written, without colours."""
+        return COLOURS.sub("", self.seen)[-4000:]
+
     def wait_for(self, words: str) -> None:
         """Read until the words have been shown, in whatever colours, since the last call."""
         deadline = time.monotonic() + self.patience_seconds
@@ -42,7 +46,7 @@ class Terminal:
         while words not in COLOURS.sub("", self.seen[before:]):
             left = deadline - time.monotonic()
             ready, _, _ = select.select([self.descriptor], [], [], max(0.0, left))
-            assert ready, f"{words!r} was not shown within {self.patience_seconds} s"
+            assert ready, f"{words!r} was not shown within {self.patience_seconds} s:\n{self.last_text()}"
             self.read()
 
     def read(self) -> bool:
