@@ -139,6 +139,9 @@ class Stage:
         self.until(
             lambda: not any(map(_targets_or_drains, self.nodes)), PATIENCE_SECONDS, "settings are as before"
         )
+        for node in filter(_is_in_trouble, self.nodes):  # after many kills, until an orderly restart
+            self.bed.restart(node)
+            self.bed.wait_whole()
 
     def running(self, target: str) -> int:
         """Return how many machines of a target run on all nodes."""
@@ -261,6 +264,11 @@ def _busy(node: Node) -> bool:
     return bool(machines) or any(
         one.machines_running + one.machines_starting for one in space.factories if one.itself
     )
+
+
+def _is_in_trouble(node: Node) -> bool:
+    space = node.space()
+    return space is not None and any(one.itself and "trouble" in one.flags for one in space.factories)
 
 
 def _targets_or_drains(node: Node) -> bool:
