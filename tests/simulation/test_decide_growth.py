@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from random import Random
 
 import pytest
 
@@ -174,12 +175,15 @@ def test_machines_of_hosts_that_are_gone_keep_nobody_from_known_work(away):
 
 
 @pytest.mark.slow
-def test_a_busy_target_stays_open_when_one_machine_in_seven_begins_to_find_no_work():
+@pytest.mark.parametrize("seed", range(5))
+def test_a_target_stays_busy_when_one_machine_in_seven_begins_to_find_no_work(seed):
     def course(_factory, now, rng):
         return says(300, 20) if now > 600 and rng.random() < 0.15 else works(1200 * rng.uniform(0.2, 1.8), 30)
 
-    counts, _ = play(
-        lambda: {"work": Scripted(course)}, (target("work"),), factories=6, processors=32, seconds=HOUR
-    )
-    assert counts.useless("work") > 50
-    assert counts.opened("work", since=1.0) == []
+    def behaviours():
+        return {"work": Scripted(course, rng=Random(seed))}
+
+    counts, _ = play(behaviours, (target("work"),), seed, factories=6, processors=32, seconds=2400)
+    assert len(counts.opened("work", since=1.0)) <= 2
+    assert counts.busy(192, 600, 2400) >= 0.98
+    assert counts.useless("work") > 20

@@ -20,7 +20,7 @@ from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.waking import WakeOrders
 from vacnet.decide import backoff
-from vacnet.decide.backoff import Scale, WindowState
+from vacnet.decide.backoff import Scale, Strays, WindowState
 from vacnet.decide.host_failures import fails_on_most_hosts
 from vacnet.decide.shares import Turnover
 from vacnet.decide.target_status import (
@@ -59,6 +59,7 @@ class SpaceTarget(msgspec.Struct):
     _members: CountedMembers | None = None
     _scale: Scale = backoff.ANY_SCALE
     _orders: WakeOrders = msgspec.field(default_factory=WakeOrders)
+    _strays: Strays = msgspec.field(default_factory=Strays)
     _new_windows: list[BackoffWindow] = msgspec.field(default_factory=list)
 
     def next_update(self, now: float) -> float:
@@ -91,6 +92,13 @@ class SpaceTarget(msgspec.Struct):
     def others(self) -> list[TargetReport]:
         """Return the rows of other factories that the last update counted."""
         return [report for factory, report in self.totals.reports.items() if factory != self.factory]
+
+    def machines_excusing(self, status: TargetStatus, now: float) -> int:
+        """Return how many machines excuse noworks: all where strays are usual, else those without a proof."""
+        are_usual = self._strays.are_known(now) or status.waiting is not None  # workers race for counted jobs
+        return (
+            status.machines_running + status.machines_starting - (0 if are_usual else status.proven_running)
+        )
 
     def update(
         self, settings: AgentSettings, members: CountedMembers, scale: Scale, now: float
@@ -178,12 +186,12 @@ class SpaceTarget(msgspec.Struct):
             local.adopt(woken)
             local.end_pauses()
             status = self._count(settings, now)
-        if status.state is WindowState.OPEN and status.waiting is None and not local.window.open:
-            local.window = replace(local.window, open=True)
-            status = replace(status, window=local.window)
+        if status.waiting is None:
+            status = self._open_if_due(status, now)
         own = own_report(local, settings, now)
         fails = not status.is_paused and self._fails_on_most_hosts(own, now)
-        if not (fails or _finds_no_work(status, own.row, local.nowork_ends)):
+        excusing = self.machines_excusing(status, now)
+        if not (fails or _finds_no_work(status, own.row, local.nowork_ends, excusing)):
             return status
         if not fails and _only_here(status, own.row):
             local.pause_here(now)
@@ -197,6 +205,19 @@ class SpaceTarget(msgspec.Struct):
                 )
             )
         return self._count(settings, now)
+
+    def _open_if_due(self, status: TargetStatus, now: float) -> TargetStatus:
+        """Mark the window as open if there are enough tickets, or if its first strays closed the target."""
+        local, number, started_at = self.local, status.window.number, status.proof_started_at
+        is_first_stray = started_at is not None and self._strays.note_proof(number, started_at, now)
+        if status.state is not WindowState.OPEN and not is_first_stray:
+            return status
+        if status.uncontradicted:
+            self._strays.note_nowork(number, now)
+        if local.window.open:
+            return status
+        local.window = replace(local.window, open=True)
+        return replace(status, window=local.window, state=WindowState.OPEN)
 
     def _count(self, settings: AgentSettings, now: float) -> TargetStatus:
         """Return the status, with this factory's own machines counted again."""
@@ -231,10 +252,10 @@ def _processors_freed(old: TargetRow, new: TargetRow) -> float:
     return ended * old.processors_running / old.machines_running if ended > 0 else 0.0
 
 
-def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[float]) -> bool:
+def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[float], excusing: int) -> bool:
     """Return whether too many machines have found no work, and one of this factory is among them."""
     if status.state is WindowState.OPEN:
-        limit = backoff.uncontradicted_limit(status.unproven, status.machines, status.recent_machines)
+        limit = backoff.uncontradicted_limit(status.unproven, excusing)
         # Running workers may have taken the jobs that were counted. Only a later answer shows a real fault.
         counts_until = math.inf if status.waiting is None else status.answer.at
         return bool(nowork_ends) and nowork_ends[0] < counts_until and status.uncontradicted >= limit

@@ -82,8 +82,8 @@ class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
     uncontradicted: int
     unproven: int
     tickets_out: int
-    recent_machines: int | None = None
-    """Those without a proof, and those that proved in about the last hour; None: an older release."""
+    machines_excusing: int | None = None
+    """Those that excuse noworks of an open target; None: all, as in older releases."""
 
 
 class Candidate(msgspec.Struct, frozen=True):

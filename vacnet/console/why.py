@@ -200,15 +200,12 @@ def _next_window(why: Why) -> list[str]:
 
 
 def _uncontradicted_limit(why: Why) -> str:
-    machines = sum(one.machines_running + one.machines_starting for one in why.has)
-    unproven, recent = why.window.unproven, why.window.recent_machines
-    excused = f"{plural(machines, 'machine')} / {MACHINES_PER_NOWORK}"
-    if recent is None:  # for older releases, all machines count
-        recent = machines
-    else:
-        excused = f"min({excused}, {recent} recent / {PROOFS_PER_NOWORK})"
-    most = uncontradicted_limit(unproven, machines, recent)
-    return f"max({UNCONTRADICTED_MIN}, {unproven} unproven / {PROOFS_PER_NOWORK}, {excused}) = {most:g}"
+    everyone = sum(one.machines_running + one.machines_starting for one in why.has)
+    unproven, excusing = why.window.unproven, why.window.machines_excusing
+    machines = everyone if excusing is None else excusing
+    which = plural(machines, "machine") + (" without proof" if machines < everyone else "")
+    terms = f"{unproven} unproven / {PROOFS_PER_NOWORK}, {which} / {MACHINES_PER_NOWORK}"
+    return f"max({UNCONTRADICTED_MIN}, {terms}) = {uncontradicted_limit(unproven, machines):g}"
 
 
 def _growth(why: Why) -> list[str]:

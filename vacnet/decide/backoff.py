@@ -99,14 +99,45 @@ def too_many_noworks(proofs: int, noworks: int) -> bool:
     return noworks * PROOFS_PER_NOWORK > proofs
 
 
-def uncontradicted_limit(unproven: int, machines: int, recent: int) -> float:
+def uncontradicted_limit(unproven: int, machines: int) -> float:
     """Return how many noworks close an open target, if no machine that started later has found work.
 
-    Machines that found work long ago say nothing about the queue, so only the `recent` ones excuse noworks:
-    those that have yet to prove, and those that proved in about the last hour.
+    `machines` are those that excuse noworks (`SpaceTarget.machines_excusing`).
     """
-    excused = min(machines / MACHINES_PER_NOWORK, recent / PROOFS_PER_NOWORK)
-    return max(UNCONTRADICTED_MIN, unproven / PROOFS_PER_NOWORK, excused)
+    return max(UNCONTRADICTED_MIN, unproven / PROOFS_PER_NOWORK, machines / MACHINES_PER_NOWORK)
+
+
+STRAY_SECONDS = 21_600.0
+"""How long a stray nowork is remembered. Where they are rarer, two hardly ever come together."""
+STRAY_WINDOWS = 2
+"""Work within this many windows of a nowork makes it a stray. A probe may be a stray too."""
+
+
+class Strays(msgspec.Struct):
+    """Whether an open target is known to have machines that find no work although there is some."""
+
+    _nowork_at: float = math.inf
+    """When a nowork of the open target was first seen, if no later machine has found work since."""
+    _window_number: int = 0
+    _until: float = -math.inf
+
+    def note_nowork(self, window_number: int, now: float) -> None:
+        """Note that the open target has a nowork."""
+        if window_number != self._window_number or math.isinf(self._nowork_at):
+            self._window_number, self._nowork_at = window_number, now
+
+    def note_proof(self, window_number: int, started_at: float, now: float) -> bool:
+        """Note the start of the newest proven machine; return whether it shows the first stray."""
+        if started_at <= self._nowork_at:
+            return False
+        self._nowork_at = math.inf
+        if window_number > self._window_number + STRAY_WINDOWS:
+            return False
+        is_first, self._until = not self.are_known(now), now + STRAY_SECONDS
+        return is_first
+
+    def are_known(self, now: float) -> bool:
+        return now < self._until
 
 
 PROBES_PART = 1 / 16

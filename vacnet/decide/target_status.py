@@ -58,7 +58,6 @@ class Sums(NamedTuple):
     unproven: int = 0
     successors: int = 0
     proven_running: int = 0
-    found: float = 0.0
     machines_running: int = 0
     machines_starting: int = 0
     processors: int = 0
@@ -176,7 +175,7 @@ class TargetTotals:
 def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
     unproven = successors = proven = running = starting = processors = awaited = starts = 0
-    work = leaving = possible = found = 0.0
+    work = leaving = possible = 0.0
     counted: list[TargetReport] = []
     for report in reports:
         row = report.row
@@ -185,7 +184,6 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         taken = row.processors_running + row.processors_starting
         if report.live:
             proven += row.proven_running
-            found += row.found
             unproven += row.unproven
             successors += row.successors
             taken += row.processors_claimed
@@ -205,7 +203,6 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         unproven=unproven,
         successors=successors,
         proven_running=proven,
-        found=found,
         machines_running=running,
         machines_starting=starting,
         processors=processors,
@@ -285,8 +282,6 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     successors: int
     """Unproven machines that took the place of one that had found work."""
     proven_running: int
-    found: float
-    """Machines on live hosts that found work in about the last hour, also those that have ended."""
     machines_running: int
     machines_starting: int
     processors: int
@@ -316,15 +311,6 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """How many jobs wait; None if that is not known."""
     wanted: int = 0
     """How many of those jobs no machine has been started for."""
-
-    @property
-    def machines(self) -> int:
-        return self.machines_running + self.machines_starting
-
-    @property
-    def recent_machines(self) -> int:
-        """Return how many machines have no proof yet, or have proved in about the last hour."""
-        return self.machines - self.proven_running + round(self.found)
 
     @property
     def is_paused(self) -> bool:

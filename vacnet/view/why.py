@@ -125,7 +125,7 @@ def _window(target: ScheduledTarget, now: float) -> WindowFacts:
         uncontradicted=status.uncontradicted,
         unproven=status.unproven,
         tickets_out=status.available,
-        recent_machines=status.recent_machines,
+        machines_excusing=target.space.machines_excusing(status, now),
     )
 
 

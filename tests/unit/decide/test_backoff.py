@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from vacnet.config.model import Target
 from vacnet.decide.backoff import (
     Scale,
+    Strays,
     WindowState,
     gain_of,
     length_seconds,
@@ -48,14 +49,35 @@ def test_one_nowork_closes_while_probing_and_more_than_an_eighth_while_growing()
 
 
 def test_an_open_target_closes_at_two_an_eighth_of_the_unproven_or_a_sixteenth_of_all():
-    assert uncontradicted_limit(unproven=0, machines=10, recent=10) == 2
-    assert uncontradicted_limit(unproven=100, machines=100, recent=100) == 12.5
-    assert uncontradicted_limit(unproven=10, machines=160, recent=160) == 10
+    assert uncontradicted_limit(unproven=0, machines=10) == 2
+    assert uncontradicted_limit(unproven=100, machines=100) == 12.5
+    assert uncontradicted_limit(unproven=10, machines=160) == 10
 
 
-def test_machines_that_proved_long_ago_excuse_no_noworks():
-    assert uncontradicted_limit(unproven=0, machines=1600, recent=0) == 2
-    assert uncontradicted_limit(unproven=7, machines=1600, recent=80) == 10
+def test_a_nowork_is_a_stray_for_six_hours_once_a_later_machine_has_found_work():
+    strays = Strays()
+    strays.note_nowork(1, 10.0)
+    assert not strays.note_proof(1, 9.0, 20.0)
+    assert not strays.are_known(20.0)
+    assert strays.note_proof(1, 11.0, 30.0)
+    assert [strays.are_known(30.0 + later) for later in (0, 21_599, 21_600)] == [True, True, False]
+
+
+@pytest.mark.parametrize(("number", "is_stray"), [(2, True), (3, True), (4, False)])
+def test_work_within_two_windows_makes_a_nowork_a_stray(number, is_stray):
+    strays = Strays()
+    strays.note_nowork(1, 10.0)
+    assert strays.note_proof(number, 500.0, 600.0) is is_stray
+    assert strays.are_known(600.0) is is_stray
+
+
+def test_a_later_stray_is_not_the_first_but_is_remembered_longer():
+    strays = Strays()
+    strays.note_nowork(1, 10.0)
+    strays.note_proof(1, 11.0, 30.0)
+    strays.note_nowork(1, 20_000.0)
+    assert not strays.note_proof(2, 20_100.0, 20_200.0)
+    assert strays.are_known(40_000.0)
 
 
 def test_back_off_doubles_with_each_window_without_a_proof_up_to_the_maximum():
