@@ -99,7 +99,11 @@ def workers(host):
         found.update(name for name in there if "worker" in name and there[name]["state"] == "running")
         return bool(found)
 
-    until(look, PATIENCE_SECONDS, "a worker runs")
+    try:
+        until(look, PATIENCE_SECONDS, "a worker runs")
+    except TimeoutError as error:
+        error.add_note(host.run("vacnet why worker --full; vacnet events", seconds=PATIENCE_SECONDS).output)
+        raise
     return found
 
 
@@ -128,6 +132,7 @@ def test_a_reboot_ends_machines_and_a_drain_until_then(host):
 def test_a_power_cut_loses_no_outcome_and_no_drain(host):
     before = workers(host)
     says(host, f"cat >/etc/vacnet/conf.d/quick.toml <<'END'{QUICK}END")
+    says(host, "sync /etc/vacnet/conf.d/quick.toml")  # or the power cut may leave it empty
     until(lambda: "200 done" in messages(host).values(), PATIENCE_SECONDS, "a quick one has ended")
     ended = messages(host)
     says(host, "vacnet drain --reason disk")
