@@ -70,10 +70,10 @@ class ScheduledTarget(msgspec.Struct):
         """Return the processors of its claim or reservation. A claim uses the room that was kept."""
         return max(self.claim.processors, self.reservation.processors)
 
-    def contender(self, awaited: float = 0.0) -> Contender:
-        """Return it with its share and use. Room that is kept for a machine does not count as used."""
+    def contender(self, extra: float = 0.0) -> Contender:
+        """Return it with its share, and its use plus `extra`. Room that is kept does not count as used."""
         work = self.status.work - sum(kept.processors * kept.weight for kept in self.status.reservations)
-        return Contender(self.name, self.group, self.definition.target_share, work + awaited)
+        return Contender(self.name, self.group, self.definition.target_share, work + extra)
 
 
 class Capacity(msgspec.Struct):

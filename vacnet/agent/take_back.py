@@ -25,7 +25,7 @@ from vacnet.api.rules import LACKS_ROOM, LASTING
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.placement import Allocation
-from vacnet.decide.shares import Contender, fair_shares
+from vacnet.decide.shares import fair_shares
 from vacnet.gossip.rows import TICKETS
 
 _ROUNDING = 1e-6
@@ -182,12 +182,8 @@ def surplus_by_target(
     contenders, demands = [], {}
     for name, target in targets.items():
         status = target.space.status
-        running = (
-            status.work
-            - status.work_leaving
-            - sum(one.processors * one.weight for one in status.reservations)
-        )
-        contenders.append(Contender(name, target.group, target.definition.target_share, running))
+        contenders.append(target.contender(-status.work_leaving))
+        running = contenders[-1].running
         wanted = running + _more_machines(target) * target.definition.min_processors * weight
         demands[name] = max(running, min(wanted, status.work_possible))
     shares = fair_shares(contenders, demands, capacity)

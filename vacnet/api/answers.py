@@ -69,8 +69,7 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
     """A current problem of a factory."""
 
     name: str
-    """Stable: a veto (`draining`, `overload` ...), `isolated`, a topic (`settings`, `keys`, `peers` ...),
-    `wrong-key`, `namesakes`, `engine` or `black-hole`."""
+    """Stable, such as `draining` or `black-hole`; `docs/monitoring.md` lists all."""
     words: str
     problem: Problem | None = None
     """`words` in parts; None: the factory is an older version."""
@@ -106,7 +105,7 @@ class Health(Response, frozen=True, kw_only=True):
 
     version: str
     state: str
-    """`ready`, `restricted` (runs on a last good copy of bad settings and starts nothing) or `stopping`."""
+    """`ready`, or `restricted`: it starts nothing, because of its settings or its record."""
     words: str
     """What is wrong, empty when nothing is."""
     up_seconds: float

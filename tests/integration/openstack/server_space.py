@@ -56,7 +56,7 @@ def wait_for(question, what):
     while not (answer := question()):
         if time.monotonic() > end:
             raise TimeoutError(f"waited in vain until {what}")
-        time.sleep(0.5)  # between two questions
+        time.sleep(0.5)  # between two questions: the cloud announces nothing
     return answer
 
 

@@ -89,10 +89,10 @@ def test_a_factory_gets_the_message_and_files_of_a_server(project, listen, model
         space.start()
         try:
             while not project.servers():
-                time.sleep(1)  # between two questions
+                time.sleep(1)  # the cloud announces nothing; the test's timeout bounds both waits
             space.settings("quiet", "[factory]\ndraining = true\n")
             while project.servers():
-                time.sleep(5)
+                time.sleep(5)  # each question takes processor time from the emulated server
         finally:
             space.stop()
         (row,) = record_of(member).rows.values()

@@ -45,9 +45,8 @@ class Run(msgspec.Struct, frozen=True):
     def waits_until(self) -> float:
         """Return the time until which no machine may start in this boot."""
         doubled = 2.0 ** min(self.crashes - CRASHES_MIN, 8)
-        return self.began + min(HOST_STABLE_SECONDS, CRASH_WAIT_SECONDS * doubled) * (
-            self.crashes >= CRASHES_MIN
-        )
+        wait = min(HOST_STABLE_SECONDS, CRASH_WAIT_SECONDS * doubled)
+        return self.began + wait if self.crashes >= CRASHES_MIN else self.began
 
 
 class CrashWatch:
