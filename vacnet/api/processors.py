@@ -41,14 +41,13 @@ def count_processors(factories: Iterable[FactoryState]) -> ProcessorCounts:
     for factory in factories:
         by_target, total = factory.processors_by_target, factory.processors_total
         used = max(0, total - factory.processors_free) if by_target is None else sum(by_target.values())
-        if factory.is_silent:
-            silent += max(total, used)
-            continue
-        in_use += used
+        free = total - used if total > used else 0
         if factory.is_live and _STARTS_NOTHING.isdisjoint(factory.flags):
-            idle += max(0, total - used)
+            in_use, idle = in_use + used, idle + free
+        elif factory.is_silent:
+            silent += used + free
         else:
-            drained += max(0, total - used)
+            in_use, drained = in_use + used, drained + free
     total = in_use + idle + drained + silent
     return ProcessorCounts(total=total, in_use=in_use, idle=idle, drained=drained, silent=silent)
 

@@ -25,6 +25,10 @@ class FactoryFlag(enum.StrEnum):
     TROUBLE = "trouble"
 
 
+_LIVE, _SILENT, _DRAINING = Liveness.LIVE.value, Liveness.SILENT.value, FactoryFlag.DRAINING.value
+"""Looking up a member of an enum is slow, and each redraw of the dashboard asks about every factory."""
+
+
 class Unscheduled(enum.StrEnum):
     """The state of a target that gets no machines anywhere. Any other target shows its `WindowState`."""
 
@@ -128,15 +132,15 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_live(self) -> bool:
-        return self.state == Liveness.LIVE
+        return self.state == _LIVE
 
     @property
     def is_silent(self) -> bool:
-        return self.state == Liveness.SILENT
+        return self.state == _SILENT
 
     @property
     def is_draining(self) -> bool:
-        return FactoryFlag.DRAINING in self.flags
+        return _DRAINING in self.flags
 
 
 class ProcessorCounts(msgspec.Struct, frozen=True, kw_only=True):

@@ -112,7 +112,7 @@ def unused(counts: ProcessorCounts, factories: Iterable[FactoryState]) -> list[t
 
     `counts.drained` includes the blocked ones, which are on hosts that nobody has drained.
     """
-    drained = count_processors(one for one in factories if one.is_draining).drained
+    drained = count_processors(one for one in factories if one.flags and one.is_draining).drained
     others = {"drained": drained, "blocked": max(0, counts.drained - drained), "silent": counts.silent}
     return [("idle", counts.idle), *((what, count) for what, count in others.items() if count)]
 

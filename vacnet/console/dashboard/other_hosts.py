@@ -40,9 +40,11 @@ class OtherHosts:
             old, self._last_live[new.name] = self._last_live.get(new.name, new), new
             if new.version != old.version:
                 self._add(space.time, "factory.updated", new.name, version=new.version)
-            if new.is_draining and not old.is_draining:
+            if new.flags == old.flags or new.is_draining == old.is_draining:
+                continue
+            if new.is_draining:
                 self._add(space.time, "factory.draining", new.name, why=_reason(new))
-            if old.is_draining and not new.is_draining:
+            else:
                 self._add(space.time, "factory.undrained", new.name)
 
     def recall(self, marks: Sequence[Mark]) -> None:
