@@ -105,6 +105,8 @@ def _start_by_hand(home: Path) -> float:
     shown = [f"--bind={home / name}:/tmp/{name}" for name in ("joboutputs", "machinefeatures", "jobfeatures")]
     words = ["apptainer", "--quiet", "exec", "--userns", "--containall", "--env=JOBOUTPUTS=/tmp/joboutputs"]
     words += [*shown, f"--bind={home}/user_data:/user_data", str(home.parents[1] / "image"), "/user_data"]
+    # Only the machine's own group may enter its directory.
+    user, groups = ("nobody", [home.stat().st_gid]) if os.geteuid() == 0 else (None, None)
     began = time.time()
-    subprocess.run(words, check=True, user="nobody" if os.geteuid() == 0 else None, env={"PATH": os.defpath})
+    subprocess.run(words, check=True, user=user, extra_groups=groups, cwd="/", env={"PATH": os.defpath})
     return ((home / "joboutputs" / BEGAN).stat().st_mtime - began) * 1e3
