@@ -33,7 +33,7 @@ from tools.bench import (
     vm_start,
     workers,
 )
-from tools.bench.baseline import compare, print_ratios
+from tools.bench.baseline import compare
 from tools.bench.figure import Figure
 
 BENCHES: dict[str, Callable[[float], Iterator[Figure]]] = {
@@ -73,9 +73,11 @@ def main(arguments: Sequence[str]) -> int:
         if "sites" in names:  # simulated, so once is enough; the commit may not have these sites
             names.remove("sites")
             sites.compare(options.base, (), sites.new_seed())
-        if names:
-            print_ratios(compare(names, options.seconds, options.base), options.base)
-        return 0
+        if failed := compare(names, options.seconds, options.base):
+            sys.stderr.write(
+                f"not compared, because they failed here or on {options.base}: {' '.join(failed)}\n"
+            )
+        return int(bool(failed))
     figures = [figure for name in names for figure in BENCHES[name](options.seconds)]
     _print(figures)
     if options.json:

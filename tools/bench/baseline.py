@@ -27,32 +27,46 @@ Runs = Mapping[str, list[Figure]]
 """Figures of all rounds, by name."""
 
 
-def compare(names: Sequence[str], seconds: float, commit: str) -> tuple[Runs, Runs]:
-    """Measure an older commit and this checkout.
+def compare(names: Sequence[str], seconds: float, commit: str) -> list[str]:
+    """Print a table for each benchmark as soon as it is done; return those that failed on either side.
 
     Raises:
         CalledProcessError: there is no such commit.
     """
-    older, newer = defaultdict[str, list[Figure]](list), defaultdict[str, list[Figure]](list)
+    failed = []
     with _checkout(commit) as base:
         for name in names:
-            for turn in range(ROUNDS):
-                sides = [(base, older), (CHECKOUT, newer)]
-                for tree, runs in sides if turn % 2 == 0 else reversed(sides):
-                    for figure in _measure(tree, name, seconds):
-                        runs[figure.name].append(figure)
+            try:
+                print_ratios(name, _by_turns(name, seconds, base), commit)
+            except subprocess.CalledProcessError:
+                failed.append(name)
+    return failed
+
+
+def _by_turns(name: str, seconds: float, base: Path) -> tuple[Runs, Runs]:
+    older, newer = defaultdict[str, list[Figure]](list), defaultdict[str, list[Figure]](list)
+    for turn in range(ROUNDS):
+        sides = [(base, older), (CHECKOUT, newer)]
+        for tree, runs in sides if turn % 2 == 0 else reversed(sides):
+            for figure in _measure(tree, name, seconds):
+                runs[figure.name].append(figure)
     return older, newer
 
 
-def print_ratios(runs: tuple[Runs, Runs], commit: str) -> None:
+def print_ratios(title: str, runs: tuple[Runs, Runs], commit: str) -> None:
     """Print a table of what both have; a ratio below 1 is less than before."""
     older, newer = runs
-    table = Table("figure", commit, "here", "unit", "ratio")
+    table = Table("figure", commit, "here", "unit", "ratio", title=title)
     for name in [name for name in newer if name in older]:
-        before, now = (median(figure.value for figure in side[name]) for side in runs)
-        ratio = f"{now / before:.2f}" if before else ""
-        table.add_row(name, f"{before:.3g}", f"{now:.3g}", newer[name][0].unit, ratio)
+        before, now = ([figure.value for figure in side[name]] for side in runs)
+        ratio = f"{median(now) / median(before):.2f}" if median(before) else ""
+        table.add_row(name, _with_range(before), _with_range(now), newer[name][0].unit, ratio)
     Console().print(table)
+
+
+def _with_range(values: Sequence[float]) -> str:
+    """Return the median, and the range of all rounds, which shows the noise."""
+    return f"{median(values):.3g} ({min(values):.3g} to {max(values):.3g})"
 
 
 @contextmanager
@@ -68,11 +82,9 @@ def _checkout(commit: str) -> Iterator[Path]:
 
 
 def _measure(tree: Path, name: str, seconds: float) -> list[Figure]:
-    """Run one benchmark in a checkout; one that does not have it gives nothing, and says why on stderr."""
+    """Run one benchmark in a checkout; if it fails, it says why on stderr."""
     with tempfile.NamedTemporaryFile(suffix=".json") as file:
         command = [sys.executable, "-m", "tools.bench", name, "--seconds", str(seconds), "--json", file.name]
         environment = {**os.environ, "PYTHONPATH": str(tree)}
-        done = subprocess.run(command, cwd=tree, env=environment, stdout=subprocess.DEVNULL, check=False)
-        if done.returncode:
-            return []
+        subprocess.run(command, cwd=tree, env=environment, stdout=subprocess.DEVNULL, check=True)
         return msgspec.json.decode(Path(file.name).read_bytes(), type=list[Figure])
