@@ -116,7 +116,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             state=state.value,
             heard_seconds=0.0 if itself or member.heard_at is None else max(0.0, self.now - member.heard_at),
             address=row.advertise or (format_address(*member.address) if member.address else ""),
-            flags=tuple(flag.value for flag in FactoryFlag if Flags[flag.name] & row.flags),
+            flags=_flag_names(row.flags),
             processors_total=row.processors_total,
             processors_free=row.processors_free,
             machines_running=sum(target.machines_running for target in member.targets.values()),
@@ -418,3 +418,8 @@ class ObserverView(msgspec.Struct):
         has_command = any(one.live and one.row.asking is not Asking.NO_COMMAND for one in reports)
         share = max(asked or [report.row.share for report in reports])
         return Target(name=name, target_share=share, work_command="unknown" if has_command else "")
+
+
+@functools.lru_cache  # thousands of factories have the same few flags, and enums are slow
+def _flag_names(flags: int) -> tuple[str, ...]:
+    return tuple(flag.value for flag in FactoryFlag if Flags[flag.name] & flags)
