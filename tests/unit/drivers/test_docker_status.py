@@ -6,14 +6,16 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from requests.exceptions import ReadTimeout
 
 from tests.unit.drivers.docker_samples import MIB, ended
-from vacnet.drivers.base import machine_id_from_labels
+from vacnet.drivers.base import FACTORY_LABEL, MACHINE_LABEL, machine_id_from_labels
 from vacnet.drivers.docker.client import parse_event
 from vacnet.drivers.docker.status import (
     ENGINE_RESTARTED,
     Container,
     ContainerEvidence,
+    ContainerList,
     describe,
     describe_as_running,
     is_unexplained_kill,
@@ -235,3 +237,34 @@ def test_only_a_kill_that_may_have_been_for_memory_and_that_nobody_explains_is_u
 async def test_an_end_that_is_not_reported_yet_looks_as_while_it_ran():
     seen = describe_as_running(ended(exit_code=137), ContainerEvidence())
     assert (seen.running, seen.exit_code, seen.ended_wall, seen.lost) == (True, None, None, "")
+
+
+class StartingEngine:
+    """Lists containers as created while it starts them, and answers an inspection only afterwards."""
+
+    def __init__(self, *ids, timeouts=0):
+        self.ids, self.timeouts, self.inspected = list(ids), timeouts, []
+
+    def containers(self, **_filters):
+        labels = {FACTORY_LABEL: "f", MACHINE_LABEL: "100_t_00"}
+        return [{"Id": one, "State": "created", "Labels": labels} for one in self.ids]
+
+    def inspect(self, container, _seconds):
+        self.inspected.append(container)
+        if len(self.inspected) <= self.timeouts:
+            raise ReadTimeout
+        return SHOWN | {"Id": container, "State": {"Status": "running"}}
+
+
+@pytest.mark.parametrize("timeouts", [0, 1, 9])
+def test_a_container_that_is_being_started_for_a_dead_factory_counts_as_running(timeouts):
+    engine, containers = StartingEngine("abc", timeouts=timeouts), ContainerList("f")
+    assert [containers.refresh(engine)["100_t_00"].running for _ in range(3)] == [True] * 3
+
+
+def test_a_list_does_not_wait_for_the_factorys_own_starts():
+    engine, containers = StartingEngine(), ContainerList("f")
+    containers.refresh(engine)
+    engine.ids.append("abc")
+    assert containers.refresh(engine)["100_t_00"].never_ran
+    assert engine.inspected == []

@@ -174,6 +174,8 @@ class ContainerList:
     def __init__(self, factory: str) -> None:
         self._factory = factory
         self._containers: Mapping[str, Container] = {}
+        self._inherited: set[str] | None = None
+        """The containers of the first list. The engine may still be starting them for a factory that died."""
         self._stale: set[str] = set()
         """Containers to inspect again even if their state has not changed."""
         self.unresponsive: dict[str, bool] = {}
@@ -213,7 +215,10 @@ class ContainerList:
 
     def _find(self, api: Api, stale: set[str]) -> Iterator[Container]:
         rows = api.containers(all=True, filters={"label": [f"{FACTORY_LABEL}={self._factory}"]})
-        self._retry(api, {row["Id"] for row in rows})
+        listed = {row["Id"] for row in rows}
+        if self._inherited is None:
+            self._inherited = listed
+        self._retry(api, listed)
         self._copies = {row["Id"]: self._is_copy(api, row) for row in rows}
         for row in rows:
             # The engine has already filtered by factory, but its answer is checked again.
@@ -224,8 +229,8 @@ class ContainerList:
             known = self._containers.get(machine_id)
             if known and (known.id, known.status) == (row["Id"], state) and known.id not in stale:
                 yield known
-            elif state == "created":
-                # There is nothing more to learn, and an engine that is starting it answers only afterwards.
+            elif state == "created" and row["Id"] not in self._inherited:
+                # The engine answers an inspection only after a start, and we know how our own starts end.
                 yield Container(id=row["Id"], machine_id=machine_id, labels=row["Labels"], status=state)
             elif (found := self._inspect(api, row, machine_id)) and found.status != "removing":
                 # After a failed removal, the list shows "removing" for ever, but the inspection "dead".
