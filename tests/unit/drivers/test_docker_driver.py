@@ -190,6 +190,7 @@ async def test_a_container_that_is_damaged_hides_no_other_and_is_removed(
         "Labels": {**store.made["Labels"], "vacnet.machine": "101_t_01"},
     }
     engine.answers["GET /containers/json"] = lambda asked: (200, [*store.rows(asked)[1], other])
+    engine.answers[f"GET /containers/{other['Id']}/json"] = (200, other | {"State": {"Status": "created"}})
     shown = await docker.list_machines()
     assert (shown[spec.id].running, shown["101_t_01"].running) == (True, False), "the engine may be starting"
     monkeypatch.setattr(status, "RETRY_SECONDS", 0.0)
