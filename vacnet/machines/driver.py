@@ -61,6 +61,8 @@ class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
     running: bool
     began: bool = True
     """False if it was created but never started."""
+    start_unconfirmed: bool = False
+    """The engine cannot say yet whether it was started. Until it does, `running` is a guess."""
     started_wall: float | None = None
     ended_wall: float | None = None
     exit_code: int | None = None

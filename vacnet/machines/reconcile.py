@@ -107,7 +107,9 @@ class Reconciler:
         self._report_away("")
         for worker in self._workers.on(self.driver):
             worker.machine.out_of_sight = False
-            worker.post(_event(listed.get(worker.machine.spec.id), serial))
+            status = listed.get(worker.machine.spec.id)
+            if status is None or not status.start_unconfirmed:
+                worker.post(_event(status, serial))
         unknown = [status for status in listed.values() if self._workers.by_id(status.machine_id) is None]
         unread = {status.machine_id: await self._adopt(status, serial) for status in unknown}
         self._report_unread(unread)

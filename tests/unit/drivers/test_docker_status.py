@@ -242,8 +242,8 @@ async def test_an_end_that_is_not_reported_yet_looks_as_while_it_ran():
 class StartingEngine:
     """Lists containers as created while it starts them, and answers an inspection only afterwards."""
 
-    def __init__(self, *ids, timeouts=0):
-        self.ids, self.timeouts, self.inspected = list(ids), timeouts, []
+    def __init__(self, *ids, timeouts=0, afterwards="running"):
+        self.ids, self.timeouts, self.afterwards, self.inspected = list(ids), timeouts, afterwards, []
 
     def containers(self, **_filters):
         labels = {FACTORY_LABEL: "f", MACHINE_LABEL: "100_t_00"}
@@ -253,13 +253,17 @@ class StartingEngine:
         self.inspected.append(container)
         if len(self.inspected) <= self.timeouts:
             raise ReadTimeout
-        return SHOWN | {"Id": container, "State": {"Status": "running"}}
+        return SHOWN | {"Id": container, "State": {"Status": self.afterwards}}
 
 
-@pytest.mark.parametrize("timeouts", [0, 1, 9])
-def test_a_container_that_is_being_started_for_a_dead_factory_counts_as_running(timeouts):
-    engine, containers = StartingEngine("abc", timeouts=timeouts), ContainerList("f")
-    assert [containers.refresh(engine)["100_t_00"].running for _ in range(3)] == [True] * 3
+@pytest.mark.parametrize("timeouts", [0, 1, 3])
+@pytest.mark.parametrize("afterwards", ["running", "created"])
+def test_a_dead_factorys_start_is_unconfirmed_until_the_engine_answers(monkeypatch, timeouts, afterwards):
+    monkeypatch.setattr("vacnet.drivers.docker.status.RETRY_SECONDS", 0.0)
+    engine, containers = StartingEngine("abc", timeouts=timeouts, afterwards=afterwards), ContainerList("f")
+    *waiting, answered = (containers.refresh(engine)["100_t_00"] for _ in range(timeouts + 1))
+    assert [(one.running, one.start_unconfirmed) for one in waiting] == [(True, True)] * timeouts
+    assert (answered.status, answered.start_unconfirmed) == (afterwards, False)
 
 
 def test_a_list_does_not_wait_for_the_factorys_own_starts():

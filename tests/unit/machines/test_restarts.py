@@ -93,6 +93,19 @@ async def test_one_that_its_engine_made_and_never_started_did_not_run(harness):
     assert (await _row(harness, machine_id)).started_wall is None
 
 
+async def test_one_whose_start_the_engine_cannot_confirm_has_not_run_until_it_says_so(harness):
+    machine_id = await _cut_off(harness)
+    left = harness.engine.objects[machine_id]
+    never_started = replace(left.seen, running=False, began=False, started_wall=None, lost=NEVER_STARTED)
+    left.seen = replace(left.seen, started_wall=None, start_unconfirmed=True)
+    async with harness.running() as manager:
+        await _looks(harness)
+        assert manager.start_unconfirmed("uuid-1")
+        left.seen = never_started
+        await harness.ended()
+    assert await _accounted(harness) == []
+
+
 async def test_what_no_engine_has_spoken_of_stays_unsure_also_with_another_deadline(harness):
     """A drain by a time, then at once: the machine may run all the while."""
     machine_id = await _cut_off(harness)

@@ -99,6 +99,8 @@ class Container(EngineObject):
     """True if it has ended, but the engine missed that and still reports it as running."""
     restarts: bool = False
     """True if the engine would restart it after its end, because somebody changed its restart policy."""
+    start_unconfirmed: bool = False
+    """True if it was listed as created, and no inspection has been answered since."""
 
     def __str__(self) -> str:
         """Return the name for messages, with the id as ``docker ps`` shows it."""
@@ -259,7 +261,8 @@ class ContainerList:
         known = self._containers.get(machine_id)
         if known and known.id == container:
             return known
-        return Container(id=container, machine_id=machine_id, labels=row["Labels"], status="running")
+        guess = Container(id=container, machine_id=machine_id, labels=row["Labels"], status="running")
+        return replace(guess, start_unconfirmed=row["State"].lower() == "created")
 
     def _retry(self, api: Api, listed: set[str]) -> None:
         """Retry the unresponsive containers now and then, until the first that still does not respond."""
@@ -366,6 +369,7 @@ def describe(container: Container, evidence: ContainerEvidence) -> MachineStatus
         reference=container.id,
         running=container.running,
         began=not container.never_ran,
+        start_unconfirmed=container.start_unconfirmed,
         started_wall=container.started_wall,
         memory_limit_bytes=container.memory_limit_bytes,
         **({} if container.running else _ending_fields(container, evidence)),
