@@ -244,10 +244,11 @@ class StartingEngine:
 
     def __init__(self, *ids, timeouts=0, afterwards="running"):
         self.ids, self.timeouts, self.afterwards, self.inspected = list(ids), timeouts, afterwards, []
+        self.listed_as = "created"
 
     def containers(self, **_filters):
         labels = {FACTORY_LABEL: "f", MACHINE_LABEL: "100_t_00"}
-        return [{"Id": one, "State": "created", "Labels": labels} for one in self.ids]
+        return [{"Id": one, "State": self.listed_as, "Labels": labels} for one in self.ids]
 
     def inspect(self, container, _seconds):
         self.inspected.append(container)
@@ -272,3 +273,14 @@ def test_a_list_does_not_wait_for_the_factorys_own_starts():
     engine.ids.append("abc")
     assert containers.refresh(engine)["100_t_00"].never_ran
     assert engine.inspected == []
+
+
+@pytest.mark.parametrize("state", ["running", "exited"])
+def test_a_started_container_is_not_taken_for_unstarted_when_its_inspection_is_slow(state):
+    engine, containers = StartingEngine(timeouts=1), ContainerList("f")
+    containers.refresh(engine)
+    engine.ids.append("abc")
+    containers.refresh(engine)
+    engine.listed_as = state
+    found = containers.refresh(engine)["100_t_00"]
+    assert (found.running, found.never_ran, found.start_unconfirmed) == (True, False, False)

@@ -259,7 +259,7 @@ class ContainerList:
                     return _as_listed(row, machine_id)
         self._stale.add(container)
         known = self._containers.get(machine_id)
-        if known and known.id == container:
+        if known and known.id == container and not known.never_ran:  # else it may have started since
             return known
         guess = Container(id=container, machine_id=machine_id, labels=row["Labels"], status="running")
         return replace(guess, start_unconfirmed=row["State"].lower() == "created")
