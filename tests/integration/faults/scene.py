@@ -20,7 +20,7 @@ from tests.integration.faults.dying import live_until, lose_record
 from tests.integration.faults.fate import STAR, Fate
 from tests.integration.faults.kinds import PROCESS, Kind
 from tests.integration.faults.stories import CROWD, Story
-from tests.integration.faults.truth import left_over, processes_of
+from tests.integration.faults.truth import is_supervising, left_over, processes_of
 from tools.space import Member, Space
 from tools.space.space import until
 from vacnet.api.client import ClientError
@@ -153,4 +153,4 @@ def _between(stage: Scene, member: Member, story: Story) -> None:
         lose_record(member)
     if story.ends_between:
         stage.go()
-        until(lambda: not processes_of(member), PATIENCE_SECONDS, "the machine has ended")
+        until(lambda: not is_supervising(member), PATIENCE_SECONDS, "the machine has ended")

@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 
 from tools.space.space import Member
-from vacnet.drivers.process import limits, processes
+from vacnet.drivers.process import limits, processes, status
 from vacnet.machines.directory import read_message
 
 
@@ -56,7 +56,7 @@ class Record:
 
 
 def record_of(member: Member) -> Record:
-    """Read the record of a factory that does not run."""
+    """Read the record of a factory."""
     path = member.state / "vacnet.db"
     if not path.exists():
         return Record({}, Counter(), Counter())
@@ -82,6 +82,12 @@ def processes_of(member: Member) -> list[str]:
         if one.alive and places:
             found.append(places[0].partition(b"/")[0].decode())
     return found
+
+
+def is_supervising(member: Member) -> bool:
+    """Tell whether a supervisor runs. It does so before its machine has processes, and after."""
+    folders = map(status.read_folder, status.find_folders(member.state / "machines"))
+    return any(folder and folder.running for folder in folders)
 
 
 def left_over(member: Member) -> list[str]:
