@@ -67,22 +67,27 @@ def test_an_engine_killed_at_random_moments_costs_no_truth(root, engine, kills, 
     with docker_space(root, engine.address, image, COMING_AND_GOING, most=2) as stage:
         stage.space.start()
         strangers = Strangers(stage.api, image)
-        for _ in range(kills):
+        killed = 0
+        while killed < kills or ENGINE_RESTARTED not in _messages(stage):  # a kill may miss all machines
             until(lambda: bool(stage.containers("running")), PATIENCE_SECONDS, "there is something to lose")
             # waits for nothing: a kill at any moment is what is tested; a condition would choose the moment
             time.sleep(lots.uniform(0, KILL_SECONDS_MAX))
             engine.kill()
             engine.start()
+            killed += 1
         stage.rest()
         wrong = stage.wrong([ENGINE_RESTARTED])
         until(strangers.untouched, PATIENCE_SECONDS, "the strangers are as they were")
         strangers.remove()
-        messages = Counter(row.message for record in stage.records().values() for row in record.rows.values())
+        messages = _messages(stage)
     record_property(
-        "told", f"engine killed{kills:>9} times, seed {seed}: {dict(messages)}, {len(wrong)} wrong"
+        "told", f"engine killed{killed:>9} times, seed {seed}: {dict(messages)}, {len(wrong)} wrong"
     )
     assert not wrong, "\n".join([f"seed {seed}", *wrong])
-    assert ENGINE_RESTARTED in messages, f"no kill hit a machine, seed {seed}: {messages}"
+
+
+def _messages(stage):
+    return Counter(row.message for record in stage.records().values() for row in record.rows.values())
 
 
 @pytest.mark.slow

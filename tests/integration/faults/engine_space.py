@@ -87,7 +87,7 @@ class EngineSpace(ABC):
         self.space.stop()
 
     def records(self) -> dict[str, Record]:
-        """Return what the stopped factories remember, by name."""
+        """Return what the factories remember, by name."""
         return {member.name: record_of(member) for member in self.members}
 
     def wrong(self, allowed: Sequence[str] = (), *, adopted: bool = False) -> list[str]:
