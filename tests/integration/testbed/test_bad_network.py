@@ -11,7 +11,8 @@ pytestmark = [pytest.mark.engine("docker"), pytest.mark.xdist_group("testbed")]
 HEAL_SECONDS = 15.0
 """Promised: tables are equal within 15 s of healing."""
 WINDOWS = 3
-BACKOFF = 8
+BACKOFF = 14
+"""What is left of it beyond `CUT_SECONDS` must be enough to ask five nodes on a busy host."""
 CUT_SECONDS = 6
 """That five nodes are cut in, on a busy host."""
 
