@@ -120,7 +120,8 @@ def _drains(member: Member) -> bool:
 
 
 def _busy(member: Member) -> bool:
+    """Ask as `vacnet drain --wait` does: the list of machines lacks one whose row is still being written."""
     try:
-        return bool(member.client().machines().machines)
+        return bool(member.client().drain_state().left)
     except ClientError:
         return True
