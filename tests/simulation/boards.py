@@ -23,7 +23,8 @@ from vacnet.agent.scheduler import Scheduler
 from vacnet.gossip.broadcast import is_urgent
 from vacnet.gossip.rows import FactoryRow, TargetRow, initial_window
 from vacnet.gossip.table import Table
-from vacnet.simulate.node import Clock, outcome_of
+from vacnet.simulate.clock import Clock
+from vacnet.simulate.node import outcome_of
 
 FOREVER = 1e9
 LINGER_SECONDS = 2.0

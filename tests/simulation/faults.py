@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from tests.simulation import strangers
 from tests.simulation.gossip_only import GossipOnly
-from tests.simulation.world import Disk
 from vacnet.agent.events import KeysChanged, RestoredMachine, Stopping, Ticket
 from vacnet.gossip.rows import BackoffWindow
+from vacnet.simulate.node import Disk
 
 # --- of machines and hosts, for scenarios ------------------------------------------------------------------
 

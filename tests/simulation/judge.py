@@ -14,14 +14,16 @@ from functools import cached_property
 
 import msgspec
 
+from tests.simulation import yardstick
 from vacnet.agent.events import MachineEnded, StartMachine
 from vacnet.config.model import Proof
+from vacnet.decide.placement import GB
 from vacnet.gossip.rows import RESERVATION
 from vacnet.outcomes import Kind
-from vacnet.simulate.agents import GB, UNLIMITED, AgentSpace
-from vacnet.simulate.payloads import LOOK_SECONDS, PROOF_SECONDS
+from vacnet.simulate.agents import AgentSpace
+from vacnet.simulate.payloads import PROOF_SECONDS
 from vacnet.simulate.result import RunLog
-from vacnet.simulate.scenario import Payload
+from vacnet.simulate.site import UNLIMITED
 
 LOOKS = 600
 """So often a run is looked at, after equal times."""
@@ -50,6 +52,12 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """How many these are."""
     machines: int
     """All that were started."""
+    wait: float | None = None
+    central: float | None = None
+    late: float | None = None
+    """Seconds, for the counted target whose wait is furthest from its goal; see `yardstick.Wait`."""
+    vain: float | None = None
+    """Useless machines in % of the jobs; see `yardstick.in_vain`."""
 
 
 class Needs(msgspec.Struct, frozen=True):
@@ -114,9 +122,9 @@ class Judge:
     """Watches one run of a site."""
 
     def __init__(self, site, seed=0):
-        self.site, self.log = site, RunLog()
+        self.site, self.seed, self.log = site, seed, RunLog()
         self.space = AgentSpace(site, seed, self.see)
-        self.clock, self.workloads = self.space.clock, self.space.nodes[0].workloads
+        self.clock, self.workloads = self.space.clock, self.space.workloads
         self.hosts = {node.name: Host(node) for node in self.space.nodes}
         self.targets = {target.name: target for target in site.targets}
         self.running: dict[str, tuple[Host, str, int]] = {}
@@ -157,6 +165,8 @@ class Judge:
         wasted = sum(self.in_the_way[uuid] * span.processors for uuid, span in useless.items()) / LOOKS
         probes = [count for name in self.targets for count in self.log.probes(name)]
         percent = 100 / self.site.processors
+        waits = yardstick.waits(self.site, self.seed, self.workloads).values()
+        worst = max(waits, key=lambda wait: wait.late, default=None)
         return Verdict(
             idle=percent * _mean(self.idle),
             kept=percent * _mean(self.kept),
@@ -166,17 +176,21 @@ class Judge:
             wasted=percent * wasted,
             useless=len(useless),
             machines=len(spans),
+            wait=worst and worst.own,
+            central=worst and worst.central,
+            late=worst and worst.late,
+            vain=yardstick.in_vain(self.site, self.log, self.workloads),
         )
 
     def look(self):
         """Look at the whole site."""
         now = self.clock.now
         self.targets = {target.name: target for target in self.site.targets_at(now)}
-        left = {name: self.machines_left(target, now) for name, target in self.targets.items()}
+        left = {name: self.machines_left(target) for name, target in self.targets.items()}
         if any(left.values()):
             self.in_the_way.update(list(self.running))
         for name in self.targets:
-            if self._jobs_left(name, now) <= 0:
+            if self._jobs_left(name) <= 0:
                 self.work_since.pop(name, None)
             else:
                 self.work_since.setdefault(name, now)
@@ -213,9 +227,9 @@ class Judge:
 
     # --- targets ------------------------------------------------------------------------------------------
 
-    def machines_left(self, target, now):
+    def machines_left(self, target):
         """Return how many more machines of a target there is work for, within its caps."""
-        left = self._jobs_left(target.name, now) if target.target_share else 0
+        left = self._jobs_left(target.name) if target.target_share else 0
         if target.max_machines_running:
             left = min(left, target.max_machines_running - self.machines[target.name])
         if target.max_processors_running:
@@ -223,22 +237,13 @@ class Judge:
             left = min(left, processors // target.min_processors)
         return max(0, left)
 
-    def _jobs_left(self, name, now):
+    def _jobs_left(self, name):
         """Return how many jobs no machine has or is about to ask for."""
-        asking = 0
-        for span in reversed(self.log.spans.values()):
-            if span.began < now - LOOK_SECONDS:
-                break
-            asking += span.target == name
-        return self.workloads[name].jobs_left(now) - asking
-
-    def payload(self, name):
-        """Return how the machines of a target behave."""
-        return self.site.payloads.get(name, Payload())
+        return self.workloads[name].unserved()
 
     def to_prove(self, name):
         """Return the seconds that a machine with work takes to prove that it has some."""
-        target, payload = self.targets[name], self.payload(name)
+        target, payload = self.targets[name], self.site.payload(name)
         by_file = payload.job_started_seconds
         if target.proof is Proof.FIZZLE:
             by_file = min(target.fizzle_seconds, math.inf if by_file is None else by_file)
@@ -253,7 +258,9 @@ class Judge:
         comes later may meet a back-off, and a machine that has just asked in vain.
         """
         target = self.targets[name]
-        waits = target.backoff_max_seconds + self.payload(name).empty_seconds if since > self._first else 0.0
+        waits = (
+            target.backoff_max_seconds + self.site.payload(name).empty_seconds if since > self._first else 0.0
+        )
         return 2 * self.to_prove(name) + STEADY_SECONDS + waits
 
     @cached_property
@@ -271,7 +278,7 @@ class Shares:
         self.got: Counter[str] = Counter()
         self.wanting: dict[str, float] = {}
         self.settled_at = 0.0
-        lives = [judge.payload(name).work_seconds for name in judge.targets]
+        lives = [judge.site.payload(name).work_seconds for name in judge.targets]
         found = [judge.to_find(name, math.inf) for name in judge.targets]
         self.settling = 1.5 * max(lives) + max(found)
         self.most = {name: self._most(target) for name, target in judge.targets.items()}

@@ -5,8 +5,43 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from random import Random
+from typing import Any
 
-from vacnet.simulate.payloads import DONE, EMPTY, Fate
+from vacnet.simulate.clock import Clock
+from vacnet.simulate.payloads import DONE, EMPTY, START_SECONDS
+
+
+@dataclass(frozen=True, slots=True)
+class Fate:
+    """What a machine does after its trial."""
+
+    code: int
+    proves: bool
+    lives_on_seconds: float
+    proves_after_seconds: float = 0.0
+    """If the machine ends earlier, it proves nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class StandIn:
+    """The workload for one of the behaviours below: after `trial_seconds`, `try_work` gives a fate."""
+
+    behaviour: Any
+    clock: Clock
+
+    def start(self, worker):
+        self.clock.after(START_SECONDS, self.clock.after, self.behaviour.trial_seconds, self._live, worker)
+
+    def stop(self, worker):
+        worker.is_over = True
+
+    def _live(self, worker):
+        fate = self.behaviour.try_work(worker.factory, self.clock.now)
+        if fate.proves and fate.proves_after_seconds:
+            self.clock.after(fate.proves_after_seconds, worker.on_proof)
+        elif fate.proves:
+            worker.on_proof()
+        self.clock.after(fate.lives_on_seconds, worker.on_end, fate.code)
 
 
 @dataclass(slots=True)

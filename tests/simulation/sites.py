@@ -11,8 +11,8 @@ import msgspec
 import tomlkit
 
 from vacnet.config.toml import SourceFile
-from vacnet.simulate.payloads import LOOK_SECONDS
 from vacnet.simulate.scenario import read_site
+from vacnet.simulate.site import Payload
 
 TABLE = Path(__file__).with_suffix(".toml")
 
@@ -73,7 +73,7 @@ def judged_site(name, table, general):
 # --- sites drawn at random ---------------------------------------------------------------------------------
 
 DRAWN = 12
-"""Sites for one seed."""
+"""Sites of each kind for one seed."""
 LIVES = (30, 86400)
 """Seconds that machines with work live."""
 HOSTS_MAX, PROCESSORS_MAX = 200, 512
@@ -90,8 +90,9 @@ LARGE = "room for large machines comes free bit by bit, and each is a large part
 def drawn(seed):
     """Return sites drawn from a seed by name."""
     general = general_goals()
-    names = [f"drawn-{number}" for number in range(1, DRAWN + 1)]
-    return {name: judged_site(name, _draw_site(Random(f"{seed} {name}")), general) for name in names}
+    kinds = {"drawn": _draw_site, "drawn-queues": _draw_site_with_queues}
+    names = {f"{kind}-{number}": draw for kind, draw in kinds.items() for number in range(1, DRAWN + 1)}
+    return {name: judged_site(name, draw(Random(f"{seed} {name}")), general) for name, draw in names.items()}
 
 
 def _between(rng, least, most):
@@ -143,7 +144,63 @@ def _draw_job(rng, life):
         return (
             target | {"proof": "job_started", "fizzle_seconds": 10},
             payload | {"job_started_seconds": 3},
-            LOOK_SECONDS + 3,
+            Payload().boot_seconds[1] + 3,
         )
     fizzle = rng.choice((60, 600))
     return target | {"fizzle_seconds": fizzle}, payload, min(life, fizzle)
+
+
+JOB_LIVES = (5, 14400)
+"""Seconds that the jobs of a counted queue run."""
+LOADS = (0.1, 0.8)
+"""The part of a site that its jobs use on average."""
+
+
+def _draw_site_with_queues(rng):
+    """Draw a site with room to spare, whose targets all have `work_command`."""
+    life = _between(rng, *JOB_LIVES)
+    hours = round(max(0.5, min(12, 6 * life / 3600)), 2)
+    count = _between(rng, 1, math.sqrt(HOST_HOURS_MAX / hours))
+    processors = _between(rng, 4, min(PROCESSORS_MAX, STARTS_MAX * life / (3600 * hours) / count))
+    factories = {"host": {"count": count, "processors": processors}}
+    if rng.random() < 0.3:
+        factories["gpu"] = {"processors": processors, "gpus": rng.choice((1, 4))}
+    names = [f"target{number}" for number in range(1, rng.choice((1, 2, 2, 3, 4)) + 1)]
+    load, targets, payloads = rng.uniform(*LOADS), {}, {}
+    for name in names:
+        size = 1 if name == names[0] else min(processors, rng.choice((1, 1, 4, 8, processors)))
+        targets[name], payloads[name] = _draw_queue(rng, life * rng.choice((1, 1, 3)), size)
+        machines = count * (processors // size) / len(names)
+        if "gpu" in factories and name == names[-1] and len(names) > 1:
+            targets[name]["gpus"], machines = 1, min(factories["gpu"]["gpus"], processors // size)
+        payloads[name] |= _draw_arrivals(rng, payloads[name], load * machines, size, hours)
+    return {"hours": hours, "factories": factories, "targets": targets, "payloads": payloads}
+
+
+def _draw_queue(rng, life, size):
+    """Return a target with `work_command`, and its payload without the jobs."""
+    boot = _between(rng, 1, min(180, 2 * life))
+    target = {"target_share": rng.randint(1, 10), "min_processors": size, "work_command": "/bin/count"}
+    payload = {"work_seconds": life, "boot_seconds": [boot, round(boot * rng.uniform(1, 2), 1)]}
+    payload["empty_seconds"] = rng.choice((1, 10, 60))
+    if rng.random() < 0.3:
+        target["work_seconds"] = 30
+    if rng.random() < 0.5:
+        target["proof"], payload["job_started_seconds"] = "job_started", 1
+    if rng.random() < 0.4:
+        payload |= {"stays": True, "drained_code": 290}
+        target["yield_seconds"] = min(2 * life, 86400)
+        if size > 1 and rng.random() < 0.5:
+            payload["jobs_per_processor"] = 1
+    return target, payload
+
+
+def _draw_arrivals(rng, payload, machines, size, hours):
+    """Return jobs that keep so many machines busy on average: one by one, or in a few bursts."""
+    seconds = payload["work_seconds"] + (0 if payload.get("stays") else payload["boot_seconds"][1])
+    rate = machines * (size if "jobs_per_processor" in payload else 1) * 3600 / seconds
+    if rng.random() < 0.7:
+        return {"jobs_per_hour": [[0.01, round(rate, 2)]]}
+    bursts = rng.randint(2, 8)
+    at = sorted(round(rng.uniform(0.01, 0.8 * hours), 3) for _ in range(bursts))
+    return {"jobs": [[hour, math.ceil(rate * hours / bursts)] for hour in at]}

@@ -10,10 +10,9 @@ import pytest
 from tests.simulation.decide_space import HOUR, LOSSY, play, scheduler, target
 from tests.simulation.faults import die
 from tests.simulation.hosts import Hosts
-from tests.simulation.payloads import Queue, Scripted, says, works
+from tests.simulation.payloads import Fate, Queue, Scripted, says, works
 from vacnet.decide.tickets import TURNOVER_SECONDS
 from vacnet.outcomes import Kind
-from vacnet.simulate.payloads import Fate
 
 slow = (pytest.mark.slow, pytest.mark.timeout(3600))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from types import SimpleNamespace
 
-from tests.simulation.world import PERSISTED, Scenario, factory_name, run
+from tests.simulation.world import Scenario, factory_name, run
 from vacnet.agent.events import (
     AskQueue,
     AskToLeave,
@@ -22,6 +22,7 @@ from vacnet.gossip.messages import Topic
 from vacnet.gossip.observer import QueryClient
 from vacnet.gossip.security import KeyRing
 from vacnet.simulate.agents import SECRET, address_of
+from vacnet.simulate.node import PERSISTED
 
 ALL = frozenset(Effect.__args__)
 SOURCE = ("10.9.9.9", 4000)

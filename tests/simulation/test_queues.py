@@ -65,7 +65,7 @@ def test_a_trickle_of_jobs_waits_for_no_back_off():
     batches = [(60 + 47 * number, 1) for number in range(20)]
     run = Run(3, 4, {"t": (SHARE + ASKS + LONG_BACK_OFF, jobs(*batches) + "\nstays = true")}).until(1100)
     workload = run.nodes[0].workloads["t"]
-    assert workload.taken == 20
+    assert len(workload.queue.taken_at) == 20
     assert run.status("t").window.ends_at() < run.clock.now
 
 

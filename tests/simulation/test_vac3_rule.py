@@ -12,7 +12,7 @@ from random import Random
 import pytest
 
 from vacnet.config.model import Target
-from vacnet.simulate.scenario import Hosts, Payload, Site
+from vacnet.simulate.site import Hosts, Payload, Periods, Site
 from vacnet.simulate.vac3 import Placed, Polled, Vac3Space, is_eligible, order, place
 
 slow = (pytest.mark.slow, pytest.mark.timeout(3600))
@@ -38,7 +38,7 @@ def creators(factories, races, *, one_is_silent):
         name="race",
         hosts=(Hosts(name="all", processors=4, count=factories),),
         targets=(empty,),
-        payloads={"empty": Payload(empty_hours=((0.0, 1e9),), empty_seconds=EMPTY_SECONDS)},
+        payloads={"empty": Payload(empty_hours=Periods(((0.0, 1e9),)), empty_seconds=EMPTY_SECONDS)},
     )
     space = Vac3Space(site, 0, one_is_silent=one_is_silent)
     while len(probes := space.log.probes("empty")) <= races:  # the last one may not be over

@@ -14,10 +14,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.simulation.results import by_target, found, site
 from vacnet.config.toml import SourceFile
-from vacnet.simulate.result import STEPS, RunLog, Span, build_result, course
+from vacnet.simulate.result import STEPS, RunLog, Span, course
+from vacnet.simulate.rules import RULES
 from vacnet.simulate.scenario import read_site
-from vacnet.simulate.vac3 import RULES
 
 SCENARIOS = Path(__file__).parents[2] / "conf" / "scenarios"
 
@@ -43,21 +44,9 @@ work_seconds = 300
 """
 
 
-def site(text, *changes):
-    files = [SourceFile("small.toml", text.encode()), SourceFile("--set", "\n".join(changes).encode())]
-    reading = read_site(files)
-    assert reading.problems == ()
-    assert reading.site is not None
-    return reading.site
-
-
-def found(of, rule="vacnet", seed=0):
-    return build_result(of, RULES[rule](of, seed, lambda _part: None), rule, seed, changes=(), assumed=())
-
-
 def workers(*changes, rule="vacnet"):
     text = (SCENARIOS / "workers.toml").read_text(encoding="utf-8")
-    return {one.name: one for one in found(site(text, "hours = 0.2", *changes), rule).targets}
+    return by_target(site(text, "hours = 0.2", *changes), rule)
 
 
 def test_the_result_says_when_shares_were_reached_and_who_yielded():
@@ -156,7 +145,7 @@ def test_progress_goes_from_nothing_to_the_whole():
 @pytest.mark.parametrize("rule", RULES)
 @pytest.mark.parametrize("path", sorted(SCENARIOS.glob("*.toml")), ids=lambda path: path.stem)
 def test_the_scenarios_that_are_shipped_run(path, rule):
-    reading = read_site([SourceFile(path.name, path.read_bytes()), SourceFile("--set", b"hours = 0.2")])
+    reading = read_site([SourceFile(path.name, path.read_bytes()), SourceFile("--set", b"hours = 0.6")])
     assert reading.site is not None, reading.problems
     result = found(reading.site, rule)
     assert all(target.machines_started for target in result.targets)

@@ -1,7 +1,7 @@
 """The simulator of these tests: real factories over a network with faults, watched by checkers.
 
 Everything random comes from the seed, so that a failing run is repeated by the same call. It builds on the
-factories of `vacnet simulate`, and adds what those never meet: crashes, pauses, partitions, wrong clocks.
+factories of `vacnet simulate`, and adds what those never meet: pauses, damaged datagrams, wrong clocks.
 """
 
 from __future__ import annotations
@@ -18,25 +18,16 @@ from typing import Any
 import msgspec
 
 from tests.simulation.checkers import Checker
+from tests.simulation.payloads import StandIn
 from tests.unit.gossip.tables import fingerprint
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import (
-    AgentSettings,
-    KeysChanged,
-    PeersChanged,
-    PersistEpoch,
-    PersistHold,
-    PersistMembers,
-    PersistSuspicion,
-    PersistWindow,
-    Restored,
-)
+from vacnet.agent.events import AgentSettings, KeysChanged, PeersChanged
 from vacnet.config.model import Target
 from vacnet.gossip.constants import BUCKETS
-from vacnet.gossip.membership import MetMember
 from vacnet.simulate.agents import SECRET, SPACE, address_of
-from vacnet.simulate.node import WALL_SECONDS, Clock, Network, Node
-from vacnet.simulate.scenario import NetworkConditions
+from vacnet.simulate.clock import Clock
+from vacnet.simulate.node import Disk, Network, Node
+from vacnet.simulate.site import NetworkConditions
 
 KEYS = KeysChanged((("member", SECRET), ("observe", bytes(range(32, 64)))))
 BASE_SECONDS_MAX = 1e6
@@ -73,8 +64,6 @@ class Weather(NetworkConditions, frozen=True):
 class FaultyNetwork(Network):
     """Loses, delays, doubles, damages, repeats and cuts, and counts what it did."""
 
-    sides: dict[Any, int] = msgspec.field(default_factory=dict)
-    """Which part of a partition an address is in; 0 where it is not named."""
     one_way: bool = False
     """True: a part still hears the parts of higher numbers, which do not hear it."""
     did: Counter[str] = msgspec.field(default_factory=Counter)
@@ -147,27 +136,6 @@ class Booted:
     instance: bytes
 
 
-@dataclass(slots=True)
-class Disk:
-    """What a factory keeps over a crash, besides its machines."""
-
-    epoch: int = 0
-    windows: dict[str, Any] = field(default_factory=dict)
-    suspicions: dict[str, Any] = field(default_factory=dict)
-    holds: dict[str, Any] = field(default_factory=dict)
-    members: tuple[MetMember, ...] = ()
-
-
-PERSISTED = {
-    PersistEpoch: lambda disk, effect: setattr(disk, "epoch", effect.epoch),
-    PersistMembers: lambda disk, effect: setattr(disk, "members", effect.members),
-    PersistWindow: lambda disk, effect: disk.windows.update({effect.target: effect.window}),
-    PersistSuspicion: lambda disk, effect: disk.suspicions.update({effect.target: effect.suspicion}),
-    PersistHold: lambda disk, effect: disk.holds.update({effect.target: effect.hold}),
-}
-"""How each effect that is for the record is written."""
-
-
 class FaultyNode(Node, kw_only=True):
     """A factory that can crash, pause and move; its machines live on while it is down."""
 
@@ -176,7 +144,6 @@ class FaultyNode(Node, kw_only=True):
     """Its monotonic clock at the beginning of the run: no time of it may mean anything elsewhere."""
     wall_step: float = 0.0
     """How far its wall clock is off."""
-    disk: Disk = msgspec.field(default_factory=Disk)
     stopped_at: float = 0.0
     """When it went down last, on the clock of the run."""
     waiting: list[Any] | None = None
@@ -192,26 +159,15 @@ class FaultyNode(Node, kw_only=True):
 
     def boot(self):
         """Start the factory from its disk."""
-        disk = self.disk
-        disk.epoch = max(disk.epoch + 1, WALL_SECONDS + int(self.clock.now + self.wall_step))
-        restored = Restored(
-            epoch=disk.epoch,
-            instance=self.rng.randbytes(8),
-            machines=tuple(self.machines.values()),
-            windows=dict(disk.windows),
-            suspicions=dict(disk.suspicions),
-            holds=dict(disk.holds),
-            members=disk.members,
-        )
+        restored = self.restore(self.clock.now + self.wall_step)
         self.watch(self.name, Booted(restored.epoch, restored.instance), self.clock.now)
         self.waiting = None
         self.start(self.make(self.settings, restored, self.keys, Random(self.rng.random()), self.now))
 
     def crash(self, *, lose_disk=False):
         """Stop the factory at once; its machines go on."""
-        self.agent = None
+        super().crash()
         self.stopped_at = self.clock.now
-        self.network.receivers.pop(self.address, None)
         if lose_disk:
             self.disk = Disk()
 
@@ -261,12 +217,6 @@ class FaultyNode(Node, kw_only=True):
 
     def run_time(self, timer):
         return woken_at(timer, self.base)
-
-    def do(self, effect):
-        if persist := PERSISTED.get(type(effect)):
-            persist(self.disk, effect)
-        else:
-            super().do(effect)
 
 
 def woken_at(timer, base):
@@ -349,7 +299,7 @@ class World:
             keys=self.keys,
             address=self.new_address(),
             peers=tuple(one.address for one in listed),
-            workloads=self.behaviours,
+            workloads={name: StandIn(one, self.clock) for name, one in self.behaviours.items()},
             clock=self.clock,
             network=self.network,
             rng=Random(rng.random()),

@@ -15,6 +15,7 @@ import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from itertools import repeat
 from pathlib import Path
 from random import SystemRandom
 
@@ -26,7 +27,20 @@ from tools.bench.figure import Figure
 from tools.space.space import CHECKOUT
 
 Verdicts = Mapping[str, Verdict]
-COLUMNS = ("idle", "kept", "full", "shares", "probes", "wasted", "useless", "machines")
+OLD_TIMER = Path(__file__).with_name("timer_of_old_agents.py")
+COLUMNS = (
+    "idle",
+    "kept",
+    "full",
+    "shares",
+    "probes",
+    "wasted",
+    "wait",
+    "central",
+    "vain",
+    "useless",
+    "machines",
+)
 """Figures of a verdict."""
 WIDTH = 9
 """Of a column, in characters."""
@@ -57,14 +71,14 @@ def judge(sites: Sequence[JudgedSite], seed: int, before: Verdicts | None = None
 
     Args:
         sites: What to run.
-        seed: By which the random ones were drawn.
+        seed: By which the random ones were drawn, and all are simulated.
         before: Verdicts on another commit; where a figure differs, both are shown.
     """
-    print(f"random sites: --seed {seed}")
+    print(f"--seed {seed}")
     print(_row("site", COLUMNS, "misses"))
     verdicts: dict[str, Verdict] = {}
     with ProcessPoolExecutor() as pool:
-        for site, now in zip(sites, pool.map(_judge, sites), strict=True):
+        for site, now in zip(sites, pool.map(_judge, sites, repeat(seed)), strict=True):
             then = before[site.name] if before else now
             cells = [_cell(getattr(then, name), getattr(now, name)) for name in COLUMNS]
             missed = [f"{name} (at most {site.goals[name].most:g})" for name in site.missed(now)]
@@ -82,8 +96,8 @@ def _cell(then: float | None, now: float | None) -> str:
     return words[1] if words[0] == words[1] else ">".join(words)
 
 
-def _judge(site: JudgedSite) -> Verdict:
-    return Judge(site.site()).run()
+def _judge(site: JudgedSite, seed: int) -> Verdict:
+    return Judge(site.site(), seed).run()
 
 
 def judge_commit(commit: str, names: Sequence[str], seed: int) -> Verdicts:
@@ -97,10 +111,9 @@ def judge_commit(commit: str, names: Sequence[str], seed: int) -> Verdicts:
         archive = ("git", "-C", str(CHECKOUT), "archive", commit, "vacnet")
         packed = subprocess.run(archive, check=True, stdout=subprocess.PIPE).stdout
         subprocess.run(("tar", "--extract", "--directory", directory), input=packed, check=True)
-        # An agent without `timer.py` asks for times that only the node of its own commit takes.
-        kept = () if (tree / "vacnet" / "agent" / "timer.py").exists() else ("node.py",)
+        _copy_if_missing(str(OLD_TIMER), str(tree / "vacnet" / "agent" / "timer.py"))
         ours, theirs = CHECKOUT / "vacnet" / "simulate", tree / "vacnet" / "simulate"
-        shutil.copytree(ours, theirs, ignore=shutil.ignore_patterns("__pycache__", *kept), dirs_exist_ok=True)
+        shutil.copytree(ours, theirs, ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)
         shutil.copytree(ours.parent, theirs.parent, copy_function=_copy_if_missing, dirs_exist_ok=True)
         command = (sys.executable, "-m", __spec__.name, *names, "--seed", str(seed), "--json", str(file))
         environment = {**os.environ, "PYTHONPATH": str(CHECKOUT)}  # after the directory that it runs in
@@ -124,7 +137,7 @@ def main(arguments: Sequence[str]) -> int:
     """Run one command line."""
     parser = argparse.ArgumentParser(prog="python -m tools.bench.sites", description=__doc__)
     parser.add_argument("names", nargs="*", metavar="NAME")
-    parser.add_argument("--seed", type=int, default=new_seed(), help="of the random sites")
+    parser.add_argument("--seed", type=int, default=new_seed(), help="of the random sites and of all runs")
     parser.add_argument("--base", metavar="COMMIT", help="compare with the rules of this commit")
     parser.add_argument("--json", type=Path, help="a file for the verdicts")
     parser.add_argument("--scenario", action="store_true", help="print the scenarios and run nothing")

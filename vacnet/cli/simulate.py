@@ -39,8 +39,9 @@ from vacnet.exits import Exit
 from vacnet.outcomes import Kind
 from vacnet.quantities import duration, plural
 from vacnet.simulate.result import RunLog, build_result, timeline_of_run
-from vacnet.simulate.scenario import FACTORIES_MAX, Site, read_site
-from vacnet.simulate.vac3 import RULES
+from vacnet.simulate.rules import RULES
+from vacnet.simulate.scenario import FACTORIES_MAX, read_site
+from vacnet.simulate.site import HOUR_SECONDS, Site
 
 
 def simulate(
@@ -51,13 +52,13 @@ def simulate(
     changes: Annotated[tuple[str, ...], Parameter(name="--set")] = (),
     add_factories: int = 0,
     compare: bool = False,
-    rule: Literal["vacnet", "vac3"] = "vacnet",
+    rule: Literal["vacnet", "vac3", "central"] = "vacnet",
     seed: int = 0,
     svg: Path | None = None,
     dark: bool = False,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Simulate a site: target shares, idle processors, and machines that find no work.
+    """Simulate a site: target shares, how long jobs wait, and idle processors.
 
     The decisions are those of real factories; time, network and machines are
     simulated. `vacnet files shares.toml` prints a scenario to start from.
@@ -67,13 +68,13 @@ def simulate(
     Example: vacnet simulate --from-live --set targets.X.target_share=30
 
     Args:
-        scenario: A TOML file, or a scenario that comes with vacnet: `queue-empties`, `rough`, `shares` or
-            `workers`.
+        scenario: A TOML file, or a scenario that comes with vacnet: `jobs`, `queue-empties`, `rough`,
+            `shares` or `workers`.
         from_live: Use the factories, targets and shares of the running space instead of a scenario.
         changes: Change a setting of the site, as in targets.lhcb.target_share=30; may be repeated.
         add_factories: Add this many factories, of the most common kind.
         compare: Also simulate the site without the changes, and show what each target got before.
-        rule: Decide by the rules of vacnet, or of Vac 3.
+        rule: Decide by the rules of vacnet, of Vac 3, or of a central scheduler that knows everything.
         seed: Seed of the random numbers; the same seed gives the same result.
         svg: Also save the plot in this file, as SVG.
         dark: Give the SVG a dark background.
@@ -92,7 +93,8 @@ def simulate(
     described = (*changes, *([f"{add_factories} more factories"] if add_factories else []))
     runs = [(site, described)]
     if compare:  # both run for the same time, because a different length is not a change to the site
-        runs.append((replace(build_site([file]), seconds=site.seconds), ()))
+        hours = SourceFile("--set", f"hours = {site.seconds / HOUR_SECONDS}".encode())
+        runs.append((build_site([file, hours]), ()))
     with SimulationProgress(len(runs)) as progress:
         logs = [RULES[rule](one, seed, progress) for one, _ in runs]
     result, *before = (

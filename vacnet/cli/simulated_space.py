@@ -18,12 +18,13 @@ from vacnet.api.history import EventState
 from vacnet.api.rules import Decision
 from vacnet.api.space import MachineState
 from vacnet.api.timeline import Mark, Sample, Timeline, marks_between, point_of, timeline_of
+from vacnet.cli.errors import CommandError
 from vacnet.cli.output import space_state
 from vacnet.exits import Exit
 from vacnet.machines.lifecycle import State
 from vacnet.problems import Problem
 from vacnet.simulate.agents import AgentSpace
-from vacnet.simulate.scenario import HOUR_SECONDS, Site
+from vacnet.simulate.site import HOUR_SECONDS, Site
 from vacnet.view.reasons import explain_decision
 from vacnet.view.space import view_of, with_proofs
 from vacnet.view.why import why_of
@@ -54,7 +55,15 @@ class SimulatedSource:
     """
 
     def __init__(self, site: Site, pace: float, seed: int = 0) -> None:
-        """Prepare to simulate `pace` seconds in each real second."""
+        """Prepare to simulate `pace` seconds in each real second.
+
+        Raises:
+            CommandError: no factory runs all the time, so none can be watched.
+        """
+        watched = next((number for number, kind in enumerate(site.each()) if not kind.down_hours.hours), None)
+        if watched is None:
+            text = f"{site.name}: every factory has down_hours, but the dashboard needs one that stays up"
+            raise CommandError("simulation.no-factories", text, "add a kind of factory without down_hours")
         self._site, self._pace, self._speed = site, pace, pace
         self._began_wall, self._lock = time.time(), threading.Lock()
         self._events: deque[EventState] = deque(maxlen=EVENTS_MAX)
@@ -66,8 +75,8 @@ class SimulatedSource:
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._simulate, name="simulation", daemon=True)
         space = AgentSpace(site, seed, self._watch)
-        self._nodes, self._clock, self._here = space.nodes, space.clock, space.nodes[0].name
-        self._node = space.nodes[0]
+        self._node = space.nodes[watched]
+        self._nodes, self._clock, self._here = space.nodes, space.clock, self._node.name
         while self._node.agent is None:
             space.clock.run_next(site.seconds)
         self._agent: Agent = self._node.agent
@@ -183,7 +192,7 @@ class SimulatedSource:
                 measured_at, measured = now, self._clock.now
 
     def _watch(self, factory: str, what: object, now: float) -> None:
-        """Keep the events and the last decision of the first factory."""
+        """Keep the events and the last decision of the watched factory."""
         if factory != self._here:
             return
         at = self._began_wall + now

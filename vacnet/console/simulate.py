@@ -1,4 +1,4 @@
-"""The result of `vacnet simulate`: the share that each target got, and what its machines did.
+"""The result of `vacnet simulate`: each target's share, its jobs' waits, and what its machines did.
 
 Assumptions are shown above the figures, so that nobody overlooks them.
 """
@@ -15,37 +15,46 @@ from vacnet.simulate.result import Result, TargetResult
 COLUMNS = (
     Column(key="name", title="TARGET"),
     Column(key="asked", title="asked", right=True),
-    Column(key="before", title="before", right=True, drop=1),
+    Column(key="before", title="before", right=True, drop=2),
     Column(key="got", title="got", right=True),
     Column(key="bar", width=8, width_max=16),
-    Column(key="reached", title="reached", right=True, drop=2),
-    Column(key="processors", title="procs", right=True, drop=4),
+    Column(key="jobs", title="jobs", right=True, drop=5),
+    Column(key="wait_before", title="waited", right=True, drop=2),
+    Column(key="wait", title="wait", right=True, drop=1),
+    Column(key="p95", title="p95", right=True, drop=3),
+    Column(key="reached", title="reached", right=True, drop=3),
+    Column(key="processors", title="procs", right=True, drop=5),
     Column(key="started", title="started", right=True),
     Column(key="useless", title="useless", right=True),
-    Column(key="yielded", title="yielded", right=True, drop=1),
-    Column(key="failed", title="failed", right=True, drop=3),
-    Column(key="windows", title="windows", right=True, drop=2),
+    Column(key="yielded", title="yielded", right=True, drop=2),
+    Column(key="failed", title="failed", right=True, drop=4),
+    Column(key="windows", title="windows", right=True, drop=3),
     Column(key="probes", title="probes", right=True),
-    Column(key="over_time", title="processors over time", drop=5),
+    Column(key="over_time", title="processors over time", drop=6),
 )
 OVER_TIME_WIDTH = 30
-LEGEND = (
-    "asked: the share set by target_share",
-    "got, procs: share and processors used in the second half of the run",
-    "reached: when the target first had its share",
-    "yielded: machines that were asked to leave",
-    "useless: machines that found no work",
-    "windows: pauses after machines found no work or failed",
-    "probes: average (and maximum) number of machines tried after each pause",
-)
+LEGEND = {
+    "asked": "asked: the share set by target_share",
+    "got": "got, procs: share and processors used in the second half of the run",
+    "wait": "wait, p95: how long jobs waited on average, and 19 of 20 at most",
+    "wait_before": "waited: the average wait before the changes",
+    "reached": "reached: when the target first had its share",
+    "yielded": "yielded: machines that were asked to leave",
+    "useless": "useless: machines that found no work",
+    "windows": "windows: pauses after machines found no work or failed",
+    "probes": "probes: average (and maximum) number of machines tried after each pause",
+}
+"""By column. A line is shown if its column has something."""
 
 
 def simulate_view(result: Result) -> View:
+    table = _targets(result)
+    legend = (text for key, text in LEGEND.items() if any(row.cells[key] for row in table.rows))
     return View(
         facts=_facts(result),
         warnings=tuple(cell(f"assumed: {text}", Tone.FAINT) for text in result.assumed),
-        tables=(_targets(result),),
-        legend=tuple(cell(text, Tone.FAINT) for text in LEGEND),
+        tables=(table,),
+        legend=tuple(cell(text, Tone.FAINT) for text in legend),
     )
 
 
@@ -60,8 +69,25 @@ def _facts(result: Result) -> tuple[Cell, ...]:
         cell(f"{result.hours:g} h"),
         cell(f"seed {result.seed}"),
         cell(f"{result.processors_idle:.1f} processors idle ({part}){was}", Tone.STRONG),
+        cell(f"{_idle_while_jobs_wait(result)} idle while jobs wait", Tone.STRONG),
         cell(f"{plural(result.machines_started, 'machine')} started, {result.machines_useless} useless"),
     )
+
+
+def _idle_while_jobs_wait(result: Result) -> str:
+    return _percent(result.processors_idle_while_jobs_wait, result.processors)
+
+
+def _wait(seconds: float | None, tone: Tone = Tone.PLAIN) -> Cell:
+    return EMPTY if seconds is None else cell(duration(round(seconds)), tone)
+
+
+def _jobs(target: TargetResult) -> Cell:
+    """Return how many jobs arrived, and how many of them started if not all did."""
+    if target.jobs_arrived is None:
+        return EMPTY
+    some = "" if target.jobs_started == target.jobs_arrived else f"{target.jobs_started}/"
+    return cell(f"{some}{target.jobs_arrived}")
 
 
 def _percent(part: float, whole: float = 1.0) -> str:
@@ -88,6 +114,10 @@ def _row(target: TargetResult, before: TargetResult | None, longest: float, high
             "before": cell(_percent(before.got)) if before else EMPTY,
             "got": cell(_percent(target.got), Tone.STRONG),
             "bar": Cell(bar=Bar(target.got / longest, target.asked / longest)),
+            "jobs": _jobs(target),
+            "wait_before": _wait(before.wait_mean_seconds if before else None),
+            "wait": _wait(target.wait_mean_seconds, Tone.STRONG),
+            "p95": _wait(target.wait_p95_seconds),
             "processors": cell(f"{target.processors:.1f}"),
             "started": cell(target.machines_started),
             "useless": cell(target.machines_useless),

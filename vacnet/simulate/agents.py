@@ -6,34 +6,36 @@ Only time, network and machines are simulated. `run_agents` runs a site to its e
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import accumulate
 from random import Random
 
 from msgspec.structs import replace
 
 from vacnet.agent.events import AgentSettings, KeysChanged, SettingsChanged
 from vacnet.gossip.messages import Address
-from vacnet.simulate.node import Clock, Network, Node
+from vacnet.simulate.clock import Clock, OnProgress, pass_time
+from vacnet.simulate.node import Network, Node
 from vacnet.simulate.payloads import workloads
 from vacnet.simulate.result import RunLog
-from vacnet.simulate.scenario import Site
+from vacnet.simulate.site import Hosts, Site
 
 SPACE = "sim.example.org"
 PORT = 8884
 SECRET = bytes(range(32))
 BOOT_SECONDS = 1.0
 """All factories start within this time."""
-STEP_SECONDS = 5.0
-"""Simulated time between two reports of progress."""
-GB = 10**9
-UNLIMITED = 1 << 62
-
-OnProgress = Callable[[float], None]
-"""Called regularly with the completed part of the run, from 0 to 1."""
 
 
 def address_of(number: int) -> Address:
     """Return the address of a simulated factory."""
     return f"10.{number >> 16 & 255}.{number >> 8 & 255}.{number & 255}", PORT
+
+
+def _peers(site: Site) -> list[int]:
+    """Return the factories that all list as peers: the first; if hosts fail, the first of each kind."""
+    firsts = list(accumulate((kind.count for kind in site.hosts[:-1]), initial=0))
+    has_faults = any(kind.down_hours.hours or kind.cut_off_hours.hours for kind in site.hosts)
+    return firsts if has_faults else firsts[:1]
 
 
 class AgentSpace:
@@ -43,8 +45,9 @@ class AgentSpace:
         """Create all factories; each starts within the first second. See `Node.watch` for `watch`."""
         rng = Random(seed)
         self.site, self.clock = site, Clock()
-        network = Network(self.clock, Random(rng.random()), site.network)
-        machines = workloads(site, seed)
+        self.network = Network(self.clock, Random(rng.random()), site.network)
+        self.workloads = workloads(site, self.clock, seed)
+        peers = _peers(site)
         self.nodes = [
             Node(
                 settings=AgentSettings(
@@ -52,27 +55,46 @@ class AgentSpace:
                     factory=f"factory{number}.{SPACE}",
                     targets=site.targets,
                     processors=kind.processors,
-                    memory_bytes=kind.processors * kind.memory_bytes_per_processor,
-                    disk_bytes=kind.processors * kind.disk_gb_per_processor * GB or UNLIMITED,
+                    memory_bytes=kind.resources.memory_bytes,
+                    disk_bytes=kind.resources.disk_bytes,
                     gpus=kind.gpus,
                     weight=kind.benchmark_per_processor,
                     processors_per_superslot=kind.processors_per_superslot,
                 ),
                 keys=KeysChanged((("member", SECRET),)),
                 address=address_of(number),
-                peers=(address_of(0),) if number else (),
-                workloads=machines,
+                peers=tuple(address_of(peer) for peer in peers if peer != number),
+                workloads=self.workloads,
                 clock=self.clock,
-                network=network,
+                network=self.network,
                 rng=Random(rng.random()),
                 watch=watch,
             )
             for number, kind in enumerate(site.each())
         ]
-        for node in self.nodes:
-            self.clock.after(rng.uniform(0.0, BOOT_SECONDS), node.boot)
+        for node, kind in zip(self.nodes, site.each(), strict=True):
+            delay = rng.uniform(0.0, BOOT_SECONDS)
+            for at in {0.0, *kind.down_hours.edges()}:
+                if kind.down_hours.contains(at):
+                    self.clock.at(at, node.power_off)
+                else:
+                    self.clock.at(at + delay, self._boot, node, kind)
         for at in site.share_changes:
             self.clock.at(at, self._change_shares)
+        for at in {at for kind in site.hosts for at in kind.cut_off_hours.edges()}:
+            self.clock.at(at, self._split)
+
+    def _boot(self, node: Node, kind: Hosts) -> None:
+        if node.agent is None and not kind.down_hours.contains(self.clock.now):
+            node.boot()
+
+    def _split(self) -> None:
+        """Give each kind of host that is cut off now its own side of the network."""
+        self.network.sides = {
+            node.address: 1 + self.site.hosts.index(kind)
+            for node, kind in zip(self.nodes, self.site.each(), strict=True)
+            if kind.cut_off_hours.contains(self.clock.now)
+        }
 
     def _change_shares(self) -> None:
         """Give all factories the targets with their current shares."""
@@ -84,12 +106,7 @@ class AgentSpace:
 def run_agents(site: Site, seed: int, progress: OnProgress) -> RunLog:
     """Simulate the site and return the log of the run."""
     log = RunLog()
-    pass_time(AgentSpace(site, seed, log.see).clock, site.seconds, progress)
+    space = AgentSpace(site, seed, log.see)
+    log.workloads = space.workloads
+    pass_time(space.clock, site.seconds, progress)
     return log
-
-
-def pass_time(clock: Clock, seconds: float, progress: OnProgress) -> None:
-    """Run a simulation for `seconds` of virtual time. Report progress, as a large space takes a while."""
-    while clock.now < seconds:
-        clock.run_until(min(seconds, clock.now + STEP_SECONDS))
-        progress(clock.now / seconds)

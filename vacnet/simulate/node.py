@@ -6,9 +6,7 @@ Time advances only when the `Clock` is run, and all random numbers come from one
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import Callable, Mapping
-from itertools import count
 from random import Random
 from typing import Any
 
@@ -30,6 +28,11 @@ from vacnet.agent.events import (
     MachineProved,
     MachineStarted,
     PeersChanged,
+    PersistEpoch,
+    PersistHold,
+    PersistMembers,
+    PersistSuspicion,
+    PersistWindow,
     QuestionAnswered,
     QueueAnswered,
     Restored,
@@ -39,54 +42,21 @@ from vacnet.agent.events import (
 )
 from vacnet.agent.timer import Timer
 from vacnet.config.model import Proof
+from vacnet.decide.host_failures import Suspicion
 from vacnet.gossip.core import Datagram
+from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Address
-from vacnet.gossip.rows import Detail, QueryResult
+from vacnet.gossip.rows import BackoffWindow, Detail, Hold, QueryResult
 from vacnet.outcomes import Ending, Outcome, Policy, judge
-from vacnet.simulate.payloads import Fate, Workload
-from vacnet.simulate.scenario import NetworkConditions
+from vacnet.simulate.clock import Clock
+from vacnet.simulate.payloads import START_SECONDS, Worker, Workload
+from vacnet.simulate.site import NetworkConditions
 
-START_SECONDS = 0.2
-"""How long a machine takes to start."""
 ASK_SECONDS = 0.1
 """How long `work_command` takes."""
-ENDLESS_JOBS = 1_000_000
-"""What it prints for a queue that never runs dry."""
 WALL_SECONDS = 1_700_000_000
 """Unix time at the start of a run."""
-
-
-class Clock(msgspec.Struct):
-    """Virtual time in seconds. Actions that are due at the same time run in the order of scheduling."""
-
-    now: float = 0.0
-    _heap: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = msgspec.field(default_factory=list)
-    _serial: count[int] = msgspec.field(default_factory=count)
-
-    def at(self, time: float, action: Callable[..., None], *arguments: Any) -> None:
-        """Schedule an action at a time. If that time has passed, it runs next."""
-        heapq.heappush(self._heap, (max(time, self.now), next(self._serial), action, arguments))
-
-    def after(self, seconds: float, action: Callable[..., None], *arguments: Any) -> None:
-        """Schedule an action in `seconds` from now."""
-        heapq.heappush(self._heap, (self.now + seconds, next(self._serial), action, arguments))
-
-    def run_until(self, time: float) -> None:
-        """Run all actions that are due up to `time`."""
-        heap, pop = self._heap, heapq.heappop
-        while heap and heap[0][0] <= time:
-            self.now, _, action, arguments = pop(heap)
-            action(*arguments)
-        self.now = time
-
-    def run_next(self, until: float) -> bool:
-        """Run one action that is due up to `until`. If there is none, advance to then and return False."""
-        if not self._heap or self._heap[0][0] > until:
-            self.now = max(self.now, until)
-            return False
-        self.now, _, action, arguments = heapq.heappop(self._heap)
-        action(*arguments)
-        return True
+REBOOTED = "host rebooted"
 
 
 class Network(msgspec.Struct):
@@ -96,6 +66,8 @@ class Network(msgspec.Struct):
     rng: Random
     conditions: NetworkConditions
     receivers: dict[Address, Callable[[bytes, Address], None]] = msgspec.field(default_factory=dict)
+    sides: dict[Address, int] = msgspec.field(default_factory=dict)
+    """The part of a split network that an address is in; 0 if it is not named."""
 
     def send(self, data: bytes, source: Address, target: Address) -> None:
         """Send a datagram, which may get lost."""
@@ -104,8 +76,8 @@ class Network(msgspec.Struct):
             self.clock.after(least + (most - least) * self.rng.random(), self.deliver, data, source, target)
 
     def deliver(self, data: bytes, source: Address, target: Address) -> None:
-        """Pass a datagram to its receiver, if there is one."""
-        if receive := self.receivers.get(target):
+        """Pass a datagram to its receiver, if there is one on the same side."""
+        if (receive := self.receivers.get(target)) and self.sides.get(source, 0) == self.sides.get(target, 0):
             receive(data, source)
 
 
@@ -120,6 +92,26 @@ def outcome_of(
         showed_work=showed_work,
     )
     return judge(ending, Policy(fizzle_seconds=fizzle_seconds))
+
+
+class Disk(msgspec.Struct):
+    """What a factory keeps over a restart, besides its machines."""
+
+    epoch: int = 0
+    windows: dict[str, BackoffWindow] = msgspec.field(default_factory=dict)
+    suspicions: dict[str, Suspicion] = msgspec.field(default_factory=dict)
+    holds: dict[str, Hold] = msgspec.field(default_factory=dict)
+    members: tuple[MetMember, ...] = ()
+
+
+PERSISTED: Mapping[type, Callable[[Disk, Any], None]] = {
+    PersistEpoch: lambda disk, effect: setattr(disk, "epoch", effect.epoch),
+    PersistMembers: lambda disk, effect: setattr(disk, "members", effect.members),
+    PersistWindow: lambda disk, effect: disk.windows.update({effect.target: effect.window}),
+    PersistSuspicion: lambda disk, effect: disk.suspicions.update({effect.target: effect.suspicion}),
+    PersistHold: lambda disk, effect: disk.holds.update({effect.target: effect.hold}),
+}
+"""How each effect for the record is written."""
 
 
 class Node(msgspec.Struct, eq=False, kw_only=True):
@@ -137,8 +129,9 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     """Called with the factory's name, an effect or the end of a machine, and the time."""
     agent: Agent | None = None
     machines: dict[str, RestoredMachine] = msgspec.field(default_factory=dict)
-    leave_by: dict[str, float] = msgspec.field(default_factory=dict)
-    """The `shutdowntime` of machines that were asked to leave."""
+    workers: dict[str, Worker] = msgspec.field(default_factory=dict)
+    """Of the machines that have not ended."""
+    disk: Disk = msgspec.field(default_factory=Disk)
     timer: Timer = msgspec.field(default_factory=Timer)
 
     @property
@@ -152,8 +145,33 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
 
     def boot(self) -> None:
         """Start the factory."""
-        restored = Restored(epoch=WALL_SECONDS + int(self.clock.now), instance=self.rng.randbytes(8))
+        restored = self.restore(self.clock.now)
         self.start(Agent(self.settings, restored, self.keys, Random(self.rng.random()), self.now))
+
+    def restore(self, wall_seconds: float) -> Restored:
+        """Return what the factory finds on its disk; `wall_seconds` is its clock, 0 at the run's start."""
+        disk = self.disk
+        disk.epoch = max(disk.epoch + 1, WALL_SECONDS + int(wall_seconds))
+        return Restored(
+            epoch=disk.epoch,
+            instance=self.rng.randbytes(8),
+            machines=tuple(self.machines.values()),
+            windows=dict(disk.windows),
+            suspicions=dict(disk.suspicions),
+            holds=dict(disk.holds),
+            members=disk.members,
+        )
+
+    def crash(self) -> None:
+        """Stop the factory at once; its machines go on."""
+        self.agent = None
+        self.network.receivers.pop(self.address, None)
+
+    def power_off(self) -> None:
+        """Stop the factory and its machines at once."""
+        self.crash()
+        for uuid in list(self.workers):
+            self.end_machine(uuid, "", 0.0, stopped=REBOOTED)
 
     def start(self, agent: Agent) -> None:
         """Connect an agent to the network and to this host."""
@@ -194,24 +212,27 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             self.tell(self.timer.fire(self.now))
 
     def do(self, effect: object) -> None:
-        """Carry out an effect. Those for the record and for people are ignored."""
+        """Carry out an effect. Those for people are ignored."""
         if isinstance(effect, StartMachine):
             self._start_machine(effect)
         elif isinstance(effect, AskQueue):
-            waiting = min(ENDLESS_JOBS, self.workloads[effect.target.name].jobs_left(self.clock.now))
-            self.clock.after(ASK_SECONDS, self.tell, QueueAnswered(effect.target.name, int(waiting)))
+            name = effect.target.name
+            self.clock.after(ASK_SECONDS, self.tell, QueueAnswered(name, self.workloads[name].counted()))
         elif isinstance(effect, AskToLeave):
-            self.leave_by[effect.uuid] = effect.leave_by
+            self.workers[effect.uuid].leave_by = self.run_time(effect.leave_by)
         elif isinstance(effect, GatherAnswer):  # a moment later, as the daemon does
             details = QueryResult(details=(Detail("factory", self.name),))
             self.clock.after(0.0, self.tell, QuestionAnswered(effect.question, details))
+        elif persist := PERSISTED.get(type(effect)):
+            persist(self.disk, effect)
 
     # --- machines -----------------------------------------------------------------------------------------
 
     def _start_machine(self, effect: StartMachine) -> None:
-        self.machines[effect.uuid] = RestoredMachine(
-            uuid=effect.uuid,
-            target=effect.target.name,
+        uuid, target = effect.uuid, effect.target
+        self.machines[uuid] = RestoredMachine(
+            uuid=uuid,
+            target=target.name,
             processors=effect.processors,
             created_at=self.now,
             started_at=None,
@@ -219,29 +240,19 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             ticket=effect.ticket,
             deadline_at=effect.deadline_at,
         )
-        self.clock.after(START_SECONDS, self._started, effect)
+        self.workers[uuid] = Worker(
+            factory=self.name,
+            processors=effect.processors,
+            deadline_at=self.run_time(effect.deadline_at),
+            on_proof=lambda: self._prove(uuid),
+            on_end=lambda code: self.end_machine(uuid, f"{code} toy", target.fizzle_seconds),
+        )
+        self.clock.after(START_SECONDS, self._started, uuid)
+        self.workloads[target.name].start(self.workers[uuid])
 
-    def _started(self, effect: StartMachine) -> None:
-        self._change(effect.uuid, MachineStarted(effect.uuid), started_at=self.now)
-        self.clock.after(self.workloads[effect.target.name].trial_seconds, self._try_work, effect)
-
-    def _try_work(self, effect: StartMachine) -> None:
-        self._live(effect, self.workloads[effect.target.name].try_work(self.name, self.clock.now))
-
-    def _live(self, effect: StartMachine, fate: Fate) -> None:
-        if fate.proves and fate.proves_after_seconds:
-            self.clock.after(fate.proves_after_seconds, self._prove, effect.uuid)
-        elif fate.proves:
-            self._prove(effect.uuid)
-        if fate.stays:
-            self.clock.after(fate.lives_on_seconds, self._next_job, effect)
-        else:
-            message, fizzle_seconds = f"{fate.code} toy", effect.target.fizzle_seconds
-            self.clock.after(fate.lives_on_seconds, self.end_machine, effect.uuid, message, fizzle_seconds)
-
-    def _next_job(self, effect: StartMachine) -> None:
-        left = self.leave_by.get(effect.uuid, effect.deadline_at) - self.now
-        self._live(effect, self.workloads[effect.target.name].next_job(self.clock.now, left))
+    def _started(self, uuid: str) -> None:
+        if uuid in self.workers:
+            self._change(uuid, MachineStarted(uuid), started_at=self.now)
 
     def _prove(self, uuid: str) -> None:
         machine = self.machines.get(uuid)
@@ -253,6 +264,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
         machine = self.machines.get(uuid)
         if machine is None or machine.ended_at is not None:
             return
+        if worker := self.workers.pop(uuid, None):
+            self.workloads[machine.target].stop(worker)
         lived = self.now - (machine.started_at or machine.created_at)
         by_age = {target.name for target in self.settings.targets if target.proof is Proof.FIZZLE}
         showed_work = machine.proved_at is not None or (machine.target in by_age and lived >= fizzle_seconds)

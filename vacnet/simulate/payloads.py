@@ -1,94 +1,170 @@
-"""How simulated machines and their queues behave."""
+"""What simulated machines do: they boot, take jobs from their target's queue, and end with a code.
+
+All rules use this, so they differ only in which machines they make, where and when.
+"""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from random import Random
 
 import msgspec
 
 from vacnet.config.model import Proof, Target
-from vacnet.simulate.scenario import HOUR_SECONDS, Payload, Site
+from vacnet.simulate.clock import Clock
+from vacnet.simulate.jobs import JobQueue
+from vacnet.simulate.site import Payload, Site
 
 DONE, EMPTY, DEADLINE = 200, 300, 100
 """The codes with which machines end: the work is done, there was no work, the deadline came first."""
-LOOK_SECONDS = 5.0
-"""How long a machine takes from its start until it has asked its queue for work."""
+START_SECONDS = 0.2
+"""How long an engine takes to start a machine, which then boots."""
 PROOF_SECONDS = 60.0
 """When a machine writes `job_started` or its first heartbeat, unless the payload has another time."""
+ENDLESS_JOBS = 1_000_000
+"""What `work_command` prints for a queue that never runs dry."""
 
 
-class Fate(msgspec.Struct, frozen=True):
-    """What a machine does after it has asked its queue for work."""
+class Worker(msgspec.Struct, eq=False, kw_only=True):
+    """The payload of one machine."""
 
-    code: int
-    """The code of its shutdown message."""
-    proves: bool
-    lives_on_seconds: float
-    proves_after_seconds: float = 0.0
-    """If the machine ends earlier, it proves nothing."""
-    stays: bool = False
-    """Whether it then asks for another job instead of ending."""
+    factory: str
+    processors: int
+    deadline_at: float
+    on_end: Callable[[int], None]
+    """Called with the code of its shutdown message."""
+    on_proof: Callable[[], None] = lambda: None
+    leave_by: float = math.inf
+    """Its `shutdowntime`, once it was asked to leave."""
+    jobs: int = 0
+    """How many it runs now."""
+    is_over: bool = False
 
 
-class Workload(msgspec.Struct):
-    """The queue and the machines of one target."""
+class Workload:
+    """The queue and the workers of one target."""
 
-    target: Target
-    payload: Payload
-    rng: Random
-    """Each target has its own generator, so that its results do not depend on other targets' machines."""
-    trial_seconds: float = LOOK_SECONDS
-    taken: int = 0
-    """How many jobs machines have taken."""
+    def __init__(self, target: Target, payload: Payload, clock: Clock, seconds: float, seed: int) -> None:
+        """Prepare a run of `seconds`. Its random numbers do not depend on other targets."""
+        self.target, self.payload, self.clock = target, payload, clock
+        self.queue = JobQueue(payload, seconds, f"{seed} {target.name}")
+        self.on_change: Callable[[], None] = lambda: None
+        """Called when `unserved` may have grown."""
+        self.booting_slots: list[tuple[float, int]] = [(0.0, 0)]
+        """For how many jobs machines were booting, from each time on."""
+        self._rng = Random(f"{seed} {target.name}")
+        self._booting: set[Worker] = set()
+        self._listening: dict[Worker, None] = {}
+        """Workers that stay, and have a free slot beside a running job; oldest first."""
+        self._changes = iter(self.queue.changes())
+        self._await_change()
 
-    def try_work(self, factory: str, now: float) -> Fate:  # noqa: ARG002 (all factories are alike)
-        """Return what a machine does that asks its queue for work now."""
-        payload = self.payload
-        chance, life = self.rng.random(), self.rng.uniform(0.5, 1.5)
-        if chance < payload.error_part:
-            return Fate(payload.error_code, proves=False, lives_on_seconds=0.0)
+    def counted(self) -> int:
+        """Return what `work_command` prints."""
+        return int(min(ENDLESS_JOBS, self.queue.waiting(self.clock.now) + self.payload.stuck_jobs))
+
+    def unserved(self) -> float:
+        """Return how many jobs wait for which no machine is booting."""
+        return max(0, self.queue.waiting(self.clock.now) - self.booting_slots[-1][1])
+
+    def start(self, worker: Worker) -> None:
+        """Boot the worker of a machine that was just decided on."""
+        self._booting.add(worker)
+        self._expect(self.payload.slots(worker.processors))
+        self._after(START_SECONDS + self._rng.uniform(*self.payload.boot_seconds), worker, self._look)
+
+    def stop(self, worker: Worker) -> None:
+        """End a worker without a message. Its jobs are lost."""
+        worker.is_over = True
+        self._listening.pop(worker, None)
+        self._has_booted(worker)
+
+    def _has_booted(self, worker: Worker) -> None:
+        if worker in self._booting:
+            self._booting.remove(worker)
+            self._expect(-self.payload.slots(worker.processors))
+            self.on_change()
+
+    def _expect(self, slots: int) -> None:
+        self.booting_slots.append((self.clock.now, self.booting_slots[-1][1] + slots))
+
+    def _await_change(self) -> None:
+        if (at := next(self._changes, None)) is not None:
+            self.clock.at(at, self._queue_changed)
+
+    def _queue_changed(self) -> None:
+        while self._listening and self.queue.waiting(self.clock.now):
+            self._take_more(next(iter(self._listening)))
+        self.on_change()
+        self._await_change()
+
+    # --- one worker -------------------------------------------------------------------------------------
+
+    def _look(self, worker: Worker) -> None:
+        """Ask the queue for the first time."""
+        self._has_booted(worker)
+        payload, chance = self.payload, self._rng.random()
         is_odd = chance - payload.error_part < (1.0 - payload.error_part) * payload.odd_300_part
-        if is_odd or not self._take_job(now):
-            beats = self.target.proof is Proof.HEARTBEAT  # heartbeats are written even without work
-            return self._fate(EMPTY, payload.empty_seconds, PROOF_SECONDS if beats else None)
-        longest = self.target.max_wallclock_seconds - LOOK_SECONDS
-        life *= payload.work_seconds
-        proves_at = payload.job_started_seconds
-        if proves_at is None and self.target.proof is not Proof.FIZZLE:
-            proves_at = PROOF_SECONDS
-        return self._fate(DONE if life < longest else DEADLINE, min(life, longest), proves_at)
+        if chance < payload.error_part:
+            self._end(worker, payload.error_code)
+        elif is_odd or not self.queue.waiting(self.clock.now):
+            if self.target.proof is Proof.HEARTBEAT:  # heartbeats are written even without work
+                self.clock.after(PROOF_SECONDS, worker.on_proof)
+            self._after(payload.empty_seconds, worker, lambda _: self._end(worker, EMPTY))
+        else:
+            if payload.job_started_seconds is not None:
+                self.clock.after(payload.job_started_seconds, worker.on_proof)
+            elif self.target.proof is not Proof.FIZZLE:
+                self.clock.after(PROOF_SECONDS, worker.on_proof)
+            while self._has_free_slot(worker) and self.queue.waiting(self.clock.now):
+                self._run_job(worker)
+            self._take_more(worker)
 
-    def _fate(self, code: int, life: float, proves_at: float | None) -> Fate:
-        return Fate(code, proves_at is not None, life, proves_at or 0.0, self.payload.stays and code == DONE)
+    def _take_more(self, worker: Worker) -> None:
+        """Let a worker that stays fill its slots. A worker that has no job then ends."""
+        while self._wants_job(worker) and self.queue.waiting(self.clock.now):
+            self._run_job(worker)
+        if not worker.jobs:
+            self._end(worker, self.payload.drained_code if self._wants_job(worker) else DONE)
+        elif self._wants_job(worker):
+            self._listening[worker] = None
+        else:
+            self._listening.pop(worker, None)
 
-    def next_job(self, now: float, seconds_left: float) -> Fate:
-        """Return what a machine that stays does after a job. It begins none that might not end in time."""
-        if seconds_left < 1.5 * self.payload.work_seconds:
-            return Fate(DONE, proves=False, lives_on_seconds=0.0)
-        if not self._take_job(now):
-            return Fate(self.payload.drained_code, proves=False, lives_on_seconds=0.0)
-        return self._fate(DONE, self.rng.uniform(0.5, 1.5) * self.payload.work_seconds, None)
+    def _has_free_slot(self, worker: Worker) -> bool:
+        return worker.jobs < self.payload.slots(worker.processors)
 
-    def jobs_left(self, now: float) -> float:
-        """Return how many jobs are in the queue; infinite if there is always work."""
-        payload, hour = self.payload, now / HOUR_SECONDS
-        if any(since <= hour < until for since, until in payload.empty_hours):
-            return 0.0
-        return sum(jobs for at, jobs in payload.jobs if at <= hour) - self.taken if payload.jobs else math.inf
+    def _wants_job(self, worker: Worker) -> bool:
+        """Whether a worker takes a further job. It begins none that might not end in time."""
+        seconds_left = min(worker.leave_by, worker.deadline_at) - self.clock.now
+        has_time = self.queue.longest_seconds() <= seconds_left
+        return self.payload.stays and self._has_free_slot(worker) and has_time
 
-    def _take_job(self, now: float) -> bool:
-        if self.jobs_left(now) <= 0:
-            return False
-        self.taken += 1
-        return True
+    def _run_job(self, worker: Worker) -> None:
+        worker.jobs += 1
+        self._after(self.queue.take(self.clock.now), worker, self._job_done)
+
+    def _job_done(self, worker: Worker) -> None:
+        worker.jobs -= 1
+        self._take_more(worker)
+
+    def _after(self, seconds: float, worker: Worker, step: Callable[[Worker], None]) -> None:
+        """Schedule a worker's next step, or its end if the deadline comes first."""
+        if self.clock.now + seconds > worker.deadline_at:
+            self.clock.at(worker.deadline_at, self._end, worker, DEADLINE)
+        else:
+            self.clock.after(seconds, lambda: None if worker.is_over else step(worker))
+
+    def _end(self, worker: Worker, code: int) -> None:
+        if not worker.is_over:
+            self.stop(worker)
+            worker.on_end(code)
 
 
-def workloads(site: Site, seed: int) -> dict[str, Workload]:
+def workloads(site: Site, clock: Clock, seed: int) -> dict[str, Workload]:
     """Return the workloads of all targets at the start of a run."""
     return {
-        target.name: Workload(
-            target, site.payloads.get(target.name, Payload()), Random(f"{seed} {target.name}")
-        )
+        target.name: Workload(target, site.payload(target.name), clock, site.seconds, seed)
         for target in site.targets
     }

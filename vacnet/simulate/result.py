@@ -1,8 +1,8 @@
 """The log of a simulation, with every machine and window (`RunLog`), and the figures from it (`Result`).
 
-Runs of both rules are logged in the same way, so that they can be compared. Shares and processors are
-averages over the second half of a run, because an empty site fills in the first half. Machines and windows
-are counted over the whole run.
+Runs of all rules are logged in the same way, so that they can be compared. Shares and processors are
+averages over the second half of a run, because an empty site fills in the first half. Machines, windows
+and waits are counted over the whole run.
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ from vacnet.agent.events import AskToLeave, MachineEnded, PersistWindow, StartMa
 from vacnet.api.timeline import Point, Timeline
 from vacnet.config.model import Target
 from vacnet.outcomes import Kind
-from vacnet.simulate.scenario import HOUR_SECONDS, Site
+from vacnet.simulate.payloads import Workload
+from vacnet.simulate.site import HOUR_SECONDS, Site
+from vacnet.simulate.waits import Change, idle_while_jobs_wait, waits_of
 
 NO_WINDOW = -1
 
@@ -35,12 +37,16 @@ class Span(msgspec.Struct):
 
 
 class RunLog(msgspec.Struct):
-    """All machines and windows of a run."""
+    """All jobs, machines and windows of a run."""
 
+    workloads: dict[str, Workload] = msgspec.field(default_factory=dict)
+    """By target."""
     spans: dict[str, Span] = msgspec.field(default_factory=dict)
     """By machine id, in the order of the starts."""
     windows: dict[str, set[int]] = msgspec.field(default_factory=dict)
     """The numbers of each target's windows, from 1. Each begins with a back-off."""
+    assumed: tuple[str, ...] = ()
+    """What the site has that this rule cannot simulate."""
 
     def see(self, _factory: str, what: object, now: float) -> None:
         """Log an effect of an agent or the end of a machine."""
@@ -55,7 +61,7 @@ class RunLog(msgspec.Struct):
         elif isinstance(what, PersistWindow) and what.window.number:
             self.open_window(what.target, what.window.number)
 
-    def end(self, uuid: str, kind: Kind, now: float) -> None:
+    def end(self, uuid: str, kind: Kind | None, now: float) -> None:
         self.spans[uuid].ended, self.spans[uuid].kind = now, kind
 
     def open_window(self, target: str, number: int) -> None:
@@ -104,6 +110,14 @@ class TargetResult(msgspec.Struct, frozen=True, kw_only=True):
     machines_asked_to_leave: int = 0
     reached_seconds: float | None = None
     """When it first had as many machines as fit into its share, and at least one; None: never."""
+    jobs_arrived: int | None = None
+    """None: its work is endless."""
+    jobs_started: int | None = None
+    """None: its work is endless."""
+    wait_mean_seconds: float | None = None
+    """From a job's arrival to its start, or else to the end of the run; None: no jobs, or endless work."""
+    wait_p95_seconds: float | None = None
+    """19 of 20 jobs waited no longer; None as for the mean."""
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,6 +144,8 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     """Largest share first."""
     before: Result | None = None
     """The same without the changes, if requested."""
+    processors_idle_while_jobs_wait: float = 0.0
+    """Free processors that waiting jobs could have used, on average over the whole run."""
 
 
 def build_result(
@@ -147,10 +163,11 @@ def build_result(
         )
         for target in ordered
     )
+    machine_changes = {target.name: _changes(log.machines(target.name)) for target in defined}
     return Result(
         scenario=site.name,
         changes=tuple(changes),
-        assumed=tuple(assumed),
+        assumed=(*assumed, *site.assumed, *log.assumed),
         rule=rule,
         seed=seed,
         hours=site.seconds / HOUR_SECONDS,
@@ -163,6 +180,7 @@ def build_result(
         step_seconds=site.seconds / STEPS,
         idle_over_time=tuple(round(site.processors - step, 3) for step in busy),
         targets=targets,
+        processors_idle_while_jobs_wait=round(idle_while_jobs_wait(site, log.workloads, machine_changes), 3),
     )
 
 
@@ -173,6 +191,7 @@ def _target_result(
     probes = log.probes(target.name)
     used = _late_average(steps)
     due = max(1, int(round(asked * site.processors, 6) / target.min_processors))
+    waits = waits_of(log.workloads[target.name].queue, site.seconds)
     return TargetResult(
         name=target.name,
         group=target.group,
@@ -189,18 +208,27 @@ def _target_result(
         over_time=tuple(round(step, 3) for step in steps),
         machines_asked_to_leave=sum(span.was_asked_to_leave for span in log.machines(target.name)),
         reached_seconds=_first_time_with(log.machines(target.name), due * target.min_processors),
+        jobs_arrived=waits.jobs,
+        jobs_started=waits.started,
+        wait_mean_seconds=waits.mean_seconds,
+        wait_p95_seconds=waits.p95_seconds,
     )
+
+
+def _changes(spans: Iterable[Span]) -> list[Change]:
+    """Return the starts and ends of machines, in order."""
+    changes = []
+    for span in spans:
+        changes.append((span.began, 1, span.processors))
+        if span.ended is not None:
+            changes.append((span.ended, -1, -span.processors))
+    return sorted(changes)
 
 
 def _first_time_with(spans: Iterable[Span], processors: int) -> float | None:
     """Return when machines first used this many processors together."""
-    changes = []
-    for span in spans:
-        changes.append((span.began, span.processors))
-        if span.ended is not None:
-            changes.append((span.ended, -span.processors))
     used = 0
-    for at, change in sorted(changes):
+    for at, _, change in _changes(spans):
         used += change
         if used >= processors:
             return round(at, 3)

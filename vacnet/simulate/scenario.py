@@ -1,4 +1,4 @@
-"""The site to simulate: its factories, targets, network and duration.
+"""Reads the site to simulate from a scenario.
 
 A scenario file is TOML. Its options for targets and factories have the same names and limits as in
 `vacnet.toml`, so that sections can be copied from there.
@@ -7,6 +7,7 @@ A scenario file is TOML. Its options for targets and factories have the same nam
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
@@ -15,114 +16,10 @@ from vacnet.config.layers import build_target, layer_at
 from vacnet.config.model import FileProblem, Model, Target
 from vacnet.config.options import SECTIONS, SITE_CHECKS, field_for_key
 from vacnet.config.reader import Reader, unknown_name
-from vacnet.config.sections import GIB
 from vacnet.config.toml import SourceFile, merge_files
-from vacnet.config.values import Check, RefusedError, boolean, integer, number
-
-HOUR_SECONDS = 3600.0
-DAY_SECONDS = 24 * HOUR_SECONDS
-
-
-class NetworkConditions(msgspec.Struct, frozen=True):
-    """How the network behaves. The default is a good local network."""
-
-    loss: float = 0.0
-    """The part of all datagrams that gets lost."""
-    delay_seconds: tuple[float, float] = (0.001, 0.02)
-    """Minimum and maximum of a uniform distribution. Different delays also reorder datagrams."""
-
-
-class Hosts(msgspec.Struct, frozen=True, kw_only=True):
-    """Factories of one kind."""
-
-    name: str
-    processors: int
-    count: int = 1
-    memory_bytes_per_processor: int = 2 * GIB
-    disk_gb_per_processor: int = 0
-    """0: no limit."""
-    gpus: int = 0
-    processors_per_superslot: int = 1
-    benchmark_per_processor: float = 1.0
-    """The speed of a processor, relative to those of other kinds."""
-
-
-class Payload(msgspec.Struct, frozen=True, kw_only=True):
-    """How the machines of one target behave."""
-
-    work_seconds: float = HOUR_SECONDS
-    """How long a machine with work runs on average. Each runs for a random 0.5 to 1.5 times as long."""
-    empty_seconds: float = 60.0
-    """How long a machine without work runs before it ends with code 300."""
-    job_started_seconds: float | None = None
-    """How long a machine with work takes to write `job_started`. None: never, or 60 s if `proof` needs it."""
-    empty_hours: tuple[tuple[float, float], ...] = ()
-    """When the queue is empty, in hours from the start. At other times there is work for all machines."""
-    jobs: tuple[tuple[float, float], ...] = ()
-    """Pairs of an hour and how many jobs enter the queue then, one for each machine. Empty: endless work."""
-    stays: bool = False
-    """Whether a machine takes job after job, until the queue is empty or its `shutdowntime` is near."""
-    drained_code: int = 200
-    """The code of a machine that stays, when it finds the queue empty after its work."""
-    odd_300_part: float = 0.0
-    """The part of machines that end with code 300 although there is work."""
-    error_part: float = 0.0
-    """The part of all machines that fail with `error_code`."""
-    error_code: int = 700
-
-
-class Site(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything that a run needs, except its seed."""
-
-    name: str
-    hosts: tuple[Hosts, ...]
-    targets: tuple[Target, ...]
-    payloads: Mapping[str, Payload] = msgspec.field(default_factory=dict)
-    """By target. The default is `Payload()`."""
-    target_shares: Mapping[str, tuple[tuple[float, float], ...]] = msgspec.field(default_factory=dict)
-    """For each target, pairs of an hour and its share from then on."""
-    network: NetworkConditions = NetworkConditions()
-    seconds: float = 6 * HOUR_SECONDS
-
-    def each(self) -> Iterator[Hosts]:
-        """Yield the kind of each factory, once per factory."""
-        for kind in self.hosts:
-            for _ in range(kind.count):
-                yield kind
-
-    def targets_at(self, seconds: float) -> tuple[Target, ...]:
-        """Return the targets with their shares at a time."""
-        return tuple(
-            replace(target, target_share=share) if share != target.target_share else target
-            for target in self.targets
-            for share in [self._share_at(target, seconds / HOUR_SECONDS)]
-        )
-
-    def _share_at(self, target: Target, hour: float) -> float:
-        past = [(at, share) for at, share in self.target_shares.get(target.name, ()) if at <= hour]
-        return max(past)[1] if past else target.target_share
-
-    @property
-    def share_changes(self) -> tuple[float, ...]:
-        """Return the times at which shares change, in seconds."""
-        hours = {at for changes in self.target_shares.values() for at, _ in changes}
-        return tuple(HOUR_SECONDS * hour for hour in sorted(hours))
-
-    @property
-    def factories(self) -> int:
-        return sum(kind.count for kind in self.hosts)
-
-    @property
-    def processors(self) -> int:
-        """Return the processors of all factories."""
-        return sum(kind.count * kind.processors for kind in self.hosts)
-
-    def with_more(self, count: int) -> Site:
-        """Return the site with `count` more factories of its most common kind."""
-        most = max(self.hosts, key=lambda kind: kind.count)
-        grown = replace(most, count=most.count + count)
-        return replace(self, hosts=tuple(grown if kind is most else kind for kind in self.hosts))
-
+from vacnet.config.values import Check, RefusedError, boolean, integer, line, number
+from vacnet.simulate.site import DAY_SECONDS, HOUR_SECONDS, Hosts, NetworkConditions, Payload, Periods, Site
+from vacnet.simulate.trace import JOBS_MAX, TraceError, TraceSource, with_traces
 
 HOURS_MAX = 14 * 24.0
 FACTORIES_MAX = 2000
@@ -149,11 +46,28 @@ def _pair(value: object) -> tuple[float, float]:
     return first, second
 
 
-def _spans(value: object) -> tuple[tuple[float, float], ...]:
-    spans = _pairs(value)
-    if any(until <= since for since, until in spans):
+def _periods(value: object) -> Periods:
+    hours = _pairs(value)
+    if any(until <= since for since, until in hours):
         raise RefusedError
-    return spans
+    return Periods(hours)
+
+
+def _boot(value: object) -> tuple[float, float]:
+    least, most = _pair(value if isinstance(value, list) else [value, value])
+    if least > most or most > DAY_SECONDS:
+        raise RefusedError
+    return least, most
+
+
+def _rates(value: object) -> tuple[tuple[float, float], ...]:
+    return _pairs(value if isinstance(value, list) else [[0, value]])
+
+
+def _groups(value: object) -> frozenset[int]:
+    if not isinstance(value, list) or not value or any(type(group) is not int for group in value):
+        raise RefusedError
+    return frozenset(value)
 
 
 def _delay(value: object) -> tuple[float, float]:
@@ -163,9 +77,14 @@ def _delay(value: object) -> tuple[float, float]:
     return least, most
 
 
-TOP: Mapping[str, Check] = {"hours": number(0.05, HOURS_MAX)}
+_PERIODS = Check(
+    "a list of periods [from, to] in hours, each ending after it begins, such as [[2, 4], [6, 6.5]]", _periods
+)
+TOP: Mapping[str, Check] = {"hours": number(0.05, HOURS_MAX), "trace_from_hour": _AMOUNT}
 HOSTS: Mapping[str, Check] = {
     "count": integer(1, FACTORIES_MAX),
+    "down_hours": _PERIODS,
+    "cut_off_hours": _PERIODS,
     **{
         name: SECTIONS["factory"][name]
         for name in (
@@ -180,13 +99,16 @@ HOSTS: Mapping[str, Check] = {
 }
 PAYLOAD: Mapping[str, Check] = {
     "work_seconds": _LIFE,
+    "boot_seconds": Check("a number of seconds up to 86400, or a [min, max] pair such as [30, 90]", _boot),
     "empty_seconds": number(0, DAY_SECONDS),
     "job_started_seconds": number(0, DAY_SECONDS),
-    "empty_hours": Check(
-        "a list of periods [from, to] in hours, each ending after it begins, such as [[2, 4], [6, 6.5]]",
-        _spans,
-    ),
+    "empty_hours": _PERIODS,
     "jobs": Check("a list of [hour, jobs] pairs, such as [[0, 200], [3, 500]]", _pairs),
+    "jobs_per_hour": Check("a number, or a list of [hour, rate] pairs, such as [[0, 60], [2, 0]]", _rates),
+    "trace": line(),
+    "trace_groups": Check("a list of group numbers, such as [2, 6]", _groups),
+    "stuck_jobs": integer(0, JOBS_MAX),
+    "jobs_per_processor": number(0, 1000),
     "stays": boolean(),
     "drained_code": integer(200, 399),
     "odd_300_part": _PART,
@@ -213,16 +135,22 @@ def read_site(files: Sequence[SourceFile]) -> Reading:
     if reader.merged.problems:
         return Reading(None, tuple(reader.merged.problems))
     top = reader.section((), TOP, ("factories", "targets", "payloads", "target_shares", "network"))
+    traces: dict[str, TraceSource] = {}
     site = Site(
         name=files[0].name,
         hosts=tuple(_hosts(reader)),
         targets=tuple(_targets(reader)),
-        payloads=dict(_payloads(reader)),
+        payloads=dict(_payloads(reader, traces)),
         target_shares=reader.section(("target_shares",), dict.fromkeys(reader.table(("targets",)), SHARES)),  # type: ignore[arg-type] # checked
         network=NetworkConditions(**reader.section(("network",), NETWORK)),  # type: ignore[arg-type] # checked
         seconds=HOUR_SECONDS * float(str(top.get("hours", 6))),
     )
     _check_site(reader, site)
+    if not reader.problems:
+        try:
+            site = with_traces(site, traces, float(str(top.get("trace_from_hour", 0))))
+        except TraceError as error:
+            reader.problems.append(error.problem)
     problems = tuple(dict.fromkeys(reader.problems))  # a table is read more than once
     return Reading(None if problems else site, problems)
 
@@ -256,7 +184,8 @@ def _targets(reader: Reader) -> Iterator[Target]:
         yield target
 
 
-def _payloads(reader: Reader) -> Iterator[tuple[str, Payload]]:
+def _payloads(reader: Reader, traces: dict[str, TraceSource]) -> Iterator[tuple[str, Payload]]:
+    """Yield the payloads by target, and add the traces that they name to `traces`."""
     known = list(reader.table(("targets",)))
     for name in reader.names(("payloads",), "a target's name"):
         path = ("payloads", name)
@@ -264,6 +193,13 @@ def _payloads(reader: Reader) -> Iterator[tuple[str, Payload]]:
         if name not in known:
             problem = unknown_name(reader.place(path), f"payloads.{name}", "target", known)
             reader.problems.append(problem)
+        file, groups = values.pop("trace", None), values.pop("trace_groups", None)
+        if file is not None:
+            place = reader.place((*path, "trace"))
+            traces[name] = TraceSource(Path(place.file).parent / str(file), groups, place)  # type: ignore[arg-type] # checked
+        elif groups is not None and "trace" not in reader.table(path):
+            text, remedy = "this payload has no trace", 'add trace = "FILE.swf", or remove this setting'
+            reader.add_problem((*path, "trace_groups"), "scenario.no-trace", text, remedy)
         yield name, Payload(**values)  # type: ignore[arg-type] # each was converted by its check
 
 
@@ -282,3 +218,9 @@ def _check_site(reader: Reader, site: Site) -> None:
             f"the scenario has {site.factories} factories, but a simulation can have at most {FACTORIES_MAX}"
         )
         reader.add_problem(("factories",), "scenario.too-large", text, "lower `count`")
+    for name, payload in site.payloads.items():
+        jobs = sum((until - since) * rate for since, until, rate in payload.rates(site.seconds))
+        if jobs > JOBS_MAX:
+            text = f"this gives about {jobs:.0f} jobs, but a target can have at most {JOBS_MAX}"
+            path = ("payloads", name, "jobs_per_hour")
+            reader.add_problem(path, "scenario.too-large", text, "lower the rate or `hours`")

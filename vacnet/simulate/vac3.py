@@ -15,7 +15,7 @@ again, in up to 6 rounds of 2 s each, so one silent factory costs all others 12 
 
 The simulation differs from the rule in these points:
 
-- Clocks are correct, and the load, drains and deadlines of hosts are not simulated.
+- Clocks are correct, and the load, drains and deadlines of hosts are not simulated. Neither are splits.
 - With a lossy network, the number of rounds is drawn for all factories together. Factories that have not
   answered after six rounds are counted nevertheless.
 - Creating a machine takes no time.
@@ -28,18 +28,18 @@ from __future__ import annotations
 import heapq
 import math
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import count
 from random import Random
 
 import msgspec
 
 from vacnet.config.model import Target
-from vacnet.simulate.agents import OnProgress, pass_time, run_agents
-from vacnet.simulate.node import START_SECONDS, Clock, outcome_of
-from vacnet.simulate.payloads import DEADLINE, Fate, workloads
+from vacnet.simulate.clock import Clock, OnProgress, pass_time
+from vacnet.simulate.node import outcome_of
+from vacnet.simulate.payloads import START_SECONDS, Worker, workloads
 from vacnet.simulate.result import NO_WINDOW, RunLog, Span
-from vacnet.simulate.scenario import Hosts, Site
+from vacnet.simulate.site import Hosts, Site
 
 ABORTS_FROM = 300
 """All codes from here on are aborts."""
@@ -128,6 +128,7 @@ class Vac3Machine(msgspec.Struct):
     """For one processor."""
     created_at: float
     deadline_at: float
+    worker: Worker
     ended_at: float | None = None
     code: int = 0
 
@@ -204,8 +205,10 @@ class Vac3Space:
             one_is_silent: whether all factories also poll one that never answers.
         """
         self.site, self.silent = site, one_is_silent
-        self.clock, self.rng, self.log = Clock(), Random(seed), RunLog()
-        self.workloads = workloads(site, seed)
+        self.clock, self.rng = Clock(), Random(seed)
+        self.log = RunLog(workloads(site, self.clock, seed))
+        if any(kind.cut_off_hours.hours for kind in site.hosts):
+            self.log.assumed = ("no factory is cut off, because the rule vac3 cannot simulate cut_off_hours",)
         self.reports = {target.name: TargetReports() for target in site.targets}
         self.races = {target.name: Race() for target in site.targets}
         least = max(target.min_processors for target in site.targets)
@@ -216,6 +219,18 @@ class Vac3Space:
         for factory in self.factories:
             cycle = SLEEP_SECONDS + sum(OWN_SECONDS) / 2 + self._poll_seconds()
             self.clock.after(self.rng.uniform(0.0, cycle), self._cycle, factory)
+            for at in filter(factory.kind.down_hours.contains, factory.kind.down_hours.edges()):
+                self.clock.at(at, self._power_off, factory)
+
+    def _power_off(self, factory: Vac3Factory) -> None:
+        """Lose a factory's machines. It answers no poll, so the others also forget its aborts."""
+        for machine in list(factory.machines):
+            if machine.ended_at is None:
+                self.log.workloads[machine.target.name].stop(machine.worker)
+                self.log.end(machine.uuid, None, self.clock.now)
+            self._note_end(factory, machine)
+        for reports in self.reports.values():
+            reports.aborts.pop(factory.name, None)
 
     def _cycle(self, factory: Vac3Factory) -> None:
         """Check the slots, and poll all factories if a processor is free."""
@@ -245,7 +260,7 @@ class Vac3Space:
 
     def _poll_seconds(self) -> float:
         """Return how long a poll takes until all factories have answered, or the last round is over."""
-        if self.silent:
+        if self.silent or any(kind.down_hours.contains(self.clock.now) for kind in self.site.hosts):
             return ROUNDS_MAX * ROUND_SECONDS
         whole = (1.0 - self.site.network.loss) ** (1 + len(self.site.targets))
         drawn, rounds = self.rng.random(), 1
@@ -257,7 +272,7 @@ class Vac3Space:
         now = self.clock.now
         eligible = order(self.site.targets_at(now), polled, now, self.rng)
         placed = place(eligible, factory.slots(), factory.free(), factory.superslot, now)
-        if placed is not None:
+        if placed is not None and not factory.kind.down_hours.contains(now):
             self._create(factory, placed)
         self.clock.after(SLEEP_SECONDS, self._cycle, factory)
 
@@ -266,27 +281,19 @@ class Vac3Space:
     def _create(self, factory: Vac3Factory, placed: Placed) -> None:
         now, name = self.clock.now, placed.target.name
         uuid, benchmark = f"{name}.{len(self.log.spans)}", factory.kind.benchmark_per_processor
-        machine = Vac3Machine(placed.target, uuid, placed.processors, benchmark, now, placed.deadline_at)
+        worker = Worker(
+            factory=factory.name,
+            processors=placed.processors,
+            deadline_at=placed.deadline_at,
+            on_end=lambda code: self._end(machine, code),
+        )
+        machine = Vac3Machine(
+            placed.target, uuid, placed.processors, benchmark, now, placed.deadline_at, worker
+        )
         factory.machines.append(machine)
         self.reports[name].add(machine)
         self.log.spans[uuid] = Span(name, placed.processors, now, self._probe_window(placed.target, now))
-        self.clock.after(START_SECONDS + self.workloads[name].trial_seconds, self._try_work, factory, machine)
-
-    def _try_work(self, factory: Vac3Factory, machine: Vac3Machine) -> None:
-        self._live(machine, self.workloads[machine.target.name].try_work(factory.name, self.clock.now))
-
-    def _next_job(self, machine: Vac3Machine) -> None:
-        now = self.clock.now
-        self._live(machine, self.workloads[machine.target.name].next_job(now, machine.deadline_at - now))
-
-    def _live(self, machine: Vac3Machine, fate: Fate) -> None:
-        left = machine.deadline_at - self.clock.now
-        if fate.lives_on_seconds > left:
-            self.clock.after(max(0.0, left), self._end, machine, DEADLINE)
-        elif fate.stays:
-            self.clock.after(fate.lives_on_seconds, self._next_job, machine)
-        else:
-            self.clock.after(fate.lives_on_seconds, self._end, machine, fate.code)
+        self.log.workloads[name].start(worker)
 
     def _end(self, machine: Vac3Machine, code: int) -> None:
         now, target = self.clock.now, machine.target
@@ -313,7 +320,3 @@ def run_vac3(site: Site, seed: int, progress: OnProgress) -> RunLog:
     space = Vac3Space(site, seed)
     pass_time(space.clock, site.seconds, progress)
     return space.log
-
-
-RULES: Mapping[str, Callable[[Site, int, OnProgress], RunLog]] = {"vacnet": run_agents, "vac3": run_vac3}
-"""The function for each value of `--rule`."""

@@ -2,6 +2,7 @@
 
 import io
 import json
+import re
 import sys
 import time
 import tomllib
@@ -56,7 +57,8 @@ def test_a_table_a_chart_and_what_the_figures_mean(vacnet, scenario):
         ["two", "25.0%"],
     ]
     assert any("ooo one ooo" in line for line in lines)
-    assert LEGEND[-1] in done.stdout
+    assert LEGEND["probes"] in done.stdout
+    assert LEGEND["wait"] not in done.stdout
 
 
 def test_in_ascii_the_chart_is_drawn_too(vacnet, scenario):
@@ -100,6 +102,19 @@ def test_what_was_got_before_the_changes_stands_beside_what_is_got_with_them(vac
     assert result["targets"][0]["got"] == pytest.approx(0.5, abs=0.2)
     shown = vacnet("simulate", scenario, *changes, *compared[:3]).stdout
     assert "asked  before    got" in shown
+
+
+def test_a_trace_beside_the_scenario_gives_waits_also_before_the_changes(vacnet, scenario):
+    scenario.write_text(SCENARIO.replace("work_seconds = 300", 'trace = "jobs.swf"'))
+    scenario.with_name("jobs.swf").write_text("1 10 -1 60 1\n2 3000 -1 60 1\n3 3100 -1 60 99\n")
+    changes = ("--set", "hours=1", "--set", "payloads.one.boot_seconds=60", "--compare", "--rule", "central")
+    result = json.loads(vacnet("simulate", scenario, *changes, "--json").stdout)
+    now, before = result["targets"][0], result["before"]["targets"][0]
+    assert (now["jobs_started"], now["wait_mean_seconds"], now["wait_p95_seconds"]) == (2, 60.2, 60.2)
+    assert (before["jobs_started"], before["wait_mean_seconds"]) == (2, 5.2)
+    shown = vacnet("simulate", scenario, *changes).stdout
+    assert result["assumed"][0] in shown
+    assert re.search(r"^one .* 2 +5s +1m00s +1m00s ", shown, re.MULTILINE)
 
 
 MISTAKES = {

@@ -11,7 +11,8 @@ from vacnet.api.client import ClientError
 from vacnet.cli import simulated_space
 from vacnet.cli.simulated_space import SNAPSHOT_SECONDS, SimulatedSource
 from vacnet.config.model import Target
-from vacnet.simulate.scenario import FACTORIES_MAX, Hosts, Payload, Site
+from vacnet.simulate.scenario import FACTORIES_MAX
+from vacnet.simulate.site import Hosts, Payload, Site
 
 BUSY, EMPTY = "busy", "empty"
 QUICK = {"backoff_seconds": 60, "backoff_max_seconds": 480, "fizzle_seconds": 30, "gain": 2}

@@ -7,7 +7,8 @@ import pytest
 from tests import wording
 from vacnet.config.model import Proof
 from vacnet.config.toml import SourceFile
-from vacnet.simulate.scenario import Payload, read_site
+from vacnet.simulate.scenario import read_site
+from vacnet.simulate.site import Payload, Periods
 
 GOOD = """
 hours = 2
@@ -40,7 +41,7 @@ def test_a_scenario_says_factories_targets_payloads_and_network():
     assert site.hosts[0].memory_bytes_per_processor == 4 << 30
     assert site.hosts[0].benchmark_per_processor == 12.5
     assert (site.targets[0].max_processors, site.targets[0].proof) == (4, Proof.JOB_STARTED)
-    assert site.payloads["one"] == Payload(empty_hours=((0.5, 1.0),), jobs=((0.0, 20.0), (1.0, 5.0)))
+    assert site.payloads["one"] == Payload(empty_hours=Periods(((0.5, 1.0),)), jobs=((0.0, 20.0), (1.0, 5.0)))
     assert [site.targets_at(hour * 3600)[0].target_share for hour in (0, 0.9, 1, 1.6)] == [2, 2, 3, 4]
     assert site.share_changes == (3600, 5400)
     assert (site.network.loss, site.network.delay_seconds) == (0.05, (0.01, 0.2))
@@ -89,6 +90,22 @@ def test_mistakes_that_only_scenarios_can_have():
         problem_after("[0.01, 0.2]", "[0.2, 0.01]"),
     ]
     assert [problem.place.line for problem in problems] == [3, 3, 8, 15, 16, 18, 21]
+    wording.check(problems)
+
+
+def test_mistakes_in_jobs_and_outages():
+    problems = [
+        problem_after("jobs = [[0, 20], [1, 5]]", written)
+        for written in (
+            "jobs_per_hour = 1e6",
+            "jobs_per_hour = [60]",
+            "boot_seconds = [90, 30]",
+            "trace_groups = [2]",
+            'trace = "a.swf"\ntrace_groups = ["atlas"]',
+            "[factories.b]\nprocessors = 1\ndown_hours = [2, 3]",
+        )
+    ]
+    assert [problem.place.line for problem in problems] == [16, 16, 16, 16, 17, 18]
     wording.check(problems)
 
 

@@ -1,0 +1,186 @@
+"""The site to simulate: its factories, targets, jobs, network and duration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import pairwise
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from vacnet.config.model import Target
+from vacnet.config.sections import GIB
+from vacnet.decide.placement import GB, Resources
+
+HOUR_SECONDS = 3600.0
+DAY_SECONDS = 24 * HOUR_SECONDS
+UNLIMITED = 1 << 62
+
+
+class Periods(msgspec.Struct, frozen=True):
+    """Parts of a run, such as those in which a host is down. They may overlap."""
+
+    hours: tuple[tuple[float, float], ...] = ()
+    """From and to, counted from the start."""
+
+    def contains(self, seconds: float) -> bool:
+        return any(since * HOUR_SECONDS <= seconds < until * HOUR_SECONDS for since, until in self.hours)
+
+    def edges(self) -> list[float]:
+        """Return the times at which `contains` can change, in seconds."""
+        return sorted({hour * HOUR_SECONDS for period in self.hours for hour in period})
+
+
+class NetworkConditions(msgspec.Struct, frozen=True):
+    """How the network behaves. The default is a good local network."""
+
+    loss: float = 0.0
+    """The part of all datagrams that gets lost."""
+    delay_seconds: tuple[float, float] = (0.001, 0.02)
+    """Minimum and maximum of a uniform distribution. Different delays also reorder datagrams."""
+
+
+class Hosts(msgspec.Struct, frozen=True, kw_only=True):
+    """Factories of one kind."""
+
+    name: str
+    processors: int
+    count: int = 1
+    memory_bytes_per_processor: int = 2 * GIB
+    disk_gb_per_processor: int = 0
+    """0: no limit."""
+    gpus: int = 0
+    processors_per_superslot: int = 1
+    benchmark_per_processor: float = 1.0
+    """The speed of a processor, relative to those of other kinds."""
+    down_hours: Periods = Periods()
+    """When these hosts are off. Their machines are lost."""
+    cut_off_hours: Periods = Periods()
+    """When these factories hear only each other. Their machines still reach the queues."""
+
+    @property
+    def resources(self) -> Resources:
+        """Return what one host offers to machines."""
+        memory, disk = self.memory_bytes_per_processor, self.disk_gb_per_processor * GB
+        return Resources(
+            self.processors, self.processors * memory, self.processors * disk or UNLIMITED, self.gpus
+        )
+
+
+class Arrival(NamedTuple):
+    """Jobs that enter a queue together."""
+
+    at: float
+    jobs: int = 1
+    seconds: float | None = None
+    """How long each runs; None: about `work_seconds`."""
+
+
+class Payload(msgspec.Struct, frozen=True, kw_only=True):
+    """The jobs of one target, and how its machines behave."""
+
+    work_seconds: float = HOUR_SECONDS
+    """How long a job runs on average."""
+    boot_seconds: tuple[float, float] = (5.0, 5.0)
+    """The shortest and longest time from a machine's start until it asks its queue for work."""
+    empty_seconds: float = 60.0
+    """How long a machine without work runs before it ends with code 300."""
+    job_started_seconds: float | None = None
+    """How long a machine with work takes to write `job_started`. None: never, or 60 s if `proof` needs it."""
+    empty_hours: Periods = Periods()
+    """When the queue gives out no job."""
+    jobs: tuple[tuple[float, float], ...] = ()
+    """Pairs of an hour and how many jobs enter the queue then."""
+    jobs_per_hour: tuple[tuple[float, float], ...] = ()
+    """Pairs of an hour and the rate at which jobs arrive from then on."""
+    traced: tuple[Arrival, ...] | None = None
+    """The jobs that a trace has for this target; None without a trace."""
+    stuck_jobs: int = 0
+    """Jobs that `work_command` counts, but no machine can take."""
+    jobs_per_processor: float = 0.0
+    """How many jobs a machine runs at once, for each processor; 0: one, whatever its size."""
+    stays: bool = False
+    """Whether a machine takes job after job, until the queue is empty or its `shutdowntime` is near."""
+    drained_code: int = 200
+    """The code of a machine that stays, when it finds the queue empty after its work."""
+    odd_300_part: float = 0.0
+    """The part of machines that end with code 300 although there is work."""
+    error_part: float = 0.0
+    """The part of all machines that fail with `error_code`."""
+    error_code: int = 700
+
+    @property
+    def is_endless(self) -> bool:
+        """Return whether there is work for any number of machines, because no jobs are given."""
+        return not self.jobs and not self.jobs_per_hour and self.traced is None
+
+    def slots(self, processors: int) -> int:
+        """Return how many jobs a machine of this size runs at once."""
+        return max(1, int(round(self.jobs_per_processor * processors, 6)))
+
+    def rates(self, seconds: float) -> Iterator[tuple[float, float, float]]:
+        """Yield from when to when jobs arrive at random in a run of `seconds`, and how many a second."""
+        steps = sorted((hour * HOUR_SECONDS, rate / HOUR_SECONDS) for hour, rate in self.jobs_per_hour)
+        for (since, rate), (until, _) in pairwise([*steps, (seconds, 0.0)]):
+            if rate and since < seconds:
+                yield since, min(until, seconds), rate
+
+
+class Site(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything that a run needs, except its seed."""
+
+    name: str
+    hosts: tuple[Hosts, ...]
+    targets: tuple[Target, ...]
+    payloads: Mapping[str, Payload] = msgspec.field(default_factory=dict)
+    """By target; see `payload`."""
+    target_shares: Mapping[str, tuple[tuple[float, float], ...]] = msgspec.field(default_factory=dict)
+    """For each target, pairs of an hour and its share from then on."""
+    network: NetworkConditions = NetworkConditions()
+    seconds: float = 6 * HOUR_SECONDS
+    assumed: tuple[str, ...] = ()
+    """What a trace has that this site cannot simulate."""
+
+    def payload(self, target: str) -> Payload:
+        return self.payloads.get(target, Payload())
+
+    def each(self) -> Iterator[Hosts]:
+        """Yield the kind of each factory, once per factory."""
+        for kind in self.hosts:
+            for _ in range(kind.count):
+                yield kind
+
+    def targets_at(self, seconds: float) -> tuple[Target, ...]:
+        """Return the targets with their shares at a time."""
+        return tuple(
+            replace(target, target_share=share) if share != target.target_share else target
+            for target in self.targets
+            for share in [self.share_at(target, seconds)]
+        )
+
+    def share_at(self, target: Target, seconds: float) -> float:
+        changes = self.target_shares.get(target.name, ())
+        past = [(hour, share) for hour, share in changes if hour * HOUR_SECONDS <= seconds]
+        return max(past)[1] if past else target.target_share
+
+    @property
+    def share_changes(self) -> tuple[float, ...]:
+        """Return the times at which shares change, in seconds."""
+        hours = {at for changes in self.target_shares.values() for at, _ in changes}
+        return tuple(HOUR_SECONDS * hour for hour in sorted(hours))
+
+    @property
+    def factories(self) -> int:
+        return sum(kind.count for kind in self.hosts)
+
+    @property
+    def processors(self) -> int:
+        """Return the processors of all factories."""
+        return sum(kind.count * kind.processors for kind in self.hosts)
+
+    def with_more(self, count: int) -> Site:
+        """Return the site with `count` more factories of its most common kind."""
+        most = max(self.hosts, key=lambda kind: kind.count)
+        grown = replace(most, count=most.count + count)
+        return replace(self, hosts=tuple(grown if kind is most else kind for kind in self.hosts))
