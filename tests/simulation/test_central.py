@@ -3,12 +3,14 @@
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from tests.simulation.results import by_target, found, site
 from tests.simulation.sites import drawn, table
 from tests.simulation.yardstick import counted_targets
 from vacnet.decide import placement
 from vacnet.simulate.central.scheduler import CentralSpace
+from vacnet.simulate.site import Arrival, Payload
 
 SITES = table()
 BOOT = 5.2
@@ -42,17 +44,42 @@ def test_no_machine_is_started_for_a_job_that_a_booting_one_will_take(name, mach
     assert (result.machines_started, result.machines_useless) == (machines, 0)
 
 
-def test_hosts_with_much_memory_are_taken_last():
-    text = """
+@pytest.mark.parametrize(
+    ("rare", "needs"),
+    [
+        (
+            'processors = 4, memory_per_processor = "16 GiB"',
+            'min_processors = 4, memory_per_processor = "16 GiB"',
+        ),
+        ("processors = 4, disk_gb_per_processor = 100", "min_processors = 4, disk_gb_per_processor = 100"),
+        ("processors = 64", "min_processors = 64"),
+    ],
+)
+def test_the_only_host_on_which_a_target_fits_is_taken_last(rare, needs):
+    text = f"""
     hours = 0.2
-    factories.fat = { processors = 4, memory_per_processor = "16 GiB" }
-    factories.thin = { processors = 8 }
+    factories.rare = {{ {rare} }}
+    factories.common = {{ processors = 8, memory_per_processor = "3 GiB", disk_gb_per_processor = 1 }}
     targets.small.target_share = 1
-    targets.hungry = { target_share = 1, min_processors = 4, memory_per_processor = "16 GiB" }
+    targets.needy = {{ target_share = 1, {needs} }}
     payloads.small.jobs = [[0, 8]]
-    payloads.hungry.jobs = [[0.1, 1]]
+    payloads.needy.jobs = [[0.1, 1]]
     """
-    assert by_target(site(text), "central")["hungry"].wait_mean_seconds == BOOT
+    assert by_target(site(text), "central")["needy"].wait_mean_seconds == BOOT
+
+
+def test_a_broken_target_takes_no_room_from_a_sound_one():
+    text = """
+    hours = 0.5
+    factories.host.processors = 16
+    targets.broken.target_share = 1
+    targets.sound.target_share = 1
+    payloads.broken = { jobs = [[0, 100]], error_part = 1 }
+    payloads.sound = { jobs = [[0.1, 15]] }
+    """
+    targets = by_target(site(text), "central")
+    assert targets["sound"].wait_p95_seconds == BOOT
+    assert targets["broken"].processors == pytest.approx(1)
 
 
 def test_a_machine_with_a_range_of_sizes_is_no_larger_than_what_waits():
@@ -87,6 +114,39 @@ def test_no_room_is_kept_for_a_target_whose_gpus_are_all_in_use():
     assert found(site(FULL, *gpus), "central").processors_idle == 0
 
 
+BEHIND_A_LONG_JOB = """
+hours = 0.5
+factories.host = { count = 2, processors = 8 }
+targets.long.target_share = 1
+targets.short.target_share = 1
+targets.whole = { target_share = 4, min_processors = 8 }
+payloads.long = { jobs = [[0, 1]], work_seconds = 20000 }
+payloads.short = { jobs = [[0.01, 15]], jobs_per_hour = [[0.01, 700]], work_seconds = 60 }
+payloads.whole = { jobs = [[0.2, 1]], work_seconds = 300 }
+"""
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_room_is_kept_where_machines_end_first(seed):
+    assert by_target(site(BEHIND_A_LONG_JOB), "central", seed)["whole"].wait_mean_seconds <= 90 + 2 * BOOT
+
+
+def test_kept_room_moves_away_from_a_job_that_is_far_longer_than_usual():
+    steady = site(BEHIND_A_LONG_JOB, "payloads.long.jobs = [[0, 0]]")
+    stream = (Arrival(second, 1, 60) for second in range(1, 1800, 2))
+    traced = Payload(traced=(Arrival(0, 1, 9000), *stream))
+    for seed in range(3):
+        whole = by_target(replace(steady, payloads={**steady.payloads, "short": traced}), "central", seed)[
+            "whole"
+        ]
+        assert whole.wait_mean_seconds < 180
+
+
+def test_room_that_cannot_come_free_for_hours_is_lent_to_short_jobs():
+    one = ("factories.host.count = 1", "payloads.short = { jobs = [[0.25, 7]], jobs_per_hour = 0 }")
+    assert by_target(site(BEHIND_A_LONG_JOB, *one), "central")["short"].wait_p95_seconds == BOOT
+
+
 STAYING = ("payloads.small = { stays = true, work_seconds = 20 }", "hours = 0.5")
 
 
@@ -105,17 +165,53 @@ def test_a_target_that_is_due_less_than_one_machine_gets_one_and_keeps_it():
     assert targets["small"].machines_asked_to_leave == 16
 
 
-def test_the_targets_of_a_group_share_its_part():
+@pytest.mark.parametrize(
+    ("workers", "jobs", "needs"),
+    [
+        ("min_processors = 8", 15, "min_processors = 1"),
+        ("min_processors = 1", 6, 'memory_per_processor = "8 GiB"'),
+    ],
+)
+def test_workers_that_keep_their_share_make_room_even_if_it_is_more_than_the_jobs_use(workers, jobs, needs):
+    text = f"""
+    hours = 0.3
+    factories.host = {{ count = 4, processors = 16 }}
+    targets.workers = {{ target_share = 1, yield_seconds = 60, {workers} }}
+    targets.ci = {{ target_share = 1, {needs} }}
+    payloads.workers = {{ stays = true, work_seconds = 20 }}
+    payloads.ci.jobs = [[0.1, {jobs}]]
+    """
+    assert by_target(site(text), "central")["ci"].wait_p95_seconds <= 60 + BOOT
+
+
+def test_another_worker_is_asked_when_one_does_not_leave_in_time():
     text = """
-    hours = 1
-    factories.host.processors = 40
-    targets.a = { target_share = 1, group = "pair" }
-    targets.b = { target_share = 1, group = "pair" }
-    targets.c.target_share = 2
-    payloads.b.jobs = [[0, 0]]
+    hours = 0.3
+    factories.host.processors = 8
+    targets.slow = { target_share = 1, yield_seconds = 60, max_machines_running = 3 }
+    targets.quick = { target_share = 1, yield_seconds = 60 }
+    targets.ci.target_share = 6
+    payloads.slow = { stays = true, work_seconds = 9000 }
+    payloads.quick = { stays = true, work_seconds = 20 }
+    payloads.ci.jobs = [[0.1, 1]]
     """
     targets = by_target(site(text), "central")
-    assert [targets[name].processors for name in "abc"] == [20, 0, 20]
+    assert (targets["slow"].machines_asked_to_leave > 0, targets["ci"].jobs_started) == (True, 1)
+
+
+def test_a_group_with_an_empty_member_sends_nobody_away_again_and_again():
+    text = """
+    hours = 1
+    factories.host.processors = 39
+    targets.a = { target_share = 1, group = "pair", yield_seconds = 60 }
+    targets.b = { target_share = 1, group = "pair" }
+    targets.c.target_share = 2
+    payloads.a = { stays = true, work_seconds = 20 }
+    payloads.b.jobs = [[0, 0]]
+    payloads.c.work_seconds = 120
+    """
+    targets = by_target(site(text), "central")
+    assert (targets["a"].processors, targets["a"].machines_asked_to_leave) == (13, 0)
 
 
 QUICK = {name: one for name, one in drawn(1).items() if counted_targets(one.site())}

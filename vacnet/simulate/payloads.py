@@ -60,6 +60,10 @@ class Workload:
         self._changes = iter(self.queue.changes())
         self._await_change()
 
+    @property
+    def is_booting(self) -> bool:
+        return bool(self._booting)
+
     def counted(self) -> int:
         """Return what `work_command` prints."""
         return int(min(ENDLESS_JOBS, self.queue.waiting(self.clock.now) + self.payload.stuck_jobs))

@@ -121,7 +121,9 @@ class Payload(msgspec.Struct, frozen=True, kw_only=True):
 
     def rates(self, seconds: float) -> Iterator[tuple[float, float, float]]:
         """Yield from when to when jobs arrive at random in a run of `seconds`, and how many a second."""
-        steps = sorted((hour * HOUR_SECONDS, rate / HOUR_SECONDS) for hour, rate in self.jobs_per_hour)
+        steps = sorted(
+            {hour * HOUR_SECONDS: rate / HOUR_SECONDS for hour, rate in self.jobs_per_hour}.items()
+        )
         for (since, rate), (until, _) in pairwise([*steps, (seconds, 0.0)]):
             if rate and since < seconds:
                 yield since, min(until, seconds), rate
@@ -150,6 +152,10 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
         for kind in self.hosts:
             for _ in range(kind.count):
                 yield kind
+
+    def up(self, seconds: float) -> list[Hosts]:
+        """Return the kinds of hosts that are not down at a time."""
+        return [kind for kind in self.hosts if not kind.down_hours.contains(seconds)]
 
     def targets_at(self, seconds: float) -> tuple[Target, ...]:
         """Return the targets with their shares at a time."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Iterator
+from statistics import fmean
 
 import msgspec
 
@@ -15,7 +16,10 @@ from vacnet.decide.shares import Contender, fair_shares
 from vacnet.simulate.clock import Clock
 from vacnet.simulate.payloads import Worker, workloads
 from vacnet.simulate.result import RunLog
-from vacnet.simulate.site import UNLIMITED, Hosts, Site
+from vacnet.simulate.site import UNLIMITED, Hosts, Payload, Site
+
+FAILURES_MAX = 8
+"""After so many machines in a row took no job although some wait, a target boots one machine at a time."""
 
 
 class Machine(msgspec.Struct, eq=False):
@@ -24,10 +28,16 @@ class Machine(msgspec.Struct, eq=False):
     uuid: str
     uses: Allocation
     worker: Worker
+    began: float
 
-    @property
-    def is_leaving(self) -> bool:
-        return math.isfinite(self.worker.leave_by)
+
+class Room(msgspec.Struct, eq=False):
+    """Room that is kept for one machine."""
+
+    host: Host
+    uses: Allocation
+    expected_at: float
+    """When it should have come free."""
 
 
 class Host(msgspec.Struct, eq=False):
@@ -38,13 +48,18 @@ class Host(msgspec.Struct, eq=False):
     free: Resources
     """What is neither used nor kept; below zero while kept room has not come free."""
     machines: dict[str, Machine] = msgspec.field(default_factory=dict)
-    kept: list[Allocation] = msgspec.field(default_factory=list)
+    kept: list[Room] = msgspec.field(default_factory=list)
     """Oldest first."""
     counts: Counter[str] = msgspec.field(default_factory=Counter)
     """By target: machines, and those for which room is kept."""
 
     def allows(self, target: Target) -> bool:
         return self.counts[target.name] < (target.max_machines_per_factory or math.inf)
+
+    def free_until(self, at: float) -> Resources:
+        """Return what a machine may use that ends by then: also kept room that is expected later."""
+        later = [room.uses for room in self.kept if room.expected_at > at]
+        return placement.freed(self.free, later) if later else self.free
 
     def work(self, processors: int) -> float:
         """Return processors x weight, in which shares are counted."""
@@ -54,18 +69,30 @@ class Host(msgspec.Struct, eq=False):
 class Usage(msgspec.Struct):
     """What a target has across the site, with the room that is kept for it."""
 
+    usual_seconds: float
+    """How long one of its machines lives on average if it takes a single job."""
     machines: int = 0
     processors: int = 0
     work: float = 0.0
-    """Processors x weight, without machines that were asked to leave."""
+    """Processors x weight, without machines that are leaving."""
+    own: float = 0.0
+    """Its part of the site by the shares of the targets that have work, in the same unit."""
     due: float = 0.0
-    """Its fair share of the same."""
-    kept: list[Host] = msgspec.field(default_factory=list)
-    """A host for each machine for which room is kept, oldest first."""
+    """The same, but no more than it can use, and with its part of what the others cannot use."""
+    kept: list[Room] = msgspec.field(default_factory=list)
+    """Oldest first."""
+    failures: int = 0
+    """Machines that took no job although some waited, while the queue had given out `taken_then` jobs."""
+    taken_then: int = 0
 
     @property
     def surplus(self) -> float:
         return round(self.work - self.due, 6)
+
+
+def _usual_seconds(payload: Payload) -> float:
+    lengths = [one.seconds or 0.0 for one in payload.traced or ()]
+    return fmean(payload.boot_seconds) + (fmean(lengths) if lengths else payload.work_seconds)
 
 
 class Ledger:
@@ -76,17 +103,29 @@ class Ledger:
         self.site, self.clock = site, clock
         self.log = RunLog(workloads(site, clock, seed))
         self.targets = {target.name: target for target in site.targets}
-        self.usage = {name: Usage() for name in self.targets}
+        self.usage = {name: Usage(_usual_seconds(site.payload(name))) for name in self.targets}
         self.up = list(site.hosts)
         """The kinds of hosts that are not down."""
         self.hosts = [Host(f"factory{n}", kind, kind.resources) for n, kind in enumerate(site.each())]
+        self.fitting = {
+            target.name: {
+                kind.name: placement.machines_that_fit(target, kind.resources) for kind in site.hosts
+            }
+            for target in site.targets
+        }
+        """By target and kind: how many machines fit on an empty host."""
+        self.leaving: dict[Machine, Host] = {}
+        """Machines that were asked to leave, and are not overdue."""
         self._empty = {kind.name: [host for host in self.hosts if host.kind is kind] for kind in site.hosts}
         self._partly_used: dict[Host, None] = {}
 
     def hosts_with_room(self) -> Iterator[Host]:
-        """Yield the hosts with free processors. Empty hosts of a kind are alike, so one stands for all."""
+        """Yield the hosts with free or kept processors. Of the empty hosts of a kind, one stands for all."""
         yield from self._partly_used
         yield from (self._empty[kind.name][0] for kind in self.up if self._empty[kind.name])
+
+    def rooms(self) -> list[Room]:
+        return [room for usage in self.usage.values() for room in usage.kept]
 
     def count(self, host: Host, uses: Allocation, sign: int) -> None:
         """Add a machine or kept room to the sums, or with a `sign` of -1 remove it."""
@@ -100,10 +139,25 @@ class Ledger:
         host.free = (placement.without if sign > 0 else placement.freed)(host.free, (uses,))
         if not host.counts.total():
             empty.append(host)
-        if host.counts.total() and host.free.processors > 0:
+        if host.counts.total() and (host.free.processors > 0 or host.kept):
             self._partly_used[host] = None
         else:
             self._partly_used.pop(host, None)
+
+    def count_as_leaving(self, host: Host, machine: Machine) -> None:
+        self.leaving[machine] = host
+        self.usage[machine.uses.target.name].work -= host.work(machine.uses.processors)
+
+    def count_as_staying(self, host: Host, machine: Machine) -> None:
+        if self.leaving.pop(machine, None):
+            self.usage[machine.uses.target.name].work += host.work(machine.uses.processors)
+
+    def note_failure(self, name: str) -> None:
+        """Count a machine that has ended without a job."""
+        usage, queue = self.usage[name], self.log.workloads[name].queue
+        if queue.waiting(self.clock.now):
+            taken = len(queue.taken_at)
+            usage.failures, usage.taken_then = 1 + usage.failures * (taken == usage.taken_then), taken
 
     def processors_left(self, target: Target) -> int:
         """Return how many more processors the target's limit allows."""
@@ -114,23 +168,23 @@ class Ledger:
         workload, usage = self.log.workloads[target.name], self.usage[target.name]
         machines = (target.max_machines_running or math.inf) - usage.machines
         allowed = min(machines, self.processors_left(target) // target.min_processors) + len(usage.kept)
+        if usage.failures >= FAILURES_MAX and usage.taken_then == len(workload.queue.taken_at):
+            allowed = min(allowed, 0 if workload.is_booting else 1)
         jobs = workload.unserved() if target.target_share else 0
         return math.ceil(min(allowed, jobs / workload.payload.slots(target.min_processors)))
 
     def divide(self) -> None:
-        """Work out what is due to each target; none is due more than it can use."""
+        """Work out what is due to each target. As for vacnet, a group has the shares of its busy members."""
         contenders, demands = [], {}
         for name, target in self.targets.items():
             usage = self.usage[name]
-            fitting = {
-                kind: kind.count * placement.machines_that_fit(target, kind.resources) for kind in self.up
-            }
-            most = target.min_processors * sum(
-                n * kind.benchmark_per_processor for kind, n in fitting.items()
-            )
-            more = (self.wanted(target) - len(usage.kept)) * most / (sum(fitting.values()) or 1)
-            contenders.append(Contender(name, target.group or name, target.target_share, usage.work))
+            fitting = [(kind.count * self.fitting[name][kind.name], kind) for kind in self.up]
+            most = target.min_processors * sum(n * kind.benchmark_per_processor for n, kind in fitting)
+            more = (self.wanted(target) - len(usage.kept)) * most / (sum(n for n, _ in fitting) or 1)
+            contenders.append(Contender(name, name, target.target_share, usage.work))
             demands[name] = min(usage.work + more, max(most, usage.work))
         capacity = sum(kind.count * kind.processors * kind.benchmark_per_processor for kind in self.up)
+        shares = sum(one.share for one in contenders if round(demands[one.target], 6) > 0)
         for name, due in fair_shares(contenders, demands, capacity).items():
             self.usage[name].due = due
+            self.usage[name].own = capacity * self.targets[name].target_share / (shares or 1)

@@ -1,17 +1,25 @@
 """How the central scheduler makes room for a target that is below its share and fits nowhere.
 
-It keeps what comes free on the host that lacks least, and asks machines there to leave if their target has
-`yield_seconds`. It kills nothing.
+It keeps what comes free on the host where room is expected first, judging by how long each target's machines
+usually live, and asks workers there to leave if their target has `yield_seconds`. It kills nothing.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
+
+from msgspec.structs import replace
 
 from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.placement import Allocation, Resources
-from vacnet.simulate.central.ledger import Host, Ledger, Machine
+from vacnet.simulate.central.ledger import Host, Ledger, Machine, Room
+
+REVIEW_SECONDS = 30.0
+"""How often kept room is moved to where it is now expected first."""
+AGE_PART = 0.25
+"""A machine is expected to live at least this part of its age longer, as some jobs are far from usual."""
 
 
 def keep_room(ledger: Ledger, target: Target) -> bool:
@@ -19,101 +27,127 @@ def keep_room(ledger: Ledger, target: Target) -> bool:
     usage = ledger.usage[target.name]
     if len(usage.kept) >= ledger.wanted(target) or usage.surplus >= 0:
         return False
-    costs = dict(_costs(ledger, target))
-    if not costs:
+    room = min(_possible_rooms(ledger, target), key=lambda room: room.expected_at, default=None)
+    if room is None:
         return False
-    host = min(costs, key=costs.__getitem__)
-    _ask_to_leave(ledger, host, target, host.free)
-    host.kept.append(Allocation(target, target.min_processors))
-    usage.kept.append(host)
-    ledger.count(host, host.kept[-1], 1)
+    _ask_to_leave(ledger, room.host, target, room.host.free)
+    room.host.kept.append(room)
+    usage.kept.append(room)
+    ledger.count(room.host, room.uses, 1)
     return True
 
 
-def _costs(ledger: Ledger, target: Target) -> Iterator[tuple[Host, tuple[bool, int]]]:
-    """Yield the hosts that can make room. Those that can ask for it cost least, then the emptiest."""
-    targets = ledger.targets.values()
+def _possible_rooms(ledger: Ledger, target: Target) -> Iterator[Room]:
+    """Yield the room that each host could make, emptiest host first."""
+    targets, now = ledger.targets.values(), ledger.clock.now
     is_large = placement.is_large(target, targets)
-    may_ask = any(one.yield_seconds and ledger.usage[one.name].surplus > 0 for one in targets)
-    for host in ledger.hosts if is_large or may_ask else ():
-        if host.kind in ledger.up and host.allows(target):
-            taken = [*(machine.uses for machine in host.machines.values()), *host.kept]
-            if may_ask and _leavers(ledger, host, target, host.free) is not None:
-                yield host, (False, -host.free.processors)
-            elif is_large and placement.frees_gradually(target, host.kind.resources, taken):
-                yield host, (True, -host.free.processors)
+    may_ask = any(
+        one.yield_seconds and ledger.usage[one.name].machines for one in targets if one is not target
+    )
+    hosts = (host for host in ledger.hosts if host.kind in ledger.up and host.allows(target))
+    for host in sorted(hosts, key=lambda host: -host.free.processors) if is_large or may_ask else ():
+        leavers = _leavers(ledger, host, target, host.free) if may_ask else None
+        taken = [room.uses for room in host.kept]
+        uses = [*taken, *(machine.uses for machine in host.machines.values())]
+        if leavers is None and not (
+            is_large and placement.frees_gradually(target, host.kind.resources, uses)
+        ):
+            continue
+        for machine in host.machines.values():
+            end = _expected_end(ledger, machine, is_asked=machine in (leavers or ()))
+            taken.append(replace(machine.uses, ends_at=end))
+        if (at := placement.room_at(target, host.kind.resources, taken, now)) is not None:
+            yield Room(host, Allocation(target, target.min_processors), at)
 
 
-def release(ledger: Ledger, host: Host, index: int) -> None:
-    """Give up a room that is kept on a host."""
-    kept = host.kept.pop(index)
-    ledger.usage[kept.target.name].kept.remove(host)
-    ledger.count(host, kept, -1)
+def _expected_end(ledger: Ledger, machine: Machine, *, is_asked: bool) -> float:
+    target, now, worker = machine.uses.target, ledger.clock.now, machine.worker
+    workload, usual = ledger.log.workloads[target.name], ledger.usage[target.name].usual_seconds
+    if is_asked or machine in ledger.leaving:
+        return min(worker.leave_by, now + target.yield_seconds)
+    if not workload.payload.stays:
+        end = max(machine.began + usual, now + AGE_PART * (now - machine.began))
+    elif workload.queue.waiting(now) and math.isinf(worker.leave_by):
+        end = now + usual * (1 + workload.queue.waiting(now) / ledger.usage[target.name].machines)
+    else:
+        end = now + usual
+    return min(end, worker.deadline_at)
 
 
-def release_newest(ledger: Ledger, target: Target) -> None:
-    host = ledger.usage[target.name].kept[-1]
-    release(ledger, host, max(n for n, one in enumerate(host.kept) if one.target.name == target.name))
+def release(ledger: Ledger, room: Room) -> None:
+    room.host.kept.remove(room)
+    ledger.usage[room.uses.target.name].kept.remove(room)
+    ledger.count(room.host, room.uses, -1)
 
 
 def release_unneeded(ledger: Ledger) -> None:
     """Give up room for which a target has no jobs any more, or without which it has its share."""
-    for name, usage in ledger.usage.items():
-        target = ledger.targets[name]
-        while usage.kept and (
-            len(usage.kept) > ledger.wanted(target)
-            or usage.surplus >= usage.kept[-1].work(target.min_processors)
-        ):
-            release_newest(ledger, target)
+    for room in reversed(ledger.rooms()):
+        usage, target = ledger.usage[room.uses.target.name], ledger.targets[room.uses.target.name]
+        if len(usage.kept) > ledger.wanted(target) or usage.surplus >= room.host.work(room.uses.processors):
+            release(ledger, room)
 
 
-def rooms_that_are_ready(ledger: Ledger) -> Iterator[tuple[Host, Target, Resources]]:
-    """Release and yield each kept room that has come free. For the others, ask machines that may leave now.
+def review(ledger: Ledger) -> None:
+    """Stop counting on machines that have not left in time, and choose the hosts for kept room anew."""
+    for machine, host in list(ledger.leaving.items()):
+        if machine.worker.leave_by <= ledger.clock.now:
+            ledger.count_as_staying(host, machine)
+    rooms = sorted(ledger.rooms(), key=lambda room: room.expected_at)
+    for room in rooms:
+        release(ledger, room)
+    ledger.divide()
+    for room in rooms:
+        keep_room(ledger, ledger.targets[room.uses.target.name])
+
+
+def rooms_that_are_ready(ledger: Ledger) -> Iterator[tuple[Room, Resources]]:
+    """Release and yield each kept room that has come free, with all that is free there.
 
     On a host, the older room is served first.
     """
-    for host in dict.fromkeys(host for usage in ledger.usage.values() for host in usage.kept):
-        index = 0
-        while index < len(host.kept):
-            target, room = host.kept[index].target, placement.freed(host.free, host.kept[index:])
-            if placement.fits(target, room):
-                release(ledger, host, index)
-                yield host, target, room
-            else:
-                _ask_to_leave(ledger, host, target, room)
-                index += 1
+    for host in dict.fromkeys(room.host for room in ledger.rooms()):
+        for room in list(host.kept):
+            free = placement.freed(host.free, (one.uses for one in host.kept[host.kept.index(room) :]))
+            if placement.fits(room.uses.target, free):
+                release(ledger, room)
+                yield room, free
 
 
-def _ask_to_leave(ledger: Ledger, host: Host, target: Target, room: Resources) -> None:
-    for machine in _leavers(ledger, host, target, room) or ():
-        other = machine.uses.target
-        machine.worker.leave_by = ledger.clock.now + other.yield_seconds
-        ledger.usage[other.name].work -= host.work(machine.uses.processors)
+def _ask_to_leave(ledger: Ledger, host: Host, target: Target, free: Resources) -> None:
+    for machine in _leavers(ledger, host, target, free) or ():
+        machine.worker.leave_by = ledger.clock.now + machine.uses.target.yield_seconds
+        ledger.count_as_leaving(host, machine)
         ledger.log.spans[machine.uuid].was_asked_to_leave = True
 
 
-def _leavers(ledger: Ledger, host: Host, target: Target, room: Resources) -> list[Machine] | None:
+def _leavers(ledger: Ledger, host: Host, target: Target, free: Resources) -> list[Machine] | None:
     """Return which machines to ask so that one of `target` fits; None if too few may be asked."""
     machines = host.machines.values()
-    room = placement.freed(room, (machine.uses for machine in machines if machine.is_leaving))
+    free = placement.freed(free, (machine.uses for machine in machines if machine in ledger.leaving))
     chosen: list[Machine] = []
-    for machine in (one for one in machines if one.uses.target.yield_seconds and not one.is_leaving):
-        if placement.fits(target, room):
+    for machine in machines:
+        if placement.fits(target, free):
             break
-        if _may_ask(ledger, host, target, [*chosen, machine]):
+        other = machine.uses.target
+        is_willing = other.yield_seconds and ledger.site.payload(other.name).stays
+        if (
+            is_willing
+            and math.isinf(machine.worker.leave_by)
+            and _may_ask(ledger, host, target, [*chosen, machine])
+        ):
             chosen.append(machine)
-            room = placement.freed(room, (machine.uses,))
-    return chosen if placement.fits(target, room) else None
+            free = placement.freed(free, (machine.uses,))
+    return chosen if placement.fits(target, free) else None
 
 
 def _may_ask(ledger: Ledger, host: Host, target: Target, leavers: list[Machine]) -> bool:
-    """Return whether the target of the last leaver keeps its share.
-
-    For a target that has nothing, it is enough if the other is above its share now and keeps something.
-    """
+    """Return whether the target of the last leaver can spare it. No two targets can push each other out."""
     name = leavers[-1].uses.target.name
-    own, other = ledger.usage[target.name], ledger.usage[name]
+    taker, giver = ledger.usage[target.name], ledger.usage[name]
     lost = host.work(sum(one.uses.processors for one in leavers if one.uses.target.name == name))
-    has_nothing = own.machines == len(own.kept) and own.kept in ([], [host])
-    is_enough = has_nothing and other.surplus > 0 and round(other.work - lost, 6) > 0
-    return name != target.name and (other.surplus >= round(lost, 6) or is_enough)
+    left, has = round(giver.work - lost, 6), round(taker.work + host.work(target.min_processors), 6)
+    keeps_its_due = left >= round(giver.due, 6)
+    both_in_their_own = left >= round(giver.own, 6) and has <= round(taker.own, 6)
+    is_the_first = not taker.machines and giver.surplus > 0 and left > 0
+    return name != target.name and (keeps_its_due or both_in_their_own or is_the_first)

@@ -1,8 +1,9 @@
 """Simulates a site under the central scheduler.
 
 Whenever anything changes, it starts a machine for each job that has none, for the target furthest below its
-share first. It takes the fullest host that fits, and hosts with GPUs or much memory last. It needs no
-back-off, proofs or superslots, and ignores their options.
+share first. It takes the fullest host that fits, and hosts that other targets depend on last, such as those
+with GPUs or much memory. Kept room is lent to machines that should end before it is needed (backfill). It
+needs no back-off, proofs or superslots, and ignores their options.
 """
 
 from __future__ import annotations
@@ -16,10 +17,11 @@ from vacnet.outcomes import Kind
 from vacnet.simulate.central import room
 from vacnet.simulate.central.ledger import Host, Ledger, Machine
 from vacnet.simulate.clock import Clock, OnProgress, pass_time
+from vacnet.simulate.jobs import LONGEST
 from vacnet.simulate.node import outcome_of
 from vacnet.simulate.payloads import Worker
 from vacnet.simulate.result import RunLog, Span
-from vacnet.simulate.site import Site
+from vacnet.simulate.site import Hosts, Site
 
 
 class CentralSpace:
@@ -35,14 +37,15 @@ class CentralSpace:
         outages = (at for kind in site.hosts for at in kind.down_hours.edges())
         for at in {0.0, *site.share_changes, *outages}:
             self.clock.at(at, self._site_changed)
+        self.clock.after(room.REVIEW_SECONDS, self._review)
 
     def _site_changed(self) -> None:
         ledger, now = self.ledger, self.clock.now
         ledger.targets = {target.name: target for target in self.site.targets_at(now)}
-        ledger.up = [kind for kind in self.site.hosts if not kind.down_hours.contains(now)]
+        ledger.up = self.site.up(now)
         for host in (host for host in ledger.hosts if host.kind not in ledger.up):
             while host.kept:
-                room.release(ledger, host, -1)
+                room.release(ledger, host.kept[-1])
             for machine in list(host.machines.values()):
                 self.log.workloads[machine.uses.target.name].stop(machine.worker)
                 self._remove(host, machine, None)
@@ -58,35 +61,52 @@ class CentralSpace:
         ledger, self._is_due = self.ledger, False
         ledger.divide()
         room.release_unneeded(ledger)
-        for host, target, free in room.rooms_that_are_ready(ledger):
+        for ready, free in room.rooms_that_are_ready(ledger):
+            target = ledger.targets[ready.uses.target.name]
             if ledger.wanted(target) > 0:  # a machine of a larger size may have served two rooms
-                self._start(host, target, free)
+                self._start(ready.host, target, free)
         wanting = list(ledger.targets.values())
         while wanting := [target for target in wanting if ledger.wanted(target) > 0]:
             target = min(wanting, key=self._need)
             if not (self._start_anywhere(target) or room.keep_room(ledger, target)):
                 wanting.remove(target)
 
-    def _need(self, target: Target) -> tuple[float, float, int]:
-        """Order targets by what their group and they have for their share; of equals, large ones go first."""
-        targets, usage = self.ledger.targets.values(), self.ledger.usage
-        group = [one for one in targets if one.group == target.group] if target.group else [target]
-        of_group = sum(usage[one.name].work for one in group) / sum(one.target_share for one in group)
-        return of_group, usage[target.name].work / target.target_share, -target.min_processors
+    def _review(self) -> None:
+        room.review(self.ledger)
+        self._decide_soon()
+        self.clock.after(room.REVIEW_SECONDS, self._review)
+
+    def _need(self, target: Target) -> tuple[float, int]:
+        """Order targets by what they have for their share; of equals, large ones go first."""
+        return self.ledger.usage[target.name].work / target.target_share, -target.min_processors
 
     def _start_anywhere(self, target: Target) -> bool:
-        """Start a machine on the host that others need least, if it fits on any."""
-        ledger = self.ledger
-        hosts = [
-            one for one in ledger.hosts_with_room() if placement.fits(target, one.free) and one.allows(target)
-        ]
+        """Start a machine on the host that others need least and that is fullest, if it fits on any."""
+        ledger, usage = self.ledger, self.ledger.usage[target.name]
+        life = (
+            target.max_wallclock_seconds
+            if self.site.payload(target.name).stays
+            else LONGEST * usage.usual_seconds
+        )
+        free = {host: host.free_until(self.clock.now + life) for host in ledger.hosts_with_room()}
+        hosts = [host for host in free if placement.fits(target, free[host]) and host.allows(target)]
         if not hosts:
             return False
-        host = min(hosts, key=lambda host: _preference(host, target))
-        if len(ledger.usage[target.name].kept) >= ledger.wanted(target):
-            room.release_newest(ledger, target)
-        self._start(host, target, host.free)
+        needed = {kind.name: self._needed_by_others(kind, target) for kind in ledger.up}
+        host = min(hosts, key=lambda host: (bool(host.kept), needed[host.kind.name], host.free.processors))
+        if len(usage.kept) >= ledger.wanted(target):
+            room.release(ledger, usage.kept[-1])
+        self._start(host, target, free[host])
         return True
+
+    def _needed_by_others(self, kind: Hosts, target: Target) -> float:
+        """Return which part of their possible machines other targets have on one processor of such a host."""
+        ledger, needed = self.ledger, 0.0
+        for name, fitting in ledger.fitting.items():
+            if name != target.name and ledger.targets[name].target_share and fitting[kind.name]:
+                everywhere = sum(one.count * fitting[one.name] for one in ledger.up)
+                needed += fitting[kind.name] / kind.processors / everywhere
+        return round(needed, 12)
 
     def _start(self, host: Host, target: Target, free: Resources) -> None:
         now, workload = self.clock.now, self.log.workloads[target.name]
@@ -100,29 +120,24 @@ class CentralSpace:
             deadline_at=now + target.max_wallclock_seconds,
             on_end=lambda code: self._end(host, host.machines[uuid], code),
         )
-        host.machines[uuid] = Machine(uuid, Allocation(target, processors), worker)
+        host.machines[uuid] = Machine(uuid, Allocation(target, processors), worker, now)
         self.ledger.count(host, host.machines[uuid].uses, 1)
         self.log.spans[uuid] = Span(target.name, processors, now)
         workload.start(worker)
 
     def _end(self, host: Host, machine: Machine, code: int) -> None:
-        lived = self.clock.now - self.log.spans[machine.uuid].began
+        lived = self.clock.now - machine.began
         outcome = outcome_of(f"{code} toy", lived, machine.uses.target.fizzle_seconds, showed_work=True)
         self._remove(host, machine, outcome.kind)
+        if outcome.kind in {Kind.ERROR, Kind.NOWORK}:
+            self.ledger.note_failure(machine.uses.target.name)
         self._decide_soon()
 
     def _remove(self, host: Host, machine: Machine, kind: Kind | None) -> None:
         del host.machines[machine.uuid]
+        self.ledger.count_as_staying(host, machine)
         self.ledger.count(host, machine.uses, -1)
-        if machine.is_leaving:  # its work was already subtracted when it was asked
-            self.ledger.usage[machine.uses.target.name].work += host.work(machine.uses.processors)
         self.log.end(machine.uuid, kind, self.clock.now)
-
-
-def _preference(host: Host, target: Target) -> tuple[bool, int, int]:
-    """Order the hosts on which a machine fits: lowest first."""
-    wastes_gpus = bool(host.kind.gpus and not target.gpus)
-    return wastes_gpus, host.kind.memory_bytes_per_processor, host.free.processors
 
 
 def run_central(site: Site, seed: int, progress: OnProgress) -> RunLog:
