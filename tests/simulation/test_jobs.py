@@ -159,6 +159,8 @@ def test_free_processors_count_as_idle_although_no_host_has_enough_for_a_machine
         "targets.q.gpus = 1\nfactories.host.gpus = 1",
         "targets.q.target_share = 0\ntargets.other.target_share = 1\npayloads.other.jobs = [[0, 0]]",
         "factories.host.down_hours = [[0, 1]]",
+        "targets.q.gpus = 1\nfactories.gpu = { processors = 8, gpus = 2, down_hours = [[0, 1]] }",
+        "targets.q.gpus = 1\nfactories.host.gpus = 1\ntargets.other = { target_share = 1, gpus = 1 }",
     ],
 )
 def test_processors_that_the_waiting_jobs_may_not_use_are_not_idle(limit):

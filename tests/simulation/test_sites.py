@@ -60,6 +60,25 @@ def test_a_processor_that_no_machine_may_use_is_not_idle():
     assert _verdict(targets=large).idle < 2
 
 
+def _counted(target, payload):
+    job = {"target_share": 1, "work_command": "/bin/count", "proof": "job_started"} | target
+    return _verdict(targets={"job": job}, payloads={"job": {"job_started_seconds": 1} | payload})
+
+
+def test_a_wait_is_late_by_what_it_is_over_the_allowance_for_central_and_the_queue():
+    quick, slow = (_counted({"work_seconds": seconds}, {"jobs": [[0.05, 4]]}) for seconds in (5, 600))
+    assert quick.central == slow.central == 5.2
+    assert quick.late == pytest.approx(quick.wait - (1.2 * 5.2 + 2 + 5))
+    assert slow.late == pytest.approx(slow.wait - (1.2 * 5.2 + 2 + 30))
+    assert quick.late < 0 < slow.late
+
+
+def test_useless_machines_count_as_a_part_of_the_jobs_only_where_the_count_is_true():
+    eight = _counted({}, {"jobs": [[0.05, 8]], "jobs_per_processor": 8})
+    assert eight.vain == 100 * eight.useless / 8 > 0
+    assert _counted({}, {"jobs": [[0.05, 8]], "stuck_jobs": 1}).vain is None
+
+
 @pytest.mark.parametrize(
     ("most", "due"),
     [

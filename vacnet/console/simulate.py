@@ -96,7 +96,7 @@ def _percent(part: float, whole: float = 1.0) -> str:
 
 def _targets(result: Result) -> Table:
     """Return the table of targets; all bars have the same scale, and so have all charts."""
-    longest = max(max(target.asked, target.got) for target in result.targets)
+    longest = max(max(target.asked, target.got) for target in result.targets) or 1.0
     highest = max(max(target.over_time) for target in result.targets)
     before = {target.name: target for target in result.before.targets} if result.before else {}
     rows = (_row(target, before.get(target.name), longest, highest) for target in result.targets)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import gzip
 import math
+import os
 import zlib
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -69,11 +70,16 @@ def with_traces(site: Site, sources: Mapping[str, TraceSource], from_hour: float
         TraceError: a trace cannot be read, or has no job or too many for this run.
     """
     payloads, assumed = dict(site.payloads), list(site.assumed)
-    for path, source in {source.path: source for source in sources.values()}.items():
-        groups = {name: other.groups for name, other in sources.items() if other.path == path}
+    files = {name: os.path.realpath(source.path) for name, source in sources.items()}
+    for file, source in {files[name]: source for name, source in sources.items()}.items():
+        groups = {name: other.groups for name, other in sources.items() if files[name] == file}
         arrivals, left_out = _divide(_jobs_of_run(source, from_hour, site.seconds), groups, site)
         payloads |= {name: replace(payloads[name], traced=tuple(arrivals[name])) for name in groups}
-        assumed += [f"{plural(jobs, 'job')} of {path} left out: {why}" for why, jobs in left_out.items()]
+        assumed += [f"{plural(n, 'job')} of {source.path} left out: {why}" for why, n in left_out.items()]
+    for target in site.targets:
+        traced = payloads[target.name].traced if target.name in sources else None
+        if cut := sum((one.seconds or 0) > target.max_wallclock_seconds for one in traced or ()):
+            assumed.append(f"{target.name}: {plural(cut, 'job')} cut short by max_wallclock_seconds")
     return replace(site, payloads=payloads, assumed=tuple(assumed))
 
 
@@ -98,7 +104,7 @@ def _divide(
         elif name := next((name for name in takers if sizes[name] >= job.processors), None):
             arrivals[name].append(Arrival(job.submitted, 1, job.seconds))
         else:
-            left_out["more processors than min_processors gives a job"] += 1
+            left_out["too many processors for any target"] += 1
     return arrivals, left_out
 
 
@@ -130,7 +136,7 @@ def _jobs_of_run(source: TraceSource, from_hour: float, seconds: float) -> list[
 
 
 def _read(source: TraceSource) -> Iterator[TraceJob]:
-    path, remedy = source.path, "name a trace as text or with gzip, relative to the scenario's directory"
+    path, remedy = source.path, "name a file of text, plain or compressed with gzip"
     try:
         if path.exists() and not path.is_file():  # a pipe could not be read twice
             raise TraceError(source.place, "trace.unreadable", f"{path} is not a regular file", remedy)

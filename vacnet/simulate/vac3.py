@@ -260,7 +260,7 @@ class Vac3Space:
 
     def _poll_seconds(self) -> float:
         """Return how long a poll takes until all factories have answered, or the last round is over."""
-        if self.silent or any(kind.down_hours.contains(self.clock.now) for kind in self.site.hosts):
+        if self.silent or len(self.site.up(self.clock.now)) < len(self.site.hosts):
             return ROUNDS_MAX * ROUND_SECONDS
         whole = (1.0 - self.site.network.loss) ** (1 + len(self.site.targets))
         drawn, rounds = self.rng.random(), 1

@@ -8,12 +8,14 @@ from __future__ import annotations
 import heapq
 import math
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import takewhile
 from operator import itemgetter
 from typing import NamedTuple
 
-from vacnet.config.model import Target
-from vacnet.decide.placement import machines_that_fit
+import msgspec
+
+from vacnet.decide.placement import Allocation, Resources, machines_that_fit, without
 from vacnet.simulate.jobs import JobQueue
 from vacnet.simulate.payloads import Workload
 from vacnet.simulate.site import Site
@@ -52,55 +54,79 @@ def idle_while_jobs_wait(
 ) -> float:
     """Return how many free processors the waiting jobs could have used, on average over a run.
 
-    Free processors count even if no host has enough of them for a machine, because the rule has put the other
-    machines where they are. Hosts that are down do not count.
+    What is free on all hosts counts as if it were on one, because it is the rule that has scattered it.
     """
-    courses = [_demand(site, workloads[name], changes[name]) for name in workloads]
-    courses.append(_capacity(site))
-    free = wanted = total = before = 0.0
-    for at, more_free, more_wanted in heapq.merge(*courses):
-        total += max(0.0, min(free, wanted)) * (min(at, site.seconds) - before)
-        free, wanted, before = free + more_free, wanted + more_wanted, min(at, site.seconds)
-    return (total + max(0.0, min(free, wanted)) * (site.seconds - before)) / site.seconds
+    targets = sorted(site.targets, key=lambda target: target.min_processors)
+    demands = {target.name: _Demand(site, workloads[target.name]) for target in targets}
+    edges = {
+        0.0,
+        site.seconds,
+        *site.share_changes,
+        *(at for one in site.hosts for at in one.down_hours.edges()),
+    }
+    moments = heapq.merge(*(_moments(workloads[name], changes[name], edges) for name in demands))
+    used, total, before = Resources(0, 0, 0, 0), 0.0, 0.0
+    for at, name, machines, processors in takewhile(lambda moment: moment[0] <= site.seconds, moments):
+        if at > before and any(demand.wanted for demand in demands.values()):
+            total += (at - before) * _usable(site, used, demands.values(), before)
+        demand, before = demands[name], at
+        demand.update(at, machines, processors)
+        if machines:
+            used = without(used, (Allocation(demand.workload.target, processors, machines=machines),))
+    return total / site.seconds
 
 
-def _capacity(site: Site) -> Iterator[tuple[float, float, float]]:
-    """Yield the changes of free processors that come from hosts, in the form of `_demand`."""
-    before = 0
-    for at in sorted({0.0, *(at for kind in site.hosts for at in kind.down_hours.edges())}):
-        up = sum(kind.count * kind.processors for kind in site.hosts if not kind.down_hours.contains(at))
-        yield at, up - before, 0
-        before = up
+def _moments(
+    workload: Workload, changes: Iterable[Change], edges: Iterable[float]
+) -> list[tuple[float, str, int, int]]:
+    """Return each time at which a target's demand can change, its name, and the change of its machines."""
+    queue, name = workload.queue, workload.target.name
+    times = {*edges, *queue.changes(), *queue.taken_at, *(at for at, _ in workload.booting_slots)}
+    changes = (*changes, *((at, 0, 0) for at in times))
+    return sorted((at, name, machines, processors) for at, machines, processors in changes)
 
 
-def _demand(
-    site: Site, workload: Workload, changes: Iterable[Change]
-) -> Iterator[tuple[float, float, float]]:
-    """Yield times, each with the change of free processors and of those that the target's jobs could use.
+class _Demand(msgspec.Struct):
+    """One target at one moment of a finished run."""
 
-    Jobs for which a machine is booting want none, and neither do those beyond the target's limits.
-    """
-    target, booting = workload.target, workload.booting_slots
-    size, most = target.min_processors, _machines_at_most(site, target)
-    times = {0.0, *workload.queue.changes(), *workload.queue.taken_at, *site.share_changes}
-    times.update(at for at, _ in booting)
-    machines, processors, before = 0, 0, 0.0
-    for at, more_machines, more_processors in sorted([*changes, *((at, 0, 0) for at in times)]):
-        machines, processors = machines + more_machines, processors + more_processors
+    site: Site
+    workload: Workload
+    machines: int = 0
+    processors: int = 0
+    wanted: int = 0
+    """More machines for which it has jobs, within its limits and what the hosts could give it."""
+
+    def update(self, at: float, more_machines: int, more_processors: int) -> None:
+        """Go on to a later time. Jobs for which a machine is booting want no other."""
+        self.machines, self.processors = self.machines + more_machines, self.processors + more_processors
+        site, workload, target = self.site, self.workload, self.workload.target
+        booting, size = workload.booting_slots, target.min_processors
         jobs = workload.queue.waiting(at) - booting[bisect_right(booting, at, key=itemgetter(0)) - 1][1]
-        allowed = min(
-            most - machines, ((target.max_processors_running or site.processors) - processors) // size
+        if jobs <= 0 or not site.share_at(target, at):
+            self.wanted = 0
+            return
+        per_factory = target.max_machines_per_factory or math.inf
+        fitting = sum(
+            one.count * min(per_factory, machines_that_fit(target, one.resources)) for one in site.up(at)
         )
-        needed = math.ceil(min(allowed, jobs / workload.payload.slots(size)))
-        wanted = max(0, needed) * size if site.share_at(target, at) else 0
-        yield at, -more_processors, wanted - before
-        before = wanted
+        machines = min(fitting, target.max_machines_running or math.inf) - self.machines
+        processors = (target.max_processors_running or site.processors) - self.processors
+        self.wanted = max(
+            0, math.ceil(min(machines, processors // size, jobs / workload.payload.slots(size)))
+        )
 
 
-def _machines_at_most(site: Site, target: Target) -> float:
-    """Return how many machines a target could have if it had the site to itself."""
-    per_factory = target.max_machines_per_factory or math.inf
-    fitting = sum(
-        kind.count * min(per_factory, machines_that_fit(target, kind.resources)) for kind in site.hosts
+def _usable(site: Site, used: Resources, demands: Iterable[_Demand], at: float) -> int:
+    """Return how many processors the wanted machines would get; `used` is below zero."""
+    hosts = [(kind.count, kind.resources) for kind in site.up(at)]
+    free = there = Resources(
+        used.processors + sum(count * one.processors for count, one in hosts),
+        used.memory_bytes + sum(count * one.memory_bytes for count, one in hosts),
+        used.disk_bytes + sum(count * one.disk_bytes for count, one in hosts),
+        used.gpus + sum(count * one.gpus for count, one in hosts),
     )
-    return min(fitting, target.max_machines_running or math.inf)
+    for demand in demands:
+        target = demand.workload.target
+        if machines := demand.wanted and min(demand.wanted, machines_that_fit(target, free)):
+            free = without(free, (Allocation(target, machines * target.min_processors, machines=machines),))
+    return there.processors - free.processors

@@ -117,6 +117,12 @@ def test_a_trace_beside_the_scenario_gives_waits_also_before_the_changes(vacnet,
     assert re.search(r"^one .* 2 +5s +1m00s +1m00s ", shown, re.MULTILINE)
 
 
+def test_a_site_whose_shares_all_fall_to_nothing_is_shown(vacnet, scenario):
+    changes = ("target_shares.one=[[0, 0]]", "target_shares.two=[[0, 0]]")
+    done = vacnet("simulate", scenario, *(word for change in changes for word in ("--set", change)))
+    assert (done.returncode, done.stderr) == (0, "")
+
+
 MISTAKES = {
     "nothing": ((), 2, "--from-live"),
     "both": (("SITE", "--from-live"), 2, "--from-live"),

@@ -75,17 +75,19 @@ def test_unix_times_count_from_the_earliest_job(read):
 def test_a_job_goes_to_the_smallest_target_of_its_group_that_holds_it(read):
     more = """
     targets.four = { target_share = 1, min_processors = 4 }
-    payloads.four.trace = "jobs.swf"
+    payloads.four.trace = "../{directory}/jobs.swf"
     targets.theirs = { target_share = 1, min_processors = 8 }
     payloads.theirs = { trace = "jobs.swf", trace_groups = [6, 7], jobs_per_processor = 0.5 }
-    """
+    """.replace("{directory}", Path.cwd().name)
     jobs = [job(1), job(2, processors=3), job(3, processors=-1, requested=4), job(4, processors=-1)]
     jobs += [job(5, group=7), job(6, group=6, processors=2), job(7, group=6, processors=3)]
     assert times(read("".join(jobs), more)) == {"one": [1, 4], "four": [2, 3], "theirs": [5, 6]}
 
 
-def test_jobs_that_are_left_out_are_listed_by_reason(read):
-    jobs = job(1) + job(2, seconds=-1) + job(3, processors=2) + job(4, group=9) + job(5, group=9)
+def test_jobs_that_are_left_out_or_cut_short_are_listed_by_reason(read):
+    jobs = (
+        job(1, seconds=90000) + job(2, seconds=-1) + job(3, processors=2) + job(4, group=9) + job(5, group=9)
+    )
     reading = read(jobs, "payloads.one.trace_groups = [1]")
     assert times(reading) == {"one": [1]}
     wording.check(reading.site.assumed)
