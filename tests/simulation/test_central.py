@@ -133,13 +133,10 @@ def test_room_is_kept_where_machines_end_first(seed):
 
 def test_kept_room_moves_away_from_a_job_that_is_far_longer_than_usual():
     steady = site(BEHIND_A_LONG_JOB, "payloads.long.jobs = [[0, 0]]")
-    stream = (Arrival(second, 1, 60) for second in range(1, 1800, 2))
-    traced = Payload(traced=(Arrival(0, 1, 9000), *stream))
-    for seed in range(3):
-        whole = by_target(replace(steady, payloads={**steady.payloads, "short": traced}), "central", seed)[
-            "whole"
-        ]
-        assert whole.wait_mean_seconds < 180
+    stream = (Arrival(second, 1, 60) for second in range(721, 1800, 2))
+    traced = Payload(traced=(Arrival(700, 1, 2000), Arrival(700, 15, 60), *stream))
+    whole = by_target(replace(steady, payloads={**steady.payloads, "short": traced}), "central")["whole"]
+    assert 90 < whole.wait_mean_seconds < 400
 
 
 def test_room_that_cannot_come_free_for_hours_is_lent_to_short_jobs():

@@ -125,7 +125,7 @@ COMMANDS = {
     "why": ("why:why", "Explain why a factory is or is not starting machines, and what would help."),
     "simulate": (
         "simulate:simulate",
-        "Simulate a site: target shares, idle processors, and machines that find no work.",
+        "Simulate a site: target shares, how long jobs wait, and idle processors.",
     ),
     "logs": (
         "logs:logs",
