@@ -22,7 +22,7 @@ from vacnet.gossip.rows import RESERVATION
 from vacnet.outcomes import Kind
 from vacnet.simulate.agents import AgentSpace
 from vacnet.simulate.payloads import PROOF_SECONDS
-from vacnet.simulate.result import RunLog
+from vacnet.simulate.result import RunLog, build_result
 from vacnet.simulate.site import UNLIMITED
 
 LOOKS = 600
@@ -52,6 +52,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """How many these are."""
     machines: int
     """All that were started."""
+    unused: float | None = None
+    """Idle while jobs wait, as `vacnet simulate` counts it; None without a counted target."""
     wait: float | None = None
     central: float | None = None
     late: float | None = None
@@ -125,6 +127,7 @@ class Judge:
         self.site, self.seed, self.log = site, seed, RunLog()
         self.space = AgentSpace(site, seed, self.see)
         self.clock, self.workloads = self.space.clock, self.space.workloads
+        self.log.workloads = self.workloads
         self.hosts = {node.name: Host(node) for node in self.space.nodes}
         self.targets = {target.name: target for target in site.targets}
         self.running: dict[str, tuple[Host, str, int]] = {}
@@ -167,6 +170,7 @@ class Judge:
         percent = 100 / self.site.processors
         waits = yardstick.waits(self.site, self.seed, self.workloads).values()
         worst = max(waits, key=lambda wait: wait.late, default=None)
+        result = build_result(self.site, self.log, "vacnet", self.seed, changes=(), assumed=())
         return Verdict(
             idle=percent * _mean(self.idle),
             kept=percent * _mean(self.kept),
@@ -176,6 +180,7 @@ class Judge:
             wasted=percent * wasted,
             useless=len(useless),
             machines=len(spans),
+            unused=worst and percent * result.processors_idle_while_jobs_wait,
             wait=worst and worst.own,
             central=worst and worst.central,
             late=worst and worst.late,

@@ -71,6 +71,7 @@ def test_a_wait_is_late_by_what_it_is_over_the_allowance_for_central_and_the_que
     assert quick.late == pytest.approx(quick.wait - (1.2 * 5.2 + 2 + 5))
     assert slow.late == pytest.approx(slow.wait - (1.2 * 5.2 + 2 + 30))
     assert quick.late < 0 < slow.late
+    assert slow.unused == pytest.approx(100 * (slow.wait - 5.2) * 4 / 1800 / 8, abs=0.1)
 
 
 def test_useless_machines_count_as_a_part_of_the_jobs_only_where_the_count_is_true():

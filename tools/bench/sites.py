@@ -29,17 +29,8 @@ from tools.space.space import CHECKOUT
 Verdicts = Mapping[str, Verdict]
 OLD_TIMER = Path(__file__).with_name("timer_of_old_agents.py")
 COLUMNS = (
-    "idle",
-    "kept",
-    "full",
-    "shares",
-    "probes",
-    "wasted",
-    "wait",
-    "central",
-    "vain",
-    "useless",
-    "machines",
+    *("idle", "kept", "full", "shares", "probes", "wasted"),
+    *("unused", "wait", "central", "vain", "useless", "machines"),
 )
 """Figures of a verdict."""
 WIDTH = 9

@@ -9,10 +9,11 @@ from tests import wording
 from vacnet.api.answers import HoldOrder, StopOrder
 from vacnet.api.client import ClientError
 from vacnet.cli import simulated_space
+from vacnet.cli.errors import CommandError
 from vacnet.cli.simulated_space import SNAPSHOT_SECONDS, SimulatedSource
 from vacnet.config.model import Target
 from vacnet.simulate.scenario import FACTORIES_MAX
-from vacnet.simulate.site import Hosts, Payload, Site
+from vacnet.simulate.site import Hosts, Payload, Periods, Site
 
 BUSY, EMPTY = "busy", "empty"
 QUICK = {"backoff_seconds": 60, "backoff_max_seconds": 480, "fizzle_seconds": 30, "gain": 2}
@@ -33,6 +34,15 @@ def after(seconds):
 
 def target_of(source, name):
     return next(target for target in source.space().targets if target.name == name)
+
+
+def test_the_space_is_shown_by_a_factory_that_is_never_down():
+    failing = Hosts(name="failing", processors=8, down_hours=Periods(((0.0, 9.0),)))
+    source = SimulatedSource(replace(SITE, hosts=(failing, *SITE.hosts)), pace=1.0)
+    assert source.space().factory.startswith("factory1.")
+    with pytest.raises(CommandError) as refused:
+        SimulatedSource(replace(SITE, hosts=(failing,)), pace=1.0)
+    wording.check(refused.value)
 
 
 def wait_for_warning(source):
