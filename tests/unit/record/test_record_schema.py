@@ -13,17 +13,15 @@ from pathlib import Path
 import pytest
 
 from tests import wording
+from tests.unit.record.open_as_nobody import NOBODY
 from tests.unit.record.record_samples import finish, machine
 from vacnet.record import schema
-from vacnet.record.database_file import open_database
-from vacnet.record.disk_full import ReserveFile
 from vacnet.record.rows import NameMismatchError, RecordError
 from vacnet.record.schema import MIGRATIONS, migrate
 from vacnet.record.state import name_mismatch, saved_name
 from vacnet.record.store import LOCK, is_locked
 
 ROOT = Path(__file__).parents[3]
-NOBODY = 65534
 
 
 def _garbage(path):
@@ -235,22 +233,8 @@ def test_a_database_that_this_user_may_not_read_is_refused_and_left_as_it_is():
         if os.geteuid() == 0:
             os.chown(home, NOBODY, NOBODY)
             os.chown(path, NOBODY, NOBODY)
-        child = os.fork()
-        if not child:
-            os._exit(_open_as_nobody(path))
-        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+        # A new program, because a fork would inherit the locks that other tests' threads hold.
+        command = [sys.executable, "-m", "tests.unit.record.open_as_nobody", str(path)]
+        opened = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+        assert os.strerror(errno.EACCES) in opened.stdout
         assert [found.name for found in Path(home).iterdir()] == ["vacnet.db"]
-
-
-def _open_as_nobody(path):
-    if os.geteuid() == 0:
-        os.setgroups([])
-        os.setgid(NOBODY)
-        os.setuid(NOBODY)
-    try:
-        open_database(path, ReserveFile(path.with_name("reserve")), 0.0)
-    except RecordError as error:
-        return 0 if os.strerror(errno.EACCES) in str(error) else 2
-    except BaseException:  # noqa: BLE001 (a forked child leaves by its exit code alone)
-        return 3
-    return 1
