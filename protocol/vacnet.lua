@@ -103,6 +103,12 @@ local SHAPES = {
         { "processors_awaited", "int" },
         { "processors_leaving", "int" },
         { "processors_possible", "int" },
+        { "asking_time", "int" },
+        { "jobs_served", "int" },
+        { "jobs_unproven", "int" },
+        { "jobs_set_aside", "int" },
+        { "unneeded", "int" },
+        { "marks", "int" },
     },
     Announce = {
         { "start", "int" },

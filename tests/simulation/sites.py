@@ -191,7 +191,7 @@ def _draw_queue(rng, life, size):
         payload |= {"stays": True, "drained_code": 290}
         target["yield_seconds"] = min(2 * life, 86400)
         if size > 1 and rng.random() < 0.5:
-            payload["jobs_per_processor"] = 1
+            target["jobs_per_processor"] = payload["jobs_per_processor"] = 1
     return target, payload
 
 

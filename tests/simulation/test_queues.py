@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from tests.simulation.workers import ASKS, QUICK, Run, at_hour
 from vacnet.agent.events import AskQueue, QueueAnswered, SettingsChanged, WakeOrdered
+from vacnet.agent.queues.asking import RETRY_SECONDS
 from vacnet.agent.readiness import Host
 from vacnet.decide.backoff import WindowState
 from vacnet.simulate.node import Node
@@ -82,7 +83,7 @@ def test_an_answer_of_zero_ends_a_back_off():
     run = Run(3, 4, {"t": (SHARE + ASKS + LONG_BACK_OFF, payload)}).until(90)
     assert run.status("t").state is WindowState.BACK_OFF
     window = run.status("t").window
-    run.until(110)
+    run.until(125)
     for node in range(3):
         assert run.status("t", node).window == replace(
             run.status("t", node).window, number=window.number, length_seconds=0.0, streak=0
@@ -116,7 +117,7 @@ def test_without_answers_machines_probe_until_the_command_works_again(monkeypatc
     run.until(500)
     probes = [span.began for span in run.machines("t")]
     assert 70 <= probes[0] <= 80
-    assert probes[-1] < 310
+    assert probes[-1] < 300 + RETRY_SECONDS + 10
     assert len(probes) <= len(run.log.windows["t"]) + 1
 
 

@@ -1,6 +1,7 @@
 """Shares hold although workers stay, if their target lets them be asked to leave."""
 
 from collections import Counter
+from itertools import pairwise
 
 import pytest
 from msgspec.structs import replace
@@ -10,8 +11,8 @@ from vacnet.agent.events import AskToLeave, WakeOrdered
 from vacnet.simulate.node import Node
 
 YIELD_SECONDS = 120
-PROMISED_SECONDS = 5 + 60 + 30 + YIELD_SECONDS
-"""For the queue's answer, the minute without room, the hosts' turns, and the workers to leave."""
+PROMISED_SECONDS = 5 + 30 + YIELD_SECONDS
+"""For the queue's answer, the hosts' turns, and the workers to leave."""
 STAYS = "stays = true\nwork_seconds = 20\n"
 LATE = STAYS + f"empty_hours = [[0, {at_hour(300)}]]"
 
@@ -48,11 +49,11 @@ def test_shares_are_reached_in_the_promised_time_and_then_nobody_is_asked(hosts,
     run.until(900)
     asked = Counter(order.uuid for _, order in run.asked_to_leave)
     assert (len(asked), set(asked.values())) == (3 * quarter, {1})
-    assert min(at for at, _ in run.asked_to_leave) >= 360
+    assert min(at for at, _ in run.asked_to_leave) >= 300
 
 
 def test_all_room_that_is_made_for_two_targets_at_once_is_kept_for_them():
-    run = three(3, 4).until(420)
+    run = three(3, 4).until(340)
     targets = [target for node in run.nodes for target in node.agent.scheduler.targets.values()]
     assert sum(target.awaited.processors for target in targets) == len(run.asked_to_leave) == 9
 
@@ -109,10 +110,50 @@ def test_what_a_target_cannot_use_goes_to_the_others(limit, expected):
     assert run.until(900).processors() == expected
 
 
-def test_machines_whose_jobs_take_longer_than_they_got_count_as_leaving():
-    long_jobs = "stays = true\nwork_seconds = 3000"
-    run = Run(2, 8, {"a": (options(1), long_jobs), "b": (options(1), LATE)}).until(1400)
-    assert len(run.asked_to_leave) == 8
+def test_if_asked_machines_stay_others_are_asked_at_once_and_then_ever_later():
+    long_jobs = "stays = true\nwork_seconds = 30000"
+    one_job = f"jobs = [[{at_hour(300)}, 1]]"
+    run = Run(1, 16, {"a": (options(1), long_jobs), "b": (options(1), one_job)}).until(3000)
+    gaps = [later - at for (at, _), (later, _) in pairwise(run.asked_to_leave)]
+    assert gaps[0] < YIELD_SECONDS + 70
+    assert len(gaps) == 3
+    assert all(later > 1.9 * gap for gap, later in pairwise(gaps))
+
+
+def test_a_target_whose_machines_have_not_left_is_asked_last():
+    long_jobs, two_jobs = "work_seconds = 7200", f"work_seconds = 3000\njobs = [[{at_hour(300)}, 2]]"
+    targets = {"slow": (options(1), long_jobs), "quick": (options(1), STAYS), "b": (options(2), two_jobs)}
+    assert Run(1, 16, targets).until(300 + 2 * PROMISED_SECONDS + 60).processors()["b"] == 2
+
+
+def test_rounding_leaves_no_target_without_its_whole_machines():
+    targets = dict.fromkeys("abcdef", (options(1), STAYS)) | {"late": (options(1), LATE)}
+    run = Run(1, 24, targets).until(1500)
+    assert sorted(run.processors().values()) == [3, 3, 3, 3, 4, 4, 4]
+    assert all(at < 300 + PROMISED_SECONDS for at, _ in run.asked_to_leave)
+
+
+def test_a_target_that_is_due_less_than_a_machine_gets_one():
+    large = options(1, "min_processors = 4")
+    run = Run(1, 16, {"a": (options(7), STAYS), "large": (large, LATE)}).until(1500)
+    assert (run.processors(), len(run.asked_to_leave)) == ({"a": 12, "large": 4}, 4)
+
+
+@pytest.mark.parametrize(
+    ("big", "small"), [("min_processors = 8", ""), ("", 'memory_per_processor = "8 GiB"')]
+)
+def test_jobs_within_their_targets_share_get_room_although_more_must_leave_than_they_need(big, small):
+    few = f"work_seconds = 3000\njobs = [[{at_hour(300)}, 6]]"
+    run = Run(4, 16, {"a": (options(1, big), STAYS), "b": (options(1, small), few)})
+    assert run.until(300 + PROMISED_SECONDS).processors()["b"] == 6
+
+
+@pytest.mark.parametrize("failure", ["odd_300_part = 1", "error_part = 1\nerror_code = 600"])
+def test_a_target_whose_machines_find_nothing_sends_others_away_less_and_less_often(failure):
+    run = Run(1, 8, {"a": (options(1), STAYS), "b": (options(1), f"{LATE}\n{failure}")}).until(7200)
+    asked = [at for at, _ in run.asked_to_leave]
+    assert sum(at < 3600 for at in asked) <= 16
+    assert 1 <= sum(at >= 3600 for at in asked) <= 2
 
 
 def test_a_target_gets_its_share_back_after_a_spell_of_failures():

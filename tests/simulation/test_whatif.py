@@ -52,7 +52,7 @@ def workers(*changes, rule="vacnet"):
 def test_the_result_says_when_shares_were_reached_and_who_yielded():
     targets = workers()
     assert [targets[name].machines_asked_to_leave for name in ("rq", "celery", "dask")] == [9, 0, 0]
-    assert 360 + 60 < targets["dask"].reached_seconds < 360 + 240
+    assert 360 < targets["dask"].reached_seconds < 360 + 180
     without = workers("targets.rq.yield_seconds = 0")
     assert (without["rq"].machines_asked_to_leave, without["dask"].reached_seconds) == (0, None)
 

@@ -93,7 +93,7 @@ def kept(target, facts):
         lacks[x["target"]] = x["share"] / share * quota["capacity"] - x["running"]
         groups[x["group"]] = groups.get(x["group"], 0.0) + lacks[x["target"]]
     of_group = next(groups[x["group"]] for x in quota["contenders"] if x["target"] == target)
-    lack = max(0.0, min(lacks[target], of_group))
+    lack = max(0.0, min(lacks[target], of_group)) + quota["unused"]
     return lack, max(0, min(math.ceil(lack / quota["size"]), int(quota["startable"]), int(quota["left"])))
 
 
@@ -119,7 +119,9 @@ def wrong(why):
         found += [name] if sum(has[name] for has in why["has"]) != window[name] else []
     found += ["state"] if state(window, why["queue"]) != window["state"] else []
     found += ["next_ticket"] if next_ticket(why) != why["next_ticket"] else []
-    found += ["candidates"] if order(why) != why["candidates"] else []
+    able = {one["factory"] for one in why["has"] if one["live"] and one["can"]}
+    found += ["host_order"] if why["host_order"] and set(why["host_order"]) != able else []
+    found += ["candidates"] if ([] if why["host_order"] else order(why)) != why["candidates"] else []
     if growth:
         allowed = max(4, 0.05 * growth["processors"], window["gain"] * growth["proven"])
         chance = (allowed - growth["unproven"]) / max(1, growth["candidates"])

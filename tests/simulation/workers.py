@@ -17,12 +17,12 @@ ASKS = QUICK + 'work_command = "/bin/count"\n'
 class Run:
     """A simulated site, with a log of machines, of questions to queues, and of requests to leave."""
 
-    def __init__(self, hosts, processors, targets, seed=0):
+    def __init__(self, hosts, processors, targets, seed=0, *, writes_job_started=True):
         """`targets` maps each name to the TOML of its options and that of its payload."""
         text = f"[factories.host]\ncount = {hosts}\nprocessors = {processors}\n"
         for name, (options, payload) in targets.items():
             text += f"[targets.{name}]\n{options}\n[payloads.{name}]\n"
-            text += f"job_started_seconds = 1\nempty_seconds = 1\n{payload}\n"
+            text += "job_started_seconds = 1\n" * writes_job_started + f"empty_seconds = 1\n{payload}\n"
         reading = read_site([SourceFile("site.toml", text.encode())])
         assert not reading.problems, reading.problems
         self.log, self.asked, self.asked_to_leave = RunLog(), [], []

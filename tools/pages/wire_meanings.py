@@ -100,6 +100,15 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             "processors",
             "that this factory could give to the target if it had no other machines; 0 if not known",
         ),
+        "asking_time": (_AGO, "how long `work_command` took to give that answer"),
+        "jobs_served": ("jobs", "that machines were started for; only differences have a meaning"),
+        "jobs_unproven": ("jobs", "those of them whose machines have no verdict yet"),
+        "jobs_set_aside": ("jobs", "the part of the count that machines could not take, in this window"),
+        "unneeded": ("tenths", "of this host that each other target cannot use, added up"),
+        "marks": (
+            "",
+            "bit 0: the host is draining, and asks last; bit 1: a machine lately failed here or was late",
+        ),
     },
     "FactoryRow": {
         "version": ("version", "version of the factory at which it wrote this row"),

@@ -15,16 +15,18 @@ inputs always give the same outputs, byte for byte; recordings and the simulatio
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from random import Random
 from typing import assert_never
 
 from vacnet.agent import events
+from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.events import AgentSettings, Effect, Notify, Restored
 from vacnet.agent.inbox import URGENT_DELAY_SECONDS, GossipInbox
-from vacnet.agent.local_target import LocalTarget, SavedTarget
+from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
+from vacnet.agent.saved_target import SavedTarget
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Decision
 from vacnet.config.model import Target
@@ -85,7 +87,7 @@ class Agent:
 
     def next_timer(self) -> float:
         """Return the monotonic time at which a `Woke` is due."""
-        return min(self.gossip.next_timer(), self._next_decision_at())
+        return min(self.gossip.next_timer(), self._next_decision_at(), self.scheduler.ask_at)
 
     def effects(self) -> list[Effect]:
         """Return the effects to carry out, in order, and forget them."""
@@ -174,6 +176,8 @@ class Agent:
                 target.space.wake(now)
             case events.QueueAnswered():
                 local.queue.record(event.waiting, now)
+                self._refresh([target], now)
+                return
         self.scheduler.target_changed(event.target, now)
 
     def _receive(self, event: events.DatagramReceived, now: float) -> None:
@@ -190,7 +194,23 @@ class Agent:
         self._read_gossip(now, decide_at=now)
         if now >= self._next_decision_at():
             self._decide(now)
+        elif now >= self.scheduler.ask_at:
+            self._refresh([one for one in self.scheduler.targets.values() if now >= one.local.queue.due], now)
         self._collect()
+
+    def _refresh(self, targets: Sequence[ScheduledTarget], now: float) -> None:
+        """Ask queues or take their answers. Most answers change nothing, and so need no decision."""
+        self._inbox.read_rows()
+        for target in targets:
+            self.scheduler.refresh(target, now)
+        if now < self._next_decision_at():
+            for target in targets:
+                self._publish_row(target, now)
+        self._take_effects()
+
+    def _take_effects(self) -> None:
+        self._effects += self.scheduler.effects
+        self.scheduler.effects.clear()
 
     def _read_gossip(self, now: float, *, decide_at: float) -> None:
         if self._inbox.take(self.gossip.events(), now) or self._has_settled():
@@ -223,8 +243,7 @@ class Agent:
         if self.decision.chosen or rules != self._last_rules:  # otherwise it repeats the last decision
             self._effects.append(events.Decided(self.decision))
         self._last_rules = rules
-        self._effects += self.scheduler.effects
-        self.scheduler.effects.clear()
+        self._take_effects()
 
     def _publish(self, now: float) -> None:
         """Hand this factory's rows to gossip."""
@@ -233,10 +252,14 @@ class Agent:
             left = TargetRow(target=row.target, window=row.window, hold=row.hold, gone=True)
             self.gossip.set_target_row(left, now)  # first, because removed rows make room for others
         for target in targets.values():
-            self.gossip.set_target_row(self.scheduler.row(target, now), now)
+            self._publish_row(target, now)
         free = self.scheduler.capacity.free(now).processors
         suspect = any(target.local.self_check.suspicion.count for target in targets.values())
         self.gossip.set_factory_row(self.host.row(self._instance, free, suspect=suspect), now)
+
+    def _publish_row(self, target: ScheduledTarget, now: float) -> None:
+        row = self.scheduler.row(target, now)
+        self.gossip.set_target_row(row, now, at_once=self.scheduler.is_urgent(target, row))
 
     def _collect(self) -> None:
         """Turn what gossip has to send into effects. A new epoch is stored before anything after it."""
@@ -293,6 +316,8 @@ def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) ->
         over=saved.over,
         silent=saved.silent,
         is_leaving=saved.is_leaving,
+        leave_by=now + local.target.yield_seconds if saved.is_leaving else None,
+        jobs=local.target.jobs_per_machine(saved.processors) if local.target.work_command else 0,
     )
     began = saved.created_at if saved.started_at is None else saved.started_at
     until = max(saved.created_at, now if saved.ended_at is None else saved.ended_at)

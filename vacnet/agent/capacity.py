@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from vacnet.agent.claims import AwaitedRoom, OwnClaim, OwnReservation
+from vacnet.agent.claims import AwaitedRoom, OwnClaim, OwnReservation, OwnTurn
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import SpaceTarget
@@ -30,6 +30,7 @@ class ScheduledTarget(msgspec.Struct):
     claim: OwnClaim
     reservation: OwnReservation
     awaited: AwaitedRoom = msgspec.field(default_factory=AwaitedRoom)
+    turn: OwnTurn = msgspec.field(default_factory=OwnTurn)
     offered: bool = True
     """Whether the settings offer it. If not, it stays only until its last machine has ended."""
     drawn_at: float = -math.inf
@@ -138,6 +139,16 @@ class Capacity(msgspec.Struct):
         at = placement.room_at(target.definition, placement.without(self.whole(), own), others, now)
         return None if at is None else at - now
 
+    def room_likely_in(self, target: ScheduledTarget, now: float) -> float:
+        """Return the seconds until a machine of a target fits, if machines live as long as usual."""
+        taken = [
+            Allocation(other.definition, one.processors, other.local.likely_end(one, now))
+            for other in self.targets.values()
+            for one in other.local.unfinished()
+        ]
+        at = placement.room_at(target.definition, self.whole(), taken, now)
+        return math.inf if at is None else at - now
+
     def superslots(self) -> tuple[Superslot, ...]:
         """Return the superslots with free processors; none if no machine could ever join one."""
         slot_size = self.host.settings.processors_per_superslot
@@ -159,6 +170,12 @@ class Capacity(msgspec.Struct):
         return min(
             placement.fits(definition, self.place(target, now).free), max(most, definition.min_processors)
         )
+
+    def can_start(self, target: ScheduledTarget, now: float) -> int:
+        """Return how many more machines of a target this host has room for and is allowed."""
+        room = placement.machines_that_fit(target.definition, self.place(target, now).free)
+        most = target.definition.max_machines_per_factory
+        return min(room, most - target.local.counts(now).unfinished) if most else room
 
     def deadline_of(self, target: ScheduledTarget, processors: int, now: float) -> float:
         """Return when a machine of this size must have ended: with its superslot, if it fits into one."""

@@ -1,4 +1,4 @@
-"""What this factory claims: a ticket for its next machine, or free processors for a large machine.
+"""What this factory claims: a ticket or a turn for its next machine, or free processors for a large one.
 
 A claim and a reservation only keep state; the scheduler acts on it. A claim goes through these steps:
 
@@ -7,7 +7,7 @@ A claim and a reservation only keep state; the scheduler acts on it. A claim goe
 It starts again when the window changes, another factory takes the ticket, or there is no room here. A
 reservation goes through these:
 
-    none -> no room for a minute -> let factories with earlier room go first -> keep room -> start the machine
+    none -> no room for a while -> let factories with earlier room go first -> keep room -> start the machine
 
 It is dropped when the target has its share, or cannot start here for a reason other than room.
 """
@@ -25,6 +25,7 @@ from vacnet.api.rules import Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.host_order import Line
 from vacnet.decide.target_status import TargetStatus, WindowIdentity
 from vacnet.decide.tickets import OPEN_CLAIM, Turn, isolated_probe_delay, must_yield, turn_of, wait_seconds
 from vacnet.gossip.rows import NO_CLAIM, BackoffWindow
@@ -69,6 +70,8 @@ class OwnClaim(msgspec.Struct):
     """Whether the claim is for an open target with a cap, which has no tickets."""
     alone_since: float | None = None
     """Since when this factory could probe the target but hears no other factory."""
+    deal: Callable[[], Turn | None] | None = None
+    """Returns this factory's turn if the order of hosts decides it, and not a hash."""
     _last_turn: tuple[TargetStatus, Turn | None] | None = None
 
     @property
@@ -132,7 +135,7 @@ class OwnClaim(msgspec.Struct):
 
     def _take_turn(self, status: TargetStatus, now: float, unreachable: Collection[str]) -> None:
         if self._last_turn is None or self._last_turn[0] is not status:  # the same status, the same turn
-            self._last_turn = status, turn_of(status, self.factory)
+            self._last_turn = status, self.deal() if self.deal else turn_of(status, self.factory)
         turn = self._last_turn[1]
         if turn is None:
             self.withdraw()
@@ -176,6 +179,28 @@ class OwnClaim(msgspec.Struct):
         return Reason(name, _RULE_OF_STEP[self.step], numbers=numbers)
 
 
+class OwnTurn(msgspec.Struct):
+    """How many of an open target's machines fall to this factory, and when; `turns.py` has the rules."""
+
+    machines: int = 0
+    """How many it should start now."""
+    rank: int = 0
+    due: float = math.inf
+    """When its turn comes, if the hosts ahead do nothing."""
+    launched: int = 0
+    """The target's starts in the space when the wait began."""
+    _since: float = math.inf
+
+    def reset(self) -> None:
+        self.machines, self.rank, self.due, self._since = 0, 0, math.inf, math.inf
+
+    def review(self, line: Line, room: int, turn_seconds: float, now: float) -> None:
+        """Update the turn; `room` is how many machines this host can start."""
+        self._since, self.rank = min(self._since, now), line.rank
+        due = self._since + line.wait_seconds(turn_seconds)
+        self.machines, self.due = (min(room, line.part), math.inf) if now >= due else (0, due)
+
+
 class RoomDemand(msgspec.Struct, frozen=True):
     """How much room the space needs for a large target."""
 
@@ -195,6 +220,10 @@ class RoomDemand(msgspec.Struct, frozen=True):
     """Whether processors are free here, but too few."""
     patience_seconds: float = placement.PATIENCE_SECONDS
     """How long the target goes without room before a factory keeps some."""
+    haste: float = 1.0
+    """What the wait for factories with earlier room is multiplied by."""
+    expected_in: Callable[[], float] | None = None
+    """Returns when room is likely to be there, if that decides which factory goes first."""
     others_first: bool = False
     """Whether another large target comes first, because room is kept for it.
 
@@ -263,7 +292,10 @@ class OwnReservation(msgspec.Struct):
             if seconds is None:
                 return
             begin = max(now, self.starved_since + demand.patience_seconds)
-            self.due = begin + placement.reservation_wait_seconds(seconds, demand.factories, rng)
+            likely = demand.expected_in() if demand.expected_in else seconds
+            self.due = begin + demand.haste * placement.reservation_wait_seconds(
+                likely, demand.factories, rng
+            )
         if now >= self.due and not demand.able:
             self.due, seconds = math.inf, room_in()
             if seconds is not None:
@@ -292,9 +324,12 @@ class AwaitedRoom(msgspec.Struct):
     rest_until: float = -math.inf
     """Until when no more machines are asked, after some did not leave."""
 
+    rounds: int = 0
+    """How often in a row the machines that were asked did not leave."""
+
     def reset(self) -> None:
         self.try_again(math.inf)
-        self.short_since = None
+        self.short_since, self.rounds = None, 0
 
     def try_again(self, at: float) -> None:
         self.has_turn, self.processors, self.asked_at, self.due = False, 0, None, at
@@ -302,17 +337,25 @@ class AwaitedRoom(msgspec.Struct):
     def begin(self, now: float, until: float) -> None:
         self.asked_at, self.until, self.due = now, until, until
 
-    def wait_for_starts(self, most: int, now: float, *, has_room: bool) -> None:
-        """Keep at most `most` processors. Room that is free but not used is given up after a minute."""
+    def wait_for_starts(self, most: int, now: float, *, has_room: bool, asks_again: bool) -> None:
+        """Keep at most `most` processors. Room that is free but not used is given up after a minute.
+
+        With `asks_again`, other machines are asked at once if the first do not leave, and then ever later.
+        """
         self.processors = min(self.processors, most)
         if now >= self.due:
-            self.rest_until = now + placement.REST_SECONDS
+            rest = placement.REST_SECONDS
+            if asks_again and not has_room:
+                waited = now - (self.asked_at or now)
+                rest = min(placement.PATIENCE_SECONDS_MAX, waited * (2 ** min(self.rounds, 30) - 1))
+            self.rest_until, self.rounds = now + rest, self.rounds + 1
             self.try_again(self.rest_until)
         else:
             self.due = min(self.due, now + placement.PATIENCE_SECONDS) if has_room else self.until
 
     def use(self, processors: int, now: float) -> None:
         """Record that a machine of the target has started here."""
+        self.rounds = 0
         if self.processors > processors:
             self.processors -= processors
             self.due = self.due if self.asked_at is None else self.until

@@ -17,7 +17,9 @@ from vacnet.agent.scheduler import Scheduler
 from vacnet.config.text import format_address
 from vacnet.gossip import core
 from vacnet.gossip.activity import RecentActivity
+from vacnet.gossip.broadcast import is_same_answer
 from vacnet.gossip.datagram_checks import refusal
+from vacnet.gossip.table import RowChange
 
 URGENT_DELAY_SECONDS = 0.05
 """How long a decision waits after an urgent row. An outcome at one factory must stop starts everywhere within
@@ -63,10 +65,7 @@ class GossipInbox(msgspec.Struct):
     def _take(self, event: core.GossipEvent, now: float) -> bool:
         match event:
             case core.RowsChanged():
-                if not self.scheduler.targets.keys().isdisjoint(event.rows):
-                    self._unread.append((event, now))
-                    delay = URGENT_DELAY_SECONDS if event.urgent else self._routine_delay()
-                    self.scheduler.wake(now + delay)
+                self._keep_rows(event, now)
             case core.FactoryChanged():
                 member = self.scheduler.table.factories.get(event.factory)
                 return member is not None and self.scheduler.factory_changed(member)
@@ -91,6 +90,20 @@ class GossipInbox(msgspec.Struct):
             case core.QueryReceived():
                 self.effects.append(GatherAnswer(event.query))
         return False
+
+    def _keep_rows(self, event: core.RowsChanged, now: float) -> None:
+        if self.scheduler.targets.keys().isdisjoint(event.rows):
+            return
+        self._unread.append((event, now))
+        if not all(self._is_still_empty(name, change, now) for name, change in event.rows.items()):
+            self.scheduler.wake(now + (URGENT_DELAY_SECONDS if event.urgent else self._routine_delay()))
+
+    def _is_still_empty(self, name: str, change: RowChange, now: float) -> bool:
+        """Return whether a row only says once more that no job waits; it is read when that expires."""
+        target = self.scheduler.targets.get(name)
+        if target is None or target.space.status.waiting != 0:
+            return False
+        return not change.after.waiting and is_same_answer(change.before, change.after, now)
 
     def _routine_delay(self) -> float:
         return ROUTINE_DELAY_BEATS * self.scheduler.table.heartbeat.seconds

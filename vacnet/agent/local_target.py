@@ -2,7 +2,6 @@
 
 The row is computed from the machines each time, so its counts are right after any order of events and after
 a restart.
-`SavedTarget` is what stays of a target while it is not offered: a pipe may leave it out for a while.
 
 A machine proves that it found work by a file, by its own 2xx message, or by its age. A proof by age is
 revoked if the machine ends with message 300 before `REVOKE_FACTOR` times `fizzle_seconds`: it was only
@@ -25,11 +24,12 @@ from vacnet.agent.own_machine import (
     count_machines,
     end_kind_of,
 )
-from vacnet.agent.queue import QueueWatch
+from vacnet.agent.queues.asking import QueueWatch
+from vacnet.agent.queues.own_jobs import OwnJobs
 from vacnet.agent.self_check import SelfCheck
 from vacnet.config.model import Proof, Target
 from vacnet.decide import host_failures
-from vacnet.decide.host_failures import LocalBackOff, Suspicion
+from vacnet.decide.host_failures import LocalBackOff
 from vacnet.gossip.rows import NO_HOLD, Asking, BackoffWindow, Hold, TargetRow, initial_window, merge_windows
 from vacnet.outcomes import Kind, Outcome
 
@@ -40,8 +40,9 @@ LIFE_SECONDS_MIN = 1e-3
 """A machine that never ran proves nothing by its age, even if `fizzle_seconds` is 0."""
 NOWORKS_KEPT = 256
 """Enough for the next window of any open target."""
-PAST_SECONDS = 30 * 86_400.0
-"""How long a target that is not offered is remembered, here and in the record."""
+LIFE_GAIN = 0.2
+"""The weight of the last machine in the usual life."""
+OVERRUN_PART = 0.25
 VACANCY_LIVES = 2.0
 """How long the place of a machine that had found work stays vacant, as a multiple of that machine's life."""
 
@@ -75,6 +76,8 @@ class LocalTarget(msgspec.Struct):
     proof_started_at: float | None = None
     proof_age_seconds: float = 0.0
     nowork_life_seconds: float = 0.0
+    usual_life_seconds: float = 0.0
+    """How long machines with work have lately lived here; 0 if none has ended."""
     error_code: int = 0
     error_at: float | None = None
     verdict_at: float | None = None
@@ -84,6 +87,7 @@ class LocalTarget(msgspec.Struct):
     processors_possible: int = 0
     """How many processors this host could give to the target; only known if it takes any back."""
     queue: QueueWatch = msgspec.field(default_factory=QueueWatch)
+    jobs: OwnJobs = msgspec.field(default_factory=OwnJobs)
     self_check: SelfCheck = msgspec.field(default_factory=SelfCheck)
     _counts: MachineCounts | None = None
     """Cached counts; None after a machine or the rules for counting machines have changed."""
@@ -129,6 +133,7 @@ class LocalTarget(msgspec.Struct):
                 if machine.unfinished or (machine.used_ticket and machine.under(merged.identity))
             }
             self.vacancies = []
+            self.jobs.set_aside.begin(0, merged.opened_at)
             if merged.is_woken:
                 self.end_pauses()
             self._invalidate_counts()
@@ -162,6 +167,12 @@ class LocalTarget(msgspec.Struct):
         needed = max(self.age_needed(), NOWORK_LIFE_FACTOR * self.nowork_life_seconds)
         return max(float(self.target.fizzle_seconds), min(PROOF_SECONDS_MAX, needed))
 
+    def likely_end(self, machine: OwnMachine, now: float) -> float:
+        """Return when a machine will probably end. One that is older than usual goes on for a while."""
+        age = now - machine.created_at
+        left = max(self.usual_life_seconds - age, OVERRUN_PART * age) if self.usual_life_seconds else math.inf
+        return min(machine.deadline_at, now + left)
+
     # --- what happens to machines -----------------------------------------------------------------------
 
     def _invalidate_counts(self) -> None:
@@ -174,13 +185,15 @@ class LocalTarget(msgspec.Struct):
     def add(self, machine: OwnMachine, now: float) -> None:
         """Add a machine that is about to be created, or one from before a restart."""
         self.machines[machine.uuid] = machine
+        self.jobs.served += machine.jobs
         self._invalidate_counts()
         if machine.started_at is not None:
             self.self_check.start(now)
 
     def drop(self, uuid: str, reason: str, retry_seconds: float, now: float) -> None:
         """Remove a machine that could not be created, and start no other until the retry."""
-        self.machines.pop(uuid, None)
+        if machine := self.machines.pop(uuid, None):
+            self.jobs.take_back(machine)
         self._invalidate_counts()
         self.not_made, self.not_made_until = reason, now + retry_seconds
         self.not_made_seconds = retry_seconds
@@ -196,8 +209,23 @@ class LocalTarget(msgspec.Struct):
         machine.silent = False
         self._invalidate_counts()
 
-    def ask_to_leave(self, machine: OwnMachine) -> None:
-        machine.is_leaving = True
+    def ask_to_leave(self, machine: OwnMachine, leave_by: float) -> None:
+        machine.is_leaving, machine.leave_by = True, leave_by
+        self._invalidate_counts()
+
+    def count_as_staying(self, overdue_at: float, now: float) -> bool:
+        """Cease to count on machines that should have left by a time; return whether there are any."""
+        if not self.counts(now).row.processors_leaving:
+            return False
+        late = [one for one in self.unfinished() if one.is_leaving and (one.leave_by or 0.0) <= overdue_at]
+        for machine in late:
+            machine.is_leaving = False
+            self._invalidate_counts()
+        return bool(late)
+
+    def give_up(self, machine: OwnMachine) -> None:
+        """Cease to expect that a machine takes counted jobs."""
+        self.jobs.take_back(machine)
         self._invalidate_counts()
 
     def prove(self, machine: OwnMachine, now: float, *, by_age: bool = False) -> None:
@@ -211,6 +239,8 @@ class LocalTarget(msgspec.Struct):
         self.proof_started_at = max(started, self.proof_started_at or started)
         self.verdict_at = max(now, self.verdict_at or now)
         self.back_off = LocalBackOff()
+        if not by_age:
+            self.jobs.doubted_until = -math.inf
         self.self_check.record_success(machine.created_at, now)
 
     def end(self, machine: OwnMachine, outcome: Outcome, lived_seconds: float, now: float) -> EndKind:
@@ -225,18 +255,28 @@ class LocalTarget(msgspec.Struct):
         elif kind is EndKind.EMPTIED:
             self._end_emptied(machine, now)
         elif kind is EndKind.NOWORK:
-            self._end_without_work(machine, lived_seconds, now)
+            self._end_without_work(machine, outcome, lived_seconds)
         elif kind in (EndKind.LOCAL_ERROR, EndKind.SILENT):
             self._end_badly(machine, outcome, now)
-        has_successor = kind is not EndKind.EMPTIED and not machine.is_leaving
-        if has_successor and machine.proved_at is not None and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
-            self.open_vacancies(now).append(now + VACANCY_LIVES * lived_seconds)
+        if outcome.kind is Kind.ERROR and machine.is_counted:
+            self.jobs.doubt(now)
+        if machine.proved_at is not None:
+            self._end_after_work(machine, outcome, lived_seconds, now)
         if machine.is_inconclusive(lived_seconds):
             self.self_check.forget_start()
         if not (machine.used_ticket and machine.under(self.window.identity)):
             del self.machines[machine.uuid]
         self._invalidate_counts()
         return kind
+
+    def _end_after_work(
+        self, machine: OwnMachine, outcome: Outcome, lived_seconds: float, now: float
+    ) -> None:
+        has_successor = machine.end_kind is not EndKind.EMPTIED and machine.leave_by is None
+        if has_successor and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
+            self.open_vacancies(now).append(now + VACANCY_LIVES * lived_seconds)
+        usual = self.usual_life_seconds or lived_seconds
+        self.usual_life_seconds = usual + LIFE_GAIN * (lived_seconds - usual)
 
     def open_vacancies(self, now: float) -> list[float]:
         """Return the vacancies that have not expired, and forget the others."""
@@ -289,14 +329,24 @@ class LocalTarget(msgspec.Struct):
         if self.queue.since is None:
             self.nowork_ends = [*self.nowork_ends, now][-NOWORKS_KEPT:]
         pause = self.target.backoff_seconds if self.queue.since is None else self.target.work_seconds
-        self.emptied_until = now + pause
+        if not machine.is_counted:
+            self.emptied_until = now + pause
 
-    def _end_without_work(self, machine: OwnMachine, lived_seconds: float, now: float) -> None:
+    def _end_without_work(self, machine: OwnMachine, outcome: Outcome, lived_seconds: float) -> None:
         if machine.proved_at is not None:
             self._revoke_proof(machine, lived_seconds)
-        self.self_check.record_no_work(machine.created_at, now)
+            machine.jobs = 0
         self.nowork_life_seconds = max(self.nowork_life_seconds, lived_seconds)
-        self.nowork_ends = [*self.nowork_ends, now][-NOWORKS_KEPT:]
+        if machine.is_counted and outcome.kind is Kind.NOWORK:
+            self.jobs.unjudged.append(machine)
+        else:
+            self.count_nowork(machine)
+
+    def count_nowork(self, machine: OwnMachine) -> None:
+        """Count a machine that ended without work towards the next window, and against this host."""
+        ended_at = machine.ended_at or machine.created_at
+        self.self_check.record_no_work(machine.created_at, ended_at)
+        self.nowork_ends = [*self.nowork_ends, ended_at][-NOWORKS_KEPT:]
 
     def pause_here(self, now: float) -> None:
         """Pause the target on this host alone, because machines find work on other hosts.
@@ -317,6 +367,8 @@ class LocalTarget(msgspec.Struct):
         if machine.end_kind is EndKind.LOCAL_ERROR:
             self.error_code, self.error_at = outcome.message.code, now
             self.self_check.fail(machine.created_at, now)
+            if machine.proved_at is None and now < machine.created_at + GOOD_VERDICT_SECONDS:
+                self.jobs.take_back(machine)
 
     # --- what time alone does ---------------------------------------------------------------------------
 
@@ -366,7 +418,7 @@ class LocalTarget(msgspec.Struct):
             self.self_check.suspicion.until,
             self.window.ends_at(),
         ]
-        due += [self.counts(now).changes_at, self.emptied_until, self.queue.due]
+        due += [self.counts(now).changes_at, self.emptied_until, self.jobs.doubted_until]
         return min((at for at in due if at > now), default=math.inf)
 
     # --- the row ----------------------------------------------------------------------------------------
@@ -392,8 +444,9 @@ class LocalTarget(msgspec.Struct):
 
     def row(self, now: float) -> TargetRow:
         """Return the row for other factories, without the room and the claim that the scheduler adds."""
+        counted, jobs = self.counts(now).row, self.jobs
         return structs.replace(
-            self.counts(now).row,
+            counted,
             target=self.target.name,
             window=self.window,
             hold=self.hold,
@@ -413,54 +466,20 @@ class LocalTarget(msgspec.Struct):
             tried=self.self_check.tried,
             failed=self.self_check.failed,
             found=self.self_check.found,
-            asking=(Asking.FAILED if self.queue.has_failed else Asking.ABLE)
-            if self.target.work_command
-            else Asking.NO_COMMAND,
+            asking=self.queue.asking if self.target.work_command else Asking.NO_COMMAND,
             processors_possible=self.processors_possible,
             waiting=self.queue.waiting,
             waiting_at=self.queue.answered_at,
+            asking_seconds=self.queue.asking_seconds,
+            asks_last=self.queue.asks_last,
+            jobs_served=jobs.served,
+            jobs_unproven=counted.jobs_unproven + sum(machine.jobs for machine in jobs.unjudged),
+            jobs_set_aside=jobs.set_aside.jobs,
+            unneeded=jobs.unneeded,
+            doubted=now < jobs.doubted_until,
         )
 
 
 def new_local_target(target: Target, now: float) -> LocalTarget:
     """Return the state of a target that this factory has never tried."""
     return LocalTarget(target, initial_window(now), target.digest(), self_check=SelfCheck(now))
-
-
-class SavedTarget(msgspec.Struct, frozen=True, kw_only=True):
-    """What is remembered of a target while it is not offered, here and in the record."""
-
-    window: BackoffWindow | None = None
-    suspicion: Suspicion = host_failures.NOT_SUSPECTED
-    hold: Hold = NO_HOLD
-    message_code: int = 0
-    message_at: float | None = None
-
-    @classmethod
-    def of(cls, local: LocalTarget) -> SavedTarget:
-        """Return what to remember of a target that is no longer offered."""
-        return cls(
-            window=local.window,
-            suspicion=local.self_check.saved_suspicion,
-            hold=local.hold,
-            message_code=local.message_code,
-            message_at=local.message_at,
-        )
-
-    def is_worth_keeping(self, now: float) -> bool:
-        """Return whether any of it may still matter. A pipe may send new names for ever, so old ones go."""
-        if self.hold.held:
-            return True
-        tried = self.window is not None and self.window.number > 0
-        says_anything = tried or self.suspicion != host_failures.NOT_SUSPECTED or self.hold != NO_HOLD
-        opened_at = self.window.opened_at if self.window is not None else -math.inf
-        last_sign = max(opened_at, self.suspicion.until, self.hold.at, self.message_at or -math.inf)
-        return says_anything and last_sign > now - PAST_SECONDS
-
-    def restore(self, local: LocalTarget) -> None:
-        """Copy what was remembered into a new target."""
-        if self.window is not None:
-            local.adopt(self.window)
-        local.self_check.restore(self.suspicion)
-        local.hold = self.hold
-        local.message_code, local.message_at = self.message_code, self.message_at

@@ -56,7 +56,13 @@ class OwnMachine(msgspec.Struct):
     is_successor: bool = False
     """Whether it took the place of a machine that had found work."""
     is_leaving: bool = False
-    """Whether it was asked to leave. It counts as leaving until it ends, because its job may take longer."""
+    """Whether it was asked to leave, and is still expected to."""
+    leave_by: float | None = None
+    """When it should have left; None if it was not asked."""
+    jobs: int = 0
+    """How many counted jobs it is expected to take."""
+    is_counted: bool = False
+    """Whether it was started while the queue's count was known, under version 4 of the rules."""
 
     @property
     def unfinished(self) -> bool:
@@ -144,12 +150,13 @@ def count_machines(
         now: The time.
     """
     running = starting = processors_running = processors_starting = 0
-    unproven = successors = proven_running = leaving = 0
+    unproven = successors = proven_running = leaving = jobs = 0
     is_due, changes_at = False, math.inf
     for machine in machines:
         if machine.ended_at is not None:
             continue
         is_proven, started_at = machine.proved_at is not None, machine.started_at
+        jobs += 0 if is_proven else machine.jobs
         if started_at is None:
             starting += 1
             processors_starting += machine.processors
@@ -179,6 +186,7 @@ def count_machines(
         successors=successors,
         proven_running=proven_running,
         processors_leaving=leaving,
+        jobs_unproven=jobs,
     )
     return MachineCounts(row, is_due, changes_at)
 

@@ -10,10 +10,12 @@ from functools import partial
 from random import Random
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.claims import RoomDemand
 from vacnet.agent.constraints import StartCheck
+from vacnet.agent.standing import standings
 from vacnet.api.rules import LACKS_ROOM
 from vacnet.decide import placement
 from vacnet.decide.backoff import WindowState
@@ -50,7 +52,7 @@ class KeepRoom(msgspec.Struct, frozen=True):
             if other is target or not (other.local.hold.held or other.space.status.is_paused)
         )
         status, settings = target.space.status, self.capacity.host.settings
-        return Quota(
+        quota = Quota(
             target=target.name,
             contenders=tuple(
                 one.contender(one.space.status.processors_awaited * settings.weight)
@@ -62,6 +64,11 @@ class KeepRoom(msgspec.Struct, frozen=True):
             startable=placement.startable(status, self.space_processors, settings.factory),
             left=placement.allowed_by_limits(status),
         )
+        if not status.has_known_jobs:
+            return quota
+        standing = standings(self.capacity.targets, self.space_capacity, settings.weight)[target.name]
+        lack = -standing.surplus - status.processors_awaited * settings.weight
+        return replace(quota, unused=max(0.0, round(lack - quota.deficit, 6)))
 
     def _room_in(self, target: ScheduledTarget) -> float | None:
         """Return the seconds until there is room if this factory keeps it; None if keeping it is no use."""
@@ -82,6 +89,10 @@ class KeepRoom(msgspec.Struct, frozen=True):
             window=status.window,
             allowed=self.quota(target).allowed,
             patience_seconds=placement.patience_seconds(status, has_free=is_idle),
+            haste=placement.haste(status),
+            expected_in=partial(self.capacity.room_likely_in, target, self.now)
+            if status.has_known_jobs
+            else None,
             holders=tuple(reservation.factory for reservation in status.reservations),
             able=able_here or bool(status.candidates),
             able_here=able_here,

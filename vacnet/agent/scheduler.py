@@ -4,8 +4,8 @@
 
     status of each target in the space (`space_target`)
         -> room for targets below their share (`take_back`, `reservation`)
-        -> per target: what keeps it from starting here (`constraints`), then its ticket (`claims`)
-        -> pick one of the targets that could start now, at random by share -> claim it, or start the machine
+        -> per target: what keeps it from starting here (`constraints`), its ticket (`claims`) or turn
+        -> pick one of the targets that could start now, at random by share -> claim or start (`starts`)
 
 A factory pauses between two choices. Without the pause, a growing target would take every processor the
 moment it is free, and open targets, which start at random times, would get none. The larger the host, the
@@ -17,34 +17,40 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from random import Random
-from uuid import UUID
 
 from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation
 from vacnet.agent.constraints import StartCheck
-from vacnet.agent.events import AgentSettings, Effect, StartMachine, Ticket
-from vacnet.agent.local_target import LocalTarget, SavedTarget, new_local_target
+from vacnet.agent.events import AgentSettings, Effect
+from vacnet.agent.local_target import LocalTarget, new_local_target
 from vacnet.agent.members import CountedMembers, members_of, rule_version_of
-from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.readiness import Host
 from vacnet.agent.reservation import KeepRoom
+from vacnet.agent.saved_target import SavedTarget
 from vacnet.agent.space_target import new_space_target
-from vacnet.agent.take_back import TakeBack, surplus_by_target
+from vacnet.agent.standing import announce_possible, standings
+from vacnet.agent.starts import Starts
+from vacnet.agent.take_back import TakeBack
+from vacnet.agent.turns import Turns
 from vacnet.api.rules import LACKS_ROOM, Decision, Reason, Rule
 from vacnet.config.model import Target
-from vacnet.decide import placement, tickets
+from vacnet.decide import host_order, placement, tickets
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
 from vacnet.decide.shares import KNOWN_SECONDS, Choice, draw, free_soon
 from vacnet.gossip.rows import CAN_START_MAX, NO_CLAIM, RESERVATION, TargetRow
 from vacnet.gossip.table import Member, Table
 
 TOTALS_SECONDS = 1.0
+_DEMAND = ("state", "waiting", "wanted", "jobs_set_aside")
 WORKERS_VERSION = 3
-OPEN_TICKET = -1
-"""Ticket number of a machine started on an open target."""
+DEMAND_VERSION = 4
+BACKLOG_PART = 1 / 8
+"""Starts for counted jobs are announced at once, unless the jobs need this part of the space beyond what is
+free. Then there are enough for all hosts, however late they hear of each other's starts."""
 
 
 @dataclass(slots=True)
@@ -64,6 +70,8 @@ class Scheduler:
     """Whether starts and growth depend on the size of hosts and space: from version 2 of the rules."""
     knows_workers: bool = False
     """Whether queues are asked and processors are taken back: from version 3."""
+    knows_demand: bool = False
+    """Whether counted jobs are served by demand, and in the order of hosts: from version 4."""
     space_processors: int = 0
     """Processors of all factories; added up only once a second, because there may be thousands."""
     space_free: int = 0
@@ -78,6 +86,8 @@ class Scheduler:
     """Actions that the decisions ask for; the agent's shell carries them out."""
     wake_at: float = 0.0
     """When the next decision is due."""
+    ask_at: float = math.inf
+    """When it may next be this factory's turn to ask a queue."""
     _members: CountedMembers | None = None
     _totalled: CountedMembers | None = None
     _totalled_at: float = -math.inf
@@ -112,6 +122,8 @@ class Scheduler:
         self.large = tuple(one.name for one in settings.targets if placement.is_large(one, settings.targets))
         for name in self.targets.keys() - {*self.large}:
             self.targets[name].reservation.withdraw()
+        for name, tenths in host_order.unneeded_by_others(settings.targets, self.capacity.whole()).items():
+            self.targets[name].local.jobs.unneeded = tenths
 
     def _add(self, definition: Target, now: float) -> ScheduledTarget:
         name, factory = definition.name, self.settings.factory
@@ -189,14 +201,15 @@ class Scheduler:
         members = self.members(now)
         self.wake_at, self.by_size = math.inf, members.rule_version > 1
         self.knows_workers = members.rule_version >= WORKERS_VERSION
+        self.knows_demand = members.rule_version >= DEMAND_VERSION
         self._total_processors(now)
         self._forget_ended(now)
         for target in self.targets.values():
             target.is_candidate = False
-            asks = self.knows_workers and target.offered and bool(target.definition.work_command)
-            switched = target.local.queue.enable(now, is_enabled=asks and not self.host.is_settling)
-            if switched or now >= target.space.next_update(now):
+            switched = self._switch_queue(target, now)
+            if switched or now >= min(target.space.next_update(now), target.local.queue.due):
                 self.effects += target.space.update(self.settings, members, self._scale(target), now)
+        self._plan_asking()
         self._take_back(members, now)
         updates = (target.space.next_update(now) for target in self.targets.values())
         self.wake(min(updates, default=members.changes_at))
@@ -208,6 +221,33 @@ class Scheduler:
         vetoes = (Reason("", veto) for veto in self.host.vetoes)
         reasons = (target.reason for target in self.targets.values() if target.reason)
         return Decision(now, choice.chosen if choice else "", (*vetoes, *reasons), choice)
+
+    def refresh(self, target: ScheduledTarget, now: float) -> None:
+        """Update one target after news of its queue, and decide again only if its demand has changed."""
+        space = target.space
+        before = space.status
+        self.effects += space.update(self.settings, self.members(now), self._scale(target), now)
+        after = space.status
+        is_same = all(getattr(before, name) == getattr(after, name) for name in _DEMAND)
+        self.wake(space.next_update(now) if is_same else now)
+        self._plan_asking()
+
+    def _plan_asking(self) -> None:
+        self.ask_at = min([target.local.queue.due for target in self.targets.values()], default=math.inf)
+
+    def _switch_queue(self, target: ScheduledTarget, now: float) -> bool:
+        """Begin or cease to use a target's `work_command`; return whether that is a change."""
+        if not (target.definition.work_command or target.local.queue.since is not None):
+            return False
+        facts, local = self.host.facts, target.local
+        asks = self.knows_workers and target.offered and bool(target.definition.work_command)
+        switched = local.queue.enable(
+            now,
+            is_enabled=asks and not self.host.is_settling,
+            is_held=local.hold.held or target.name in facts.holds,
+            asks_last=self.knows_demand and bool(facts.draining),
+        )
+        return target.space.follow_demand(is_enabled=asks and self.knows_demand) or switched
 
     def _total_processors(self, now: float) -> None:
         if now >= self._totalled_at + TOTALS_SECONDS or self.members(now) is not self._totalled:
@@ -237,12 +277,23 @@ class Scheduler:
     def _take_back(self, members: CountedMembers, now: float) -> None:
         """Ask machines to leave for targets that are below their share."""
         targets = self.targets.values()
-        if not (self.knows_workers and any(target.definition.yield_seconds for target in targets)):
-            for target in targets:
+        takes_back = self.knows_workers and any(target.definition.yield_seconds for target in targets)
+        keeps_room = bool(self.large) and any(target.space.counted for target in targets)
+        for target in targets:
+            if takes_back or keeps_room:
+                announce_possible(target, self.capacity, now)
+            if not takes_back:
                 target.awaited.reset()
+            elif self.knows_demand and target.local.count_as_staying(now - placement.MARGIN_SECONDS, now):
+                target.space.mark_changed()
+                self.effects += target.space.update(self.settings, members, self._scale(target), now)
+        if not takes_back:
             return
-        surplus = surplus_by_target(self.targets, self.space_capacity, self.settings.weight)
-        look = TakeBack(self.capacity, surplus, self.space_processors, members.live + 1, self.rng, now)
+        found = standings(self.targets, self.space_capacity, self.settings.weight)
+        factories = members.live + 1
+        look = TakeBack(
+            self.capacity, found, self.space_processors, factories, self.rng, now, self.knows_demand
+        )
         for target in targets:
             self.effects += look.review(target)
             self.wake(target.awaited.due)
@@ -261,24 +312,60 @@ class Scheduler:
         claim, status = target.claim, target.status
         lacks_room = unmet in LACKS_ROOM
         unreachable = self.host.contact.met
+        is_dealt = self.packs and status.state is WindowState.GROWING
+        claim.deal = partial(self.turns(now).for_tickets, target) if is_dealt else None
         claim.review(status, now, able=target.is_candidate, lacks_room=lacks_room, unreachable=unreachable)
         if claim.due > now:  # otherwise the claim is waiting for this factory's next choice, not for a timer
             self.wake(claim.due)
+        if unmet is not None or claim.open or status.state is not WindowState.OPEN:
+            target.turn.reset()
         if unmet is not None:
             target.reason = Reason(target.name, unmet)
             return False
         if status.state is WindowState.OPEN and not claim.open:
-            return True
+            return self._has_turn(target, now)
         if claim.step is ClaimStep.READY_TO_START:
-            self._start_claimed(target, now)
+            self.wake(now if self._starts(now).start_claimed(target) else now + self.pause)
             return False
         target.reason = claim.reason(status, now)
         return claim.step is ClaimStep.READY_TO_CLAIM
+
+    def _has_turn(self, target: ScheduledTarget, now: float) -> bool:
+        """Return whether the order of hosts lets this one start machines of an open target."""
+        if target.status.jobs_unserved is not None:
+            has_turn = self.turns(now).for_counted_jobs(target)
+        else:
+            has_turn = not self.packs or self.turns(now).for_open_target(target)
+        self.wake(target.turn.due)
+        return has_turn
+
+    @property
+    def packs(self) -> bool:
+        """Return whether even machines without a count follow the order of hosts, to leave others room."""
+        return self.knows_demand and bool(self.large)
+
+    def turns(self, now: float) -> Turns:
+        """Return a look at the order of hosts."""
+        return Turns(self.capacity, self.table.announced, bool(self.large), self.space_processors, now)
+
+    def _starts(self, now: float) -> Starts:
+        return Starts(
+            capacity=self.capacity,
+            effects=self.effects,
+            rng=self.rng,
+            by_size=self.by_size,
+            pause=self.pause,
+            space_processors=self.space_processors,
+            space_free=self.space_free,
+            now=now,
+        )
 
     # --- the choice -------------------------------------------------------------------------------------
 
     def _choose(self, ready: Sequence[ScheduledTarget], members: CountedMembers, now: float) -> Choice | None:
         """Pick one of the targets that are ready, at random by share, and claim or start it."""
+        if self._has_room_for_all(ready):
+            return self._start_turn(ready, members, now)
         if now < self.next_choice_at:
             self.wake(self.next_choice_at)
             _pass_over(ready, Rule.CHOICE_PAUSE)
@@ -294,13 +381,31 @@ class Scheduler:
         self.wake(self.next_choice_at)
         _pass_over(drawn, Rule.SHARE_OTHER)
         self.choice, self.chosen_at = self._draw_by_share(drawn, members, now), now
-        self._claim_or_start(self.targets[self.choice.chosen], now)
+        chosen = self.targets[self.choice.chosen]
+        self._starts(now).claim_or_start(chosen)
+        self.wake(now if chosen.claim.claimed_at is None else chosen.claim.due)
+        return self.choice
+
+    def _has_room_for_all(self, ready: Sequence[ScheduledTarget]) -> bool:
+        """Return whether all that could start here is for counted jobs that the space has room for."""
+        if not all(one.status.has_known_jobs and not tickets.is_capped(one.definition) for one in ready):
+            return False
+        wanting = (target for target in self.targets.values() if target.is_candidate)
+        return sum(one.status.wanted * one.definition.min_processors for one in wanting) <= self.space_free
+
+    def _start_turn(self, ready: Sequence[ScheduledTarget], members: CountedMembers, now: float) -> Choice:
+        """Start all machines of one target without a pause; those that are hardest to place first."""
+        chosen = max(ready, key=lambda one: (one.processors_kept, placement.needs(one.definition)))
+        _pass_over(ready, Rule.SHARE_OTHER)
+        self.choice, self.chosen_at = self._draw_by_share([chosen], members, now), now
+        self._starts(now).start_turn(chosen)
+        self.wake(now)
         return self.choice
 
     def _draws(self, target: ScheduledTarget, now: float) -> bool:
         """Return whether a target takes part in this choice: always with a ticket, at random if open."""
-        status, processors = target.status, self.space_processors
-        if status.state is not WindowState.OPEN:
+        status = target.status
+        if status.state is not WindowState.OPEN or status.jobs_unserved is not None:
             return True
         if status.waiting is not None and not tickets.jobs_left(status, status.claims):
             target.reason = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.waiting})
@@ -308,13 +413,18 @@ class Scheduler:
         if status.waiting is None and self.by_size and target.local.open_vacancies(now):
             return True
         seconds, target.drawn_at = min(tickets.DRAW_SECONDS, now - target.drawn_at), now
-        numbers = {"chance": tickets.chance(status, processors)}
+        numbers = {"chance": self._chance(target, tickets.DRAW_SECONDS)}
         target.reason = Reason(target.name, Rule.OPEN_NOT_DRAWN, numbers=numbers)
-        return self.rng.random() < tickets.chance(status, processors, seconds)
+        return self.rng.random() < self._chance(target, seconds)
+
+    def _chance(self, target: ScheduledTarget, seconds: float) -> float:
+        """Return the chance of a start within `seconds`. Hosts at the front also draw for those behind."""
+        in_turn = min(1.0, target.turn.machines * seconds / tickets.DRAW_SECONDS)
+        return max(in_turn, tickets.chance(target.status, self.space_processors, seconds))
 
     def _seconds_to_start(self, target: ScheduledTarget) -> float:
         """Return the seconds until an open target is likely to take part in a choice, at most one."""
-        likely = tickets.chance(target.status, self.space_processors, self.pause)
+        likely = self._chance(target, self.pause)
         return min(tickets.DRAW_SECONDS, self.pause / likely) if likely else tickets.DRAW_SECONDS
 
     def _draw_by_share(
@@ -334,94 +444,6 @@ class Scheduler:
             return {}
         return {name: round(sum(target.space.turnover.surge(now) for target in targets), 1)}
 
-    # --- claims and machines ----------------------------------------------------------------------------
-
-    def _claim_or_start(self, target: ScheduledTarget, now: float) -> None:
-        """Start a machine if the target is open and all hosts together cannot start too many; else claim."""
-        claim, status = target.claim, target.status
-        processors = min(
-            self.capacity.machine_size(target, now), tickets.processors_left(status, status.claims)
-        )
-        is_open = status.state is WindowState.OPEN
-        has_few_jobs = (
-            tickets.jobs_left(status, status.claims) * target.definition.min_processors < self.space_free
-        )
-        if is_open and not (tickets.is_capped(target.definition) or has_few_jobs):
-            self._start(target, OPEN_TICKET, processors, now)
-            return
-        machines = self._claimable(target, processors, now) if is_open else 1
-        claim.claim(status, processors, machines, now, alone=self.host.contact.is_alone)
-        numbers = {"ticket": claim.ticket, "processors": claim.processors}
-        target.reason = Reason(target.name, Rule.CHOSEN, numbers=numbers)
-        self.wake(claim.due)
-
-    def _claimable(self, target: ScheduledTarget, processors: int, now: float) -> int:
-        """Return how many machines of an open target with a cap or few jobs to claim at once.
-
-        That is as many as this factory would start without a cap while a claim waits, but no more than its
-        part of the machines that the cap still allows.
-        """
-        definition, status = target.definition, target.status
-        if not self.by_size or processors < definition.max_processors:
-            return 1
-        allowed = placement.startable(status, self.space_processors, self.settings.factory)
-        left = min(tickets.machines_left(status), allowed)
-        room = placement.machines_that_fit(
-            replace(definition, min_processors=processors), self.capacity.free(now)
-        )
-        pace = math.ceil(definition.claim_wait_seconds / self.pause)
-        return max(
-            1, min(pace, room, self._can_start(target, now), math.ceil(left / max(1, len(status.candidates))))
-        )
-
-    def _start_claimed(self, target: ScheduledTarget, now: float) -> None:
-        """Start the claimed machines, or as many of them as the cap allows after better claims."""
-        claim, size = target.claim, target.claim.size
-        number, machines = OPEN_TICKET if claim.open else claim.ticket, claim.machines
-        if claim.open:
-            before = tickets.claims_before(target.status, self.settings.factory, claim.ticket)
-            machines = min(
-                machines,
-                tickets.machines_left(target.status, before),
-                tickets.jobs_left(target.status, before),
-            )
-        if not machines:
-            claim.withdraw()
-            target.reason = Reason(target.name, Rule.CLAIM_OUTBID)
-            self.wake(now + self.pause)
-        for _ in range(machines):
-            self._start(target, number, size, now)
-
-    def _start(self, target: ScheduledTarget, number: int, processors: int, now: float) -> None:
-        """Start a machine, and release the room that was claimed or kept for it."""
-        target.claim.withdraw()
-        target.reservation.withdraw()
-        target.awaited.use(processors, now)
-        local = target.local
-        uuid = str(UUID(int=self.rng.getrandbits(128), version=4))
-        ticket = Ticket(local.window.number, local.window.opener, number)
-        deadline_at = self.capacity.deadline_of(target, processors, now)
-        machine = OwnMachine(uuid, processors, ticket, now, deadline_at=deadline_at)
-        machine.is_successor = (
-            self.by_size
-            and number == OPEN_TICKET
-            and target.status.waiting is None
-            and local.fill_vacancy(now)
-        )
-        local.add(machine, now)
-        order = StartMachine(
-            uuid=uuid, target=local.target, processors=processors, deadline_at=deadline_at, ticket=ticket
-        )
-        self.effects.append(order)
-        target.reason = Reason(target.name, Rule.CHOSEN, numbers={"ticket": number, "processors": processors})
-        self.target_changed(target.name, now)
-
-    def _can_start(self, target: ScheduledTarget, now: float) -> int:
-        """Return how many more machines of a target this host has room for and is allowed."""
-        room = placement.machines_that_fit(target.definition, self.capacity.place(target, now).free)
-        most = target.definition.max_machines_per_factory
-        return min(room, most - target.local.counts(now).unfinished) if most else room
-
     # --- what others are told ---------------------------------------------------------------------------
 
     def row(self, target: ScheduledTarget, now: float) -> TargetRow:
@@ -430,12 +452,23 @@ class Scheduler:
         unclaimed = NO_CLAIM if reservation.kept_at is None else RESERVATION
         return replace(
             target.local.row(now),
-            can_start=min(CAN_START_MAX, self._can_start(target, now)) if target.is_candidate else 0,
+            can_start=min(CAN_START_MAX, self.capacity.can_start(target, now)) if target.is_candidate else 0,
             claim=unclaimed if claim.claimed_at is None else claim.ticket,
             claim_at=reservation.kept_at if claim.claimed_at is None else claim.claimed_at,
             processors_claimed=target.processors_claimed,
             processors_awaited=target.awaited.processors,
         )
+
+    def is_urgent(self, target: ScheduledTarget, row: TargetRow) -> bool:
+        """Return whether the others need a row at once, because it changes which machines fall to them."""
+        status, before = target.space.status, self.table.me.targets.find(target.name)
+        if before is None or status.jobs_unserved is None:
+            return False
+        room = self.space_free + BACKLOG_PART * self.space_processors
+        has_backlog = status.wanted * target.definition.min_processors > room
+        is_answer = before.waiting_at != row.waiting_at and status.wanted > 0 and bool(status.candidates)
+        is_start = before.jobs_served != row.jobs_served and not has_backlog
+        return is_answer or is_start or before.jobs_set_aside != row.jobs_set_aside
 
 
 def _pass_over(targets: Sequence[ScheduledTarget], rule: Rule) -> None:

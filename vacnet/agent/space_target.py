@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from vacnet.agent.events import AgentSettings, AskQueue, PersistHold, PersistWindow
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.members import CountedMembers
+from vacnet.agent.queues.answers import CountedQueue
 from vacnet.agent.waking import WakeOrders
 from vacnet.decide import backoff
 from vacnet.decide.backoff import Scale, Strays, WindowState
@@ -31,6 +32,7 @@ from vacnet.decide.target_status import (
     status_from_totals,
 )
 from vacnet.gossip.rows import BackoffWindow, TargetRow, merge_holds, merge_windows
+from vacnet.outcomes import Kind, means
 
 
 def own_report(local: LocalTarget, settings: AgentSettings, now: float) -> TargetReport:
@@ -54,6 +56,8 @@ class SpaceTarget(msgspec.Struct):
     changed: set[str] = msgspec.field(default_factory=set)
     """Factories whose rows have changed since they were read."""
     turnover: Turnover = msgspec.field(default_factory=Turnover)
+    counted: CountedQueue | None = None
+    """None unless its queue is asked under version 4 of the rules."""
     _valid_until: float | None = None
     """When the time alone outdates the status; None if a change already has."""
     _members: CountedMembers | None = None
@@ -89,6 +93,19 @@ class SpaceTarget(msgspec.Struct):
         if self.status.state is WindowState.BACK_OFF and len(has_it) <= 1:
             self.wake(now)
 
+    def follow_demand(self, *, is_enabled: bool) -> bool:
+        """Begin or cease to follow version 4 of the rules for queues; return whether that is a change."""
+        if is_enabled == (self.counted is not None):
+            return False
+        self.counted = CountedQueue(self.local, self.factory) if is_enabled else None
+        return True
+
+    def has_started(self, factory: str) -> bool:
+        """Return whether a factory has started or claimed machines for the newest answer of the queue."""
+        return factory in self.totals.claims or bool(
+            self.counted and self.counted.demand.has_started(factory)
+        )
+
     def others(self) -> list[TargetReport]:
         """Return the rows of other factories that the last update counted."""
         return [report for factory, report in self.totals.reports.items() if factory != self.factory]
@@ -113,7 +130,7 @@ class SpaceTarget(msgspec.Struct):
             status = replace(status, taken=self.totals.tickets_taken(except_factories=members.silent))
         self.status = status
         self.status_with_us = replace(status, candidates=(*status.candidates, settings.factory))
-        if local.queue.should_ask(status, self.factory, self.totals.reports.values(), now):
+        if local.queue.should_ask(local.target, self.factory, self.totals.reports.values(), now):
             yield AskQueue(local.target)
         ends = [claim.expires_at for claim in status.claims]
         ends += [kept.kept_at + RESERVATION_SECONDS_MAX for kept in status.reservations]
@@ -129,17 +146,17 @@ class SpaceTarget(msgspec.Struct):
     def _read_rows(self, members: CountedMembers, now: float) -> None:
         if members is not self._members:
             self._members = members
-            self._read_all(members)
+            self._read_all(members, now)
         for factory in sorted(self.changed):
             one = members.by_name.get(factory)
             before = self.totals.reports.get(factory)
             after = one.report(self.local.target.name) if one else None
             if before and after and (freed := _processors_freed(before.row, after.row)):
                 self.turnover.add(freed * after.weight, now)
-            self._read(factory, after)
+            self._read(factory, after, now)
         self.changed.clear()
 
-    def _read_all(self, members: CountedMembers) -> None:
+    def _read_all(self, members: CountedMembers, now: float) -> None:
         """Read the rows of all factories that have changed; the first time, read all rows in one go."""
         self.changed.clear()
         name = self.local.target.name
@@ -157,15 +174,22 @@ class SpaceTarget(msgspec.Struct):
         for factory, one in members.by_name.items():
             before = self.totals.reports.get(factory)
             if before is None or not one.is_unchanged(before):
-                self._read(factory, one.report(name))
+                self._read(factory, one.report(name), now)
 
-    def _read(self, factory: str, report: TargetReport | None) -> None:
+    def _read(self, factory: str, report: TargetReport | None, now: float) -> None:
         if report is None:
             self.totals.drop(factory)
             return
-        self.totals.put(report)
+        self._put(report, now)
         self._new_windows.append(report.row.window)
         self._merge_hold(report)
+
+    def _put(self, report: TargetReport, now: float) -> None:
+        if self.counted and (before := self.totals.reports.get(report.factory)):
+            self.counted.demand.read_row(self.local.target, report.factory, before.row, report.row, now)
+        elif self.counted:
+            self.counted.demand.read_first_row(self.local.target, report.factory, report.row, now)
+        self.totals.put(report)
 
     def _merge_hold(self, report: TargetReport) -> None:
         if report.row.hold.number:
@@ -183,7 +207,7 @@ class SpaceTarget(msgspec.Struct):
         if self._learn(status, now):
             status = self._count(settings, now)
         if woken := self._orders.carry_out(status, self.factory, now):
-            local.adopt(woken)
+            self._open(woken, status.jobs_set_aside, now)
             local.end_pauses()
             status = self._count(settings, now)
         if status.waiting is None:
@@ -193,18 +217,33 @@ class SpaceTarget(msgspec.Struct):
         excusing = self.machines_excusing(status, now)
         if not (fails or _finds_no_work(status, own.row, local.nowork_ends, excusing)):
             return status
+        if not fails and self._another_host_tries(status, own.row):
+            return status
         if not fails and _only_here(status, own.row):
             local.pause_here(now)
         else:
             started_at = status.proof_started_at
             proved = status.proofs > 0 or (started_at is not None and started_at > local.window.opened_at)
             longest = backoff.longest_back_off(local.target, status.nowork_life_seconds, self._scale)
-            local.adopt(
-                backoff.next_window(
-                    local.target, local.window, self.factory, proved=proved, longest=longest, now=now
-                )
+            window = backoff.next_window(
+                local.target, local.window, self.factory, proved=proved, longest=longest, now=now
             )
+            has_missed = not fails and means(local.message_code, Kind.NOWORK)
+            self._open(window, has_missed * max(status.jobs_set_aside, local.jobs.set_aside.stayed), now)
         return self._count(settings, now)
+
+    def _open(self, window: BackoffWindow, jobs_set_aside: int, now: float) -> None:
+        is_new = window.identity != self.local.window.identity
+        self.local.adopt(window)
+        if is_new:
+            self.local.jobs.set_aside.begin(jobs_set_aside, now)
+
+    def _another_host_tries(self, status: TargetStatus, own: TargetRow) -> bool:
+        """Return whether only this host has missed counted jobs, and another one is ahead of it in line."""
+        if status.jobs_unserved is None or status.state is not WindowState.OPEN:
+            return False
+        others = (self.totals.reports[factory].row for factory in status.candidates)
+        return status.uncontradicted == own.uncontradicted and not all(row.doubted for row in others)
 
     def _open_if_due(self, status: TargetStatus, now: float) -> TargetStatus:
         """Mark the window as open if there are enough tickets, or if its first strays closed the target."""
@@ -221,10 +260,19 @@ class SpaceTarget(msgspec.Struct):
 
     def _count(self, settings: AgentSettings, now: float) -> TargetStatus:
         """Return the status, with this factory's own machines counted again."""
-        self.totals.set_window(self.local.window.identity)
-        self.totals.put(own_report(self.local, settings, now))
-        status = status_from_totals(self.local.target, self.local.window, self.totals, now, self._scale)
-        return self.local.queue.apply(status, now)
+        local = self.local
+        self.totals.set_window(local.window.identity)
+        self._put(own_report(local, settings, now), now)
+        status = status_from_totals(local.target, local.window, self.totals, now, self._scale)
+        has_answer = local.queue.has_answer(status, now)
+        if has_answer and self.counted:
+            is_new = self.counted.read_answer(status, now)
+            return self._count(settings, now) if is_new else self.counted.apply(status)
+        if local.jobs.unjudged:  # no answer will say why they found nothing
+            while local.jobs.unjudged:
+                local.count_nowork(local.jobs.unjudged.pop(0))
+            return self._count(settings, now)
+        return local.queue.apply_version_3(status) if has_answer else local.queue.without_answer(status, now)
 
     def _learn(self, status: TargetStatus, now: float) -> bool:
         """Learn from machines elsewhere and from the time; return whether that changes the status."""
@@ -236,7 +284,8 @@ class SpaceTarget(msgspec.Struct):
         local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)
         if status.waiting and status.answer.at > local.emptied_until - local.target.work_seconds:
             local.emptied_until = 0.0  # the queue has filled again
-        excused = status.waiting == 0 and local.excuse_noworks(status.answer.at)
+        is_empty = status.waiting == 0 and not status.jobs_set_aside
+        excused = is_empty and local.excuse_noworks(status.answer.at)
         return learned or passed or excused or local.window is not window
 
     def _fails_on_most_hosts(self, own: TargetReport, now: float) -> bool:
@@ -269,6 +318,8 @@ def _only_here(status: TargetStatus, own: TargetRow) -> bool:
     if status.state is not WindowState.OPEN and status.proofs + status.noworks >= status.available:
         return False  # the answer of the last ticket counts, whoever has it, and so does the probe's
     others_work = status.proven_running > own.proven_running
+    if status.jobs_unserved is not None:  # machines that took counted jobs need no proof to show it
+        others_work = status.machines_running > own.machines_running
     return others_work and (status.noworks, status.uncontradicted) == (own.noworks, own.uncontradicted)
 
 

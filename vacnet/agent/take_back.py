@@ -1,18 +1,17 @@
 """Takes processors back for a target that is below its share, from workers that would otherwise stay.
 
-    below its share for a minute -> let other hosts go first -> await the room -> ask machines to leave
+    below its share for a while -> let other hosts go first -> await the room -> ask machines to leave
         -> start the target's machines as the room comes free
 
 Machines are asked by an earlier `shutdowntime`, and only if their target has `yield_seconds`. Nothing is
 killed. Between awaiting and asking, a factory listens for others that await room for the same machines.
-A machine is only asked if its target keeps its whole share without it, so two targets never push each other
-out.
+`standing` says which targets must give machines up.
 """
 
 from __future__ import annotations
 
-import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from copy import copy
 from random import Random
 
 import msgspec
@@ -21,14 +20,12 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import AskToLeave
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.api.rules import LACKS_ROOM, LASTING
+from vacnet.agent.standing import ROUNDING, Standing
+from vacnet.api.rules import LACKS_ROOM
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.placement import Allocation
-from vacnet.decide.shares import fair_shares
 from vacnet.gossip.rows import TICKETS
-
-_ROUNDING = 1e-6
 
 Leaver = tuple[ScheduledTarget, OwnMachine]
 
@@ -37,27 +34,26 @@ class TakeBack(msgspec.Struct, frozen=True):
     """One look at all targets of a host."""
 
     capacity: Capacity
-    surplus: dict[str, float]
-    """By target: how far it is above its fair share, in processors x weight; negative if it is below."""
+    standings: dict[str, Standing]
     space_processors: int
     factories: int
     rng: Random
     now: float
+    knows_demand: bool
+    """Whether the space follows version 4 of the rules."""
 
     def review(self, target: ScheduledTarget) -> Iterator[AskToLeave]:
         """Move the room that this host awaits for a target one step on."""
         room, size, now = target.awaited, target.definition.min_processors, self.now
         check = StartCheck(target, self.capacity, now)
-        short = int(-self.surplus[target.name] / (size * check.host.settings.weight) + _ROUNDING)
-        unmet = check.first_unmet()
-        self._announce_possible(target, is_able=unmet not in LASTING)
-        if short <= 0 or unmet not in {None, *LACKS_ROOM}:
+        short = self._machines_short(target)
+        if short <= 0 or check.first_unmet() not in {None, *LACKS_ROOM}:
             room.reset()
         elif room.asked_at is not None:
-            room.wait_for_starts(short * size, now, has_room=check.fits)
+            room.wait_for_starts(short * size, now, has_room=check.fits, asks_again=self.knows_demand)
         elif room.short_since is None:
             room.short_since = now
-            room.due = max(now + placement.PATIENCE_SECONDS, room.rest_until)
+            room.due = max(now + self._patience_seconds(target), room.rest_until)
         elif now >= room.due:
             machines, leavers = self._choose(target, self._needed(target, short))
             if not machines:
@@ -70,17 +66,25 @@ class TakeBack(msgspec.Struct, frozen=True):
             else:
                 soonest = min(other.definition.yield_seconds for other, _ in leavers)
                 wait = placement.reservation_wait_seconds(soonest, self.factories, self.rng)
-                room.has_turn, room.due = True, now + wait
+                room.has_turn, room.due = True, now + wait * placement.haste(target.space.status)
 
-    def _announce_possible(self, target: ScheduledTarget, *, is_able: bool) -> None:
-        definition, whole = target.definition, self.capacity.whole()
-        machines = min(
-            placement.machines_that_fit(definition, whole), definition.max_machines_per_factory or math.inf
-        )
-        possible = int(min(whole.processors, machines * placement.fits(definition, whole))) * is_able
-        if possible != target.local.processors_possible:
-            target.local.processors_possible = possible
-            target.space.mark_changed()
+    def _machines_short(self, target: ScheduledTarget) -> int:
+        standing = self.standings[target.name]
+        short = standing.machines_short(target.definition.min_processors * self.capacity.host.settings.weight)
+        has_none = self.knows_demand and standing.has <= ROUNDING < standing.fair
+        return max(short, int(has_none))
+
+    def _patience_seconds(self, target: ScheduledTarget) -> float:
+        """Return how long a target goes without room. It doubles while its machines find nothing."""
+        status = target.space.status
+        if not self.knows_demand:
+            return placement.PATIENCE_SECONDS
+        failures = status.window.streak if status.state is WindowState.PROBING else status.uncontradicted
+        if failures > 1:
+            return min(
+                placement.PATIENCE_SECONDS_MAX, placement.PATIENCE_SECONDS * 2.0 ** min(failures - 1, 30)
+            )
+        return 0.0 if status.has_known_jobs else placement.PATIENCE_SECONDS
 
     def _needed(self, target: ScheduledTarget, short: int) -> int:
         """Return for how many machines there is no room anywhere, and no other host goes first to make it."""
@@ -101,12 +105,15 @@ class TakeBack(msgspec.Struct, frozen=True):
             sum(report.row.processors_awaited for report in awaiting) // target.definition.min_processors
         )
         wanted = min(short, placement.startable(status, self.space_processors, factory))
-        return wanted - awaited - sum(report.row.can_start for report in others)
+        needed = wanted - awaited - sum(report.row.can_start for report in others)
+        announced = target.awaited.processors // target.definition.min_processors
+        return min(needed, announced) if announced and self.knows_demand else needed
 
     def _choose(self, target: ScheduledTarget, needed: int) -> tuple[int, list[Leaver]]:
         """Return for how many machines this host can make room, and which must leave for it.
 
-        Those are the ones that are leaving anyway, and the fewest others.
+        Those are the ones that are leaving anyway, and the fewest others. Targets whose machines have not
+        left in time are asked last.
         """
         definition, weight = target.definition, self.capacity.host.settings.weight
         if most := definition.max_machines_per_factory:
@@ -121,22 +128,25 @@ class TakeBack(msgspec.Struct, frozen=True):
             room = placement.freed(free, map(_uses, leavers))
             return min(needed, placement.machines_that_fit(definition, room))
 
-        surplus, chosen = dict(self.surplus), list[Leaver]()
+        standings = {name: copy(one) for name, one in self.standings.items()}
+        chosen = list[Leaver]()
         willing = [
             (other, one)
             for other, one in machines
-            if other.definition.yield_seconds and one.running and not one.is_leaving
+            if other.definition.yield_seconds and one.running and one.leave_by is None
         ]
+        slow = {other.name for other, one in machines if one.leave_by is not None and not one.is_leaving}
         while willing and fitting(chosen) < needed:
             missing = (
                 needed * definition.min_processors
                 - free.processors
                 - sum(one.processors for _, one in chosen)
             )
-            other, one = min(willing, key=lambda pair: _order(pair[1], missing))
+            other, one = min(willing, key=lambda pair: (pair[0].name in slow, *_order(pair[1], missing)))
             willing.remove((other, one))
-            if surplus[other.name] + _ROUNDING >= one.processors * weight and self._may_take(target, other):
-                surplus[other.name] -= one.processors * weight
+            taken = (fitting(chosen) + 1) * definition.min_processors * weight
+            if self._gives(other, standings[other.name], one.processors * weight, target, taken):
+                standings[other.name].has -= one.processors * weight
                 chosen.append((other, one))
         count = fitting(chosen)
         for pair in chosen[::-1]:  # some may free nothing that is missing, such as a GPU
@@ -144,10 +154,25 @@ class TakeBack(msgspec.Struct, frozen=True):
                 chosen = rest
         return (count, [*chosen, *leaving]) if chosen or leaving else (0, [])
 
-    def _may_take(self, target: ScheduledTarget, other: ScheduledTarget) -> bool:
-        """Return whether `other` is in the same group, or in one that is above its share."""
-        members = (one.name for one in self.capacity.targets.values() if one.group == other.group)
-        return target.group == other.group or sum(self.surplus[name] for name in members) > _ROUNDING
+    def _gives(
+        self, giver: ScheduledTarget, left: Standing, work: float, taker: ScheduledTarget, taken: float
+    ) -> bool:
+        """Return whether a target with `left` gives up `work`, so that `taker` gets `taken` more."""
+        weight, has = self.capacity.host.settings.weight, self.standings[taker.name]
+        size = taker.definition.min_processors * weight
+        coming = (taker.space.status.processors_awaited - taker.awaited.processors) * weight + taken - size
+        has = Standing(has.has + coming, has.fair, has.own)
+        group = [
+            self.standings[one.name] for one in self.capacity.targets.values() if one.group == giver.group
+        ]
+        if giver is taker:
+            return False
+        is_same_group = taker.group == giver.group
+        if self.knows_demand and left.is_beyond_own(work, has, size):
+            return is_same_group or sum(one.has - one.own for one in group if one.has) > ROUNDING
+        rounds = self.knows_demand and self.standings[giver.name].surplus > ROUNDING
+        gives = left.can_spare(work) or (rounds and left.rounds_down(work, has, size))
+        return gives and (is_same_group or sum(one.surplus for one in group) > ROUNDING)
 
     def _ask(self, target: ScheduledTarget, leavers: list[Leaver]) -> Iterator[AskToLeave]:
         last = self.now
@@ -156,9 +181,9 @@ class TakeBack(msgspec.Struct, frozen=True):
             last = max(last, leave_by)
             if machine.is_leaving:
                 continue
-            other.local.ask_to_leave(machine)
+            other.local.ask_to_leave(machine, leave_by)
             other.space.mark_changed()
-            self.surplus[other.name] -= machine.processors * self.capacity.host.settings.weight
+            self.standings[other.name].has -= machine.processors * self.capacity.host.settings.weight
             yield AskToLeave(machine.uuid, leave_by, target.name)
         target.awaited.begin(self.now, last + placement.MARGIN_SECONDS)
 
@@ -170,31 +195,3 @@ def _uses(leaver: Leaver) -> Allocation:
 def _order(machine: OwnMachine, missing: int) -> tuple[int, int, float]:
     """Order machines by the missing processors that they free, then by size, then by deadline."""
     return -min(machine.processors, max(1, missing)), machine.processors, machine.deadline_at
-
-
-def surplus_by_target(
-    targets: Mapping[str, ScheduledTarget], capacity: float, weight: float
-) -> dict[str, float]:
-    """Return how far each target is above its fair share, not counting machines that were asked to leave.
-
-    `capacity` is that of the space, in processors x weight, and `weight` that of this host.
-    """
-    contenders, demands = [], {}
-    for name, target in targets.items():
-        status = target.space.status
-        contenders.append(target.contender(-status.work_leaving))
-        running = contenders[-1].running
-        wanted = running + _more_machines(target) * target.definition.min_processors * weight
-        demands[name] = max(running, min(wanted, status.work_possible))
-    shares = fair_shares(contenders, demands, capacity)
-    return {one.target: one.running - shares[one.target] for one in contenders}
-
-
-def _more_machines(target: ScheduledTarget) -> float:
-    """Return how many more machines a target has shown work for."""
-    status = target.space.status
-    if not target.has_share or target.local.hold.held or status.is_paused:
-        return 0
-    if status.state is WindowState.PROBING:
-        return int((status.window.is_woken or bool(status.waiting)) and not status.taken)
-    return min(placement.allowed_by_limits(status), math.inf if status.waiting is None else status.wanted)

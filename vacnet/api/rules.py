@@ -59,6 +59,7 @@ class Rule(enum.StrEnum):
     QUEUE_UNANSWERED = "queue.unanswered"
     QUEUE_EMPTY = "queue.empty"
     QUEUE_SERVED = "queue.served"
+    ORDER_OTHER_HOST = "order.other-host"
     CLAIM_OUTBID = "claim.outbid"
     CAP_CLAIMED = "cap.claimed"
     TICKET_NONE_FREE = "ticket.none-free"
@@ -203,6 +204,7 @@ ADVICE: Mapping[Rule, Advice] = {
     Rule.QUEUE_UNANSWERED: Advice(NO_START),
     Rule.QUEUE_EMPTY: Advice("a machine starts when a job is waiting"),
     Rule.QUEUE_SERVED: Advice("all waiting jobs have a machine"),
+    Rule.ORDER_OTHER_HOST: Advice("machines start on other hosts"),
     Rule.CLAIM_OUTBID: Advice(NO_START),
     Rule.CAP_CLAIMED: Advice(_ABOUT_TO),
     Rule.TICKET_NONE_FREE: Advice(NO_START),

@@ -59,6 +59,10 @@ class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Machines that factories are about to start."""
     fails_on: tuple[str, ...]
     """Live factories on which the command failed the last time."""
+    set_aside: int = 0
+    """Counted jobs that machines could not take. Only those above them get machines."""
+    unserved: int | None = None
+    """Counted jobs that still need a machine; None: not known, or a live factory follows older rules."""
 
 
 class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -108,7 +112,7 @@ class GrowthFacts(msgspec.Struct, frozen=True, kw_only=True):
     """All other machines that may still find work. If jobs are counted: the jobs that have a machine."""
     candidates: int
     chance: float
-    """The probability that this factory starts a machine within a second."""
+    """The probability that this factory starts a machine within a second, if there is no `host_order`."""
 
 
 class HoldFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -184,6 +188,8 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """Seconds until one of its machines fits here at the latest; None: it fits, or it is not known."""
     queue: QueueFacts | None = None
     """Only for targets with a `work_command`."""
+    host_order: tuple[str, ...] = ()
+    """The factories that could start a machine, if they go in this order; `candidates` is then empty."""
 
 
 def describe_queue(queue: QueueFacts) -> str:
@@ -194,6 +200,8 @@ def describe_queue(queue: QueueFacts) -> str:
     if queue.waiting is not None:
         jobs = plural(queue.waiting, "job") if queue.waiting else "no jobs"
         words = f"{jobs} waiting ({queue.asked_by} asked {ago} ago)"
+        if queue.set_aside:
+            words += f"; {queue.set_aside} set aside, because machines found nothing to take"
     elif queue.is_expected:
         words = "waiting for the first answer of work_command"
     else:

@@ -171,6 +171,7 @@ SIMULATED_OPTIONS = (
     "proof_seconds",
     "gain",
     "claim_wait_seconds",
+    "jobs_per_processor",
     "max_machines_running",
     "max_processors_running",
     "max_machines_per_factory",

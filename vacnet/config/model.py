@@ -271,6 +271,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     shell. Empty: machines are started to find out."""
     work_seconds: Annotated[int, Setting(integer(2, 3600))] = 5
     """How often one factory of the space runs `work_command`."""
+    jobs_per_processor: Annotated[float, Setting(number(0, 1000))] = 0.0
+    """How many of the counted jobs a machine takes at once, for each of its processors. A machine with a
+    range of sizes is then no larger than what waits. 0: one job for each machine."""
     yield_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """How long a machine gets to leave when its target is above its share and another one waits; it is told
     by an earlier `shutdowntime`, and never killed for it. 0: machines are never asked to leave."""
@@ -356,6 +359,10 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     def host_repositories(self) -> tuple[str, ...]:
         """The CernVM-FS repositories that its machines use from the host. VMs mount their own."""
         return () if self.machine_model is Model.VM else self.cvmfs_repositories
+
+    def jobs_per_machine(self, processors: int) -> int:
+        """Return how many of the counted jobs a machine of this size takes."""
+        return max(1, int(round(self.jobs_per_processor * processors, 6)))
 
     def process_settings(self, host: ProcessSettings) -> ProcessSettings:
         """Return the user and sandbox of its machines: its own, or else those of the host."""

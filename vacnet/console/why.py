@@ -168,6 +168,8 @@ def _tickets(why: Why) -> list[str]:
 
 def _candidates(why: Why) -> str:
     """Return which factories can take the next ticket, in order."""
+    if why.host_order:
+        return f"The {_host_order(why)}."
     if not why.candidates:
         return "No factory can start a machine now."
     order = []
@@ -179,6 +181,12 @@ def _candidates(why: Why) -> str:
         "The factory with the lowest lot goes first: "
         f"{', '.join(order)}{f', and {left} more' if left > 0 else ''}."
     )
+
+
+def _host_order(why: Why) -> str:
+    left = len(why.host_order) - CANDIDATES_SHOWN
+    names = ", ".join(why.host_order[:CANDIDATES_SHOWN]) + (f", and {left} more" if left > 0 else "")
+    return f"hosts that other targets need least go first, and of those the fullest: {names}"
 
 
 def _next_window(why: Why) -> list[str]:
@@ -224,8 +232,15 @@ def _growth(why: Why) -> list[str]:
             f"jobs: {why.queue.waiting} counted, {growth.unproven} have a machine, {claimed} are claimed"
         )
         left = f"{CANDIDATES_PER_JOB} x ({why.queue.waiting} - {growth.unproven} - {claimed})"
+    if why.queue and why.queue.unserved is not None:
+        queue = why.queue
+        allowance = (
+            f"jobs: {queue.waiting} counted, {queue.set_aside} set aside, {queue.unserved} need a machine"
+        )
     if not growth.candidates:
         return [allowance, "no factory can start a machine now"]
+    if why.host_order:
+        return [allowance, _host_order(why)]
     room = f"{left} / {plural(growth.candidates, 'candidate')}"
     likely = f"each second, each candidate factory's chance of starting a machine is {growth.chance:.3g}"
     return [allowance, f"{likely}: {room}, kept between 0 and 1"]

@@ -65,7 +65,9 @@ def _room_kept(why: Why) -> list[str]:
     total = sum(one.share for one in quota.contenders)
     wanted = share / total * quota.capacity if total else 0.0
     due = f"due {share:g} / {total:g} x {quota.capacity:g} = {wanted:g} in the space, has {has:g}"
-    if has >= wanted:
+    if quota.unused:
+        due += f"; its counted jobs may have {quota.unused:g} more, which other targets leave"
+    elif has >= wanted:
         return [f"the target is not below its share (processors x weight): {due}", _reservation(kept)]
     group = ", capped at its group's shortfall" if kept.lack < wanted - has else ""
     more = f", and the target's own limits allow {quota.left}" if quota.left < NO_CAP else ""

@@ -200,6 +200,8 @@ If the room is ten times nearer, the wait is 4 s shorter: enough for the others 
 SPREAD_EACH_SECONDS = 0.1
 SPREAD_SECONDS_MAX = 10.0
 """Random delay for each live factory, and in all: similar hosts should not all begin together."""
+HASTE = 0.2
+"""These waits are so much shorter if counted jobs wait for the room."""
 MARGIN_SECONDS = 60.0
 """Extra time for machines to stop after their deadline."""
 REST_SECONDS = 600.0
@@ -211,9 +213,16 @@ def patience_seconds(status: TargetStatus, *, has_free: bool = False) -> float:
 
     `has_free`: the host has free processors, though too few for the target.
     """
+    if status.has_known_jobs:
+        return 0.0
     if status.state is not WindowState.PROBING:
         return FILLING_SECONDS if has_free else PATIENCE_SECONDS
     return min(PATIENCE_SECONDS_MAX, PATIENCE_SECONDS * 2.0 ** min(status.window.streak, 30))
+
+
+def haste(status: TargetStatus) -> float:
+    """Return what the waits between factories that make room are multiplied by."""
+    return HASTE * status.target.claim_wait_seconds if status.has_known_jobs else 1.0
 
 
 def can_reuse(target: Target, reservation: Reservation, now: float) -> bool:

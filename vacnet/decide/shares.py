@@ -221,11 +221,13 @@ class Quota(msgspec.Struct, frozen=True, kw_only=True):
     """Machines allowed by the window."""
     left: int
     """Machines still allowed by the target's limits."""
+    unused: float = 0.0
+    """What counted jobs may have beyond the target's share, because other targets have no work for it."""
 
     @property
     def deficit(self) -> float:
         """Return how far the target is below its share, in processors x weight."""
-        return deficit(self.target, self.contenders, self.capacity)
+        return deficit(self.target, self.contenders, self.capacity) + self.unused
 
     @property
     def allowed(self) -> int:

@@ -66,6 +66,7 @@ class Sums(NamedTuple):
     work_possible: float = 0.0
     processors_awaited: int = 0
     launched: int = 0
+    jobs_unproven: int = 0
 
 
 class QueueAnswer(NamedTuple):
@@ -73,6 +74,12 @@ class QueueAnswer(NamedTuple):
 
     at: float = NEVER
     waiting: int = 0
+    seconds: float = 0.0
+    """How long the command took."""
+
+    @property
+    def asked_at(self) -> float:
+        return self.at - self.seconds
 
 
 class Maxima(NamedTuple):
@@ -104,10 +111,12 @@ class TargetTotals:
         self.claims: dict[str, TargetReport] = {}
         self.reservations: dict[str, TargetReport] = {}
         """These count under any window."""
+        self.set_aside: dict[str, int] = {}
+        """Jobs that live factories have set aside in this window."""
         self._candidates = dict.fromkeys([report.factory for report in reports if _is_candidate(report)])
         self._names: tuple[str, ...] | None = None
         for report in reports:
-            if report.row.tickets or report.row.claim != NO_CLAIM:
+            if report.row.tickets or report.row.claim != NO_CLAIM or report.row.jobs_set_aside:
                 self._add_claim(report)
 
     def set_window(self, identity: WindowIdentity) -> None:
@@ -139,7 +148,7 @@ class TargetTotals:
         if before is None:
             return
         self.sums = Sums(*map(operator.sub, self.sums, _sums((before,), self.identity)))
-        for counted in (self.bits, self.claims, self.reservations):
+        for counted in (self.bits, self.claims, self.reservations, self.set_aside):
             counted.pop(factory, None)
         if factory in self._candidates and not (replacement and _is_candidate(replacement)):
             del self._candidates[factory]
@@ -156,6 +165,8 @@ class TargetTotals:
             self.bits[report.factory] = row.tickets
             if report.live and row.claim > NO_CLAIM and row.claim_at is not None:
                 self.claims[report.factory] = report
+        if is_counted and report.live and row.jobs_set_aside:
+            self.set_aside[report.factory] = row.jobs_set_aside
         if row.claim == RESERVATION and report.live and row.claim_at is not None:
             self.reservations[report.factory] = report
 
@@ -174,7 +185,7 @@ class TargetTotals:
 
 def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
-    unproven = successors = proven = running = starting = processors = awaited = starts = 0
+    unproven = successors = proven = running = starting = processors = awaited = starts = jobs = 0
     work = leaving = possible = 0.0
     counted: list[TargetReport] = []
     for report in reports:
@@ -188,6 +199,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
             successors += row.successors
             taken += row.processors_claimed
             starts += row.starts + row.machines_starting
+            jobs += row.jobs_unproven
             awaited += row.processors_awaited
             leaving += row.processors_leaving * report.weight
             possible += row.processors_possible * report.weight
@@ -211,6 +223,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         work_possible=possible,
         processors_awaited=awaited,
         launched=starts,
+        jobs_unproven=jobs,
     )
 
 
@@ -218,7 +231,9 @@ def _maxima(reports: Collection[TargetReport]) -> Maxima:
     rows = [report.row for report in reports]
     proofs = [at for row in rows if (at := row.proof_at) is not None]
     starts = [at for row in rows if (at := row.proof_started_at) is not None]
-    answers = [QueueAnswer(at, row.waiting) for row in rows if (at := row.waiting_at) is not None]
+    answers = [
+        QueueAnswer(at, row.waiting, row.asking_seconds) for row in rows if (at := row.waiting_at) is not None
+    ]
     return Maxima(
         answer=max(answers, default=QueueAnswer()),
         proof_at=max(proofs, default=NEVER),
@@ -236,7 +251,7 @@ def _has_same_counts(before: TargetReport, report: TargetReport) -> bool:
     was, row = before.row, report.row
     if row.tickets or row.proofs or row.noworks or row.uncontradicted or row.claim != NO_CLAIM:
         return False
-    return replace(before, row=replace(was, window=row.window)) == report
+    return not row.jobs_set_aside and replace(before, row=replace(was, window=row.window)) == report
 
 
 def _is_candidate(report: TargetReport) -> bool:
@@ -307,10 +322,27 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """How many more machines may start for each proof."""
     answer: QueueAnswer
     """The newest in any row, however old."""
+    jobs_unproven: int = 0
+    """Counted jobs whose machines have no verdict yet."""
+    jobs_set_aside: int = 0
+    """The part of the count that machines could not take."""
     waiting: int | None = None
     """How many jobs wait; None if that is not known."""
+    jobs_unserved: int | None = None
+    """How many of those need a machine; None also before version 4 of the rules."""
     wanted: int = 0
-    """How many of those jobs no machine has been started for."""
+    """How many more machines of the smallest size the jobs need."""
+
+    @property
+    def has_known_jobs(self) -> bool:
+        """Whether counted jobs wait for a machine, so that nothing is gained by patience."""
+        return bool(self.jobs_unserved) and self.state is WindowState.OPEN
+
+    @property
+    def needs_probe(self) -> bool:
+        """Whether machines found nothing in the last window, so that a count alone starts none."""
+        is_probing = self.state is WindowState.PROBING and self.window.streak > 0
+        return is_probing or self.state is WindowState.BACK_OFF
 
     @property
     def is_paused(self) -> bool:
@@ -347,6 +379,7 @@ def status_from_totals(
         nowork_life_seconds=max(0.0, nowork_life_seconds),
         gain=gain,
         answer=answer,
+        jobs_set_aside=max(totals.set_aside.values(), default=0),
         **totals.sums._asdict(),
     )
 

@@ -30,6 +30,8 @@ CHECK_SECONDS = 5.0
 """How long to wait for the file system of a program."""
 KILL_SECONDS = 0.5
 """How long to wait for a killed command to end."""
+DRAIN_SECONDS = 0.25
+"""How long the output is still read after a command has exited and left a child behind."""
 QUOTE_CHARACTERS_MAX = 200
 SECRET_CHARACTERS_MIN = 4
 """Shorter parts of arguments are not hidden, or `-n 1` would hide the digits of a message."""
@@ -52,6 +54,9 @@ class _Run(asyncio.SubprocessProtocol):
         self.errors = bytearray()
         """The end of its standard error."""
         self.output_ended = asyncio.Event()
+        """Set when it has printed too much, or closed its output."""
+        self.ended = asyncio.Event()
+        """Set when it has printed too much, or exited. A child that it leaves may keep its output open."""
         self.exited = asyncio.Event()
         self.closed = asyncio.Event()
         """Set when it has exited, and all that it printed has been read."""
@@ -63,6 +68,7 @@ class _Run(asyncio.SubprocessProtocol):
             self.output += data
             if len(self.output) > BYTES_MAX:
                 self.output_ended.set()
+                self.ended.set()
 
     def pipe_connection_lost(self, fd: int, _error: Exception | None) -> None:
         if fd == _STDOUT:
@@ -70,6 +76,7 @@ class _Run(asyncio.SubprocessProtocol):
 
     def process_exited(self) -> None:
         self.exited.set()
+        self.ended.set()
 
     def connection_lost(self, _error: Exception | None) -> None:
         self.closed.set()
@@ -103,16 +110,18 @@ class CommandRunner:
             child, run = await self._start(line)
             try:
                 async with asyncio.timeout(seconds):
-                    await run.output_ended.wait()
-                    if len(run.output) > BYTES_MAX:
-                        text = f"printed more than {BYTES_MAX} bytes"
-                        raise self._error("too-large", text, f"it must print only {self._prints}")
-                    await run.exited.wait()
+                    await run.ended.wait()
+                with suppress(TimeoutError):  # what it printed may still be on its way
+                    async with asyncio.timeout(DRAIN_SECONDS):
+                        await run.output_ended.wait()
             except TimeoutError:
                 text = f"timed out after {seconds:g} s{_last_error(run, line)}"
                 raise self._error("timeout", text, "run it by hand to see why") from None
             finally:
                 await _kill(child, run)
+        if len(run.output) > BYTES_MAX:
+            text = f"printed more than {BYTES_MAX} bytes"
+            raise self._error("too-large", text, f"it must print only {self._prints}")
         if code := child.get_returncode():
             end = f"failed with exit code {code}" if code > 0 else f"was killed by signal {-code}"
             raise self._error("command-failed", end + _last_error(run, line), BY_HAND)

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from vacnet.agent.queue import TIMEOUT_SECONDS
+import math
+import re
+
+from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.fetch.commands import CommandRunner, program_of, quote_output
 from vacnet.machines.driver import UnavailableError
 
 WAITING_MAX = 999_999_999
 """A larger answer counts as this, which fits into a target's row."""
-ANSWER = "one whole number, the jobs that wait"
+ANSWER = "one number, the jobs that wait"
+_NUMBER = re.compile(rb"[0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?")
+"""As monitoring systems print counts: `3`, `3.0` or `1e+06`. A part of a job counts as one."""
 
 
 class JobCounter:
@@ -21,7 +26,7 @@ class JobCounter:
         """Return how many jobs wait.
 
         Raises:
-            UnavailableError: the command fails, or prints anything but one whole number.
+            UnavailableError: the command fails, or prints anything but one number.
         """
         try:
             return _parse_count(await self._runner.run(line, TIMEOUT_SECONDS), line)
@@ -32,9 +37,8 @@ class JobCounter:
 
 def _parse_count(output: bytes, line: str) -> int:
     output = output.strip()
-    if output.isdigit():
-        digits = output.lstrip(b"0") or b"0"
-        return WAITING_MAX if len(digits) > len(str(WAITING_MAX)) else int(digits)
+    if _NUMBER.fullmatch(output):
+        return math.ceil(min(WAITING_MAX, float(output)))
     printed = f"`{quote_output(output, line)}`" if output else "nothing"
     if breaks := output.count(b"\n"):
         printed = f"{breaks + 1} lines, the last one {printed}"

@@ -84,6 +84,14 @@ def is_urgent(before: TargetRow | None, after: TargetRow, owner: str) -> bool:
     return not after.gone and (held or opened or taken or queue_changed or takes_back)
 
 
+def is_same_answer(before: TargetRow | None, after: TargetRow, now: float) -> bool:
+    """Return whether a row only repeats the answer of its target's queue."""
+    if before is None or before.waiting_at is None or before.waiting_at == after.waiting_at:
+        return False
+    repeated = replace(before, waiting_at=after.waiting_at, asking_seconds=after.asking_seconds)
+    return _is_same(codec.target_to_wire(repeated, 1, now), codec.target_to_wire(after, 1, now))
+
+
 def _is_same(old: WireTarget, new: WireTarget) -> bool:
     """Return whether two rows are equal, except for times that differ by less than a second."""
     ages = [(getattr(old, name) or 0, getattr(new, name) or 0) for name in codec.AGES]
@@ -146,8 +154,10 @@ class Broadcaster:
         else:  # a minor change that was undone in the meantime need not be announced
             self._waiting_row = row if change is ChangeSize.MINOR else None
 
-    def set_target(self, row: TargetRow) -> None:
+    def set_target(self, row: TargetRow, *, at_once: bool = False) -> None:
         """Set the row of a target, and announce it if it has changed and there is room for it.
+
+        With `at_once`, any change is urgent.
 
         Raises:
             ValueError: the name is empty, too long or not printable.
@@ -157,6 +167,8 @@ class Broadcaster:
         if row == (before := me.targets.find(row.target)):
             return
         change = compare_target_rows(before, row, me.name, self._core.now)
+        if at_once:
+            change = ChangeSize.URGENT
         if change is ChangeSize.MINOR:
             self._waiting_copies[row.target] = row
         elif change is not ChangeSize.NONE and self._write_target(row):
@@ -214,6 +226,8 @@ class Broadcaster:
             span = page.start, page.end, page.latest
             message = Announce(*span, self._urgent, page.factory, page.rows, padding)
             core.send(kind, message, to, urgent=self._urgent)
+        news = (name for name, version in core.me.versions.items() if version > self._announced)
+        core.table.announced.update((name, core.me.targets[name]) for name in news)
         self._announced_before, self._announced, self._urgent = self._announced, core.me.version, False
         self._announced_at, self._announce_at = now, math.inf
         jitter = core.rng.uniform(1 - constants.JITTER, 1 + constants.JITTER)
@@ -271,5 +285,6 @@ class Broadcaster:
         for name in gone:
             del me.targets[name], me.versions[name]
             self._waiting_copies.pop(name, None)
+            self._core.table.announced.pop(name, None)
         self._core.begin_epoch(me.epoch + 1)
         return True

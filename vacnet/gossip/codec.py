@@ -25,6 +25,8 @@ from vacnet.gossip.rows import (
 )
 
 MIB = 1 << 20
+ASKS_LAST, DOUBTED = 1, 2
+"""The bits of a row's `marks`."""
 _ASKING = tuple(Asking)
 AGES = (
     "claim_age",
@@ -156,6 +158,12 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         processors_awaited=clamp(row.processors_awaited),
         processors_leaving=clamp(row.processors_leaving),
         processors_possible=clamp(row.processors_possible),
+        asking_time=clamp(round(row.asking_seconds * 10), constants.U7_MAX),
+        jobs_served=clamp(row.jobs_served),
+        jobs_unproven=clamp(row.jobs_unproven, constants.CODE_MAX),
+        jobs_set_aside=clamp(row.jobs_set_aside),
+        unneeded=clamp(row.unneeded, constants.U7_MAX),
+        marks=ASKS_LAST * row.asks_last + DOUBTED * row.doubted,
     )
 
 
@@ -202,6 +210,13 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         processors_awaited=wire.processors_awaited,
         processors_leaving=wire.processors_leaving,
         processors_possible=wire.processors_possible,
+        asking_seconds=wire.asking_time / 10,
+        asks_last=bool(wire.marks & ASKS_LAST),
+        jobs_served=wire.jobs_served,
+        jobs_unproven=wire.jobs_unproven,
+        jobs_set_aside=wire.jobs_set_aside,
+        unneeded=wire.unneeded,
+        doubted=bool(wire.marks & DOUBTED),
     )
 
 

@@ -158,6 +158,8 @@ EVIDENCE_MAX: Final = 8
 """Factories that a SYNC asks about. Each takes 24 bytes in the DIGEST."""
 ROWS_MAX: Final = 64
 """Rows or origins in one datagram. In practice, no more than 25 fit."""
+U7_MAX: Final = 127
+"""The largest number that takes one byte."""
 CODE_MAX: Final = 65_535
 """The largest 2-byte integer of MessagePack, for codes, flags and rule versions."""
 ASK_AFTER_BEATS: Final = 1.5

@@ -29,6 +29,7 @@ from msgspec import Meta, Struct
 from vacnet.gossip import constants
 from vacnet.gossip.security import VERSION, Reject, Rejected
 
+U7 = Annotated[int, Meta(ge=0, le=constants.U7_MAX)]
 U8 = Annotated[int, Meta(ge=0, le=255)]
 U16 = Annotated[int, Meta(ge=0, le=constants.CODE_MAX)]
 U32 = Annotated[int, Meta(ge=0, le=constants.U32_MAX)]
@@ -143,6 +144,12 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     processors_awaited: U32 = 0
     processors_leaving: U32 = 0
     processors_possible: U32 = 0
+    asking_time: U7 = 0
+    jobs_served: U32 = 0
+    jobs_unproven: U16 = 0
+    jobs_set_aside: U32 = 0
+    unneeded: U7 = 0
+    marks: U7 = 0
 
 
 class WireFactory(Struct, array_like=True, frozen=True):

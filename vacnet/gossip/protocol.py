@@ -184,15 +184,17 @@ class Gossip:
         self._core.now = now
         self._broadcaster.set_factory(row)
 
-    def set_target_row(self, row: TargetRow, now: float) -> None:
+    def set_target_row(self, row: TargetRow, now: float, *, at_once: bool = False) -> None:
         """Publish what this factory says about a target, unless it already offers 256 others.
+
+        With `at_once`, any change is urgent.
 
         Raises:
             ValueError: the name is empty, too long or not printable.
         """
         self._core.now = now
         epoch = self.epoch
-        self._broadcaster.set_target(row)
+        self._broadcaster.set_target(row, at_once=at_once)
         if self.epoch != epoch:
             self._greet_all()
 

@@ -267,6 +267,20 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Processors of machines that were asked to leave."""
     processors_possible: int = 0
     """Processors that this factory could give to the target if it had no other machines; 0 if not known."""
+    asking_seconds: float = 0.0
+    """How long the command took to give that answer."""
+    asks_last: bool = False
+    """Whether its host is draining, and so may soon be gone."""
+    jobs_served: int = 0
+    """Counted jobs that machines were started for since the factory started. Only differences matter."""
+    jobs_unproven: int = 0
+    """Those of them whose machines have no verdict yet."""
+    jobs_set_aside: int = 0
+    """The part of the count that its machines could not take; belongs to `window`."""
+    unneeded: int = 0
+    """How little other targets need this host: the tenths of it that each cannot use, added up; 0 to 127."""
+    doubted: bool = False
+    """Whether a machine has lately failed here, missed jobs or been late."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):

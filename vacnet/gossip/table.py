@@ -253,6 +253,8 @@ class Table:
             buckets=self._buckets,
         )
         self.me.reported = Liveness.LIVE
+        self.announced: dict[str, TargetRow] = {}
+        """This factory's rows as the others know them; those in `me` may be two seconds newer."""
         self.factories: dict[str, Member] = {row.name: self.me}
         self._by_id: list[dict[bytes, Member]] = [{} for _ in self._buckets]
         """The factories by id, in buckets, so that comparing two tables need not read all of them."""

@@ -20,7 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.events import Notify
-from vacnet.agent.scheduler import OPEN_TICKET
+from vacnet.agent.starts import OPEN_TICKET
 from vacnet.config.model import Model, Target
 from vacnet.machines import directory
 from vacnet.machines.driver import Driver, MachineStatus

@@ -146,6 +146,7 @@ def read_site(files: Sequence[SourceFile]) -> Reading:
         seconds=HOUR_SECONDS * float(str(top.get("hours", 6))),
     )
     _check_site(reader, site)
+    site = _with_slots_of_targets(site, reader)
     if not reader.problems:
         try:
             site = with_traces(site, traces, float(str(top.get("trace_from_hour", 0))))
@@ -201,6 +202,16 @@ def _payloads(reader: Reader, traces: dict[str, TraceSource]) -> Iterator[tuple[
             text, remedy = "this payload has no trace", 'add trace = "FILE.swf", or remove this setting'
             reader.add_problem((*path, "trace_groups"), "scenario.no-trace", text, remedy)
         yield name, Payload(**values)  # type: ignore[arg-type] # each was converted by its check
+
+
+def _with_slots_of_targets(site: Site, reader: Reader) -> Site:
+    """Let machines take as many jobs as their target says, unless their payload says otherwise."""
+    payloads = {
+        target.name: replace(site.payload(target.name), jobs_per_processor=target.jobs_per_processor)
+        for target in site.targets
+        if target.jobs_per_processor and "jobs_per_processor" not in reader.table(("payloads", target.name))
+    }
+    return replace(site, payloads={**site.payloads, **payloads})
 
 
 def _check_site(reader: Reader, site: Site) -> None:

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from msgspec.structs import replace
-
 from vacnet.agent.capacity import ScheduledTarget
-from vacnet.agent.queue import QueueWatch
+from vacnet.agent.queues.asking import QueueWatch
 from vacnet.agent.scheduler import WORKERS_VERSION
 from vacnet.api.why import QueueFacts
 from vacnet.decide.target_status import NEVER, TargetReport, TargetStatus
@@ -30,12 +28,12 @@ def queue_of(target: ScheduledTarget, rule_version: int, now: float) -> QueueFac
         asked_ago=None if at == NEVER else max(0.0, now - at),
         claimed=claimed_machines(status.target, status.claims),
         fails_on=tuple(sorted(failing)),
+        set_aside=min(status.jobs_set_aside, status.waiting or 0),
+        unserved=status.jobs_unserved,
     )
 
 
-def as_observed(
-    status: TargetStatus, reports: Collection[TargetReport], rule_version: int, now: float
-) -> TargetStatus:
+def as_observed(status: TargetStatus, reports: Collection[TargetReport], rule_version: int) -> TargetStatus:
     """Return the status with what the queue says, for an observer.
 
     It does not know `work_seconds`, so the newest answer counts as long as a live factory can ask.
@@ -43,5 +41,4 @@ def as_observed(
     can_ask = any(one.live and one.row.asking is Asking.ABLE for one in reports)
     if rule_version < WORKERS_VERSION or not can_ask or status.answer.at == NEVER:
         return status
-    as_if_new = replace(status, answer=status.answer._replace(at=now))
-    return replace(QueueWatch(since=now).apply(as_if_new, now), answer=status.answer)
+    return QueueWatch().apply_version_3(status)

@@ -322,6 +322,9 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.QUEUE_UNANSWERED: "waiting for the first answer of work_command",
     Rule.QUEUE_EMPTY: "work_command says that no job is waiting",
     Rule.QUEUE_SERVED: _served,
+    Rule.ORDER_OTHER_HOST: (
+        "hosts that are fuller or less needed by other targets go first; this one takes what they leave"
+    ),
     Rule.CLAIM_OUTBID: "other factories have started the machines that were needed",
     Rule.CAP_CLAIMED: (
         "this factory will start a machine in a moment, unless other factories start enough first"

@@ -390,7 +390,7 @@ class ObserverView(msgspec.Struct):
             window = merge_windows(name, [initial_window(now), *(report.row.window for report in reports)])
             status = status_of(target.definition, window, reports, now)
             target.space.totals = TargetTotals(window.identity, reports)
-            target.space.status = as_observed(status, reports, scheduler.members(now).rule_version, now)
+            target.space.status = as_observed(status, reports, scheduler.members(now).rule_version)
         view = ViewBuilder(scheduler, self.activity, now).view()
         factories = tuple(factory for factory in view.factories if not factory.itself)
         targets = tuple(

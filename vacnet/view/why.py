@@ -45,6 +45,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
     )
     lacks_room = target.reason is not None and target.reason.rule == Rule.FIT_NONE
     counts = tuple(_counts(report, status, now) for report in (own, *target.space.others()))
+    order = _host_order(scheduler, target, now)
     return Why(
         target=name,
         factory=settings.factory,
@@ -54,7 +55,8 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         window=_window(target, now),
         has=counts,
         next_ticket=_next_ticket(status),
-        candidates=_candidates(name, status, counts),
+        candidates=() if order else _candidates(name, status, counts),
+        host_order=order,
         growth=_growth(scheduler, target) if status.state is WindowState.OPEN else None,
         kept=_room(scheduler, target, now) if name in scheduler.large else None,
         reason=explain_target(scheduler, target, now),
@@ -149,6 +151,14 @@ def _candidates(name: str, status: TargetStatus, counts: Sequence[FactoryCounts]
     able = (one.factory for one in counts if one.live and one.can > 0)
     lots = sorted((priority(name, status.window, factory, ticket), factory) for factory in able)
     return tuple(Candidate(factory, f"{lot:016x}", rank) for rank, (lot, factory) in enumerate(lots))
+
+
+def _host_order(scheduler: Scheduler, target: ScheduledTarget, now: float) -> tuple[str, ...]:
+    status = target.status
+    is_counted = status.jobs_unserved is not None and status.state is WindowState.OPEN
+    is_packed = scheduler.packs and status.state in {WindowState.GROWING, WindowState.OPEN}
+    places = scheduler.turns(now).places(target) if is_counted or is_packed else {}
+    return tuple(sorted(places.keys() & status.candidates, key=places.__getitem__))
 
 
 def _growth(scheduler: Scheduler, target: ScheduledTarget) -> GrowthFacts:

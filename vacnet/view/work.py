@@ -42,7 +42,8 @@ def effect_of_waking(agent: Agent, name: str, now: float) -> WakeResult:
 def commands_in_use(agent: Agent) -> dict[str, str]:
     """Return the `work_command` of each target. None is used while the space follows older rules."""
     targets = agent.scheduler.targets.items()
-    return {name: one.definition.work_command for name, one in targets if one.local.queue.since is not None}
+    asked = ((name, one) for name, one in targets if one.local.queue.since is not None)
+    return {name: one.definition.work_command for name, one in asked if not one.local.queue.is_held}
 
 
 def startable_targets(agent: Agent) -> frozenset[str]:

@@ -96,6 +96,8 @@ const targetRow = shape([
   ["hold", orNil(hold), null], ["starts", u32, 0], ["found_hundredths", u32, 0],
   ["successors", u32, 0], ["asking", whole(0, 255), 0], ["waiting", u32, 0], ["waiting_age", orNil(u32), null],
   ["processors_awaited", u32, 0], ["processors_leaving", u32, 0], ["processors_possible", u32, 0],
+  ["asking_time", whole(0, 127), 0], ["jobs_served", u32, 0],
+  ["jobs_unproven", whole(0, 65535), 0], ["jobs_set_aside", u32, 0], ["unneeded", whole(0, 127), 0], ["marks", whole(0, 127), 0],
 ]);
 
 const factoryRow = shape([

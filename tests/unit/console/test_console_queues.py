@@ -78,7 +78,7 @@ def test_older_rules_keep_the_command_unused(monkeypatch):
 
 
 def test_taking_back_is_shown_for_both_sides():
-    run = three(3, 4).until(420)
+    run = three(3, 4).until(340)
     assert sum(one.leaving for one in why(run, "rq").has) == 9
     assert sum(one.awaited for one in why(run, "dask").has) == 6
     seen = [*targets(run).values(), *observed(run).values()]

@@ -29,18 +29,22 @@ def command(tmp_path, script):
         (r"printf '\n  0012 \r\n'", 12),
         ("echo $#", 3),
         ("yes | head -c 1000000 >&2; echo 7", 7),
+        ("echo 3.0", 3),
+        ("echo 0.5", 1),
+        ("echo 1e+06", 1_000_000),
+        ("echo 1e999", WAITING_MAX),
         ("echo 9999999999", WAITING_MAX),
         ("printf 1%05000d 0", WAITING_MAX),
     ],
 )
-async def test_one_whole_number_is_an_answer(tmp_path, script, waiting):
+async def test_one_number_is_an_answer(tmp_path, script, waiting):
     assert await JobCounter().count(command(tmp_path, script)) == waiting
 
 
 FAILURES = {
     "nothing": ("true", "queue.no-number"),
     "negative": ("echo -1", "queue.no-number"),
-    "fraction": ("echo 1.5", "queue.no-number"),
+    "not a number": ("echo NaN", "queue.no-number"),
     "two": ("echo 1; echo 2", "queue.no-number"),
     "other digits": (r"printf '\331\243'", "queue.no-number"),
     "binary": (r"printf '\377\033[2J'", "queue.no-number"),
@@ -67,8 +71,9 @@ async def test_a_command_that_hangs_is_killed_with_its_children(tmp_path, monkey
     await until(lambda: _has_ended(int((tmp_path / "child").read_text())))
 
 
-async def test_a_command_that_answers_leaves_no_children(tmp_path):
-    line = command(tmp_path, f"sleep 600 >/dev/null & echo $! >{tmp_path}/child; echo 1")
+@pytest.mark.parametrize("output", [">/dev/null", ""], ids=["closes its output", "keeps it open"])
+async def test_a_command_that_answers_leaves_no_children(tmp_path, output):
+    line = command(tmp_path, f"sleep 600 {output} & echo $! >{tmp_path}/child; echo 1")
     assert await JobCounter().count(line) == 1
     await until(lambda: _has_ended(int((tmp_path / "child").read_text())))
 

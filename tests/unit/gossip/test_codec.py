@@ -107,7 +107,8 @@ LONGEST = TargetRow(
     tickets=(1 << 64) - 1, claim=-2, claim_at=0.0, message_at=0.0, proof_at=0.0, proof_started_at=0.0,
     proof_age_seconds=4e8, nowork_life_seconds=4e8, error_at=0.0, verdict_at=0.0, digest=b"d" * 64,
     asking=Asking.FAILED, waiting=1 << 31, waiting_at=0.0, processors_awaited=1 << 31,
-    processors_leaving=1 << 31, processors_possible=1 << 31,
+    processors_leaving=1 << 31, processors_possible=1 << 31, asking_seconds=12.7, asks_last=True,
+    jobs_served=1 << 31, jobs_unproven=65535, jobs_set_aside=1 << 31, unneeded=127, doubted=True,
     hold=Hold((1 << 32) - 1, "a" * 253, 0.0, held=True, reason="r" * 64),
 )  # fmt: skip
 

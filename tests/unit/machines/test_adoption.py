@@ -12,7 +12,7 @@ from tests.unit.machines.samples import HOST, spec
 from tests.unit.machines.toy_engine import ToyObject, ToyRuntime
 from tests.unit.record.record_samples import accounting_rows
 from vacnet.agent.events import MachineAdopted, MachineEnded, MachineProved, MachineStarted, Ticket
-from vacnet.agent.scheduler import OPEN_TICKET
+from vacnet.agent.starts import OPEN_TICKET
 from vacnet.gossip.rows import BackoffWindow, initial_window
 from vacnet.machines.driver import MachineStatus
 from vacnet.machines.lifecycle import State

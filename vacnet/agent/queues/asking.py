@@ -1,0 +1,162 @@
+"""Targets whose queue can say how many jobs wait: who runs `work_command`, and how long an answer counts.
+
+The first live factory by hash asks, and its row carries the answer to all others. A factory that drains, or
+whose command failed, goes to the end of the line. The second in line also asks when no answer has come for a
+while, because the first may hang or be dead. Asking twice does no harm, so nothing is claimed.
+"""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections.abc import Collection
+from functools import partial
+
+import msgspec
+from msgspec.structs import replace
+
+from vacnet.config.model import Target
+from vacnet.decide.backoff import WindowState
+from vacnet.decide.target_status import TargetReport, TargetStatus
+from vacnet.decide.tickets import priority
+from vacnet.gossip.rows import Asking, initial_window
+
+TIMEOUT_SECONDS = 10.0
+"""How long the command may take."""
+VALID_PERIODS = 3.0
+"""An answer counts for this many times `work_seconds`."""
+OVERDUE_PERIODS = 1.5
+"""The second in line asks when the newest answer of another factory is this many times `work_seconds` old."""
+RETRY_SECONDS = 60.0
+"""A command that keeps failing is run less and less often, down to once in this time."""
+RETRY_PERIODS = 4
+"""All other factories together check whether it works again once in this many times `work_seconds`."""
+GAP_SECONDS_MIN = 1.0
+"""However often a hook wakes the target, a factory asks only once in this time."""
+SAME_SECONDS = 0.9
+"""Two rows may give times this far apart for the same answer. So new answers are at least a second apart."""
+_ANY_WINDOW = initial_window(0.0)
+
+
+class QueueWatch(msgspec.Struct):
+    """This factory's part in asking one target's queue."""
+
+    waiting: int = 0
+    answered_at: float | None = None
+    asking_seconds: float = 0.0
+    """With `waiting`: the last answer that this factory got itself, and how long that took."""
+    failures: int = 0
+    """How often in a row the command has failed."""
+    since: float | None = None
+    """Since when answers are expected; None without a command, or while the space follows older rules."""
+    is_held: bool = False
+    """Whether the target is held, so that this factory does not ask."""
+    asks_last: bool = False
+    due: float = math.inf
+    """When to check again whether it is this factory's turn."""
+    is_wanted_now: bool = False
+    """Whether somebody said that there is work, so that this factory asks even out of turn."""
+    _asked_at: float = -math.inf
+    _is_asking: bool = False
+    _first: tuple[str, float] = ("", -math.inf)
+    """The first factory in line, and since when it is known to be."""
+    _seen_at: float = -math.inf
+    _verdicts_then: int = 0
+    """With `_seen_at`: the newest answer in the space, and how many verdicts there were when it arrived."""
+
+    @property
+    def asking(self) -> Asking:
+        if self.is_held:
+            return Asking.NO_COMMAND
+        return Asking.FAILED if self.failures else Asking.ABLE
+
+    def enable(self, now: float, *, is_enabled: bool, is_held: bool, asks_last: bool) -> bool:
+        """Begin or cease to use the command; return whether that is a change."""
+        if (is_enabled, is_held, asks_last) == (self.since is not None, self.is_held, self.asks_last):
+            return False
+        if not is_enabled:
+            self.since, self.due = None, math.inf
+        elif self.since is None or is_held != self.is_held:
+            self.since, self.due, self.failures = now, now, 0
+        self.is_held, self.asks_last = is_held, asks_last
+        return True
+
+    def restart(self, now: float) -> None:
+        """Begin again, because the command or its interval may have been edited."""
+        if self.since is not None:
+            self.since, self.due, self.failures = now, now, 0
+
+    def ask_soon(self, now: float) -> None:
+        if self.since is not None and not self.is_held:
+            self.is_wanted_now, self.due = True, min(self.due, max(now, self._asked_at + GAP_SECONDS_MIN))
+
+    def record(self, waiting: int | None, now: float) -> None:
+        """Record the command's answer; None if it failed."""
+        self._is_asking, self.failures = False, self.failures + 1 if waiting is None else 0
+        if waiting is not None:
+            self.waiting, self.answered_at = waiting, now
+            self.asking_seconds = min(TIMEOUT_SECONDS, now - self._asked_at)
+
+    def should_ask(self, target: Target, factory: str, reports: Collection[TargetReport], now: float) -> bool:
+        """Return whether to run the command now. If so, `record` must follow."""
+        if now < self.due:
+            return False
+        if self._is_asking and now < self._asked_at + 2 * TIMEOUT_SECONDS:
+            self.due = now + 1.0
+            return False
+        self.due = now + target.work_seconds
+        if self.is_held or not (self.is_wanted_now or self._has_turn(target, factory, reports, now)):
+            return False
+        self._asked_at, self._is_asking, self.is_wanted_now = now, True, False
+        return True
+
+    def _has_turn(self, target: Target, factory: str, reports: Collection[TargetReport], now: float) -> bool:
+        able = (report for report in reports if report.live and report.row.asking is not Asking.NO_COMMAND)
+        line = heapq.nsmallest(2, able, key=partial(_place_in_line, target))
+        first = line[0].factory if line else ""
+        if first != self._first[0]:
+            self._first = first, now
+        if self.failures:
+            seconds = min(RETRY_SECONDS, target.work_seconds * 2.0 ** min(self.failures - 1, 30))
+            if first != factory:
+                seconds = max(RETRY_SECONDS, RETRY_PERIODS * target.work_seconds * len(reports))
+            return now >= self._asked_at + seconds
+        if factory not in {report.factory for report in line}:
+            return False
+        if sum(report.row.asking is Asking.FAILED for report in reports) > 1:  # the queue may be down
+            return first == factory and now > self._first[1]
+        last = max(line[0].row.waiting_at or -math.inf, self.since or now, self._first[1])
+        return first == factory or now >= last + OVERDUE_PERIODS * target.work_seconds
+
+    def expires_at(self, status: TargetStatus) -> float:
+        """Return until when the target is not probed by machines."""
+        if self.since is None:
+            return -math.inf
+        return max(status.answer.at, self.since) + VALID_PERIODS * status.target.work_seconds
+
+    def has_answer(self, status: TargetStatus, now: float) -> bool:
+        """Return whether the newest answer in the space counts."""
+        return self.since is not None and now < status.answer.at + VALID_PERIODS * status.target.work_seconds
+
+    def without_answer(self, status: TargetStatus, now: float) -> TargetStatus:
+        """Return the status while no answer counts: nothing starts if the first is still to come."""
+        if now >= self.expires_at(status) or status.state is WindowState.BACK_OFF:
+            return status
+        return replace(status, state=WindowState.EMPTY, available=0)
+
+    def apply_version_3(self, status: TargetStatus) -> TargetStatus:
+        """Return the status with what the queue says, for a space that has older factories."""
+        at, waiting, _ = status.answer
+        verdicts = status.launched - status.unproven
+        if at > self._seen_at + SAME_SECONDS:
+            self._seen_at, self._verdicts_then = at, verdicts
+        # A machine with a verdict since the answer has taken a job that was counted, or found it gone.
+        served = status.unproven + max(0, verdicts - self._verdicts_then)
+        status = replace(status, waiting=waiting, wanted=max(0, waiting - served))
+        if not waiting:
+            return replace(status, state=WindowState.EMPTY, available=0)
+        return status if status.needs_probe else replace(status, state=WindowState.OPEN)
+
+
+def _place_in_line(target: Target, report: TargetReport) -> tuple[Asking, bool, int]:
+    return report.row.asking, report.row.asks_last, priority(target.name, _ANY_WINDOW, report.factory, 0)

@@ -1,0 +1,75 @@
+"""Jobs that a queue counts, but that no machine can take: those for another label, or due tomorrow.
+
+A machine that found no work is judged by the first answer after its end. If the queue was empty meanwhile,
+it lost a race, which means nothing. Otherwise it *missed* jobs, and the part of the count that machines were
+started for is set aside. Jobs above that part are served as usual. When the count falls, the queue is moving
+after all, and the part shrinks faster than the count does.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+
+import msgspec
+
+from vacnet.agent.own_machine import OwnMachine
+from vacnet.decide.target_status import TargetStatus
+
+RELEASED_PER_JOB = 3
+"""For each job that leaves the count, so many are no longer set aside."""
+ZERO_LIVES = 2.0
+"""A count of zero must last for so many lives of a machine without work, which may be holding the jobs."""
+COUNTS_KEPT = 1024
+
+
+class _Count(msgspec.Struct, frozen=True):
+    read_at: float
+    waiting: int
+    tried: int
+    """Jobs that were set aside or had a machine just before."""
+
+
+class SetAside(msgspec.Struct):
+    """What this factory's own machines have shown about one target's count, in the current window."""
+
+    jobs: int = 0
+    stayed: int = 0
+    """The lowest count since the last machine that missed jobs was started."""
+    _missed_at: float = -math.inf
+    _zero_since: float = math.inf
+    _counts: deque[_Count] = msgspec.field(default_factory=lambda: deque(maxlen=COUNTS_KEPT))
+
+    def begin(self, jobs: int, now: float) -> None:
+        """Begin a window in which so many jobs are set aside."""
+        self.jobs = self.stayed = jobs
+        self._missed_at = now
+
+    def read_answer(self, status: TargetStatus, tried: int, now: float) -> None:
+        """Note a new answer, and release jobs if the count has fallen."""
+        waiting, asked_at = status.answer.waiting, status.answer.asked_at
+        self._counts.append(_Count(now, waiting, tried))
+        self._zero_since = math.inf if waiting else min(self._zero_since, asked_at)
+        has_lasted = asked_at > self._zero_since + ZERO_LIVES * status.nowork_life_seconds
+        if waiting < self.stayed and (waiting or has_lasted or has_found_work(status, self._missed_at)):
+            self.jobs = max(0, self.jobs - RELEASED_PER_JOB * (self.stayed - waiting))
+            self.stayed = waiting
+
+    def judge(self, machine: OwnMachine, status: TargetStatus, now: float) -> bool:
+        """Return whether a machine that found no work has missed jobs, and set those aside."""
+        counts: list[_Count] = []
+        for count in reversed(self._counts):
+            counts.append(count)
+            if count.read_at <= machine.created_at:
+                break
+        has_had_rivals = status.machines_running > 0 or has_found_work(status, machine.created_at)
+        stayed = min(count.waiting for count in (counts if has_had_rivals else (counts[0], counts[-1])))
+        if stayed:
+            tried = stayed if status.needs_probe else max(self.jobs, *(count.tried for count in counts))
+            self.jobs, self.stayed, self._missed_at = min(stayed, tried), stayed, now
+        return stayed > 0
+
+
+def has_found_work(status: TargetStatus, since: float) -> bool:
+    """Return whether any machine of the target has shown work since a time."""
+    return (status.proof_at or -math.inf) >= since

@@ -1,0 +1,133 @@
+"""Starts the machines of a target that the scheduler has chosen, or claims them first."""
+
+from __future__ import annotations
+
+import math
+from random import Random
+from uuid import UUID
+
+import msgspec
+from msgspec.structs import replace
+
+from vacnet.agent.capacity import Capacity, ScheduledTarget
+from vacnet.agent.events import Effect, StartMachine, Ticket
+from vacnet.agent.own_machine import OwnMachine
+from vacnet.api.rules import Reason, Rule
+from vacnet.decide import placement, tickets
+from vacnet.decide.backoff import WindowState
+
+OPEN_TICKET = -1
+"""Ticket number of a machine started on an open target."""
+
+
+class Starts(msgspec.Struct, frozen=True, kw_only=True):
+    """What one decision needs to start machines; `Scheduler` explains the fields."""
+
+    capacity: Capacity
+    effects: list[Effect]
+    rng: Random
+    by_size: bool
+    pause: float
+    space_processors: int
+    space_free: int
+    now: float
+
+    def claim_or_start(self, target: ScheduledTarget) -> None:
+        """Start a machine if the target is open and all hosts together cannot start too many; else claim."""
+        claim, status = target.claim, target.status
+        processors = self._size(target, status.jobs_unserved)
+        is_open = status.state is WindowState.OPEN
+        if is_open and not (tickets.is_capped(target.definition) or self._has_few_jobs(target)):
+            self._start(target, OPEN_TICKET, processors)
+            return
+        machines = self._claimable(target, processors) if is_open else 1
+        claim.claim(status, processors, machines, self.now, alone=self.capacity.host.contact.is_alone)
+        numbers = {"ticket": claim.ticket, "processors": claim.processors}
+        target.reason = Reason(target.name, Rule.CHOSEN, numbers=numbers)
+
+    def start_turn(self, target: ScheduledTarget) -> None:
+        """Start all machines that fall to this factory, for the jobs that its queue has counted."""
+        definition = target.definition
+        each = definition.jobs_per_machine(definition.min_processors)
+        jobs = min(target.status.jobs_unserved or 0, target.turn.machines * each)
+        while jobs > 0 and self.capacity.can_start(target, self.now):
+            processors = self._size(target, jobs)
+            self._start(target, OPEN_TICKET, processors)
+            jobs -= definition.jobs_per_machine(processors)
+
+    def start_claimed(self, target: ScheduledTarget) -> bool:
+        """Start the claimed machines, as far as better claims leave any; return whether they do."""
+        claim, size = target.claim, target.claim.size
+        number, machines = OPEN_TICKET if claim.open else claim.ticket, claim.machines
+        if claim.open:
+            before = tickets.claims_before(target.status, claim.factory, claim.ticket)
+            machines = min(
+                machines,
+                tickets.machines_left(target.status, before),
+                tickets.jobs_left(target.status, before),
+            )
+        if not machines:
+            claim.withdraw()
+            target.reason = Reason(target.name, Rule.CLAIM_OUTBID)
+        for _ in range(machines):
+            self._start(target, number, size)
+        return machines > 0
+
+    def _size(self, target: ScheduledTarget, jobs: int | None) -> int:
+        """Return the processors of the next machine, which is for so many jobs if that is known."""
+        definition, status = target.definition, target.status
+        most = min(
+            self.capacity.machine_size(target, self.now), tickets.processors_left(status, status.claims)
+        )
+        if jobs is None or not definition.jobs_per_processor:
+            return most
+        needed = math.ceil(round((jobs or status.waiting or 1) / definition.jobs_per_processor, 6))
+        return min(most, max(definition.min_processors, needed))
+
+    def _has_few_jobs(self, target: ScheduledTarget) -> bool:
+        """Return whether hosts would compete for jobs, in a space whose rules have no order of hosts."""
+        status = target.status
+        processors = tickets.jobs_left(status, status.claims) * target.definition.min_processors
+        return status.jobs_unserved is None and processors < self.space_free
+
+    def _claimable(self, target: ScheduledTarget, processors: int) -> int:
+        """Return how many machines of an open target with a cap or few jobs to claim at once.
+
+        That is as many as this factory would start without a cap while a claim waits, but no more than its
+        part of the machines that the cap still allows.
+        """
+        definition, status = target.definition, target.status
+        if not self.by_size or processors < definition.max_processors:
+            return 1
+        allowed = placement.startable(status, self.space_processors, target.claim.factory)
+        left = min(tickets.machines_left(status), allowed)
+        room = placement.machines_that_fit(
+            replace(definition, min_processors=processors), self.capacity.free(self.now)
+        )
+        pace = math.ceil(definition.claim_wait_seconds / self.pause)
+        part = min(left, target.turn.machines) or math.ceil(left / max(1, len(status.candidates)))
+        return max(1, min(pace, room, self.capacity.can_start(target, self.now), part))
+
+    def _start(self, target: ScheduledTarget, number: int, processors: int) -> None:
+        """Start a machine, and release the room that was claimed or kept for it."""
+        local, status, now = target.local, target.status, self.now
+        target.claim.withdraw()
+        target.reservation.withdraw()
+        target.turn.reset()
+        target.awaited.use(processors, now)
+        uuid = str(UUID(int=self.rng.getrandbits(128), version=4))
+        ticket = Ticket(local.window.number, local.window.opener, number)
+        deadline_at = self.capacity.deadline_of(target, processors, now)
+        machine = OwnMachine(uuid, processors, ticket, now, deadline_at=deadline_at)
+        is_open = number == OPEN_TICKET
+        machine.is_successor = self.by_size and is_open and status.waiting is None and local.fill_vacancy(now)
+        machine.is_counted = status.jobs_unserved is not None
+        if target.space.counted and (is_open or not status.jobs_set_aside):  # a probe is for those set aside
+            machine.jobs = local.target.jobs_per_machine(processors)
+        local.add(machine, now)
+        order = StartMachine(
+            uuid=uuid, target=local.target, processors=processors, deadline_at=deadline_at, ticket=ticket
+        )
+        self.effects.append(order)
+        target.reason = Reason(target.name, Rule.CHOSEN, numbers={"ticket": number, "processors": processors})
+        target.space.mark_changed()
