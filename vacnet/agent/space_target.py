@@ -188,7 +188,9 @@ class SpaceTarget(msgspec.Struct):
         if self.counted and (before := self.totals.reports.get(report.factory)):
             self.counted.demand.read_row(self.local.target, report.factory, before.row, report.row, now)
         elif self.counted:
-            self.counted.demand.read_first_row(self.local.target, report.factory, report.row, now)
+            self.counted.demand.read_first_row(
+                self.local.target, report.factory, report.row.jobs_unproven, now
+            )
         self.totals.put(report)
 
     def _merge_hold(self, report: TargetReport) -> None:
@@ -268,6 +270,8 @@ class SpaceTarget(msgspec.Struct):
         if has_answer and self.counted:
             is_new = self.counted.read_answer(status, now)
             return self._count(settings, now) if is_new else self.counted.apply(status)
+        if self.counted:
+            self.counted.demand.pause()
         if local.jobs.unjudged:  # no answer will say why they found nothing
             while local.jobs.unjudged:
                 local.count_nowork(local.jobs.unjudged.pop(0))

@@ -10,6 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
+from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import Effect, StartMachine, Ticket
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.rules import Reason, Rule
@@ -50,7 +51,7 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         definition = target.definition
         each = definition.jobs_per_machine(definition.min_processors)
         jobs = min(target.status.jobs_unserved or 0, target.turn.machines * each)
-        while jobs > 0 and self.capacity.can_start(target, self.now):
+        while jobs > 0 and StartCheck(target, self.capacity, self.now).first_unmet() is None:
             processors = self._size(target, jobs)
             self._start(target, OPEN_TICKET, processors)
             jobs -= definition.jobs_per_machine(processors)

@@ -59,6 +59,8 @@ class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Machines that factories are about to start."""
     fails_on: tuple[str, ...]
     """Live factories on which the command failed the last time."""
+    is_held: bool = False
+    """Whether the target is held here or in the whole space, so that this factory does not ask."""
     set_aside: int = 0
     """Counted jobs that machines could not take. Only those above them get machines."""
     unserved: int | None = None
@@ -202,6 +204,8 @@ def describe_queue(queue: QueueFacts) -> str:
         words = f"{jobs} waiting ({queue.asked_by} asked {ago} ago)"
         if queue.set_aside:
             words += f"; {queue.set_aside} set aside, because machines found nothing to take"
+    elif queue.is_held:
+        words = "work_command is not run while the target is held"
     elif queue.is_expected:
         words = "waiting for the first answer of work_command"
     else:

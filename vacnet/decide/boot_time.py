@@ -31,10 +31,13 @@ BEHIND_MAX = 12.0
 """No score falls further behind the best, so that a few jobs are enough to learn of a change."""
 IN_VAIN = 2.0
 """What a useless machine costs the guess that led to it, and all shorter ones."""
-RATE_GAIN = 0.2
+RATE_GAIN, FIRST_GAIN = 0.2, 0.7
+"""The weight of an answer in a rate, and that of the first one after an empty queue."""
 MEMORY_FALLS = 30
 """Scores fade over this many falls of the count."""
 CHANGES_KEPT = 8
+TOGETHER_SECONDS = 0.5
+"""Starts this close count as one, so that a large space costs no more than a small one."""
 HASTE, HASTE_IN_FLOW = 0.1, 0.3
 """What a guess pays for each doubling: in doubt, a useless machine is better than a job that waits."""
 
@@ -80,7 +83,10 @@ class BootTime:
         return (LATEST if self._flow else OVERDUE) * self.seconds
 
     def note_start(self, jobs: int, now: float) -> None:
-        self._starts.append((now, jobs))
+        if self._starts and now < self._starts[-1][0] + TOGETHER_SECONDS:
+            self._starts[-1] = self._starts[-1][0], self._starts[-1][1] + jobs
+        else:
+            self._starts.append((now, jobs))
 
     def note_too_short(self, seconds: float) -> None:
         """Note that a machine was started in vain after a guess of so many seconds."""
@@ -108,7 +114,7 @@ class BootTime:
             if before or change <= 3 * guess.rate + 1:
                 guess.rate = max(0.0, guess.rate + RATE_GAIN * (change + taken - guess.rate))
             else:  # a flow may have just begun
-                guess.rate = 0.7 * change
+                guess.rate = FIRST_GAIN * change
         least = max(guess.score for guess in self._guesses) - BEHIND_MAX
         for guess in self._guesses:
             guess.score = max(guess.score, least)

@@ -28,6 +28,7 @@ def queue_of(target: ScheduledTarget, rule_version: int, now: float) -> QueueFac
         asked_ago=None if at == NEVER else max(0.0, now - at),
         claimed=claimed_machines(status.target, status.claims),
         fails_on=tuple(sorted(failing)),
+        is_held=target.local.queue.is_held,
         set_aside=min(status.jobs_set_aside, status.waiting or 0),
         unserved=status.jobs_unserved,
     )

@@ -10,6 +10,7 @@ from tests.simulation.test_queues import break_command
 from tests.simulation.test_take_back import three
 from tests.simulation.why_checker import wrong
 from tests.simulation.workers import ASKS, Run
+from vacnet.agent.events import HoldOrdered
 from vacnet.agent.readiness import Host
 from vacnet.console.why import proof
 from vacnet.console.why_answer import answer
@@ -61,6 +62,19 @@ def test_a_command_that_fails_is_shown_with_its_hosts(monkeypatch):
         assert (target.state in {"back-off", "probing"}, target.waiting) == (True, None)
     assert why(run, "t").queue.fails_on == tuple(node.name for node in run.nodes)
     wording.check([targets(run)["t"].words, answer(why(run, "t"), 100)])
+
+
+def test_jobs_that_are_set_aside_are_shown():
+    run = Run(3, 4, {"t": (OPTIONS + "backoff_seconds = 600", "jobs = [[0, 0]]\nstuck_jobs = 3")}).until(60)
+    assert (why(run, "t").queue.set_aside, why(run, "t").queue.unserved) == (3, 0)
+    wording.check(answer(why(run, "t"), 100))
+
+
+def test_a_held_target_says_that_its_queue_is_not_asked():
+    run = Run(3, 4, EMPTY).until(30)
+    run.nodes[0].tell(HoldOrdered("t", held=True, reason="its server is off"))
+    assert why(run.until(90), "t").queue.is_held
+    wording.check(answer(why(run, "t"), 100))
 
 
 def test_older_rules_keep_the_command_unused(monkeypatch):

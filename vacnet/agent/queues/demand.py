@@ -18,20 +18,41 @@ import msgspec
 
 from vacnet.config.model import Proof, Target
 from vacnet.decide.boot_time import BootTime
-from vacnet.decide.target_status import QueueAnswer
+from vacnet.decide.target_status import NEVER, QueueAnswer
 from vacnet.gossip.rows import TargetRow
 from vacnet.outcomes import EMPTIED, Kind, means
 
 SAME_SECONDS = 0.25
 """Copies of one answer may give times this far apart, because they travel as ages."""
-LATE_SECONDS = 30.0
-"""No answer takes longer from the start of its command to the last factory."""
 
 
-class _Jobs(msgspec.Struct):
+class _Entry(msgspec.Struct):
     at: float
     jobs: float
-    factory: str = ""
+    factory: str
+
+
+class _Ledger(msgspec.Struct):
+    """Numbers of jobs with their times, oldest first."""
+
+    entries: deque[_Entry] = msgspec.field(default_factory=deque)
+    jobs: float = 0.0
+    """Their sum."""
+
+    def add(self, jobs: int, factory: str, now: float) -> None:
+        self.entries.append(_Entry(now, jobs, factory))
+        self.jobs += jobs
+
+    def remove(self, jobs: float, *, until: float = math.inf, newest: bool = False) -> float:
+        """Remove at most so many of the oldest jobs up to a time, or of the newest; return how many."""
+        left, removed, end = jobs, 0.0, -1 if newest else 0
+        while self.entries and left > 0 and (entry := self.entries[end]).at <= until:
+            part = min(left, entry.jobs)
+            entry.jobs, left, removed = entry.jobs - part, left - part, removed + part
+            if not entry.jobs:
+                del self.entries[end]
+        self.jobs = self.jobs - removed if self.entries else 0.0
+        return removed
 
 
 class Demand(msgspec.Struct):
@@ -44,44 +65,47 @@ class Demand(msgspec.Struct):
     """The boot time as it was when the count last fell; 0 if it never has."""
     is_emptied: bool = False
     """Whether a worker has found the queue empty since the answer."""
-    _booting: deque[_Jobs] = msgspec.field(default_factory=deque)
-    """Starts whose jobs the counts have not shown to be taken, oldest first."""
-    _verdicts: deque[_Jobs] = msgspec.field(default_factory=deque)
+    _booting: _Ledger = msgspec.field(default_factory=_Ledger)
+    """Starts whose jobs the counts have not shown to be taken."""
+    _verdicts: _Ledger = msgspec.field(default_factory=_Ledger)
     """Verdicts since the queue was asked: the jobs of these machines are still in the count."""
     _started_at: dict[str, float] = msgspec.field(default_factory=dict)
     """When each factory was last seen to start a machine."""
-    _read_at: float = -math.inf
+    _read_at: float = NEVER
     _guessed_seconds: float = 0.0
     """The boot time by which machines were last given up although the count had not fallen."""
 
+    # --- rows -------------------------------------------------------------------------------------------
+
     def read_row(self, target: Target, factory: str, before: TargetRow, after: TargetRow, now: float) -> None:
         """Note the starts and verdicts between two rows of a factory."""
-        # A machine that failed before it could look is taken back. A restart takes back no more than that.
+        if self.answer.at == NEVER:
+            return
+        # A machine that will take no job is taken back. A restart takes back no more than those.
         started = max(after.jobs_served - before.jobs_served, -before.jobs_unproven)
         if started > 0:
             self._started_at[factory] = now
             self._start(target, factory, started, now)
         elif started < 0:
-            self._booting.reverse()
-            self._forget(-started, now)
-            self._booting.reverse()
+            self._booting.remove(-started, newest=True)
         if (settled := started + before.jobs_unproven - after.jobs_unproven) > 0:
-            self._verdicts.append(_Jobs(now, settled))
-        if after.message_code == EMPTIED and (after.message_at or -math.inf) > self._read_at:
+            self._verdicts.add(settled, factory, now)
+        if after.message_code == EMPTIED and (after.message_at or NEVER) > self._read_at:
             self.is_emptied = True
         if settled > 0 and means(after.message_code, Kind.NOWORK):
             self.boot_time.note_too_short(self._guessed_seconds)
             self._guessed_seconds = 0.0
 
-    def read_first_row(self, target: Target, factory: str, row: TargetRow, now: float) -> None:
-        """Note a factory whose starts were not seen. In doubt, its machines are still on their way."""
-        self._start(target, factory, min(row.jobs_unproven, self.answer.waiting), now)
+    def read_first_row(self, target: Target, factory: str, jobs_unproven: int, now: float) -> None:
+        """Note machines whose starts were not seen. In doubt, they are still on their way."""
+        self._start(target, factory, min(jobs_unproven, self.answer.waiting), now)
 
     def _start(self, target: Target, factory: str, jobs: int, now: float) -> None:
-        if jobs:
-            self._booting.append(_Jobs(now, jobs, factory))
-            if target.proof is not Proof.JOB_STARTED:
-                self.boot_time.note_start(jobs, now)
+        if jobs and target.proof is not Proof.JOB_STARTED:
+            self._booting.add(jobs, factory, now)
+            self.boot_time.note_start(jobs, now)
+
+    # --- answers ----------------------------------------------------------------------------------------
 
     def is_new(self, answer: QueueAnswer) -> bool:
         return answer.at > self.answer.at + SAME_SECONDS or answer.waiting != self.answer.waiting
@@ -90,54 +114,48 @@ class Demand(msgspec.Struct):
         """Forget the machines that had reached the queue before it was asked."""
         last, self.answer, self._read_at, self.is_emptied = self.answer, answer, now, False
         self._started_at = {factory: at for factory, at in self._started_at.items() if at >= now}
-        while self._verdicts and self._verdicts[0].at < max(answer.asked_at, now - LATE_SECONDS):
-            self._verdicts.popleft()
-        if last.at == -math.inf:  # as for a first row
-            self._start(
-                target, "", max(0, min(jobs_unproven, answer.waiting) - round(self._jobs_booting())), now
-            )
-        proven = self._forget(self._jobs_booting() - self._jobs_without_verdict(jobs_unproven), now)
-        if target.proof is not Proof.JOB_STARTED and last.at > -math.inf:
-            taken = self.boot_time.learn(last.asked_at, last.waiting, answer.asked_at, answer.waiting)
-            gone = self._forget(taken - proven, answer.asked_at - self.boot_time.earliest_seconds)
-            gone += self._forget(math.inf, answer.asked_at - self.boot_time.latest_seconds)
-            if answer.waiting and gone > max(0, last.waiting - answer.waiting) + 0.5:
-                self._guessed_seconds = self.boot_time.seconds
-            if answer.waiting < last.waiting:
-                self.usual_seconds = self.boot_time.seconds
+        self._verdicts.remove(math.inf, until=answer.asked_at)
+        if last.at == NEVER:
+            self.read_first_row(target, "", jobs_unproven, now)
+        elif target.proof is not Proof.JOB_STARTED:
+            self._read_change(last, jobs_unproven)
+
+    def _read_change(self, last: QueueAnswer, jobs_unproven: int) -> None:
+        """Forget the machines that the change in the count, or their age, shows to have reached the queue."""
+        answer, booting, boot_time = self.answer, self._booting, self.boot_time
+        proven = booting.remove(booting.jobs - jobs_unproven - self._verdicts.jobs)
+        taken = boot_time.learn(last.asked_at, last.waiting, answer.asked_at, answer.waiting)
+        gone = booting.remove(taken - proven, until=answer.asked_at - boot_time.earliest_seconds)
+        gone += booting.remove(math.inf, until=answer.asked_at - boot_time.latest_seconds)
+        fall = max(0, last.waiting - answer.waiting)
+        if answer.waiting and round(gone) > fall:
+            self._guessed_seconds = boot_time.seconds
+        if fall:
+            self.usual_seconds = boot_time.seconds
+
+    def pause(self) -> None:
+        """Follow no machines until the next answer, because the last one no longer counts."""
+        if self.answer.at > NEVER:
+            self.answer, self._booting, self._verdicts = QueueAnswer(), _Ledger(), _Ledger()
 
     def forget_boot_time(self) -> None:
         self.boot_time = BootTime()
-        for start in self._booting:
+        for start in self._booting.entries:
             self.boot_time.note_start(round(start.jobs), start.at)
+
+    # --- what follows -----------------------------------------------------------------------------------
 
     def jobs_served(self, target: Target, jobs_unproven: int) -> int:
         """Return how many of the counted jobs machines will take, or have taken since the answer."""
-        most = self._jobs_without_verdict(jobs_unproven)
-        return most if target.proof is Proof.JOB_STARTED else min(most, round(self._jobs_booting()))
+        most = jobs_unproven + round(self._verdicts.jobs)
+        return most if target.proof is Proof.JOB_STARTED else min(most, round(self._booting.jobs))
 
     def has_started(self, factory: str) -> bool:
         """Return whether a factory has started a machine since the answer was read."""
-        return self._started_at.get(factory, -math.inf) >= self._read_at
+        return self._started_at.get(factory, NEVER) >= self._read_at
 
     def is_late(self, factory: str, seconds: float) -> bool:
         """Return whether a machine of a factory had no job after so many seconds, while jobs waited."""
         started_before = self.answer.asked_at - seconds
-        late = takewhile(lambda one: one.at < started_before, self._booting)
+        late = takewhile(lambda one: one.at < started_before, self._booting.entries)
         return self.answer.waiting > 0 and any(one.factory == factory for one in late)
-
-    def _jobs_booting(self) -> float:
-        return sum(one.jobs for one in self._booting)
-
-    def _jobs_without_verdict(self, jobs_unproven: int) -> int:
-        return jobs_unproven + round(sum(one.jobs for one in self._verdicts))
-
-    def _forget(self, jobs: float, started_before: float) -> float:
-        """Forget the oldest starts, for so many jobs at most; return for how many."""
-        forgotten = 0.0
-        while self._booting and forgotten < jobs and (oldest := self._booting[0]).at <= started_before:
-            if oldest.jobs > jobs - forgotten:
-                oldest.jobs -= jobs - forgotten
-                return jobs
-            forgotten += self._booting.popleft().jobs
-        return forgotten

@@ -48,6 +48,8 @@ class SetAside(msgspec.Struct):
     def read_answer(self, status: TargetStatus, tried: int, now: float) -> None:
         """Note a new answer, and release jobs if the count has fallen."""
         waiting, asked_at = status.answer.waiting, status.answer.asked_at
+        if not status.jobs_unproven and not status.taken:  # no machine will be judged by them
+            self._counts.clear()
         self._counts.append(_Count(now, waiting, tried))
         self._zero_since = math.inf if waiting else min(self._zero_since, asked_at)
         has_lasted = asked_at > self._zero_since + ZERO_LIVES * status.nowork_life_seconds
