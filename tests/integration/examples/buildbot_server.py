@@ -47,8 +47,7 @@ class Buildbot:
             "buildbot.example.org:9989": f"127.0.0.1:{port}",
             "/etc/vacnet/buildbot.password": str(self.password),
         }
-        # The copy is in /tmp, which machines do not see.
-        self.settings = site.copy("buildbot", changes) + f'mounts = ["{site.directory}/buildbot"]\n'
+        self.settings = site.copy("buildbot", changes)
         home = site.directory / "buildbot-master"
         home.mkdir(mode=0o700)
         master = _MASTER.format(web=self._web, port=port, password=self.password.read_text())

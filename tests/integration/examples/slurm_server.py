@@ -33,7 +33,10 @@ gets an address of loopback as its host name."""
 
 
 class Slurm:
-    """Runs until the site ends; `settings` are those of the example. Nodes are named factory1 and so on."""
+    """Runs until the site ends; `settings` are those of the example.
+
+    Nodes have two processors, and are named factory1 and so on.
+    """
 
     def __init__(self, site: Site, factories: int = 1) -> None:
         self._site = site
@@ -50,6 +53,7 @@ class Slurm:
         changes = {
             "/run/vacnet-slurm": str(self.requests),
             '"vacslurm"': '"daemon"',
+            "min_processors = 16": "min_processors = 2",
             command: f"{command}/usr/bin/env SLURM_CONF={home}/slurm.conf ",
         }
         self.settings = site.copy("slurm", changes)

@@ -16,7 +16,7 @@ def _codes(site: Site) -> list[str]:
     return [one.message[:3] for one in site.machines() if one.outcome]
 
 
-def test_each_build_gets_a_machine_and_the_last_one_says_that_no_more_wait(site: Site) -> None:
+def test_each_build_gets_a_machine_and_none_follows_the_last(site: Site) -> None:
     master = Buildbot(site)
     waiting = [site.directory / "buildbot" / "waiting", master.address]
     assert subprocess.check_output(waiting) == b"0\n"
@@ -24,7 +24,8 @@ def test_each_build_gets_a_machine_and_the_last_one_says_that_no_more_wait(site:
     assert subprocess.check_output(waiting) == subprocess.check_output([*waiting, "1"]) == b"2\n"
     site.start(master.settings, processors=1)
     site.wait(lambda: len(_codes(site)) >= 2, "two machines end")
-    assert _codes(site)[:2] == ["200", "290"]
+    site.wait(lambda: site.factories[0].client().space().targets[0].state == "empty", "the queue is empty")
+    assert [one.message[:3] for one in site.machines()] == ["200", "200"]
     assert all(master.done(job) for job in jobs)
     assert subprocess.check_output(waiting) == b"0\n"
 

@@ -32,6 +32,14 @@ def test_three_factories_become_nodes_of_their_machines_size_until_the_jobs_are_
     assert [(len(slurm.starts(job)), slurm.done(job)) for job in jobs] == [(1, True)] * 6
 
 
+def test_jobs_that_fit_into_one_node_get_one_machine(site: Site) -> None:
+    slurm = Slurm(site, factories=3)
+    jobs = [slurm.submit("sleep 5") for _ in range(2)]
+    site.start(slurm.settings, factories=3)
+    site.wait(lambda: all(slurm.done(job) for job in jobs), "the jobs are done")
+    assert [one.processors for one in site.machines()] == [2]
+
+
 def test_only_jobs_that_could_run_now_are_counted(site: Site) -> None:
     slurm = Slurm(site)
     waiting = (site.directory / "slurm" / "waiting", "vacnet")
@@ -92,8 +100,8 @@ def test_a_service_that_is_stopped_requeues_the_jobs_and_deletes_the_node(site: 
 
 def test_a_node_that_gets_no_job_reports_no_work(site: Site) -> None:
     slurm = Slurm(site)
-    slurm.submit("true", "--mincpus=2")
-    site.start(slurm.settings, processors=1)
+    slurm.submit("true", "--mincpus=3")
+    site.start(slurm.settings)
     site.wait(lambda: _codes(site), "a machine ends")
     assert _codes(site)[0] == "300"
 

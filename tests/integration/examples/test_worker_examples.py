@@ -85,6 +85,15 @@ def test_the_job_of_a_stopped_machine_is_done_by_the_next(site, queue, jobs):
 
 
 @needs_redis
+def test_celery_tasks_share_one_machine_that_is_no_larger_than_they_need(site, jobs):
+    queue = Celery(site)
+    made = _submit(queue, jobs, 3)
+    site.start(queue.settings.replace("max_processors = 1", "max_processors = 4"), processors=8)
+    site.wait(lambda: all(job.starts for job in made), "all jobs run")
+    assert [one.processors for one in site.machines()] == [3]
+
+
+@needs_redis
 def test_rq_in_burst_mode_has_worked_if_it_ran_long_enough(site, jobs):
     queue = Rq(site, "burst.toml")
     (job,) = _submit(queue, jobs, 1)
