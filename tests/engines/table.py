@@ -14,6 +14,7 @@ from tests.engines.cloud_init import private_cloud_init, probe_cloud_init
 from tests.engines.dockerd import private_docker
 from tests.engines.libvirtd import PACKAGES as LIBVIRT_PACKAGES
 from tests.engines.libvirtd import means_of_libvirt
+from tests.engines.nomad import installed_nomad, probe_nomad
 from tests.engines.openstack.cloud import probe_openstack, unpacked_openstack
 from tests.engines.probe import (
     probe_ansible,
@@ -77,6 +78,9 @@ ENGINES: Mapping[str, Engine] = {
         Engine(name="libvirt", probe=probe_libvirt, packages=LIBVIRT_PACKAGES, start=means_of_libvirt),
         Engine(name="lintian", probe=probe_lintian, packages=("lintian",)),
         Engine(name="node", probe=probe_node, packages=("nodejs", "npm")),
+        Engine(
+            name="nomad", probe=probe_nomad, packages=("iproute2",), start=installed_nomad, on_demand=True
+        ),
         Engine(
             name="openstack",
             probe=probe_openstack,

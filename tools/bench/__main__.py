@@ -30,6 +30,7 @@ from tools.bench import (
     rest,
     sites,
     start_up,
+    submit_to_start,
     vm_start,
     workers,
 )
@@ -57,6 +58,7 @@ BENCHES: dict[str, Callable[[float], Iterator[Figure]]] = {
     "large-space": large_space.measure,
     "sites": sites.measure,
     "workers": workers.measure,
+    "submit-to-start": submit_to_start.measure,
 }
 
 

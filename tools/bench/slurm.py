@@ -95,7 +95,7 @@ class Cluster:
         if self._processes:
             try:
                 self._run("scancel", "--user=root")
-                until(lambda: not self._run("squeue", "--noheader"), PATIENCE_SECONDS, "Slurm's jobs end")
+                until(self.is_idle, PATIENCE_SECONDS, "Slurm's jobs end")
             finally:
                 self._end()
 
@@ -104,6 +104,10 @@ class Cluster:
         if self._processes:
             output = self._directory / "output" / "%A_%a"
             self._run("sbatch", f"--array=1-{count}", f"--output={output}", str(job))
+
+    def is_idle(self) -> bool:
+        """Tell whether all jobs have ended."""
+        return not self._run("squeue", "--noheader")
 
     def outputs(self) -> list[Path]:
         """Return the files with what jobs have printed."""
