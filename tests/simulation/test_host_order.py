@@ -78,3 +78,16 @@ def test_a_bad_host_at_the_front_does_not_get_every_job(monkeypatch, fault, proo
     assert next(iter(looked.values())) <= (
         10 if (fault, proof) == ("hangs", "") else 5
     )  # nothing tells of it
+
+
+def test_room_that_is_kept_for_counted_jobs_is_lent_to_machines_that_end_in_time():
+    targets = {
+        "long": (SHARE + ASKS, jobs((10, 1), (2000, 1), seconds=1000)),
+        "whole": (SHARE + ASKS + "min_processors = 8", jobs((2020, 1))),
+        "t": (SHARE + ASKS, jobs((10, 1), (2060, 4), seconds=20)),
+    }
+    run = Run(1, 8, targets).until(2080)
+    assert run.processors() == {"long": 1, "t": 4}
+    assert run.nodes[0].agent.scheduler.targets["whole"].processors_kept == 8
+    (_, long), (whole,) = run.until(4000).machines("long"), run.machines("whole")
+    assert whole.began - long.ended < 1

@@ -19,11 +19,28 @@ QUICK = (
     "a-queue-that-fills-again",
     "only-capped-targets",
 )
+COUNTED = (
+    "a-job-a-minute",
+    "small-jobs-and-then-jobs-for-whole-hosts",
+    "cpu-jobs-and-then-gpu-jobs",
+    "runners-that-boot-slowly",
+    "workers-that-take-eight-jobs",
+    "jobs-while-hosts-fail",
+    "jobs-while-the-network-is-split",
+)
 
 
 @pytest.mark.parametrize("name", QUICK)
 def test_no_processor_is_idle_while_there_is_work(name):
     verdict = Judge(SITES[name].site()).run()
+    assert SITES[name].missed(verdict) == [], msgspec.json.encode(verdict)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("name", COUNTED)
+def test_counted_jobs_wait_no_longer_than_under_a_central_scheduler(name, seed):
+    verdict = Judge(SITES[name].site(), seed).run()
     assert SITES[name].missed(verdict) == [], msgspec.json.encode(verdict)
 
 

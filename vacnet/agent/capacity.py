@@ -21,6 +21,9 @@ from vacnet.decide.placement import Allocation, Placement, Resources, Superslot
 from vacnet.decide.shares import Contender
 from vacnet.decide.target_status import TargetStatus
 
+BORROW_LIVES = 1.5
+"""Kept room is lent to a machine if it is not needed for so many of its usual lives (backfill)."""
+
 
 class ScheduledTarget(msgspec.Struct):
     """Everything that the scheduler knows about one target."""
@@ -71,6 +74,13 @@ class ScheduledTarget(msgspec.Struct):
         """Return the processors of its claim or reservation. A claim uses the room that was kept."""
         return max(self.claim.processors, self.reservation.processors)
 
+    def may_borrow(self, other: ScheduledTarget, now: float) -> bool:
+        """Return whether a machine of it should end before the room that is kept for `other` is complete."""
+        if not other.reservation.processors or other.claim.processors or other.awaited.processors:
+            return False
+        life = 0.0 if self.definition.yield_seconds else self.local.usual_life_seconds
+        return life > 0 and now + BORROW_LIVES * life <= other.reservation.likely_at < math.inf
+
     def contender(self, extra: float = 0.0) -> Contender:
         """Return it with its share, and its use plus `extra`. Room that is kept does not count as used."""
         work = self.status.work - sum(kept.processors * kept.weight for kept in self.status.reservations)
@@ -99,12 +109,12 @@ class Capacity(msgspec.Struct):
             settings.processors, settings.memory_bytes, settings.disk_bytes, settings.gpus, until
         )
 
-    def _claimed(self, except_target: str) -> Iterator[Allocation]:
+    def _claimed(self, except_target: str, now: float) -> Iterator[Allocation]:
         """Yield what other targets claim. Of two that await room, the one that asked first gets it first."""
         own = self.targets.get(except_target)
         own_at = own.awaited.asked_at if own is not None else None
         for target in self.targets.values():
-            if target is own:
+            if target is own or (own is not None and own.may_borrow(target, now)):
                 continue
             processors, machines, room = (
                 target.processors_claimed,
@@ -126,21 +136,24 @@ class Capacity(msgspec.Struct):
 
     def free(self, now: float, *, except_target: str = "") -> Resources:
         """Return what machines and claims leave free; claims for `except_target` are ignored."""
-        return placement.without(self.unclaimed(now), self._claimed(except_target))
+        return placement.without(self.unclaimed(now), self._claimed(except_target, now))
 
     def room_in(self, target: ScheduledTarget, now: float) -> float | None:
         """Return the seconds until one more machine of a target fits at the latest, or None for never.
 
         When one of the target's own machines ends, its room goes to a successor and not to one more.
         """
-        taken = [*self.machines(), *self._claimed(target.name)]
+        taken = [*self.machines(), *self._claimed(target.name, now)]
         own = [one for one in taken if one.target.name == target.name]
         others = [one for one in taken if one.target.name != target.name]
         at = placement.room_at(target.definition, placement.without(self.whole(), own), others, now)
         return None if at is None else at - now
 
     def room_likely_in(self, target: ScheduledTarget, now: float) -> float:
-        """Return the seconds until a machine of a target fits, if machines live as long as usual."""
+        """Return the seconds until a machine of a target fits, if machines live as long as usual.
+
+        Infinity if that depends on a target whose usual life is not known.
+        """
         taken = [
             Allocation(other.definition, one.processors, other.local.likely_end(one, now))
             for other in self.targets.values()

@@ -223,7 +223,7 @@ class RoomDemand(msgspec.Struct, frozen=True):
     haste: float = 1.0
     """What the wait for factories with earlier room is multiplied by."""
     expected_in: Callable[[], float] | None = None
-    """Returns when room is likely to be there, if that decides which factory goes first."""
+    """Returns the seconds until room is likely to be there; only for counted jobs."""
     others_first: bool = False
     """Whether another large target comes first, because room is kept for it.
 
@@ -245,6 +245,8 @@ class OwnReservation(msgspec.Struct):
     """Until when this factory lets other targets use the room, after it kept some in vain."""
     processors: int = 0
     """Processors to keep, whether they are free yet or not."""
+    likely_at: float = math.inf
+    """When the room should be complete; infinity if that is not known. It is never put off."""
     has_idled: bool = False
     """Whether processors have stood idle for this reservation."""
 
@@ -254,7 +256,7 @@ class OwnReservation(msgspec.Struct):
         self._release()
 
     def _release(self) -> None:
-        self.due = self.until = math.inf
+        self.due = self.until = self.likely_at = math.inf
         self.kept_at, self.processors, self.has_idled = None, 0, False
 
     def review(
@@ -268,6 +270,8 @@ class OwnReservation(msgspec.Struct):
         it. The reservation is then dropped and all targets compete for the room by share. Otherwise large
         targets would pass the room on among themselves for ever.
         """
+        if self.kept_at is not None and demand.expected_in:
+            self.likely_at = min(self.likely_at, now + demand.expected_in())
         self.has_idled |= self.kept_at is not None and demand.idle_here
         if demand.allowed <= 0 or (demand.able_here and not self.has_idled):
             self.withdraw()
@@ -292,7 +296,7 @@ class OwnReservation(msgspec.Struct):
             if seconds is None:
                 return
             begin = max(now, self.starved_since + demand.patience_seconds)
-            likely = demand.expected_in() if demand.expected_in else seconds
+            likely = min(seconds, demand.expected_in()) if demand.expected_in else seconds
             self.due = begin + demand.haste * placement.reservation_wait_seconds(
                 likely, demand.factories, rng
             )

@@ -169,9 +169,10 @@ class LocalTarget(msgspec.Struct):
 
     def likely_end(self, machine: OwnMachine, now: float) -> float:
         """Return when a machine will probably end. One that is older than usual goes on for a while."""
+        if not self.usual_life_seconds:
+            return math.inf
         age = now - machine.created_at
-        left = max(self.usual_life_seconds - age, OVERRUN_PART * age) if self.usual_life_seconds else math.inf
-        return min(machine.deadline_at, now + left)
+        return min(machine.deadline_at, now + max(self.usual_life_seconds - age, OVERRUN_PART * age))
 
     # --- what happens to machines -----------------------------------------------------------------------
 
