@@ -25,7 +25,7 @@ def test_each_build_gets_a_machine_and_none_follows_the_last(site: Site) -> None
     site.start(master.settings, processors=1)
     site.wait(lambda: len(_codes(site)) >= 2, "two machines end")
     site.wait(lambda: site.factories[0].client().space().targets[0].state == "empty", "the queue is empty")
-    assert [one.message[:3] for one in site.machines()] == ["200", "200"]
+    assert (_codes(site), len({one.uuid for one in site.machines()})) == (["200", "200"], 2)
     assert all(master.done(job) for job in jobs)
     assert subprocess.check_output(waiting) == b"0\n"
 
