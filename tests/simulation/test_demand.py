@@ -55,6 +55,7 @@ def test_workers_that_boot_longer_than_fizzle_seconds_are_started_once():
     [
         ("min_processors = 8", 1, 20, [8, 8, 8]),
         ("max_processors = 8", 1, 11, [3, 8]),
+        ("max_processors = 8\nmax_machines_running = 20", 1, 20, [4, 8, 8]),
         ("max_processors = 16", 0.25, 3, [12]),
         ("min_processors = 2\nmax_processors = 8", 4, 1, [2]),
     ],
@@ -107,6 +108,49 @@ def test_a_count_that_is_zero_only_while_a_worker_runs_does_not_undo_the_back_of
     run = Run(2, 4, {"t": (SHARE + ASKS + "work_seconds = 2\nbackoff_seconds = 60", "jobs = [[0, 0]]")})
     monkeypatch.setattr(Workload, "counted", lambda _self: int(not run.processors()))
     assert run.until(600).useless("t") <= 2 + 600 // 60
+
+
+@pytest.mark.parametrize("limit", ["", "max_machines_running = 20"])
+def test_a_job_above_those_set_aside_opens_no_further_window(limit):
+    run = Run(3, 16, {"t": (SHARE + ASKS + LONG_BACK_OFF + limit, jobs((200, 1)) + "\nstuck_jobs = 5")})
+    assert (len(taken(run.until(220))), run.log.windows) == (1, {"t": {1}})
+
+
+def test_jobs_stay_set_aside_when_the_factory_that_found_them_is_gone():
+    run = Run(3, 16, {"t": (SHARE + ASKS + LONG_BACK_OFF, jobs((200, 3)) + "\nstuck_jobs = 30")}).until(100)
+    next(node for node in run.nodes if node.name == run.status("t").window.opener).power_off()
+    assert (len(taken(run.until(215))), run.useless("t", since=100)) == (3, 0)
+
+
+def test_after_a_bad_minute_a_steady_flow_has_no_job_set_aside():
+    run = Run(3, 64, {"t": (SHARE + ASKS, "jobs_per_hour = 3600\nwork_seconds = 60\nboot_seconds = 15")})
+    workload = run.until(100).space.workloads["t"]
+    workload.payload = replace(workload.payload, odd_300_part=1.0)
+    assert run.until(160).status("t").jobs_set_aside > 0
+    workload.payload = replace(workload.payload, odd_300_part=0.0)
+    assert (run.until(500).status("t").jobs_set_aside, workload.counted() < 30) == (0, True)
+
+
+def test_machines_that_were_busy_during_a_hold_do_not_stand_for_new_jobs():
+    payload = jobs((10, 20), (120, 20), seconds=3000)
+    run = Run(2, 32, {"t": (ONLY_THE_COMMAND, payload)}, writes_job_started=False).until(90)
+    run.nodes[0].tell(HoldOrdered("t", held=True, reason="repair"))
+    run.until(130).nodes[0].tell(HoldOrdered("t", held=False, reason=""))
+    assert len(taken(run.until(145))) == 40
+
+
+def test_a_job_that_hides_behind_the_very_first_one_waits_half_a_minute():
+    payload = jobs((100, 1), (104, 1), seconds=3000) + "\nboot_seconds = 1"
+    run = Run(1, 8, {"t": (ONLY_THE_COMMAND, payload)}, writes_job_started=False)
+    assert taken(run.until(145))[1] > 130
+
+
+def test_after_a_wake_a_job_that_hides_behind_another_does_not_wait_for_the_next_question():
+    options, payload = SHARE + ASKS + "work_seconds = 600", jobs((100, 1), (101.5, 1)) + "\nboot_seconds = 1"
+    run = Run(3, 4, {"t": (options, payload)})
+    for at in (100.01, 101.51):
+        run.until(at).nodes[0].tell(WakeOrdered("t"))
+    assert len(taken(run.until(106))) == 2
 
 
 def test_a_space_with_an_older_factory_claims_machines_as_before(monkeypatch):

@@ -96,6 +96,9 @@ class LocalTarget(msgspec.Struct):
 
     def define(self, target: Target) -> None:
         """Set the target's definition."""
+        if target.proof is not self.target.proof:  # machines from before need not write job_started
+            for machine in self.unfinished():
+                self.give_up(machine)
         if target is not self.target:
             self.target, self.digest = target, target.digest()
             self._invalidate_counts()
@@ -338,10 +341,16 @@ class LocalTarget(msgspec.Struct):
             self._revoke_proof(machine, lived_seconds)
             machine.jobs = 0
         self.nowork_life_seconds = max(self.nowork_life_seconds, lived_seconds)
+        self.jobs.has_target_error = outcome.kind is not Kind.NOWORK
         if machine.is_counted and outcome.kind is Kind.NOWORK:
             self.jobs.unjudged.append(machine)
         else:
             self.count_nowork(machine)
+
+    def count_unjudged(self) -> None:
+        """Count the machines that found no work, because no answer of the queue will say why."""
+        while self.jobs.unjudged:
+            self.count_nowork(self.jobs.unjudged.pop(0))
 
     def count_nowork(self, machine: OwnMachine) -> None:
         """Count a machine that ended without work towards the next window, and against this host."""

@@ -32,7 +32,6 @@ from vacnet.decide.target_status import (
     status_from_totals,
 )
 from vacnet.gossip.rows import BackoffWindow, TargetRow, merge_holds, merge_windows
-from vacnet.outcomes import Kind, means
 
 
 def own_report(local: LocalTarget, settings: AgentSettings, now: float) -> TargetReport:
@@ -98,6 +97,7 @@ class SpaceTarget(msgspec.Struct):
         if is_enabled == (self.counted is not None):
             return False
         self.counted = CountedQueue(self.local, self.factory) if is_enabled else None
+        self.local.count_unjudged()
         return True
 
     def has_started(self, factory: str) -> bool:
@@ -187,10 +187,8 @@ class SpaceTarget(msgspec.Struct):
     def _put(self, report: TargetReport, now: float) -> None:
         if self.counted and (before := self.totals.reports.get(report.factory)):
             self.counted.demand.read_row(self.local.target, report.factory, before.row, report.row, now)
-        elif self.counted:
-            self.counted.demand.read_first_row(
-                self.local.target, report.factory, report.row.jobs_unproven, now
-            )
+        elif self.counted and report.factory != self.factory:
+            self.counted.demand.read_first_row(self.local.target, report.factory, report.row, now)
         self.totals.put(report)
 
     def _merge_hold(self, report: TargetReport) -> None:
@@ -205,6 +203,8 @@ class SpaceTarget(msgspec.Struct):
         if self._new_windows:
             local.adopt(merge_windows(local.target.name, self._new_windows))
             self._new_windows = []
+        if self.counted:
+            self._read_answer(self.counted, settings, now)
         status = self._count(settings, now)
         if self._learn(status, now):
             status = self._count(settings, now)
@@ -226,18 +226,20 @@ class SpaceTarget(msgspec.Struct):
         else:
             started_at = status.proof_started_at
             proved = status.proofs > 0 or (started_at is not None and started_at > local.window.opened_at)
+            proved &= not status.jobs_set_aside
             longest = backoff.longest_back_off(local.target, status.nowork_life_seconds, self._scale)
             window = backoff.next_window(
                 local.target, local.window, self.factory, proved=proved, longest=longest, now=now
             )
-            has_missed = not fails and means(local.message_code, Kind.NOWORK)
-            self._open(window, has_missed * max(status.jobs_set_aside, local.jobs.set_aside.stayed), now)
+            stayed = max(status.jobs_set_aside, local.jobs.set_aside.stayed)
+            self._open(window, 0 if fails or local.jobs.has_target_error else stayed, now)
         return self._count(settings, now)
 
     def _open(self, window: BackoffWindow, jobs_set_aside: int, now: float) -> None:
         is_new = window.identity != self.local.window.identity
         self.local.adopt(window)
-        if is_new:
+        if is_new and self.counted:
+            self.local.nowork_ends = []
             self.local.jobs.set_aside.begin(jobs_set_aside, now)
 
     def _another_host_tries(self, status: TargetStatus, own: TargetRow) -> bool:
@@ -261,22 +263,26 @@ class SpaceTarget(msgspec.Struct):
         return replace(status, window=local.window, state=WindowState.OPEN)
 
     def _count(self, settings: AgentSettings, now: float) -> TargetStatus:
-        """Return the status, with this factory's own machines counted again."""
+        """Return the status, with this factory's own machines counted again and with what the queue says."""
+        status, queue = self._add_up(settings, now), self.local.queue
+        if not queue.has_answer(status, now):
+            return queue.without_answer(status, now)
+        return self.counted.apply(status) if self.counted else queue.apply_version_3(status)
+
+    def _add_up(self, settings: AgentSettings, now: float) -> TargetStatus:
         local = self.local
         self.totals.set_window(local.window.identity)
         self._put(own_report(local, settings, now), now)
-        status = status_from_totals(local.target, local.window, self.totals, now, self._scale)
-        has_answer = local.queue.has_answer(status, now)
-        if has_answer and self.counted:
-            is_new = self.counted.read_answer(status, now)
-            return self._count(settings, now) if is_new else self.counted.apply(status)
-        if self.counted:
-            self.counted.demand.pause()
-        if local.jobs.unjudged:  # no answer will say why they found nothing
-            while local.jobs.unjudged:
-                local.count_nowork(local.jobs.unjudged.pop(0))
-            return self._count(settings, now)
-        return local.queue.apply_version_3(status) if has_answer else local.queue.without_answer(status, now)
+        return status_from_totals(local.target, local.window, self.totals, now, self._scale)
+
+    def _read_answer(self, counted: CountedQueue, settings: AgentSettings, now: float) -> None:
+        local, status = self.local, self._add_up(settings, now)
+        local.nowork_ends = [end for end in local.nowork_ends if end > local.window.opened_at]
+        if not local.queue.has_answer(status, now):
+            counted.demand.pause(now)
+            local.count_unjudged()
+        elif counted.demand.is_new(status.answer):
+            counted.read_answer(status, now)
 
     def _learn(self, status: TargetStatus, now: float) -> bool:
         """Learn from machines elsewhere and from the time; return whether that changes the status."""
@@ -285,7 +291,8 @@ class SpaceTarget(msgspec.Struct):
             status.proof_age_seconds, status.nowork_life_seconds, status.proof_started_at, now
         )
         passed = local.pass_time(now)
-        local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)
+        if not status.jobs_set_aside:  # jobs above those say nothing about them
+            local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)
         if status.waiting and status.answer.at > local.emptied_until - local.target.work_seconds:
             local.emptied_until = 0.0  # the queue has filled again
         is_empty = status.waiting == 0 and not status.jobs_set_aside

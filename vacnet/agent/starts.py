@@ -36,7 +36,7 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
     def claim_or_start(self, target: ScheduledTarget) -> None:
         """Start a machine if the target is open and all hosts together cannot start too many; else claim."""
         claim, status = target.claim, target.status
-        processors = self._size(target, status.jobs_unserved)
+        processors = self._size(target, _jobs_of_turn(target) or status.jobs_unserved)
         is_open = status.state is WindowState.OPEN
         if is_open and not (tickets.is_capped(target.definition) or self._has_few_jobs(target)):
             self._start(target, OPEN_TICKET, processors)
@@ -48,9 +48,7 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
 
     def start_turn(self, target: ScheduledTarget) -> None:
         """Start all machines that fall to this factory, for the jobs that its queue has counted."""
-        definition = target.definition
-        each = definition.jobs_per_machine(definition.min_processors)
-        jobs = min(target.status.jobs_unserved or 0, target.turn.machines * each)
+        definition, jobs = target.definition, _jobs_of_turn(target)
         while jobs > 0 and StartCheck(target, self.capacity, self.now).first_unmet() is None:
             processors = self._size(target, jobs)
             self._start(target, OPEN_TICKET, processors)
@@ -107,6 +105,8 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         )
         pace = math.ceil(definition.claim_wait_seconds / self.pause)
         part = min(left, target.turn.machines) or math.ceil(left / max(1, len(status.candidates)))
+        if jobs := _jobs_of_turn(target):
+            part = min(part, jobs // definition.jobs_per_machine(processors))
         return max(1, min(pace, room, self.capacity.can_start(target, self.now), part))
 
     def _start(self, target: ScheduledTarget, number: int, processors: int) -> None:
@@ -132,3 +132,9 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         self.effects.append(order)
         target.reason = Reason(target.name, Rule.CHOSEN, numbers={"ticket": number, "processors": processors})
         target.space.mark_changed()
+
+
+def _jobs_of_turn(target: ScheduledTarget) -> int:
+    """Return how many counted jobs fall to this factory now."""
+    each = target.definition.jobs_per_machine(target.definition.min_processors)
+    return min(target.status.jobs_unserved or 0, target.turn.machines * each)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.api.rules import Reason, Rule
@@ -34,6 +35,7 @@ class Turns(msgspec.Struct, frozen=True):
         """Return the places of all candidates, and that of this factory."""
         space, factory = target.space, target.claim.factory
         row = self.announced.get(target.name) or target.local.row(self.now)
+        row = replace(row, doubted=row.doubted or self.now < target.local.jobs.doubted_until)
         own = TargetReport(factory, live=True, keeps_tickets=True, row=row)
         reports = (own, *(space.totals.reports[name] for name in space.status.candidates))
         is_counted = space.status.jobs_unserved is not None

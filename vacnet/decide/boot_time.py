@@ -88,6 +88,9 @@ class BootTime:
         else:
             self._starts.append((now, jobs))
 
+    def forget_starts(self, before: float) -> None:
+        del self._starts[: bisect_left(self._starts, (before,))]
+
     def note_too_short(self, seconds: float) -> None:
         """Note that a machine was started in vain after a guess of so many seconds."""
         for guess in self._guesses:
@@ -97,7 +100,7 @@ class BootTime:
         """Learn from two answers in a row; return how many jobs were probably taken between them."""
         change = after - before
         self._changes.append(change)
-        del self._starts[: bisect_left(self._starts, (since - LATEST * GUESSES[-1],))]
+        self.forget_starts(since - LATEST * GUESSES[-1])
         if not (before or after):
             for guess in self._guesses:
                 guess.rate *= 1 - RATE_GAIN

@@ -203,9 +203,12 @@ def allowance(status: TargetStatus, processors: int) -> float:
 
 def jobs_left(status: TargetStatus, claims: Iterable[Claim]) -> int:
     """Return for how many waiting jobs there is neither a machine nor one of these claims."""
-    return (
-        NO_CAP if status.waiting is None else max(0, status.wanted - claimed_machines(status.target, claims))
-    )
+    target = status.target
+    if status.waiting is None:
+        return NO_CAP
+    if target.jobs_per_processor and status.jobs_unserved is not None:  # in machines of the smallest size
+        return max(0, status.wanted - sum(claim.processors for claim in claims) // target.min_processors)
+    return max(0, status.wanted - claimed_machines(target, claims))
 
 
 def chance(status: TargetStatus, processors: int, seconds: float = DRAW_SECONDS) -> float:

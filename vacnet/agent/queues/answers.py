@@ -13,18 +13,16 @@ from msgspec.structs import replace
 
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.queues.demand import Demand
-from vacnet.agent.queues.set_aside import has_found_work
+from vacnet.agent.queues.demand import USUAL_SECONDS, Demand
+from vacnet.agent.queues.set_aside import Retries, has_found_work
 from vacnet.config.model import Proof
 from vacnet.decide.backoff import WindowState
-from vacnet.decide.target_status import TargetStatus
+from vacnet.decide.target_status import TargetStatus, WindowIdentity
 
 BUSY_PERIODS = 3
 """While machines have found work within so many times `work_seconds`, missed jobs open no window."""
 LATE_FACTOR = 2.0
 """A host is doubted if its machine needs this many times as long as usual to take a job."""
-USUAL_SECONDS = 30.0
-"""What counts as usual until a machine has shown how long it needs."""
 LOST_FACTOR, LOST_SECONDS_MIN, LOST_SECONDS = 3.0, 120.0, 600.0
 """A machine without `job_started` is replaced after this many times the longest boot, but not before the
 second figure. The third applies until a machine has shown how long it boots."""
@@ -36,32 +34,39 @@ class CountedQueue(msgspec.Struct):
     local: LocalTarget
     factory: str
     demand: Demand = msgspec.field(default_factory=Demand)
+    _retries: Retries = msgspec.field(default_factory=Retries)
     _set_aside: int = 0
-    """Jobs that were set aside in the space at the last answer."""
+    _window: WindowIdentity = (0, "")
+    """With `_set_aside`: what was set aside in the space at the last answer, and in which window."""
     _boot_seconds: float = 0.0
     """The longest time from a start to its `job_started`; 0 if there was none yet."""
 
-    def read_answer(self, status: TargetStatus, now: float) -> bool:
-        """Draw the conclusions from a new answer; return whether there was one."""
+    def read_answer(self, status: TargetStatus, now: float) -> None:
+        """Draw the conclusions from a new answer."""
         local, demand, own = self.local, self.demand, self.local.jobs
-        if not demand.is_new(status.answer):
-            return False
-        tried = status.jobs_set_aside + demand.jobs_served(local.target, status.jobs_unproven)
+        tried = status.jobs_set_aside + demand.jobs_expected(local.target, status.jobs_unproven)
         demand.read_answer(local.target, status.answer, status.jobs_unproven, now)
-        if status.jobs_set_aside > self._set_aside:  # machines that could take nothing seemed slow
-            demand.forget_boot_time()
-        self._set_aside = status.jobs_set_aside
-        had_set_aside = own.set_aside.jobs > 0
-        own.set_aside.read_answer(status, tried, now)
-        if had_set_aside and not own.set_aside.jobs and own.set_aside.stayed:
-            local.excuse_noworks(now)
+        self._review_set_aside(status, tried, now)
         for machine in [one for one in own.unjudged if (one.ended_at or now) <= status.answer.asked_at]:
             self._judge(machine, status, now)
         if local.target.proof is Proof.JOB_STARTED:
             self._give_up_late_machines(status, now)
         elif demand.is_late(self.factory, LATE_FACTOR * (demand.usual_seconds or USUAL_SECONDS)):
             own.doubt(now)
-        return True
+
+    def _review_set_aside(self, status: TargetStatus, tried: int, now: float) -> None:
+        own, in_space = self.local.jobs.set_aside, status.jobs_set_aside
+        if in_space > self._set_aside:  # machines that could take nothing seemed slow
+            self.demand.forget_boot_time()
+        is_same_back_off = status.needs_probe and status.window.identity == self._window
+        if is_same_back_off and self._set_aside and not in_space:  # the factory that knew it is gone
+            own.begin(min(self._set_aside, status.answer.waiting), now)
+        self._set_aside, self._window = in_space, status.window.identity
+        had_jobs = own.jobs > 0
+        own.read_answer(status, tried, now)
+        own.release(self._retries.review(status, self.demand.nowork_at))
+        if had_jobs and not own.jobs and own.stayed:
+            self.local.excuse_noworks(now)
 
     def _judge(self, machine: OwnMachine, status: TargetStatus, now: float) -> None:
         local, own = self.local, self.local.jobs
@@ -72,18 +77,21 @@ class CountedQueue(msgspec.Struct):
             local.self_check.forget_start()
             return
         own.doubt(now)
-        if not has_found_work(status, machine.created_at - BUSY_PERIODS * local.target.work_seconds):
+        is_busy = has_found_work(status, machine.created_at - BUSY_PERIODS * local.target.work_seconds)
+        if not (is_busy or status.needs_probe):
             local.count_nowork(machine)
 
     def _give_up_late_machines(self, status: TargetStatus, now: float) -> None:
         """Cease to expect jobs of machines that hang, or that must have found the queue empty."""
         local, asked_at = self.local, status.answer.asked_at
+        longest = max(LOST_SECONDS, local.proof_seconds())
         if status.proof_at is not None and status.proof_started_at is not None:
-            self._boot_seconds = max(self._boot_seconds, status.proof_at - status.proof_started_at, 1.0)
+            seconds = max(1.0, status.proof_at - status.proof_started_at)
+            self._boot_seconds = max(self._boot_seconds, min(longest, seconds))
         boot = self._boot_seconds
         patience = max(LOST_SECONDS_MIN, LOST_FACTOR * boot, LATE_FACTOR * status.nowork_life_seconds)
         if not boot:
-            patience = max(patience, LOST_SECONDS, local.proof_seconds())
+            patience = max(patience, longest)
         elif not status.answer.waiting:
             patience = boot + local.target.claim_wait_seconds
         for machine in local.unfinished():
@@ -95,15 +103,16 @@ class CountedQueue(msgspec.Struct):
                     local.give_up(machine)
 
     def apply(self, status: TargetStatus) -> TargetStatus:
-        """Return the status with what the queue says."""
+        """Return the status with what the queue says: open while jobs need machines, even in a back-off."""
         target, waiting = status.target, status.answer.waiting
+        self._retries.note(status)
         if not waiting:
             return replace(status, waiting=0, jobs_unserved=0, state=WindowState.EMPTY, available=0)
         aside = min(waiting, status.jobs_set_aside)
-        if aside and not status.needs_probe:
-            aside -= 1  # one machine tries again, on another host
-        jobs = max(0, waiting - aside - self.demand.jobs_served(target, status.jobs_unproven))
-        if self.demand.is_emptied or (status.needs_probe and not aside):
+        retried = 1 if aside and self._retries.is_due and not status.needs_probe else 0
+        jobs = max(0, waiting - aside + retried - self.demand.jobs_expected(target, status.jobs_unproven))
+        has_failed = status.needs_probe and not aside  # the back-off is for errors, so it holds for all jobs
+        if has_failed or self.demand.is_emptied:
             jobs = 0
         is_open = jobs > 0 or not status.needs_probe
         return replace(

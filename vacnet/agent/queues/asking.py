@@ -31,8 +31,11 @@ RETRY_SECONDS = 60.0
 """A command that keeps failing is run less and less often, down to once in this time."""
 RETRY_PERIODS = 4
 """All other factories together check whether it works again once in this many times `work_seconds`."""
-GAP_SECONDS_MIN = 1.0
+GAP_SECONDS_MIN, GAP_SECONDS_FAILING = 1.0, 5.0
 """However often a hook wakes the target, a factory asks only once in this time."""
+AGAIN_SECONDS = 2.0
+"""After a wake, a factory asks again at doubling intervals while jobs are counted: a new job may be hidden
+behind one that was just taken, and `work_seconds` may be long."""
 SAME_SECONDS = 0.9
 """Two rows may give times this far apart for the same answer. So new answers are at least a second apart."""
 _ANY_WINDOW = initial_window(0.0)
@@ -57,6 +60,7 @@ class QueueWatch(msgspec.Struct):
     is_wanted_now: bool = False
     """Whether somebody said that there is work, so that this factory asks even out of turn."""
     _asked_at: float = -math.inf
+    _again_seconds: float = math.inf
     _is_asking: bool = False
     _first: tuple[str, float] = ("", -math.inf)
     """The first factory in line, and since when it is known to be."""
@@ -88,7 +92,8 @@ class QueueWatch(msgspec.Struct):
 
     def ask_soon(self, now: float) -> None:
         if self.since is not None and not self.is_held:
-            self.is_wanted_now, self.due = True, min(self.due, max(now, self._asked_at + GAP_SECONDS_MIN))
+            gap = GAP_SECONDS_FAILING if self.failures else GAP_SECONDS_MIN
+            self.is_wanted_now, self.due = True, min(self.due, max(now, self._asked_at + gap))
 
     def record(self, waiting: int | None, now: float) -> None:
         """Record the command's answer; None if it failed."""
@@ -104,8 +109,13 @@ class QueueWatch(msgspec.Struct):
         if self._is_asking and now < self._asked_at + 2 * TIMEOUT_SECONDS:
             self.due = now + 1.0
             return False
-        self.due = now + target.work_seconds
-        if self.is_held or not (self.is_wanted_now or self._has_turn(target, factory, reports, now)):
+        asks_again = self._again_seconds < target.work_seconds and self.waiting > 0 and not self.failures
+        self._again_seconds = 2 * self._again_seconds if asks_again else math.inf
+        if self.is_wanted_now:
+            self._again_seconds = AGAIN_SECONDS
+        self.due = now + min(target.work_seconds, self._again_seconds)
+        is_due = self.is_wanted_now or asks_again or self._has_turn(target, factory, reports, now)
+        if self.is_held or not is_due:
             return False
         self._asked_at, self._is_asking, self.is_wanted_now = now, True, False
         return True
@@ -123,10 +133,10 @@ class QueueWatch(msgspec.Struct):
             return now >= self._asked_at + seconds
         if factory not in {report.factory for report in line}:
             return False
-        if sum(report.row.asking is Asking.FAILED for report in reports) > 1:  # the queue may be down
-            return first == factory and now > self._first[1]
+        if first == factory:  # if the queue seems to be down, the next host is in no hurry
+            return now > self._first[1] or sum(one.row.asking is Asking.FAILED for one in reports) <= 1
         last = max(line[0].row.waiting_at or -math.inf, self.since or now, self._first[1])
-        return first == factory or now >= last + OVERDUE_PERIODS * target.work_seconds
+        return now >= last + OVERDUE_PERIODS * target.work_seconds
 
     def expires_at(self, status: TargetStatus) -> float:
         """Return until when the target is not probed by machines."""

@@ -22,8 +22,12 @@ from vacnet.decide.target_status import NEVER, QueueAnswer
 from vacnet.gossip.rows import TargetRow
 from vacnet.outcomes import EMPTIED, Kind, means
 
-SAME_SECONDS = 0.25
+COPIES_SECONDS = 0.25
 """Copies of one answer may give times this far apart, because they travel as ages."""
+USUAL_SECONDS = 30.0
+"""What counts as a usual boot until machines have shown theirs."""
+STILL_BOOTS, STILL_FACTOR = 2.0, 4.0
+"""If the count has not fallen for so many usual boots, one more machine tries; each next, so much later."""
 
 
 class _Entry(msgspec.Struct):
@@ -65,6 +69,8 @@ class Demand(msgspec.Struct):
     """The boot time as it was when the count last fell; 0 if it never has."""
     is_emptied: bool = False
     """Whether a worker has found the queue empty since the answer."""
+    nowork_at: float = NEVER
+    """When a machine last found no work."""
     _booting: _Ledger = msgspec.field(default_factory=_Ledger)
     """Starts whose jobs the counts have not shown to be taken."""
     _verdicts: _Ledger = msgspec.field(default_factory=_Ledger)
@@ -72,6 +78,9 @@ class Demand(msgspec.Struct):
     _started_at: dict[str, float] = msgspec.field(default_factory=dict)
     """When each factory was last seen to start a machine."""
     _read_at: float = NEVER
+    _moved_at: float = NEVER
+    """When the count last fell, or one more machine tried because it did not."""
+    _tries: int = 0
     _guessed_seconds: float = 0.0
     """The boot time by which machines were last given up although the count had not fallen."""
 
@@ -79,8 +88,6 @@ class Demand(msgspec.Struct):
 
     def read_row(self, target: Target, factory: str, before: TargetRow, after: TargetRow, now: float) -> None:
         """Note the starts and verdicts between two rows of a factory."""
-        if self.answer.at == NEVER:
-            return
         # A machine that will take no job is taken back. A restart takes back no more than those.
         started = max(after.jobs_served - before.jobs_served, -before.jobs_unproven)
         if started > 0:
@@ -92,13 +99,16 @@ class Demand(msgspec.Struct):
             self._verdicts.add(settled, factory, now)
         if after.message_code == EMPTIED and (after.message_at or NEVER) > self._read_at:
             self.is_emptied = True
+        if after.message_at != before.message_at and means(after.message_code, Kind.NOWORK):
+            self.nowork_at = max(self.nowork_at, after.message_at or NEVER)
         if settled > 0 and means(after.message_code, Kind.NOWORK):
             self.boot_time.note_too_short(self._guessed_seconds)
             self._guessed_seconds = 0.0
 
-    def read_first_row(self, target: Target, factory: str, jobs_unproven: int, now: float) -> None:
-        """Note machines whose starts were not seen. In doubt, they are still on their way."""
-        self._start(target, factory, min(jobs_unproven, self.answer.waiting), now)
+    def read_first_row(self, target: Target, factory: str, row: TargetRow, now: float) -> None:
+        """Note machines whose starts were not seen. They count only if all of them are new."""
+        if row.verdict_at is None:
+            self._start(target, factory, row.jobs_unproven, now)
 
     def _start(self, target: Target, factory: str, jobs: int, now: float) -> None:
         if jobs and target.proof is not Proof.JOB_STARTED:
@@ -108,35 +118,46 @@ class Demand(msgspec.Struct):
     # --- answers ----------------------------------------------------------------------------------------
 
     def is_new(self, answer: QueueAnswer) -> bool:
-        return answer.at > self.answer.at + SAME_SECONDS or answer.waiting != self.answer.waiting
+        return answer.at > self.answer.at + COPIES_SECONDS or answer.waiting != self.answer.waiting
 
     def read_answer(self, target: Target, answer: QueueAnswer, jobs_unproven: int, now: float) -> None:
         """Forget the machines that had reached the queue before it was asked."""
         last, self.answer, self._read_at, self.is_emptied = self.answer, answer, now, False
         self._started_at = {factory: at for factory, at in self._started_at.items() if at >= now}
         self._verdicts.remove(math.inf, until=answer.asked_at)
-        if last.at == NEVER:
-            self.read_first_row(target, "", jobs_unproven, now)
-        elif target.proof is not Proof.JOB_STARTED:
+        if last.at > NEVER and target.proof is not Proof.JOB_STARTED:
             self._read_change(last, jobs_unproven)
+            self._try_once_more()
 
     def _read_change(self, last: QueueAnswer, jobs_unproven: int) -> None:
         """Forget the machines that the change in the count, or their age, shows to have reached the queue."""
         answer, booting, boot_time = self.answer, self._booting, self.boot_time
         proven = booting.remove(booting.jobs - jobs_unproven - self._verdicts.jobs)
         taken = boot_time.learn(last.asked_at, last.waiting, answer.asked_at, answer.waiting)
-        gone = booting.remove(taken - proven, until=answer.asked_at - boot_time.earliest_seconds)
-        gone += booting.remove(math.inf, until=answer.asked_at - boot_time.latest_seconds)
+        aged = booting.remove(taken - proven, until=answer.asked_at - boot_time.earliest_seconds)
+        aged += booting.remove(math.inf, until=answer.asked_at - boot_time.latest_seconds)
         fall = max(0, last.waiting - answer.waiting)
-        if answer.waiting and round(gone) > fall:
+        if answer.waiting and round(aged) > fall:
             self._guessed_seconds = boot_time.seconds
         if fall:
-            self.usual_seconds = boot_time.seconds
+            self.usual_seconds, self._moved_at, self._tries = boot_time.seconds, answer.asked_at, 0
 
-    def pause(self) -> None:
-        """Follow no machines until the next answer, because the last one no longer counts."""
-        if self.answer.at > NEVER:
-            self.answer, self._booting, self._verdicts = QueueAnswer(), _Ledger(), _Ledger()
+    def _try_once_more(self) -> None:
+        """Give up one job's machine if the count has stood still for long: another job may have come."""
+        if not (self._booting.entries and self.answer.waiting):
+            return
+        since = max(self._moved_at, self._booting.entries[0].at)
+        patience = max(USUAL_SECONDS, STILL_BOOTS * self.usual_seconds) * STILL_FACTOR**self._tries
+        if self.answer.asked_at > since + patience:
+            self._booting.remove(1)
+            self._moved_at, self._tries = self.answer.asked_at, self._tries + 1
+
+    def pause(self, now: float) -> None:
+        """Note that no answer counts. Nothing is learned from the gap, and only young machines are kept."""
+        self.answer, oldest = QueueAnswer(), now - max(USUAL_SECONDS, self.boot_time.latest_seconds)
+        self._booting.remove(math.inf, until=oldest)
+        self._verdicts.remove(math.inf, until=oldest)
+        self.boot_time.forget_starts(oldest)
 
     def forget_boot_time(self) -> None:
         self.boot_time = BootTime()
@@ -145,7 +166,7 @@ class Demand(msgspec.Struct):
 
     # --- what follows -----------------------------------------------------------------------------------
 
-    def jobs_served(self, target: Target, jobs_unproven: int) -> int:
+    def jobs_expected(self, target: Target, jobs_unproven: int) -> int:
         """Return how many of the counted jobs machines will take, or have taken since the answer."""
         most = jobs_unproven + round(self._verdicts.jobs)
         return most if target.proof is Proof.JOB_STARTED else min(most, round(self._booting.jobs))

@@ -19,6 +19,8 @@ class OwnJobs(msgspec.Struct):
     """Jobs of all machines that were started, less those of machines that will take none."""
     unjudged: list[OwnMachine] = msgspec.field(default_factory=list)
     """Machines that found no work, and wait for the next answer to say why."""
+    has_target_error: bool = False
+    """Whether the last machine without work ended with an error, and so says nothing about the count."""
     set_aside: SetAside = msgspec.field(default_factory=SetAside)
     unneeded: int = 0
     """How little other targets need this host; see `TargetRow.unneeded`."""

@@ -54,22 +54,65 @@ class SetAside(msgspec.Struct):
         self._zero_since = math.inf if waiting else min(self._zero_since, asked_at)
         has_lasted = asked_at > self._zero_since + ZERO_LIVES * status.nowork_life_seconds
         if waiting < self.stayed and (waiting or has_lasted or has_found_work(status, self._missed_at)):
-            self.jobs = max(0, self.jobs - RELEASED_PER_JOB * (self.stayed - waiting))
+            self.release(RELEASED_PER_JOB * (self.stayed - waiting))
             self.stayed = waiting
 
+    def release(self, jobs: int) -> None:
+        self.jobs = max(0, self.jobs - jobs)
+
     def judge(self, machine: OwnMachine, status: TargetStatus, now: float) -> bool:
-        """Return whether a machine that found no work has missed jobs, and set those aside."""
+        """Return whether a machine that found no work has missed jobs, and set those aside.
+
+        With counts of 31, 30 and 32 from its start to its end, 30 have stayed. If 8 of them had machines, 8
+        are set aside; after a back-off, all 30.
+        """
         counts: list[_Count] = []
         for count in reversed(self._counts):
             counts.append(count)
             if count.read_at <= machine.created_at:
                 break
         has_had_rivals = status.machines_running > 0 or has_found_work(status, machine.created_at)
+        if not has_had_rivals and counts[0].waiting < counts[-1].waiting:  # it took jobs, and did not say so
+            self.jobs = 0
+            return False
         stayed = min(count.waiting for count in (counts if has_had_rivals else (counts[0], counts[-1])))
         if stayed:
             tried = stayed if status.needs_probe else max(self.jobs, *(count.tried for count in counts))
             self.jobs, self.stayed, self._missed_at = min(stayed, tried), stayed, now
         return stayed > 0
+
+
+class Retries(msgspec.Struct):
+    """When one machine tries again to take a job that was set aside: at once, and then ever later.
+
+    Where jobs keep coming, the count never falls low enough to show that it succeeded. So jobs are also
+    released, more and more of them, while machines find work and none fails to.
+    """
+
+    is_due: bool = True
+    _set_aside_since: float = math.inf
+    _released_at: float = -math.inf
+    _released: int = 1
+
+    def note(self, status: TargetStatus) -> None:
+        """Note since which answer jobs are set aside, which is the same on all factories."""
+        self._set_aside_since = (
+            min(self._set_aside_since, status.answer.at) if status.jobs_set_aside else math.inf
+        )
+
+    def review(self, status: TargetStatus, nowork_at: float) -> int:
+        """Update `is_due` after an answer; return how many jobs to release."""
+        target, now = status.target, status.answer.at
+        pause = min(target.backoff_max_seconds, max(0.0, nowork_at - self._set_aside_since))
+        self.is_due = now >= nowork_at + pause
+        if nowork_at > self._released_at:
+            self._released = 1
+        since = max(nowork_at + pause, self._released_at, self._set_aside_since)
+        is_quiet = now > since + status.nowork_life_seconds + 2 * target.work_seconds
+        if status.needs_probe or not (is_quiet and has_found_work(status, since)):
+            return 0
+        self._released_at, self._released = now, min(status.jobs_set_aside, RELEASED_PER_JOB * self._released)
+        return self._released
 
 
 def has_found_work(status: TargetStatus, since: float) -> bool:
