@@ -314,8 +314,8 @@ class OwnReservation(msgspec.Struct):
 class AwaitedRoom(msgspec.Struct):
     """Processors that this factory takes back for a target; `take_back.py` has the steps."""
 
-    short_since: float | None = None
-    """Since when the target has been below its share."""
+    patience_seconds: float = math.inf
+    """How long the target has to be below its share; infinity if it is not."""
     has_turn: bool = False
     """Whether `due` is the end of the random wait that lets other hosts go first."""
     behind: frozenset[str] = frozenset()
@@ -333,7 +333,7 @@ class AwaitedRoom(msgspec.Struct):
 
     def reset(self) -> None:
         self.try_again(math.inf)
-        self.short_since, self.rounds = None, 0
+        self.patience_seconds, self.rounds = math.inf, 0
 
     def try_again(self, at: float) -> None:
         self.has_turn, self.processors, self.asked_at, self.due = False, 0, None, at

@@ -51,9 +51,8 @@ class TakeBack(msgspec.Struct, frozen=True):
             room.reset()
         elif room.asked_at is not None:
             room.wait_for_starts(short * size, now, has_room=check.fits, asks_again=self.knows_demand)
-        elif room.short_since is None:
-            room.short_since = now
-            room.due = max(now + self._patience_seconds(target), room.rest_until)
+        elif (patience := self._patience_seconds(target)) < room.patience_seconds:
+            room.patience_seconds, room.due = patience, max(min(room.due, now + patience), room.rest_until)
         elif now >= room.due:
             machines, leavers = self._choose(target, self._needed(target, short))
             if not machines:
