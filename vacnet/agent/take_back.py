@@ -143,8 +143,7 @@ class TakeBack(msgspec.Struct, frozen=True):
             )
             other, one = min(willing, key=lambda pair: (pair[0].name in slow, *_order(pair[1], missing)))
             willing.remove((other, one))
-            taken = (fitting(chosen) + 1) * definition.min_processors * weight
-            if self._gives(other, standings[other.name], one.processors * weight, target, taken):
+            if self._gives(other, standings[other.name], one.processors * weight, target, fitting(chosen)):
                 standings[other.name].has -= one.processors * weight
                 chosen.append((other, one))
         count = fitting(chosen)
@@ -154,23 +153,22 @@ class TakeBack(msgspec.Struct, frozen=True):
         return (count, [*chosen, *leaving]) if chosen or leaving else (0, [])
 
     def _gives(
-        self, giver: ScheduledTarget, left: Standing, work: float, taker: ScheduledTarget, taken: float
+        self, giver: ScheduledTarget, left: Standing, work: float, taker: ScheduledTarget, machines: int
     ) -> bool:
-        """Return whether a target with `left` gives up `work`, so that `taker` gets `taken` more."""
-        weight, has = self.capacity.host.settings.weight, self.standings[taker.name]
-        size = taker.definition.min_processors * weight
-        coming = (taker.space.status.processors_awaited - taker.awaited.processors) * weight + taken - size
-        has = Standing(has.has + coming, has.fair, has.own)
-        group = [
-            self.standings[one.name] for one in self.capacity.targets.values() if one.group == giver.group
-        ]
+        """Return whether a target with `left` gives up `work` to `taker`, which has `machines` coming."""
         if giver is taker:
             return False
+        weight, targets = self.capacity.host.settings.weight, self.capacity.targets.values()
+        size = taker.definition.min_processors * weight
+        elsewhere = (taker.space.status.processors_awaited - taker.awaited.processors) * weight
+        soon = copy(self.standings[taker.name])
+        soon.has += elsewhere + machines * size
+        group = [self.standings[one.name] for one in targets if one.group == giver.group]
         is_same_group = taker.group == giver.group
-        if self.knows_demand and left.is_beyond_own(work, has, size):
+        if self.knows_demand and left.is_beyond_own(work, soon, size):
             return is_same_group or sum(one.has - one.own for one in group if one.has) > ROUNDING
         rounds = self.knows_demand and self.standings[giver.name].surplus > ROUNDING
-        gives = left.can_spare(work) or (rounds and left.rounds_down(work, has, size))
+        gives = left.can_spare(work) or (rounds and left.rounds_down(work, soon, size))
         return gives and (is_same_group or sum(one.surplus for one in group) > ROUNDING)
 
     def _ask(self, target: ScheduledTarget, leavers: list[Leaver]) -> Iterator[AskToLeave]:

@@ -25,8 +25,8 @@ STRAY_JOBS = 0.02
 """Jobs that come or go between two answers without a known cause."""
 PAUSE_CHANCE = 0.15
 """The chance that jobs have just ceased to come, as they do after a burst."""
-CHANCE_MIN = 1e-4
-"""No single answer can rule a guess out."""
+CHANCE_MIN = 1e-7
+"""An answer that no guess explains, such as a burst, costs all of them the same."""
 BEHIND_MAX = 12.0
 """No score falls further behind the best, so that a few jobs are enough to learn of a change."""
 IN_VAIN = 2.0
