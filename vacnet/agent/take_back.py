@@ -64,6 +64,8 @@ class TakeBack(msgspec.Struct, frozen=True):
                 room.processors, room.due = machines * size, now + target.definition.claim_wait_seconds
             else:
                 soonest = min(other.definition.yield_seconds for other, _ in leavers)
+                if self.knows_demand and all(one.is_leaving for _, one in leavers):
+                    soonest = 0  # a host that needs to ask nobody goes first
                 wait = placement.reservation_wait_seconds(soonest, self.factories, self.rng)
                 room.has_turn, room.due = True, now + wait * placement.haste(target.space.status)
 
