@@ -259,7 +259,7 @@ def test_a_full_table_of_long_rows_travels_in_pages():
     net.add("late", peers=["f1"])
     assert net.run(30.0, until=net.complete) < 1.0  # though its pages overtake each other
     assert len(net.gossip("late").table.factories["f0"].targets) == 256
-    assert max(len(data) for _, _, data in net.recorded) > 1100
+    assert max(len(data) for _, _, data in net.recorded) > 1200 - 110  # no further row would fit
 
 
 def test_pages_that_overtake_each_other_are_not_pulled():
