@@ -31,6 +31,7 @@ from vacnet.decide.tickets import OPEN_CLAIM, Turn, isolated_probe_delay, must_y
 from vacnet.gossip.rows import NO_CLAIM, BackoffWindow
 
 NO_TURN = Turn(NO_CLAIM, 0)
+Deal = Callable[[], Turn | None]
 
 
 class ClaimStep(enum.StrEnum):
@@ -70,8 +71,6 @@ class OwnClaim(msgspec.Struct):
     """Whether the claim is for an open target with a cap, which has no tickets."""
     alone_since: float | None = None
     """Since when this factory could probe the target but hears no other factory."""
-    deal: Callable[[], Turn | None] | None = None
-    """Returns this factory's turn if the order of hosts decides it, and not a hash."""
     _last_turn: tuple[TargetStatus, Turn | None] | None = None
 
     @property
@@ -93,6 +92,7 @@ class OwnClaim(msgspec.Struct):
         able: bool,
         lacks_room: bool = False,
         unreachable: Collection[str] = (),
+        deal: Deal | None = None,
     ) -> None:
         """Update the claim after a change.
 
@@ -102,6 +102,7 @@ class OwnClaim(msgspec.Struct):
             able: Whether a machine could start here now.
             lacks_room: Whether room is all that is missing.
             unreachable: All factories that this one has met, if it hears none of them.
+            deal: Returns this factory's turn if the order of hosts decides it, and not a hash.
         """
         has_tickets = status.state in (WindowState.PROBING, WindowState.GROWING)
         may_claim = has_tickets or (status.state is WindowState.OPEN and self.open)
@@ -118,7 +119,7 @@ class OwnClaim(msgspec.Struct):
             else:
                 self._finish_wait(status.target.claim_wait_seconds, now)
         if able and has_tickets and self.claimed_at is None:
-            self._take_turn(status, now, unreachable)
+            self._take_turn(status, now, unreachable, deal)
 
     def _finish_wait(self, wait: float, now: float) -> None:
         """Allow the start once the claim's wait has passed.
@@ -133,9 +134,11 @@ class OwnClaim(msgspec.Struct):
         else:
             self.step = ClaimStep.READY_TO_START
 
-    def _take_turn(self, status: TargetStatus, now: float, unreachable: Collection[str]) -> None:
+    def _take_turn(
+        self, status: TargetStatus, now: float, unreachable: Collection[str], deal: Deal | None
+    ) -> None:
         if self._last_turn is None or self._last_turn[0] is not status:  # the same status, the same turn
-            self._last_turn = status, self.deal() if self.deal else turn_of(status, self.factory)
+            self._last_turn = status, deal() if deal else turn_of(status, self.factory)
         turn = self._last_turn[1]
         if turn is None:
             self.withdraw()
@@ -184,7 +187,6 @@ class OwnTurn(msgspec.Struct):
 
     machines: int = 0
     """How many it should start now."""
-    rank: int = 0
     due: float = math.inf
     """When its turn comes, if the hosts ahead do nothing."""
     launched: int = 0
@@ -192,11 +194,11 @@ class OwnTurn(msgspec.Struct):
     _since: float = math.inf
 
     def reset(self) -> None:
-        self.machines, self.rank, self.due, self._since = 0, 0, math.inf, math.inf
+        self.machines, self.due, self._since = 0, math.inf, math.inf
 
     def review(self, line: Line, room: int, turn_seconds: float, now: float) -> None:
         """Update the turn; `room` is how many machines this host can start."""
-        self._since, self.rank = min(self._since, now), line.rank
+        self._since = min(self._since, now)
         due = self._since + line.wait_seconds(turn_seconds)
         self.machines, self.due = (min(room, line.part), math.inf) if now >= due else (0, due)
 

@@ -43,6 +43,7 @@ NOWORKS_KEPT = 256
 LIFE_GAIN = 0.2
 """The weight of the last machine in the usual life."""
 OVERRUN_PART = 0.25
+"""A machine that has outlived the usual life is expected to go on for this part of its age."""
 VACANCY_LIVES = 2.0
 """How long the place of a machine that had found work stays vacant, as a multiple of that machine's life."""
 

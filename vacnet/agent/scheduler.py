@@ -313,8 +313,10 @@ class Scheduler:
         lacks_room = unmet in LACKS_ROOM
         unreachable = self.host.contact.met
         is_dealt = self.packs and status.state is WindowState.GROWING
-        claim.deal = partial(self.turns(now).for_tickets, target) if is_dealt else None
-        claim.review(status, now, able=target.is_candidate, lacks_room=lacks_room, unreachable=unreachable)
+        deal = partial(self.turns(now).for_tickets, target) if is_dealt else None
+        claim.review(
+            status, now, able=target.is_candidate, lacks_room=lacks_room, unreachable=unreachable, deal=deal
+        )
         if claim.due > now:  # otherwise the claim is waiting for this factory's next choice, not for a timer
             self.wake(claim.due)
         if unmet is not None or claim.open or status.state is not WindowState.OPEN:

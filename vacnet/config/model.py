@@ -156,6 +156,11 @@ _WALLCLOCK = at_least(60, 366 * DAY_SECONDS)
 _LIMIT = integer(0, 1_000_000)
 
 
+def jobs_at_once(jobs_per_processor: float, processors: int) -> int:
+    """Return how many jobs a machine runs at once, which is at least one."""
+    return max(1, int(round(jobs_per_processor * processors, 6)))
+
+
 class Target(msgspec.Struct, frozen=True, kw_only=True):
     """One kind of machine that a site supports; Vac's machinetype.
 
@@ -362,7 +367,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
     def jobs_per_machine(self, processors: int) -> int:
         """Return how many of the counted jobs a machine of this size takes."""
-        return max(1, int(round(self.jobs_per_processor * processors, 6)))
+        return jobs_at_once(self.jobs_per_processor, processors)
 
     def process_settings(self, host: ProcessSettings) -> ProcessSettings:
         """Return the user and sandbox of its machines: its own, or else those of the host."""

@@ -19,13 +19,11 @@ from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.placement import Resources
 from vacnet.decide.target_status import TargetReport
-from vacnet.decide.tickets import priority
+from vacnet.decide.tickets import lot
 from vacnet.gossip.constants import U7_MAX
-from vacnet.gossip.rows import initial_window
 
 BATCH = 8
 """So many machines start on one host about as quickly as on several."""
-_ANY_WINDOW = initial_window(0.0)
 
 
 def unneeded_by_others(targets: Sequence[Target], whole: Resources) -> dict[str, int]:
@@ -59,8 +57,10 @@ class Place(NamedTuple):
 
 
 def place_of(report: TargetReport, *, has_started: bool) -> Place:
-    row, lot = report.row, priority("", _ANY_WINDOW, report.factory, 0)
-    return Place(not row.can_start, has_started, row.doubted, -row.unneeded, row.can_start, lot)
+    row = report.row
+    return Place(
+        not row.can_start, has_started, row.doubted, -row.unneeded, row.can_start, lot(report.factory)
+    )
 
 
 class Line(msgspec.Struct, frozen=True):

@@ -22,7 +22,7 @@ import msgspec
 
 from vacnet.config.model import Target
 from vacnet.decide.target_status import Claim, TargetStatus
-from vacnet.gossip.rows import NO_CLAIM, BackoffWindow
+from vacnet.gossip.rows import NO_CLAIM, BackoffWindow, initial_window
 
 RANKS_IN_TURN = 8
 RANK_SECONDS = 2.0
@@ -30,6 +30,7 @@ ISOLATED_PROBE_SPREAD_MAX = 60.0
 """A tenth of the shortest usual back-off. If a switch dies, its first 60 hosts probe one second apart."""
 
 _MASK = (1 << 64) - 1
+_FIRST_WINDOW = initial_window(0.0)
 
 
 class Turn(msgspec.Struct, frozen=True):
@@ -43,6 +44,11 @@ class Turn(msgspec.Struct, frozen=True):
 def _base(target: str, number: int, opener: str, factory: str) -> int:
     key = f"{target}\0{number}\0{opener}\0{factory}".encode()
     return int.from_bytes(hashlib.blake2b(key, digest_size=8, person=b"vacnet-rank").digest(), "big")
+
+
+def lot(factory: str, target: str = "") -> int:
+    """Return a number that orders the factories alike everywhere, and in every window."""
+    return priority(target, _FIRST_WINDOW, factory, 0)
 
 
 def priority(target: str, window: BackoffWindow, factory: str, ticket: int) -> int:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.config.model import Target
+from vacnet.config.model import Target, jobs_at_once
 from vacnet.config.sections import GIB
 from vacnet.decide.placement import GB, Resources
 
@@ -117,7 +117,7 @@ class Payload(msgspec.Struct, frozen=True, kw_only=True):
 
     def slots(self, processors: int) -> int:
         """Return how many jobs a machine of this size runs at once."""
-        return max(1, int(round(self.jobs_per_processor * processors, 6)))
+        return jobs_at_once(self.jobs_per_processor, processors)
 
     def rates(self, seconds: float) -> Iterator[tuple[float, float, float]]:
         """Yield from when to when jobs arrive at random in a run of `seconds`, and how many a second."""

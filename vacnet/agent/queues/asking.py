@@ -18,8 +18,8 @@ from msgspec.structs import replace
 from vacnet.config.model import Target
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import TargetReport, TargetStatus
-from vacnet.decide.tickets import priority
-from vacnet.gossip.rows import Asking, initial_window
+from vacnet.decide.tickets import lot
+from vacnet.gossip.rows import Asking
 
 TIMEOUT_SECONDS = 10.0
 """How long the command may take."""
@@ -38,7 +38,6 @@ AGAIN_SECONDS = 2.0
 behind one that was just taken, and `work_seconds` may be long."""
 SAME_SECONDS = 0.9
 """Two rows may give times this far apart for the same answer. So new answers are at least a second apart."""
-_ANY_WINDOW = initial_window(0.0)
 
 
 class QueueWatch(msgspec.Struct):
@@ -169,4 +168,4 @@ class QueueWatch(msgspec.Struct):
 
 
 def _place_in_line(target: Target, report: TargetReport) -> tuple[Asking, bool, int]:
-    return report.row.asking, report.row.asks_last, priority(target.name, _ANY_WINDOW, report.factory, 0)
+    return report.row.asking, report.row.asks_last, lot(report.factory, target.name)
