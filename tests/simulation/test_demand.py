@@ -68,6 +68,42 @@ def test_machines_that_take_several_jobs_are_as_many_and_as_large_as_needed(
     assert (sorted(span.processors for span in run.machines("t")), len(taken(run))) == (expected, count)
 
 
+def test_under_a_cap_machines_for_jobs_of_several_processors_start_together():
+    options = f"{SHARE}{ASKS}max_processors = 16\njobs_per_processor = 0.25\nmax_machines_running = 20"
+    run = Run(8, 16, {"t": (options, jobs((30, 24), seconds=600))}).until(100)
+    began = [span.began for span in run.machines("t")]
+    assert (len(began), max(began) - min(began) < 1) == (6, True)
+
+
+def restart(*nodes):
+    for node in nodes:
+        node.crash()
+        node.boot()
+
+
+@pytest.mark.parametrize("node", range(2))
+def test_a_factory_that_restarts_does_not_start_booting_machines_a_second_time(node):
+    payload = jobs((30, 12), (200, 12), seconds=30) + "\nboot_seconds = 40"
+    run = Run(2, 24, {"t": (ONLY_THE_COMMAND, payload)}, writes_job_started=False).until(215)
+    restart(run.nodes[node])
+    assert len(run.until(260).machines("t", 190)) <= 13
+
+
+def test_jobs_that_came_while_the_only_factory_was_down_do_not_wait_for_busy_machines():
+    payload = jobs((10, 8), (105, 8), seconds=3000)
+    run = Run(1, 16, {"t": (ONLY_THE_COMMAND, payload)}, writes_job_started=False).until(100)
+    run.nodes[0].crash()
+    run.until(110).nodes[0].boot()
+    assert len(taken(run.until(125))) == 16
+
+
+@pytest.mark.parametrize("hosts", [1, 3])
+def test_jobs_stay_set_aside_when_all_factories_restart(hosts):
+    run = Run(hosts, 16, {"t": (SHARE + ASKS + LONG_BACK_OFF, jobs((200, 3)) + "\nstuck_jobs = 5")})
+    restart(*run.until(100).nodes)
+    assert (len(taken(run.until(215))), run.useless("t", since=100)) == (3, 0)
+
+
 @pytest.mark.parametrize("seed", range(3))
 def test_machines_that_lose_races_in_a_busy_queue_open_no_window(seed):
     payload = "jobs_per_hour = 7200\nwork_seconds = 5\nstays = true\ndrained_code = 290\nboot_seconds = 1"
@@ -191,7 +227,7 @@ def test_a_command_that_fails_everywhere_is_run_less_often_than_one_that_works(m
     run = Run(hosts, 4, EMPTY).until(60)
     break_command(monkeypatch, lambda _node: True)
     run.until(1260)
-    assert sum(60 < at <= 120 for at, _ in run.asked) <= 60 / 5 + 1
+    assert sum(60 < at <= 120 for at, _ in run.asked) <= 60 / 5 + 1  # not more often while hosts take over
     assert sum(at > 660 for at, _ in run.asked) <= 600 / 5 / 3
 
 

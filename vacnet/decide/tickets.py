@@ -213,7 +213,10 @@ def jobs_left(status: TargetStatus, claims: Iterable[Claim]) -> int:
     if status.waiting is None:
         return NO_CAP
     if target.jobs_per_processor and status.jobs_unserved is not None:  # in machines of the smallest size
-        return max(0, status.wanted - sum(claim.processors for claim in claims) // target.min_processors)
+        claimed = sum(target.jobs_per_machine(claim.processors) for claim in claims)
+        return math.ceil(
+            max(0, status.jobs_unserved - claimed) / target.jobs_per_machine(target.min_processors)
+        )
     return max(0, status.wanted - claimed_machines(target, claims))
 
 

@@ -18,6 +18,7 @@ from vacnet.agent.queues.set_aside import Retries, has_found_work
 from vacnet.config.model import Proof
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import TargetStatus, WindowIdentity
+from vacnet.outcomes import Kind, means
 
 BUSY_PERIODS = 3
 """While machines have found work within so many times `work_seconds`, missed jobs open no window."""
@@ -36,8 +37,11 @@ class CountedQueue(msgspec.Struct):
     demand: Demand = msgspec.field(default_factory=Demand)
     _retries: Retries = msgspec.field(default_factory=Retries)
     _set_aside: int = 0
-    _window: WindowIdentity = (0, "")
-    """With `_set_aside`: what was set aside in the space at the last answer, and in which window."""
+    _window: WindowIdentity | None = None
+    """With `_set_aside`: what was set aside in the space at the last answer, and in which window.
+
+    None until the first answer.
+    """
     _boot_seconds: float = 0.0
     """The longest time from a start to its `job_started`; 0 if there was none yet."""
 
@@ -46,6 +50,8 @@ class CountedQueue(msgspec.Struct):
         local, demand, own = self.local, self.demand, self.local.jobs
         tried = status.jobs_set_aside + demand.jobs_expected(local.target, status.jobs_unproven)
         demand.read_answer(local.target, status.answer, status.jobs_unproven, now)
+        if self._window is None and status.candidates:  # just started; those who saw the starts know better
+            demand.assume_booting(local.target, status.jobs_unproven, now)
         self._review_set_aside(status, tried, now)
         for machine in [one for one in own.unjudged if (one.ended_at or now) <= status.answer.asked_at]:
             self._judge(machine, status, now)
@@ -58,15 +64,22 @@ class CountedQueue(msgspec.Struct):
         own, in_space = self.local.jobs.set_aside, status.jobs_set_aside
         if in_space > self._set_aside:  # machines that could take nothing seemed slow
             self.demand.forget_boot_time()
-        is_same_back_off = status.needs_probe and status.window.identity == self._window
-        if is_same_back_off and self._set_aside and not in_space:  # the factory that knew it is gone
-            own.begin(min(self._set_aside, status.answer.waiting), now)
+        if not in_space and (forgotten := self._forgotten(status)):
+            own.begin(forgotten, now)
         self._set_aside, self._window = in_space, status.window.identity
         had_jobs = own.jobs > 0
         own.read_answer(status, tried, now)
         own.release(self._retries.review(status, self.demand.nowork_at))
         if had_jobs and not own.jobs and own.stayed:
             self.local.excuse_noworks(now)
+
+    def _forgotten(self, status: TargetStatus) -> int:
+        """Return what a factory that is gone had set aside in this back-off, or this one before a restart."""
+        if self._window is None:
+            is_own = status.state is WindowState.BACK_OFF and status.window.opener == self.factory
+            return status.answer.waiting if is_own and means(self.local.message_code, Kind.NOWORK) else 0
+        is_same_back_off = status.needs_probe and status.window.identity == self._window
+        return min(self._set_aside, status.answer.waiting) if is_same_back_off else 0
 
     def _judge(self, machine: OwnMachine, status: TargetStatus, now: float) -> None:
         local, own = self.local, self.local.jobs

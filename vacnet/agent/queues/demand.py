@@ -110,6 +110,11 @@ class Demand(msgspec.Struct):
         if row.verdict_at is None:
             self._start(target, factory, row.jobs_unproven, now)
 
+    def assume_booting(self, target: Target, jobs_unproven: int, now: float) -> None:
+        """Take machines of unknown age to be on their way, as far as jobs wait for them."""
+        unseen = min(jobs_unproven, self.answer.waiting) - round(self._booting.jobs)
+        self._start(target, "", max(0, unseen), now)
+
     def _start(self, target: Target, factory: str, jobs: int, now: float) -> None:
         if jobs and target.proof is not Proof.JOB_STARTED:
             self._booting.add(jobs, factory, now)
