@@ -92,6 +92,8 @@ def simulate(
     site = build_site([file, changed] if changes else [file], add_factories)
     described = (*changes, *([f"{add_factories} more factories"] if add_factories else []))
     runs = [(site, described)]
+    if compare and not described:
+        assumed += ("both runs are the same: --compare needs --set or --add-factories",)
     if compare:  # both run for the same time, because a different length is not a change to the site
         hours = SourceFile("--set", f"hours = {site.seconds / HOUR_SECONDS}".encode())
         runs.append((build_site([file, hours]), ()))

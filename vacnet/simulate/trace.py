@@ -78,6 +78,8 @@ def with_traces(site: Site, sources: Mapping[str, TraceSource], from_hour: float
         assumed += [f"{plural(n, 'job')} of {source.path} left out: {why}" for why, n in left_out.items()]
     for target in site.targets:
         traced = payloads[target.name].traced if target.name in sources else None
+        if traced == ():
+            assumed.append(f"{target.name}: no job of {sources[target.name].path} is for this target")
         if cut := sum((one.seconds or 0) > target.max_wallclock_seconds for one in traced or ()):
             assumed.append(f"{target.name}: {plural(cut, 'job')} cut short by max_wallclock_seconds")
     return replace(site, payloads=payloads, assumed=tuple(assumed))
@@ -104,7 +106,7 @@ def _divide(
         elif name := next((name for name in takers if sizes[name] >= job.processors), None):
             arrivals[name].append(Arrival(job.submitted, 1, job.seconds))
         else:
-            left_out["too many processors for any target"] += 1
+            left_out["larger than min_processors of all targets for that group"] += 1
     return arrivals, left_out
 
 

@@ -94,7 +94,9 @@ def test_jobs_that_are_left_out_or_cut_short_are_listed_by_reason(read):
 
 
 def test_a_target_that_gets_no_job_of_its_trace_has_no_endless_work(read):
-    assert not read(job(1, processors=2)).site.payloads["one"].is_endless
+    site = read(job(1, processors=2)).site
+    assert not site.payloads["one"].is_endless
+    wording.check(site.assumed)
 
 
 def test_a_wrong_line_is_named_with_its_number_and_what_to_do(read):
