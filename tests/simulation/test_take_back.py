@@ -156,6 +156,13 @@ def test_a_target_whose_machines_find_nothing_sends_others_away_less_and_less_of
     assert 1 <= sum(at >= 3600 for at in asked) <= 2
 
 
+def test_a_job_above_those_set_aside_gets_room_without_the_patience_of_a_probe():
+    full = STAYS + f"empty_hours = [[0, {at_hour(60)}]]"
+    stuck = f"stuck_jobs = 2\njobs = [[{at_hour(325)}, 1]]"
+    run = Run(1, 8, {"a": (options(1), full), "b": (options(1, "backoff_seconds = 300"), stuck)}).until(345)
+    assert [at > 325 for at, _ in run.asked_to_leave] == [True]
+
+
 def test_a_target_gets_its_share_back_after_a_spell_of_failures():
     run = Run(
         2, 4, {"a": (options(1), STAYS), "b": (options(1), LATE + "\nerror_part = 1\nerror_code = 600")}
