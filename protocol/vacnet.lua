@@ -27,6 +27,12 @@ local TYPES = {
 
 -- Shape -> its fields in order: { name, kind, shape of what it consists of or how it is packed }.
 local SHAPES = {
+    Condition = {
+        { "name", "str" },
+        { "target", "str" },
+        { "status", "int" },
+        { "age", "int" },
+    },
     FactoryRow = {
         { "version", "int" },
         { "advertise", "str" },
@@ -45,6 +51,7 @@ local SHAPES = {
         { "departed_age", "int" },
         { "common_digest", "bytes" },
         { "note", "str" },
+        { "conditions", "list", "Condition" },
     },
     Window = {
         { "number", "int" },

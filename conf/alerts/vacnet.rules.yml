@@ -111,6 +111,18 @@ groups:
             `vacnet space` on {{ $labels.instance }} names each problem, its line and what to do;
             `vacnet config check` lists all those in files. No restart is needed after an edit,
             unless it says so
+      - alert: VacnetJobsDoNotStart
+        expr: >-
+            max by (space, about) (vacnet_problems{about=~"untaken|waiting"} * on (job, instance) group_left
+            (space) vacnet_build_info) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            jobs wait in {{ $labels.space }} and do not start: {{ $labels.about }}
+          runbook: >-
+            `vacnet health --space` on any host names the target, and says what to do
       - alert: VacnetMachinesFail
         expr: >-
             sum by (instance, target) (increase(vacnet_machines_ended_total{outcome="error"}[1h]))

@@ -139,6 +139,12 @@ WORDS: Mapping[str, str] = {
     "snapshots.good": "snapshots are stored again",
     "machines.bad": "nothing gets done for a target, because its machines go on failing; with what to do",
     "machines.good": "no target's machines go on failing",
+    "untaken.bad": "a target's queue counts jobs that its machines cannot take; with what to do",
+    "untaken.good": "no queue counts such jobs",
+    "waiting.bad": "jobs have waited for long although there is room; with the rule that stands in the way",
+    "waiting.good": "no jobs wait like that",
+    "veto.began": "this host starts no machines because of its load, memory, disk or deadline",
+    "veto.ended": "that reason is gone",
     "idle.bad": "nothing can start on this host, whatever work there is; with what to do",
     "idle.good": "machines can start on this host again",
 }

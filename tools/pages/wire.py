@@ -77,16 +77,20 @@ def _gather(info: inspect.Type, found: dict[str, Shape]) -> None:
     found[name] = Shape(name, tuple(_field(field, MEANINGS[name][field.name]) for field in info.fields))
 
 
+def _not_null(info: inspect.UnionType) -> inspect.Type:
+    return next(one for one in info.types if not isinstance(one, inspect.NoneType))
+
+
 def _inner(info: inspect.Type) -> inspect.Type:
     """Return the type of a field without null, or of the items of a list."""
     if isinstance(info, inspect.UnionType):
-        return next(one for one in info.types if not isinstance(one, inspect.NoneType))
+        info = _not_null(info)
     return info.item_type if isinstance(info, inspect.ListType) else info
 
 
 def _field(field: inspect.Field, meaning: tuple[str, str]) -> Field:
     nullable = isinstance(field.type, inspect.UnionType)
-    info = _inner(field.type) if nullable else field.type
+    info = _not_null(field.type) if isinstance(field.type, inspect.UnionType) else field.type
     kind, low, high = _bounds(info)
     inner = _inner(info)
     return Field(

@@ -134,6 +134,13 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             "hash of the settings that all factories of a space should share; empty if not given",
         ),
         "note": ("", "why it drains, starts nothing or holds a target; printable, only shown to people"),
+        "conditions": ("", "what is wrong there, the worst first; only shown to people; null: not known"),
+    },
+    "Condition": {
+        "name": ("text", "a condition of `vacnet health`; printable"),
+        "target": ("", "the target that it is about, or empty; printable"),
+        "status": ("code", "1 for a warning, 2 if it is critical"),
+        "age": (_AGO, "time since it began"),
     },
     "Announce": {
         "start": ("version", "the span is (start, end]"),

@@ -18,7 +18,7 @@ from vacnet.config.model import Model, Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Address
-from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult
+from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult, RowCondition
 from vacnet.outcomes import Outcome
 
 
@@ -256,6 +256,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """What is wrong with the host or its machines."""
     settings_bad: str = ""
     """Why nothing may start: the settings in force are a last good copy read at start."""
+    conditions: tuple[RowCondition, ...] = ()
+    """What other hosts should show about this one."""
 
     def why_blocked(self, rule: Rule, target: str) -> str:
         """Return why a constraint in `blocked` stops a target; empty if it does not."""

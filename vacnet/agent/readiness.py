@@ -145,6 +145,7 @@ class Host(msgspec.Struct):
             memory_free_bytes=facts.memory_free_bytes,
             disk_free_bytes=facts.disk_free_bytes,
             note=self._note(suspect=suspect),
+            conditions=facts.conditions,
         )
 
     def _note(self, *, suspect: bool) -> str:

@@ -19,6 +19,7 @@ from vacnet.agent.events import AgentSettings, AskQueue, PersistHold, PersistWin
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.queues.answers import CountedQueue
+from vacnet.agent.queues.backlog import Backlog
 from vacnet.agent.waking import WakeOrders
 from vacnet.decide import backoff
 from vacnet.decide.backoff import Scale, Strays, WindowState
@@ -57,6 +58,7 @@ class SpaceTarget(msgspec.Struct):
     turnover: Turnover = msgspec.field(default_factory=Turnover)
     counted: CountedQueue | None = None
     """None unless its queue is asked under version 4 of the rules."""
+    backlog: Backlog = msgspec.field(default_factory=Backlog)
     _valid_until: float | None = None
     """When the time alone outdates the status; None if a change already has."""
     _members: CountedMembers | None = None
@@ -129,6 +131,7 @@ class SpaceTarget(msgspec.Struct):
         if not members.live:
             status = replace(status, taken=self.totals.tickets_taken(except_factories=members.silent))
         self.status = status
+        self.backlog.note(status)
         self.status_with_us = replace(status, candidates=(*status.candidates, settings.factory))
         if local.queue.should_ask(local.target, self.factory, self.totals.reports.values(), now):
             yield AskQueue(local.target)

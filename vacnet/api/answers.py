@@ -12,7 +12,7 @@ import msgspec
 
 from vacnet.api.history import AccountedMachine, AccountingOwner, EventState, TallyState
 from vacnet.api.rules import Decision
-from vacnet.api.space import FactoryState, MachineState, ProcessorCounts, TargetState
+from vacnet.api.space import FactoryState, MachineState, ProcessorCounts, TargetState, Trouble
 from vacnet.api.timeline import Timeline
 from vacnet.api.why import Why
 from vacnet.problems import Problem, ProblemError
@@ -75,6 +75,17 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
     """`words` in parts; None: the factory is an older version."""
 
 
+class ReportedCondition(msgspec.Struct, frozen=True):
+    """A condition as a factory tells it to another."""
+
+    name: str
+    target: str
+    status: int
+    seconds: float
+    """How long it has lasted."""
+    problem: Problem
+
+
 class HealthNumbers(msgspec.Struct, frozen=True, kw_only=True):
     """Figures about a factory that monitoring can compare with thresholds."""
 
@@ -121,6 +132,8 @@ class Health(Response, frozen=True, kw_only=True):
     """None: the factory is an older version."""
     held: dict[str, str] = {}
     """Current values of the settings that need a restart to change, by dotted key, in TOML syntax."""
+    config: str = ""
+    """The path of its settings; empty: the factory is an older version."""
 
 
 ENDED_MAX = 10_000
@@ -302,6 +315,12 @@ class SpaceState(msgspec.Struct, frozen=True, kw_only=True):
     """Problems in the definitions of targets that are offered."""
     processors: ProcessorCounts | None = None
     """null: the factory is an older release."""
+    troubles: tuple[Trouble, ...] | None = None
+    """What is wrong on any live factory, the worst first; null: this factory is an older release."""
+    unreported: tuple[str, ...] = ()
+    """Live factories whose conditions are not known, because they are older releases or did not answer."""
+    notices: tuple[str, ...] = ()
+    """Those of `warnings` that are neither among the `troubles` nor the `drain`."""
 
 
 HISTORY_SECONDS_MAX = 92 * 86_400

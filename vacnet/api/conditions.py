@@ -11,7 +11,8 @@ from collections.abc import Mapping
 import msgspec
 
 from vacnet.api.rules import Rule
-from vacnet.quantities import count_in_words, duration_in_words
+from vacnet.problems import Problem
+from vacnet.quantities import count_in_words, duration_in_words, plural, size
 
 
 class Status(enum.IntEnum):
@@ -45,6 +46,8 @@ class Topic(enum.StrEnum):
     FAULTS = "faults"
     SNAPSHOTS = "snapshots"
     QUEUES = "queues"
+    UNTAKEN = "untaken"
+    WAITING = "waiting"
     RESTART = "restart"
     """Edited settings wait for a restart. This is shown, but is no condition."""
 
@@ -77,6 +80,37 @@ class Measure(enum.StrEnum):
     DISK_FREE = "disk-free"
 
 
+class SpaceCondition(enum.StrEnum):
+    """What only `vacnet health --space` reports."""
+
+    UNREPORTED = "unreported"
+    STOPPED = "stopped"
+
+
+class TargetProblem(Problem, frozen=True, kw_only=True):
+    """A problem of one target. Its text names the target too."""
+
+    target: str
+
+
+DISK_FREE_PERCENT_WARNING, DISK_FREE_PERCENT_CRITICAL = 10, 5
+
+
+def percent_free(free_bytes: int, total_bytes: int) -> float:
+    return 100 * free_bytes / total_bytes if total_bytes else 100.0
+
+
+def disk_low(free_bytes: int, total_bytes: int) -> Problem:
+    left = f"{size(free_bytes)} ({percent_free(free_bytes, total_bytes):.0f}%)"
+    remedy = "delete files outside that directory, enlarge the disk, or stop a machine that fills it"
+    return Problem("disk.low", f"only {left} is left on the state directory's disk", remedy)
+
+
+def datagrams_dropped(count: int) -> Problem:
+    text = f"the kernel dropped {plural(count, 'gossip datagram')} in the last hour (the lost data is resent)"
+    return Problem("buffers.dropped", text, "check this host's load, and run `vacnet doctor`")
+
+
 TOPICS = tuple(topic for topic in Topic if topic is not Topic.RESTART)
 """The topics that are conditions."""
 OWN_FIELDS = (HostCondition.RESTRICTED, HostCondition.RECORD)
@@ -101,8 +135,13 @@ CONDITION_OF_RULE: Mapping[str, HostCondition | None] = {
 
 NOT_MADE_SECONDS = 60.0
 """Retries wait this long only after failures that have lasted longer, which an admin should know about."""
-FAILING_STREAK = 6
-"""After this many back-offs in a row, failures count as lasting. By default that takes over four minutes."""
+FAILING_STREAK = 4
+"""After this many back-offs in a row, failures count as lasting. By default that takes over a minute."""
+FAILURES_IN_A_ROW = 6
+"""The same for machines that fail after they have found work, which causes no back-off."""
+UNTAKEN_SECONDS = 60.0
+"""Jobs that are set aside by mistake are released well within this time."""
+WAITING_SECONDS = 300.0
 RECOVERY_SECONDS = 600.0
 """How long a target must work before its warning ends, so that the warning does not come and go."""
 USELESS_SECONDS = 7200.0
@@ -189,9 +228,23 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         Status.WARNING,
         (
             f"nothing gets done for a target: for {count_in_words(FAILING_STREAK)} back-offs in a row its "
-            "machines have failed, here and wherever else they were tried, or for "
+            "machines have failed, here and wherever else they were tried, or its last "
+            f"{count_in_words(FAILURES_IN_A_ROW)} machines have failed after they found work, or for "
             f"{duration_in_words(USELESS_SECONDS)} none has done anything useful here; ends "
             f"{duration_in_words(RECOVERY_SECONDS)} after one finds work"
+        ),
+    ),
+    Topic.UNTAKEN: ConditionKind(
+        Status.WARNING,
+        f"a target's queue has counted jobs for {duration_in_words(UNTAKEN_SECONDS)} that its machines "
+        "cannot take",
+    ),
+    Topic.WAITING: ConditionKind(
+        Status.WARNING,
+        (
+            "jobs wait, there is room for them, and none has started for "
+            f"{duration_in_words(WAITING_SECONDS)} (plus `fizzle_seconds` while a machine may be booting); "
+            "names the rule that stands in the way. Holds and the target's own limits are no fault"
         ),
     ),
     Topic.IDLE: ConditionKind(

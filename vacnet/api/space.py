@@ -11,6 +11,7 @@ import enum
 import msgspec
 
 from vacnet.gossip.liveness import Liveness
+from vacnet.problems import Problem
 
 
 class FactoryFlag(enum.StrEnum):
@@ -92,6 +93,10 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     """How many jobs wait, as `work_command` says; null: no command, or no recent answer."""
     due: int | None = None
     """Its share of the processors that machines have or could have on live hosts; null: older releases."""
+    waiting_seconds: float | None = None
+    """How long its queue has not been empty, as far as this factory has seen; null: empty, or not known."""
+    set_aside: int = 0
+    """Waiting jobs that its machines could not take."""
 
     @property
     def is_held_in_space(self) -> bool:
@@ -141,6 +146,23 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_draining(self) -> bool:
         return _DRAINING in self.flags
+
+
+class Trouble(msgspec.Struct, frozen=True, kw_only=True):
+    """A condition of `vacnet health`, with all live factories that have it."""
+
+    name: str
+    target: str
+    """Empty if it is not about one target."""
+    status: str
+    """`WARNING` or `CRITICAL`."""
+    factories: tuple[str, ...]
+    seconds: float
+    """How long it has lasted on the factory that has had it longest."""
+    problems: tuple[Problem, ...]
+    """What is wrong, and what to do."""
+    said_by: str = ""
+    """The factory whose words these are; empty: none has answered, so they are general."""
 
 
 class ProcessorCounts(msgspec.Struct, frozen=True, kw_only=True):

@@ -146,7 +146,7 @@ _HINTS = {
     "stop": "; put a multi-word reason in quotes, and name only one machine",
     "target": "; put a multi-word reason in quotes, and name only one target",
     "undrain": "; this command applies only to the host it runs on",
-    "health": "; this command checks only the host it runs on",
+    "health": "; to check all hosts, use --space",
     "doctor": "; this command checks only the host it runs on",
 }
 """What to do after an unexpected argument, by command."""

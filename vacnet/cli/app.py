@@ -135,7 +135,10 @@ COMMANDS = {
         "logs:events",
         "Show this factory's events: machines, peers, settings, drains, holds, warnings.",
     ),
-    "health": ("health:health", "Print this factory's health on one line, for Nagios, Icinga and others."),
+    "health": (
+        "health:health",
+        "Print the health of this host, or of all, on one line for Nagios and others.",
+    ),
     "doctor": (
         "checks.doctor:doctor",
         (

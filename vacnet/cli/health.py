@@ -18,8 +18,14 @@ import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from vacnet.api.client import ClientError
-from vacnet.api.conditions import Status
+from vacnet.api.client import Client, ClientError
+from vacnet.api.conditions import (
+    DISK_FREE_PERCENT_CRITICAL,
+    DISK_FREE_PERCENT_WARNING,
+    Measure,
+    SpaceCondition,
+    Status,
+)
 from vacnet.cli.app import LOCAL, FactoryOptions
 from vacnet.cli.errors import UsageError
 from vacnet.cli.output import client_for, print_json
@@ -27,6 +33,8 @@ from vacnet.console import health as console_health
 from vacnet.console.health import Assessment, Thresholds, unanswered
 from vacnet.exits import Exit
 from vacnet.problems import Problem
+
+DROPPED, DISK_FREE = "1,", f"{DISK_FREE_PERCENT_WARNING},{DISK_FREE_PERCENT_CRITICAL}"
 
 
 class HealthFinding(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,6 +48,8 @@ class HealthFinding(msgspec.Struct, frozen=True, kw_only=True):
     """What is wrong, and what to do."""
     code: str = ""
     """What is wrong, for programs, such as `peers.silent`."""
+    factories: tuple[str, ...] = ()
+    """With `--space`: all factories that have it."""
 
 
 class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -57,21 +67,28 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
 
 def health(
     *,
+    space: bool = False,
     silent: str = "1,",
-    dropped: str = "1,",
-    disk_free: str = "10,5",
+    dropped: str = DROPPED,
+    disk_free: str = DISK_FREE,
     level: Annotated[tuple[str, ...], Parameter(consume_multiple=False)] = (),
     timeout: Annotated[float, Parameter(validator=Number(gt=0))] = 10.0,
     options: FactoryOptions = LOCAL,
 ) -> int:
-    """Print this factory's health on one line, for Nagios, Icinga and others.
+    """Print the health of this host, or of all, on one line for Nagios and others.
 
     With `--silent 2,5`, two unheard peers are a WARNING, and five are CRITICAL.
     Either number may be left out.
 
+    With --space it checks all hosts, with the same exit codes. Each host then
+    applies the built-in limits of --dropped and --disk-free.
+
+    Example: vacnet health --space
+
     Example: vacnet health --level draining=ok --silent 2,5
 
     Args:
+        space: Check the whole space, not only this host.
         silent: Limits WARNING,CRITICAL for the number of peers that are not heard [default: 1,].
         dropped: Limits WARNING,CRITICAL for datagrams that the kernel dropped in the last hour [default: 1,].
         disk_free: Limits WARNING,CRITICAL for free space on the state directory's disk, in % [default: 10,5].
@@ -79,19 +96,35 @@ def health(
         timeout: Seconds that the factory may take to answer [default: 10].
         options: Whom to ask and how to print.
     """
+    if space and (dropped, disk_free) != (DROPPED, DISK_FREE):
+        remedy = "use --level dropped=ok or --level disk-free=ok, and check each host with its own limits"
+        raise UsageError("usage.conflict", "--space cannot be used with --dropped or --disk-free", remedy)
     try:
         thresholds = Thresholds(
             silent=_limits("--silent", silent),
             dropped=_limits("--dropped", dropped),
             disk_free=_limits("--disk-free", disk_free, below=True),
-            severities=_severities(level),
+            severities=_severities(level, space=space),
         )
-        result = console_health.judge(client_for(options, timeout).health(), thresholds)
+        client = client_for(options, timeout)
+        result = (
+            _judge_space(client, thresholds) if space else console_health.judge(client.health(), thresholds)
+        )
     except ClientError as error:
         is_dead = error.exit_code in {Exit.NO_DAEMON, Exit.TOO_SLOW}
         result = unanswered(Status.CRITICAL if is_dead else Status.UNKNOWN, error.problem)
     _print(result, as_json=options.json, in_ascii=options.ascii)
     return result.status.value
+
+
+def _judge_space(client: Client, thresholds: Thresholds) -> Assessment:
+    from vacnet.console.space_health import judge_space  # late: only --space needs it
+
+    state = client.space()
+    if state.troubles is None:
+        text = f"{state.factory} runs vacnet {state.version}, which knows nothing of other hosts' conditions"
+        return unanswered(Status.UNKNOWN, Problem("health.too-old", text, "restart it, if it was upgraded"))
+    return judge_space(state, thresholds)
 
 
 def report_unknown(error: Exception, problem: Problem | None, arguments: Sequence[str]) -> int:
@@ -113,7 +146,13 @@ def _print(result: Assessment, *, as_json: bool, in_ascii: bool) -> None:
         print(console_health.line(result, "ascii" if in_ascii else sys.stdout.encoding or "ascii"))
         return
     findings = tuple(
-        HealthFinding(status=one.status.name, name=one.name, words=str(one.problem), code=one.problem.code)
+        HealthFinding(
+            status=one.status.name,
+            name=one.name,
+            words=str(one.problem),
+            code=one.problem.code,
+            factories=one.factories,
+        )
         for one in result.findings
     )
     print_json(
@@ -143,12 +182,13 @@ def _limits(option: str, text: str, *, below: bool = False) -> console_health.Li
     return console_health.Limits(first, second, below)
 
 
-def _severities(levels: tuple[str, ...]) -> Mapping[str, Status]:
+def _severities(levels: tuple[str, ...], *, space: bool) -> Mapping[str, Status]:
     chosen = console_health.default_severities()
+    known = (*chosen, *((*SpaceCondition, Measure.DROPPED, Measure.DISK_FREE) if space else ()))
     for option in levels:
         name, _, level = option.partition("=")
-        if name not in chosen:
-            text = f"there is no condition {name!r}; the conditions are {', '.join(chosen)}"
+        if name not in known:
+            text = f"there is no condition {name!r}; the conditions are {', '.join(known)}"
             raise UsageError("health.unknown-condition", f"--level {option!r}: {text}", _SEE_HELP)
         if level not in {"ok", "warning", "critical"}:
             text = f"expected {name}=ok, {name}=warning or {name}=critical"

@@ -44,11 +44,11 @@ from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
 from vacnet.console.model import age
 from vacnet.console.peers import CheckedPeer, PeerCheck, check_view, listed_view, peers_view
 from vacnet.exits import Exit
-from vacnet.gossip import messages
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, Hello, Type, Welcome
 from vacnet.gossip.observer import ObserverSession
 from vacnet.gossip.security import Key, Rejected
+from vacnet.gossip.versions import VERSION_MAX, VERSION_MIN, common_version, mismatch_message
 from vacnet.problems import Problem
 from vacnet.quantities import plural
 from vacnet.view.notices import NAME_CONFLICT_REMEDY
@@ -291,8 +291,8 @@ class Probe(msgspec.Struct):
         if self.welcome is None:
             return self.error or SILENCE
         versions = self.welcome.version_min, self.welcome.version_max
-        if messages.common_version(*versions) is None:
-            return Problem("peer.other-version", messages.mismatch_message(*versions))
+        if common_version(*versions) is None:
+            return Problem("peer.other-version", mismatch_message(*versions))
         return None if self.full else SMALL_MTU
 
 
@@ -324,7 +324,7 @@ class Prober:
         for probe in self._pending_probes():
             nonce = self._rng.getrandbits(64) or 1
             probe.sent[nonce] = time.monotonic(), full
-            hello = Hello(nonce, version_min=messages.VERSION_MIN, version_max=messages.VERSION_MAX)
+            hello = Hello(nonce, version_min=VERSION_MIN, version_max=VERSION_MAX)
             data = self._session.seal(Type.HELLO, hello, probe.address, full=full).data
             with _noting_errors(probe):
                 probe.socket.send(data)

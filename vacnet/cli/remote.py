@@ -32,6 +32,7 @@ from vacnet.gossip.observer import Observer
 from vacnet.gossip.security import Key, KeyRing, Role
 from vacnet.problems import Problem
 from vacnet.view.space import ObserverView
+from vacnet.view.troubles import reported_in_rows, troubles_of, unreported
 
 # --- addresses and keys -----------------------------------------------------------------------------
 
@@ -195,8 +196,12 @@ class SpaceReader:
         if (observer.synced_at or 0.0) < began:
             text = f"{observer.responder.name} answered but did not finish sending within {wait:g} s"
             raise ClientError("remote.incomplete", text, "try again", exit_code=Exit.TOO_SLOW)
-        view = self._view.view(time.monotonic())
-        return space_state(view, self._access.space, observer.responder.name, time.time())
+        now = time.monotonic()
+        state = space_state(self._view.view(now), self._access.space, observer.responder.name, time.time())
+        reported = reported_in_rows(observer.table, now)
+        return msgspec.structs.replace(
+            state, troubles=troubles_of(reported, now), unreported=unreported(reported)
+        )
 
     def _run(self, until: float, done: Callable[[], bool]) -> None:
         observer = self._observer

@@ -16,7 +16,17 @@ import msgspec
 
 from vacnet import quantities
 from vacnet.api.answers import Health, HealthNumbers
-from vacnet.api.conditions import CONDITION_KINDS, HostCondition, Measure, Status
+from vacnet.api.conditions import (
+    CONDITION_KINDS,
+    DISK_FREE_PERCENT_CRITICAL,
+    DISK_FREE_PERCENT_WARNING,
+    HostCondition,
+    Measure,
+    Status,
+    datagrams_dropped,
+    disk_low,
+    percent_free,
+)
 from vacnet.console import model
 from vacnet.problems import Problem
 
@@ -57,7 +67,7 @@ class Thresholds(msgspec.Struct, frozen=True, kw_only=True):
     """Limits on the number of peers that are silent or were never heard from."""
     dropped: Limits = Limits(1, None)
     """Limits on the number of datagrams that were dropped in the last hour."""
-    disk_free: Limits = Limits(10, 5, below=True)
+    disk_free: Limits = Limits(DISK_FREE_PERCENT_WARNING, DISK_FREE_PERCENT_CRITICAL, below=True)
     """Limits on the free space on the state directory's disk, in percent."""
     severities: Mapping[str, Status] = msgspec.field(default_factory=default_severities)
 
@@ -69,6 +79,8 @@ class Finding(msgspec.Struct, frozen=True):
     name: str
     """A condition for `vacnet health`, or a check for `vacnet doctor`."""
     problem: Problem
+    factories: tuple[str, ...] = ()
+    """Where it was found, if the whole space was checked."""
 
 
 class Assessment(msgspec.Struct, frozen=True, kw_only=True):
@@ -125,25 +137,16 @@ def _numbers(numbers: HealthNumbers | None, thresholds: Thresholds) -> Iterator[
         for names, how in kinds
         if names
     )
-    lost = quantities.plural(numbers.dropped_last_hour, "gossip datagram")
-    free, percent = quantities.size(numbers.disk_free_bytes), _free_percent(numbers)
     silent = len(numbers.peers_silent) + len(numbers.peers_unheard)
     if status := thresholds.silent.status(silent):
         yield Finding(
             status, Measure.SILENT, Problem("peers.silent", ", ".join(peers), "run `vacnet peers check`")
         )
     if status := thresholds.dropped.status(numbers.dropped_last_hour):
-        text = f"the kernel dropped {lost} in the last hour (the lost data is resent)"
-        remedy = "check this host's load, and run `vacnet doctor`"
-        yield Finding(status, Measure.DROPPED, Problem("buffers.dropped", text, remedy))
-    if status := thresholds.disk_free.status(percent):
-        text = f"only {free} ({percent:.0f}%) is left on the state directory's disk"
-        remedy = "delete files outside that directory, enlarge the disk, or stop a machine that fills it"
-        yield Finding(status, Measure.DISK_FREE, Problem("disk.low", text, remedy))
-
-
-def _free_percent(numbers: HealthNumbers) -> float:
-    return 100 * numbers.disk_free_bytes / numbers.disk_total_bytes if numbers.disk_total_bytes else 100.0
+        yield Finding(status, Measure.DROPPED, datagrams_dropped(numbers.dropped_last_hour))
+    disk = numbers.disk_free_bytes, numbers.disk_total_bytes
+    if status := thresholds.disk_free.status(percent_free(*disk)):
+        yield Finding(status, Measure.DISK_FREE, disk_low(*disk))
 
 
 def _summary(health: Health) -> str:

@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable
 
 _NUMBERS = re.compile(r"([0-9]+)")
+_LAST_NUMBER = re.compile(r"([^.]*?)([0-9]{1,9})([^0-9.]*(?:\..*)?)")
+"""The last number in the first label of a name, and what stands before and after it."""
 
 
 def natural_key(name: str) -> tuple[list[int | str], str]:
@@ -31,6 +33,27 @@ def common_domain(names: Iterable[str]) -> str:
 def short_name(name: str, domain: str) -> str:
     """Return a name without the `common_domain`."""
     return name.removesuffix(domain)
+
+
+def as_ranges(names: Iterable[str]) -> list[str]:
+    """Return names as admins write them: `wn01`, `wn02`, `wn03` and `wn07` become `wn[01-03,07]`."""
+    alike: dict[tuple[str, str | None], list[str]] = {}
+    for name in sorted(set(names), key=natural_key):
+        found = None if _is_address(name) else _LAST_NUMBER.fullmatch(name)
+        before, number, after = found.groups() if found else (name, "", None)
+        alike.setdefault((before, after), []).append(number)
+    return [before + _numbers(numbers) + (after or "") for (before, after), numbers in alike.items()]
+
+
+def _numbers(numbers: list[str]) -> str:
+    runs: list[list[str]] = []
+    for number in numbers:
+        if runs and number == f"{int(runs[-1][-1]) + 1:0{len(runs[-1][0])}}":
+            runs[-1].append(number)
+        else:
+            runs.append([number])
+    text = ",".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else run[0] for run in runs)
+    return f"[{text}]" if len(numbers) > 1 else text
 
 
 def _is_address(name: str) -> bool:

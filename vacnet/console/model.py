@@ -240,6 +240,12 @@ def date_time(unix_seconds: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(unix_seconds))
 
 
+def since(began: float, now: float) -> str:
+    """Return `since 03:10`, with the day if that was not within the last hours; both are Unix seconds."""
+    form = "%H:%M" if now - began < 12 * quantities.HOUR else "%-d %b %H:%M"
+    return f"since {time.strftime(form, time.localtime(began))}"
+
+
 def summarize_names(names: Sequence[str]) -> str:
     """Return the first few names, and how many more there are."""
     left = len(names) - NAMES_SHOWN

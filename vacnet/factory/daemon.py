@@ -260,7 +260,7 @@ async def _run(factory: Factory, places: Places, settings_watch: Watch) -> None:
         factory.use_peers(*usable_peers(factory.settings))
 
     async def start() -> None:
-        await factory.start()
+        await factory.start(places.config.absolute())
         read_keys()
         read_peers()
         await factory.serve()

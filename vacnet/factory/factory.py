@@ -37,22 +37,24 @@ from vacnet.config.peers_file import Peer
 from vacnet.config.show import until_restart
 from vacnet.factory.accounting_export import AccountingExport
 from vacnet.factory.control import orders
-from vacnet.factory.control.answers import FactoryAnswers, conditions
+from vacnet.factory.control.answers import FactoryAnswers
 from vacnet.factory.control.server import ControlServer
 from vacnet.factory.credentials import CredentialWatch
 from vacnet.factory.drivers import Drivers
 from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers, restore
+from vacnet.factory.health.conditions import ConditionWatch, conditions
 from vacnet.factory.health.crashes import CrashWatch
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import WorkWatch
-from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity, tick
+from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity
 from vacnet.factory.logs import log_event, log_failure
 from vacnet.factory.metrics import RecordCounts, Scrape, counters, decision_histogram
-from vacnet.factory.metrics_server import MetricsError, MetricsServer, address_of
+from vacnet.factory.metrics_server import MetricsServer
 from vacnet.factory.past.recorder import Recorder
 from vacnet.factory.past.snapshots import Snapshots
 from vacnet.factory.peers import OwnAddresses, Resolver
 from vacnet.factory.queries.remote import QueryResponder, RemoteFactories
+from vacnet.factory.queries.space_troubles import SpaceTroubles
 from vacnet.factory.queues import QueueAsker
 from vacnet.factory.repositories import Repositories
 from vacnet.factory.settings import NO_KEY, LoadedSettings, for_agent, overrides_in_force, waits_for_restart
@@ -82,10 +84,6 @@ CLOSE_SECONDS = 0.5
 """A factory promises to stop within a second."""
 KEEP_USAGE_SECONDS = 0.2
 """Time for saving what machines have used so far, which is one commit."""
-CLOCK_SECONDS = 5.0
-"""How often to check whether the wall clock was set."""
-CLOCK_STEP_SECONDS = 1.0
-"""A smaller difference means that the clock is being slewed, not set."""
 
 LAST_GOOD_SETTINGS = (
     "the settings have errors, so no new machines will start; `vacnet config check` shows where"
@@ -99,6 +97,8 @@ class Factory:
 
     _agent: Agent
     _loop: EventLoop
+    _conditions: ConditionWatch
+    _config: Path
 
     def __init__(
         self, settings: Settings, record: Record, problems: tuple[FileProblem, ...], on_step: OnStep
@@ -109,8 +109,7 @@ class Factory:
         starts. `on_step` is called with each step of a machine's life cycle.
         """
         state = Path(settings.state_directory)
-        self.settings = settings
-        self._record = record
+        self.settings, self._record = settings, record
         self._started_at = boot_seconds()
         self._restrictions = {"keys": str(NO_KEY)}  # until the key file is read
         self._early_events: list[Event] | None = []
@@ -186,8 +185,9 @@ class Factory:
 
     # --- start and stop ---------------------------------------------------------------------------------
 
-    async def start(self) -> None:
-        """Adopt the running machines, and create the agent with what the record has saved."""
+    async def start(self, config: Path) -> None:
+        """Adopt the running machines, and create the agent; `config` is where the settings are."""
+        self._config = config
         self._host.measure()
         await self._crashes.begin(boot_id(), boot_seconds())
         await self._orders.load()
@@ -202,11 +202,16 @@ class Factory:
         restored = await restore(self._record, self._manager, machines, self._orders.holds)
         rng = random.Random(secrets.randbits(64))
         self._agent = Agent(settings, restored, KeysChanged(()), rng, boot_seconds())
+        state, report = Path(self.settings.state_directory), self._host.set_conditions
+        self._conditions = ConditionWatch(
+            self._agent, self._warnings, self._record, state, report, self._notify
+        )
         responder = QueryResponder(
             agent=lambda: self._agent,
             manager=self._manager,
             record=self._record,
             warnings=self._all_warnings,
+            conditions=self._conditions.check,
             counters=self._counters,
             feed=self._feed,
             started_at=self._started_at,
@@ -243,7 +248,9 @@ class Factory:
         control = ControlServer(Path(settings.control.socket), settings.control.group, answers, self._orders)
         await control.start()
         servers.push_async_callback(control.close)
-        await self._serve_metrics(answers)
+        metrics = MetricsServer(lambda: self._scrape(answers))
+        servers.push_async_callback(metrics.close)
+        self._warnings.replace(Topic.METRICS, await metrics.serve(settings, self._endpoint.addresses()[0][1]))
         vac = VacResponder(answers, self._notify)
         vac.start()
         servers.callback(vac.close)
@@ -272,6 +279,7 @@ class Factory:
             targets=self._targets,
             own_addresses=OwnAddresses(self._endpoint.addresses()),
             remote=self._remote,
+            troubles=SpaceTroubles(self._agent.gossip.table, self._conditions.check, self._remote.conditions),
             recorder=Recorder(self._agent, self._loop, boot_seconds),
             snapshots=snapshots,
             settings=lambda: self.settings,
@@ -279,17 +287,8 @@ class Factory:
             drained=self._orders.drained,
             counters=self._counters,
             started_at=self._started_at,
+            config=self._config,
         )
-
-    async def _serve_metrics(self, answers: FactoryAnswers) -> None:
-        server = MetricsServer(lambda: self._scrape(answers))
-        self._servers.push_async_callback(server.close)
-        address = address_of(self.settings.metrics.listen, self._endpoint.addresses()[0][1])
-        if address is not None:
-            try:
-                await server.start(address)
-            except MetricsError as error:
-                self._warnings.replace(Topic.METRICS, [error.problem.about("[metrics] listen")])
 
     def tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:
         """Return the background work that must run as long as the factory."""
@@ -310,7 +309,8 @@ class Factory:
             WorkWatch(
                 lambda: self._agent, self._manager.live, self._record, self._warnings, self._host.set_trouble
             ).run(),
-            self._follow_clock(),
+            self._conditions.run(),
+            self._host.follow_clock(self._deadline_at, self._apply_orders),
             feed_watchdog(self._status),
         )
 
@@ -403,14 +403,6 @@ class Factory:
         """Return when all machines must have ended, in seconds of CLOCK_BOOTTIME, or None for no deadline."""
         deadline = self._orders.deadline()
         return None if deadline is None else boot_seconds() + deadline - time.time()
-
-    async def _follow_clock(self) -> None:
-        """Correct the deadline, which is a time of day, when the wall clock is set, as after a boot."""
-        while True:
-            await tick(CLOCK_SECONDS)
-            applied, deadline_at = self._host.facts.deadline_at, self._deadline_at()
-            if applied and deadline_at and abs(deadline_at - applied) > CLOCK_STEP_SECONDS:
-                self._apply_orders()
 
     def _needed_repositories(self) -> set[str]:
         return self._targets.repositories() | self._manager.repositories()

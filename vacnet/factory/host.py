@@ -23,6 +23,7 @@ from vacnet.api.rules import Rule
 from vacnet.config.model import Model, Settings
 from vacnet.drivers.host import is_low_on_inodes
 from vacnet.drivers.openstack.quota import Offer
+from vacnet.gossip.rows import RowCondition
 from vacnet.machines.driver import Driver
 from vacnet.machines.spec import HostIdentity
 from vacnet.problems import Problem
@@ -31,6 +32,10 @@ MEASURE_SECONDS = 5.0
 PROBE_SECONDS = 10.0
 PROBE_TIMEOUT_SECONDS = 8.0
 """Docker under load needs seconds to answer. An engine that is slower could not start a machine either."""
+CLOCK_SECONDS = 5.0
+"""How often to check whether the wall clock was set."""
+CLOCK_STEP_SECONDS = 1.0
+"""A smaller difference means that the clock is being slewed, not set."""
 
 QUOTA_UNKNOWN = "the cloud has not yet told the project's quota"
 NO_INODES = Problem(
@@ -142,6 +147,10 @@ class HostMonitor:
         """Set what is wrong with this host."""
         self._update(trouble=str(problem or ""))
 
+    def set_conditions(self, conditions: tuple[RowCondition, ...]) -> None:
+        """Set what other hosts should show about this one."""
+        self._update(conditions=conditions)
+
     def set_limits(self, draining: str, deadline_at: float | None, settings_bad: str) -> None:
         """Set what prevents this host from starting machines.
 
@@ -164,6 +173,14 @@ class HostMonitor:
             while True:
                 self.measure()
                 await tick(MEASURE_SECONDS)
+
+    async def follow_clock(self, deadline: Callable[[], float | None], apply: Callable[[], None]) -> None:
+        """Correct the deadline, which is a time of day, when the wall clock is set, as after a boot."""
+        while True:
+            await tick(CLOCK_SECONDS)
+            applied, deadline_at = self.facts.deadline_at, deadline()
+            if applied and deadline_at and abs(deadline_at - applied) > CLOCK_STEP_SECONDS:
+                apply()
 
     async def _keep_probing(self) -> None:
         while True:

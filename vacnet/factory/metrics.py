@@ -375,6 +375,14 @@ METRICS: tuple[MetricSpec, ...] = (
         ],
         ("target",),
     ),
+    MetricSpec(
+        "vacnet_space_queue_waiting_seconds",
+        "How long the target's queue has not been empty, as far as this factory has seen; 0 if it is empty.",
+        lambda scrape: [
+            ((one.name,), one.waiting_seconds or 0) for one in scrape.space.targets if one.waiting is not None
+        ],
+        ("target",),
+    ),
     _per_target(
         "vacnet_space_window_number",
         "The target's window number; a new window opens when too many machines find no work or fail.",

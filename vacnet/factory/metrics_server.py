@@ -18,11 +18,12 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
+from vacnet.config.model import Settings
 from vacnet.config.text import OFF, format_address, parse_address, resolver_problem
 from vacnet.factory.connections import Bounds, ConnectionLimit
 from vacnet.factory.logs import log_failure
 from vacnet.factory.metrics import METRICS, Scrape
-from vacnet.problems import ProblemError
+from vacnet.problems import Problem, ProblemError
 
 BOUNDS = Bounds(
     connections=16,  # two Prometheus servers and some admins with curl
@@ -77,6 +78,15 @@ class MetricsServer:
         self._web = web.Server(self._answer, access_log=None, lingering_time=0.0)
         self._limit = ConnectionLimit(self._web, BOUNDS)
         self._listening: asyncio.Server | None = None
+
+    async def serve(self, settings: Settings, gossip_port: int) -> list[Problem]:
+        """Listen where the settings say, if anywhere; return what prevents it."""
+        try:
+            if address := address_of(settings.metrics.listen, gossip_port):
+                await self.start(address)
+        except MetricsError as error:
+            return [error.problem.about("[metrics] listen")]
+        return []
 
     async def start(self, address: tuple[str, int]) -> None:
         """Listen.

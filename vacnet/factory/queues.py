@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from vacnet.agent.events import AskQueue, QueueAnswered
-from vacnet.api.conditions import Topic
+from vacnet.api.conditions import TargetProblem, Topic
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.fetch.queues import JobCounter
@@ -76,7 +76,10 @@ class QueueAsker:
         try:
             waiting = await self._counters.setdefault(name, JobCounter()).count(command)
         except UnavailableError as error:
-            self._note_failure(name, command, error.problem.about(name))
+            problem = error.problem.about(name)
+            self._note_failure(
+                name, command, TargetProblem(problem.code, problem.text, problem.remedy, target=name)
+            )
         else:
             if failure := self._failures.get(name):
                 failure.works_since = min(failure.works_since, self._clock())

@@ -7,12 +7,13 @@ of their wire field, so that all factories that receive a row hold the same valu
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 
 from msgspec.structs import replace
 
 from vacnet.gossip import constants
-from vacnet.gossip.messages import WireFactory, WireHold, WireTarget, WireWindow
+from vacnet.gossip.messages import WireCondition, WireFactory, WireHold, WireTarget, WireWindow
 from vacnet.gossip.rows import (
     CAN_START_MAX,
     NO_HOLD,
@@ -21,6 +22,7 @@ from vacnet.gossip.rows import (
     FactoryRow,
     Flags,
     Hold,
+    RowCondition,
     TargetRow,
 )
 
@@ -220,6 +222,21 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
     )
 
 
+def _conditions_to_wire(conditions: Iterable[RowCondition], now: float) -> Iterator[WireCondition]:
+    """Yield as many of the first conditions as fit."""
+    room = constants.CONDITIONS_BYTES_MAX
+    for one in islice(conditions, constants.CONDITIONS_MAX):
+        name = printable(one.name, constants.WORD_BYTES_MAX)
+        target = printable(one.target, constants.TEXT_BYTES_MAX)
+        if (room := room - len((name + target).encode())) < 0:
+            return
+        yield WireCondition(name, target, clamp(one.status, constants.U7_MAX), to_age(one.since, now))
+
+
+def _conditions_from_wire(conditions: Iterable[WireCondition], now: float) -> tuple[RowCondition, ...]:
+    return tuple(RowCondition(one.name, one.target, one.status, from_age(one.age, now)) for one in conditions)
+
+
 def factory_to_wire(row: FactoryRow, version: int, departed_at: float | None, now: float) -> WireFactory:
     """Convert a factory's row for the wire."""
     return WireFactory(
@@ -240,6 +257,7 @@ def factory_to_wire(row: FactoryRow, version: int, departed_at: float | None, no
         departed_age=to_optional_age(departed_at, now),
         common_digest=row.settings_digest[: constants.DIGEST_BYTES_MAX],
         note=printable(row.note, constants.LINE_BYTES_MAX),
+        conditions=None if row.conditions is None else list(_conditions_to_wire(row.conditions, now)),
     )
 
 
@@ -261,4 +279,5 @@ def factory_from_wire(wire: WireFactory, name: str, now: float) -> FactoryRow:
         memory_free_bytes=wire.memory_free_mib * MIB,
         disk_free_bytes=wire.disk_free_mib * MIB,
         note=wire.note,
+        conditions=None if wire.conditions is None else _conditions_from_wire(wire.conditions, now),
     )

@@ -156,6 +156,10 @@ ENTRIES_MAX: Final = 56
 """Entries of 16 bytes in a DIGEST or PULL. A DIGEST also has room for evidence."""
 EVIDENCE_MAX: Final = 8
 """Factories that a SYNC asks about. Each takes 24 bytes in the DIGEST."""
+CONDITIONS_MAX: Final = 12
+"""Conditions in a factory's row."""
+CONDITIONS_BYTES_MAX: Final = 192
+"""Their names and targets together, so that the row always fits into a datagram."""
 ROWS_MAX: Final = 64
 """Rows or origins in one datagram. In practice, no more than 25 fit."""
 U7_MAX: Final = 127

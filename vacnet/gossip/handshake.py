@@ -42,18 +42,9 @@ from vacnet.gossip.datagram_checks import ReceivedDatagram
 from vacnet.gossip.discovery import SentNonce
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.membership import Membership
-from vacnet.gossip.messages import (
-    VERSION_MAX,
-    VERSION_MIN,
-    Address,
-    Hello,
-    Rival,
-    Type,
-    Welcome,
-    WireMember,
-    canonical_address,
-)
+from vacnet.gossip.messages import Address, Hello, Rival, Type, Welcome, WireMember, canonical_address
 from vacnet.gossip.security import Key, Reject, Rejected, factory_id
+from vacnet.gossip.versions import VERSION_MAX, VERSION_MIN, common_version, mismatch_message
 
 
 class Handshake:
@@ -144,13 +135,13 @@ class Handshake:
 
         The greeting is answered anyway, so that the other factory can tell its own admin.
         """
-        if messages.common_version(greeting.version_min, greeting.version_max) is not None:
+        if common_version(greeting.version_min, greeting.version_max) is not None:
             return True
         core, address = self._core, datagram.address
         if core.now - self._mismatches.get(address, -math.inf) >= constants.SENDER_WARNING_SECONDS:
             constants.make_room(self._mismatches, constants.SENDERS_MAX)
             self._mismatches[address] = core.now
-            message = messages.mismatch_message(greeting.version_min, greeting.version_max)
+            message = mismatch_message(greeting.version_min, greeting.version_max)
             core.emit(VersionMismatch(address, message))
         return False
 

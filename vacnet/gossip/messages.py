@@ -1,4 +1,4 @@
-"""The messages of the protocol as MessagePack arrays, with the protocol's versions and addresses.
+"""The messages of the protocol as MessagePack arrays, and the addresses in them.
 
 Only the fields and their bounds are defined here; `protocol/SPEC.md` says what each field means. Before you
 change a message, note:
@@ -27,7 +27,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from vacnet.gossip import constants
-from vacnet.gossip.security import VERSION, Reject, Rejected
+from vacnet.gossip.security import Reject, Rejected
 
 U7 = Annotated[int, Meta(ge=0, le=constants.U7_MAX)]
 U8 = Annotated[int, Meta(ge=0, le=255)]
@@ -77,6 +77,8 @@ class Topic(enum.IntEnum):
     """A document: what the decision on a target is based on."""
     HISTORY = 5
     """A document: how the factory's machines have ended."""
+    CONDITIONS = 6
+    """A document: the words for the conditions in its row."""
 
 
 class WireWindow(Struct, array_like=True, frozen=True, gc=False):
@@ -152,6 +154,15 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     marks: U7 = 0
 
 
+class WireCondition(Struct, array_like=True, frozen=True):
+    """A `RowCondition` on the wire."""
+
+    name: Word
+    target: Text
+    status: U7
+    age: Age
+
+
 class WireFactory(Struct, array_like=True, frozen=True):
     """A `FactoryRow` on the wire, without its name but with the version at which it was written.
 
@@ -176,6 +187,7 @@ class WireFactory(Struct, array_like=True, frozen=True):
     departed_age: Age | None
     common_digest: DigestBytes = b""
     note: Line = ""
+    conditions: Annotated[list[WireCondition], Meta(max_length=constants.CONDITIONS_MAX)] | None = None
 
 
 TargetList = Annotated[list[WireTarget], Meta(max_length=constants.ROWS_MAX)]
@@ -435,30 +447,6 @@ def unpack(kind: type[_Packed], data: bytes) -> list[_Packed]:
     packed = _PACKED[kind]
     whole = len(data) - len(data) % packed.size
     return [kind(*fields) for fields in packed.iter_unpack(data[:whole])]
-
-
-VERSION_MIN = VERSION_MAX = VERSION
-"""What this release supports. A change needs a new version only if older releases would misunderstand it."""
-
-
-def common_version(lowest: int, highest: int) -> int | None:
-    """Return the highest version that both factories support, or None."""
-    highest = min(highest, VERSION_MAX)
-    return highest if highest >= max(lowest, VERSION_MIN) else None
-
-
-def mismatch_message(lowest: int, highest: int) -> str:
-    """Explain why a factory that supports only these versions cannot join, and what to update."""
-    older = "this host" if lowest > VERSION_MAX else "the other host"
-    theirs, ours = _versions(lowest, highest), _versions(VERSION_MIN, VERSION_MAX)
-    return (
-        f"the peer speaks {theirs} of the gossip protocol, but this factory speaks only {ours}; update "
-        f"vacnet on {older}"
-    )
-
-
-def _versions(lowest: int, highest: int) -> str:
-    return f"version {lowest}" if lowest == highest else f"versions {lowest} to {highest}"
 
 
 Address = tuple[str, int]

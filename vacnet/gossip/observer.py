@@ -22,6 +22,7 @@ from vacnet.gossip.messages import Address, Digest, Entry, Hello, Message, Pull,
 from vacnet.gossip.rows import Detail, FactoryRow, MachineItem
 from vacnet.gossip.security import Header, Key, KeyRing, Reject, Rejected, ReplayWindow, factory_id
 from vacnet.gossip.table import Table
+from vacnet.gossip.versions import VERSION_MAX, VERSION_MIN, common_version
 
 ANSWERS = frozenset({Type.WELCOME, Type.DIGEST, Type.ROWS, Type.ANSWER})
 PADDING_HEAD_BYTES = 2
@@ -250,7 +251,7 @@ class Observer:
         elif self._greet_at <= now:
             for address in self._peers:
                 nonce = self._validation.new_nonce(address, now)
-                hello = Hello(nonce, version_min=messages.VERSION_MIN, version_max=messages.VERSION_MAX)
+                hello = Hello(nonce, version_min=VERSION_MIN, version_max=VERSION_MAX)
                 self._out.append(self._session.seal(Type.HELLO, hello, address))
             self._greet_at = now + self._pause
             self._pause = min(GREET_SECONDS[1], 2 * self._pause)
@@ -277,7 +278,7 @@ class Observer:
         now = self._core.now
         if (sent := self._validation.redeem(welcome.echo, now)) is None:
             raise Rejected(Reject.ECHO)
-        if messages.common_version(welcome.version_min, welcome.version_max) is None:
+        if common_version(welcome.version_min, welcome.version_max) is None:
             raise Rejected(Reject.VERSION)
         is_shown = messages.is_printable(welcome.name, constants.FACTORY_NAME_BYTES_MAX)
         if factory_id(welcome.name) != header.factory_id or not is_shown:

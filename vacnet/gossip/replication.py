@@ -19,7 +19,7 @@ from typing import NamedTuple
 import msgspec
 
 from vacnet.gossip import codec, constants
-from vacnet.gossip.messages import Announce, Origin, WireFactory, WireTarget, encode
+from vacnet.gossip.messages import Announce, Origin, WireFactory, WireTarget, encode, is_printable
 from vacnet.gossip.rows import TargetRow
 from vacnet.gossip.security import Reject, Rejected
 from vacnet.gossip.table import Member, ReceivedRow, RowChange
@@ -86,6 +86,9 @@ def _has_valid_texts(span: Span) -> bool:
     texts = [hold.reason for hold in holds]
     if span.factory is not None:
         texts += [span.factory.advertise, span.factory.software_version]
+        conditions = "".join(one.name + one.target for one in span.factory.conditions or ())
+        if not is_printable(conditions, constants.CONDITIONS_BYTES_MAX):
+            return False
     notes = [] if span.factory is None else [span.factory.note]
     joined = "".join(targets + names + texts + notes)
     if joined.isascii() or not joined.isprintable():

@@ -163,6 +163,18 @@ class Flags(enum.IntFlag):
     """Machines are stuck, the record cannot be written, or the host keeps crashing."""
 
 
+class RowCondition(msgspec.Struct, frozen=True):
+    """Something that is wrong on a factory. Its words are asked for when somebody looks."""
+
+    name: str
+    """As in `vacnet health`."""
+    target: str
+    """Empty if it is not about one target."""
+    status: int
+    """The exit code that `vacnet health` gives it by default."""
+    since: float
+
+
 class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
     """What a factory says about itself."""
 
@@ -188,6 +200,8 @@ class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
     disk_free_bytes: int = 0
     note: str = ""
     """Why it drains, starts nothing or holds a target. Only shown to people; older releases send none."""
+    conditions: tuple[RowCondition, ...] | None = None
+    """The worst first. None if unknown: older releases neither send them nor pass them on."""
 
 
 class Asking(enum.IntEnum):

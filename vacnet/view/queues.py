@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection
 
 from vacnet.agent.capacity import ScheduledTarget
@@ -32,6 +33,12 @@ def queue_of(target: ScheduledTarget, rule_version: int, now: float) -> QueueFac
         set_aside=min(status.jobs_set_aside, status.waiting or 0),
         unserved=status.jobs_unserved,
     )
+
+
+def waiting_seconds(target: ScheduledTarget, now: float) -> float | None:
+    """Return how long a target's queue has not been empty; None if it is, or if that is not known."""
+    since = target.space.backlog.since
+    return max(0.0, now - since) if target.status.waiting and math.isfinite(since) else None
 
 
 def as_observed(status: TargetStatus, reports: Collection[TargetReport], rule_version: int) -> TargetStatus:

@@ -24,7 +24,6 @@ from vacnet.agent.events import AgentSettings
 from vacnet.agent.members import members_of
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
-from vacnet.api.conditions import FAILING_STREAK
 from vacnet.api.processors import count_processors
 from vacnet.api.space import (
     FactoryFlag,
@@ -48,8 +47,9 @@ from vacnet.gossip.rows import NO_HOLD, Asking, Flags, TargetRow, initial_window
 from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration, plural
+from vacnet.view.failing import is_failing
 from vacnet.view.notices import differences, name_conflict
-from vacnet.view.queues import as_observed, queue_of
+from vacnet.view.queues import as_observed, queue_of, waiting_seconds
 from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
 from vacnet.view.why import first_in_line
@@ -167,9 +167,10 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         for name, suspicion in suspected.items():
             how = "finds work elsewhere but not here" if suspicion.no_work else "fails here but not elsewhere"
             yield f"{name} {how}"
+        told = {*suspected, *(one.target for one in member.row.conditions or ())}
         failing = sorted(row.target for row in member.targets.values() if _fails(row))
         where = "here" if member is self.scheduler.table.me else "there"
-        yield from (f"{name} fails {where}" for name in failing if name not in suspected)
+        yield from (f"{name} fails {where}" for name in failing if name not in told)
 
     # --- targets --------------------------------------------------------------------------------------------
 
@@ -212,8 +213,10 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             last_ago_seconds=last.ago_seconds if last else None,
             last_factory=last.factory if last else "",
             outcomes=outcomes,
-            failing=state in _WITHOUT_PROOF and window.streak >= FAILING_STREAK and _all_failed(outcomes),
+            failing=state == status.state and is_failing(target, self.activity.ends.get(name, ()), self.now),
             waiting=status.waiting,
+            waiting_seconds=waiting_seconds(target, self.now),
+            set_aside=min(status.jobs_set_aside, status.waiting or 0),
         )
 
     def _outcomes(self, target: str) -> tuple[OutcomeState, ...]:
@@ -305,17 +308,6 @@ def _taking_back(target: ScheduledTarget) -> str:
         return f"taking back {plural(awaited, 'processor')} from other targets"
     leaving = sum(one.row.processors_leaving for one in target.space.totals.reports.values() if one.live)
     return f"machines with {plural(leaving, 'processor')} were asked to leave" if leaving else ""
-
-
-_WITHOUT_PROOF = frozenset({WindowState.BACK_OFF.value, WindowState.PROBING.value})
-"""States in which no machine has found work since the last back-off."""
-
-
-def _all_failed(outcomes: Iterable[OutcomeState]) -> bool:
-    """Return whether the newest outcomes are all errors; finding no work is not an error."""
-    newest = sorted(outcomes, key=lambda outcome: outcome.ago_seconds)
-    kinds = [outcome.kind for outcome in newest if outcome.kind != Kind.NEUTRAL]
-    return {*kinds[:FAILING_STREAK]} == {Kind.ERROR}
 
 
 def _fails(row: TargetRow) -> bool:

@@ -8,19 +8,19 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.local_target import LocalTarget
 from vacnet.api.answers import WakeResult
 from vacnet.api.conditions import (
-    FAILING_STREAK,
     NOT_MADE_SECONDS,
     SETTLING_SECONDS,
     USELESS_SECONDS,
     HostCondition,
+    TargetProblem,
 )
 from vacnet.api.rules import Rule
 from vacnet.decide.backoff import WindowState
 from vacnet.outcomes import Kind, means
 from vacnet.problems import Problem
 from vacnet.quantities import duration_in_words
+from vacnet.view.failing import failures_without_back_off, is_failing
 from vacnet.view.reasons import why_too_large
-from vacnet.view.space import view_of
 
 USELESS_ENDS = 6
 """Within `USELESS_SECONDS`, one of this many machines should find work or report that there is none."""
@@ -83,21 +83,17 @@ def why_idle(agent: Agent, now: float) -> Iterator[Problem]:
         )
 
 
-def failing_targets(agent: Agent, now: float) -> list[str]:
-    """Return the targets that fail on all hosts, including this one.
-
-    A target is left out while one of its earlier machines still works here.
-    """
-    here = [
-        name
-        for name, one in agent.scheduler.targets.items()
-        if one.status.window.streak >= FAILING_STREAK
-        and means(one.local.message_code, Kind.ERROR)
-        and not one.local.counts(now).row.proven_running
-    ]
-    return (
-        [one.name for one in view_of(agent, now).targets if one.failing and one.name in here] if here else []
-    )
+def failing_targets(agent: Agent, now: float) -> Iterator[tuple[str, bool]]:
+    """Yield the targets whose machines keep failing here, each with whether they do so everywhere."""
+    for name, target in agent.scheduler.targets.items():
+        if not means(target.local.message_code, Kind.ERROR):
+            continue
+        ends = agent.activity.ends.get(name, ())
+        hosts = {end.factory for end in failures_without_back_off(target, ends, now)}
+        if is_failing(target, ends, now):
+            yield name, True
+        elif agent.settings.factory in hosts and not target.local.self_check.suspicion.count:
+            yield name, False  # a suspicion is reported separately
 
 
 class UselessTargets:
@@ -140,11 +136,11 @@ def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition,
         if (suspicion := target.local.self_check.suspicion).count:
             what = "find work elsewhere but not here" if suspicion.no_work else "fail here but not elsewhere"
             text = f"{name} machines {what}, so this host seems to be at fault"
-            remedy = "`vacnet machines --ended 20` shows how they ended"
-            yield HostCondition.BLACK_HOLE, Problem("host.black-hole", text, remedy)
+            remedy = f"`vacnet machines --ended 20 --factory {agent.settings.factory}` shows how they ended"
+            yield HostCondition.BLACK_HOLE, TargetProblem("host.black-hole", text, remedy, target=name)
         if keeps_failing_to_start(target.local, now):
             text = f"{name} machines cannot start here: {target.local.not_made}"
-            yield HostCondition.NOT_MADE, Problem("host.cannot-start", text)
+            yield HostCondition.NOT_MADE, TargetProblem("host.cannot-start", text, target=name)
 
 
 def keeps_failing_to_start(local: LocalTarget, now: float) -> bool:

@@ -213,6 +213,7 @@ _EXAMPLES: dict[str, tuple[dict[str, str], str]] = {
         "20m",
     ),
     "VacnetBadFiles": ({'vacnet_problems{instance="a",about="keys"}': "2x120"}, "20m"),
+    "VacnetJobsDoNotStart": ({**_TWO_SPACES, 'vacnet_problems{instance="a",about="untaken"}': "1x500"}, "1h"),
     "VacnetMachinesFail": (
         {
             'vacnet_machines_ended_total{instance="a",target="t",outcome="error"}': "0+1x120",

@@ -100,13 +100,15 @@ const targetRow = shape([
   ["jobs_unproven", whole(0, 65535), 0], ["jobs_set_aside", u32, 0], ["unneeded", whole(0, 127), 0], ["marks", whole(0, 127), 0],
 ]);
 
+const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);
+
 const factoryRow = shape([
   ["version", version], ["advertise", shown(0, 64)], ["instance", bytes(0, 8)],
   ["processors_total", u32], ["processors_free", u32], ["weight_thousandths", u32], ["flags", u16],
   ["deadline_in", orNil(u32)], ["rule_version", u16], ["settings_digest", bytes(0, 16)],
   ["software_version", shown(0, 64)], ["load_hundredths", u32], ["memory_free_mib", u64],
   ["disk_free_mib", u64], ["departed_age", orNil(u32)], ["common_digest", bytes(0, 16), null],
-  ["note", shown(0, 128), null],
+  ["note", shown(0, 128), null], ["conditions", orNil(list(condition, 12)), null],
 ]);
 
 function span(read) {

@@ -63,7 +63,7 @@ class Canned:
     def __init__(self):
         self.released = asyncio.Event()
 
-    async def space(self):
+    async def space(self, **_):
         return SPACE
 
     async def machines(self, ended):

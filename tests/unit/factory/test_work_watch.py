@@ -16,6 +16,7 @@ from vacnet.agent.events import (
     HostFacts,
     KeysChanged,
     MachineEnded,
+    MachineProved,
     MachineStarted,
     Restored,
     StartMachine,
@@ -23,7 +24,7 @@ from vacnet.agent.events import (
 )
 from vacnet.agent.readiness import PeerContact
 from vacnet.api.conditions import RECOVERY_SECONDS
-from vacnet.config.model import Target
+from vacnet.config.model import Proof, Target
 from vacnet.factory.health import work
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import WorkWatch
@@ -48,7 +49,7 @@ class Site:
         self.warnings = Warnings(self.told.append)
         record = SimpleNamespace(recent=self._recent)
         self.watch = WorkWatch(lambda: self.agent, list, record, self.warnings, str)
-        self.ends = {}
+        self.ends, self.says_job_started = {}, False
 
     async def _recent(self, _limit):
         code, _, text = self.said.decode().partition(" ")
@@ -68,6 +69,8 @@ class Site:
             for effect in self.agent.effects():
                 if isinstance(effect, StartMachine):
                     self.agent.handle(MachineStarted(effect.uuid), self.now)
+                    if self.says_job_started:
+                        self.agent.handle(MachineProved(effect.uuid), self.now)
                     self.ends[effect.uuid] = self.now + 5.0
             await self.watch.check_targets(self.now)
             self.now += 1.0
@@ -77,7 +80,7 @@ class Site:
 @pytest.mark.parametrize("said", [NO_SQUID, BROKEN_HOST])
 async def test_machines_that_go_on_failing_are_told_once_with_the_last_reason(said):
     site = Site()
-    assert await site.run(120.0, said) == ()
+    assert await site.run(60.0, said) == ()
     (problem,) = await site.run(LONG, said)
     assert problem.code == "target.failing"
     assert said.decode() in problem.text
@@ -210,3 +213,11 @@ def test_a_machine_that_neither_ends_nor_starts_is_told(state, patience):
     machines.clear()
     watch.check_machines(100_000.0)
     assert warnings.about("stuck") == ()
+
+
+async def test_machines_that_all_fail_after_job_started_are_told_within_a_minute():
+    site = Site(proof=Proof.JOB_STARTED)
+    site.says_job_started = True
+    (problem,) = await site.run(60.0, NO_SQUID)
+    assert (problem.code, problem.target) == ("target.failing", "atlas")
+    assert site.agent.scheduler.targets["atlas"].status.window.number == 0

@@ -10,7 +10,7 @@ from msgspec import structs
 from vacnet.gossip import codec, constants, messages
 from vacnet.gossip.broadcast import ChangeSize, compare_factory_rows, compare_target_rows
 from vacnet.gossip.replication import batches, origins, pages
-from vacnet.gossip.rows import Asking, BackoffWindow, FactoryRow, Flags, Hold, TargetRow
+from vacnet.gossip.rows import Asking, BackoffWindow, FactoryRow, Flags, Hold, RowCondition, TargetRow
 from vacnet.gossip.security import Reject, Rejected
 from vacnet.gossip.table import Table, TargetRows
 
@@ -172,6 +172,19 @@ def test_what_the_wire_cannot_carry_is_clamped_and_not_refused():
     assert after.window.opened_at == NOW
 
 
+@pytest.mark.parametrize(("target", "arriving"), [("", constants.CONDITIONS_MAX), ("t" * 63, 2)])
+def test_as_many_conditions_travel_as_fit_and_keep_their_beginning(target, arriving):
+    conditions = (RowCondition("not-made", target, 1, NOW - 90),) * 40
+    wire = codec.factory_to_wire(FactoryRow(name="f", conditions=conditions), 1, None, NOW)
+    assert codec.factory_from_wire(wire, "f", NOW).conditions == conditions[:arriving]
+
+
+def test_a_row_of_an_older_release_has_unknown_conditions():
+    wire = codec.factory_to_wire(FactoryRow(name="f", conditions=()), 1, None, NOW)
+    older = msgspec.convert(structs.astuple(wire)[:-1], messages.WireFactory)
+    assert [codec.factory_from_wire(one, "f", NOW).conditions for one in (wire, older)] == [(), None]
+
+
 def test_a_departure_is_told_as_an_age():
     sent = codec.factory_to_wire(FactoryRow(name="f"), 3, NOW - 12.34, NOW)
     assert sent.departed_age == 123
@@ -256,9 +269,8 @@ def test_entries_and_evidence_are_packed_and_a_torn_rest_is_none():
 
 
 def _table_of_longest(count):
-    table = Table(
-        FactoryRow(name="f" * 253, advertise="a" * 64, software_version="v" * 64, note="n" * 200), 1, NOW
-    )
+    row = FactoryRow(name="f" * 253, advertise="a" * 64, software_version="v" * 64, note="n" * 200)
+    table = Table(structs.replace(row, conditions=(RowCondition("c" * 8, "t" * 8, 2, -1e9),) * 99), 1, NOW)
     for number in range(count):
         target = f"{number:03}" + "t" * 60
         table.me.targets[target] = structs.replace(LONGEST, target=target)

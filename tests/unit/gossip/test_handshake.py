@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.unit.gossip.net import SECRET, SPACE, Faults, Net, row_of, space
-from vacnet.gossip import constants, messages
+from vacnet.gossip import constants
 from vacnet.gossip.constants import EPOCH_STEP_MAX
 from vacnet.gossip.core import AddressValidated, FactoryLive, NameConflict, VersionMismatch
 from vacnet.gossip.liveness import Liveness
@@ -20,6 +20,7 @@ from vacnet.gossip.security import (
     read_header,
     seal,
 )
+from vacnet.gossip.versions import common_version
 from vacnet.view.notices import name_conflict_addresses, name_conflict_warnings, why_unheard
 
 
@@ -244,7 +245,7 @@ KEY = derive_key(SECRET, SPACE)
     ("theirs", "spoken"), [((1, 1), 1), ((0, 5), 1), ((2, 3), None), ((0, 0), None), ((3, 2), None)]
 )
 def test_the_highest_version_of_both_is_spoken(theirs, spoken):
-    assert messages.common_version(*theirs) == spoken
+    assert common_version(*theirs) == spoken
 
 
 def _hello(net, at, lowest, highest):

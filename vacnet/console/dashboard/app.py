@@ -21,9 +21,9 @@ from vacnet.api.space import FactoryState, MachineState, TargetState
 from vacnet.console import factories, model, targets, why, why_answer
 from vacnet.console.dashboard import keys, rows
 from vacnet.console.dashboard.data import MachinesAnswer, Scope
-from vacnet.console.dashboard.needs import SIGNS, needs_of
 from vacnet.console.dashboard.pane import OVERVIEW, LinePopup, Pane, TextPopup
 from vacnet.console.dashboard.screen import SpaceScreen, alarms, domain_of
+from vacnet.console.needs import SIGNS, needs_of
 
 ENDED_SHOWN = 50
 LOG_LINES = 500

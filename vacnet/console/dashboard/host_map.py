@@ -20,8 +20,8 @@ from rich.text import Text
 from vacnet.api.processors import count_processors
 from vacnet.api.space import FactoryState
 from vacnet.console import model
-from vacnet.console.dashboard.needs import SIGNS, Urgency, host_urgency
 from vacnet.console.host_names import common_domain, natural_key, short_name
+from vacnet.console.needs import SIGNS, Urgency
 from vacnet.console.plot.cells import DRAINED, IDLE, SILENT
 from vacnet.console.plot.colours import Palette
 from vacnet.console.table import STYLES
@@ -102,18 +102,24 @@ def ink_of(palette: Palette, target: str, *, ascii_signs: bool) -> Ink:
     return (BLOCK if colour and not ascii_signs else palette.letter(target)), colour
 
 
-def map_lines(
-    hosts: Sequence[FactoryState], grid: Grid, domain: str, inks: Mapping[str, Ink], selected: int | None
-) -> list[Text]:
+class Look(msgspec.Struct, frozen=True):
+    """What the tile of a host depends on, besides the host."""
+
+    domain: str
+    inks: Mapping[str, Ink]
+    urgencies: Mapping[str, Urgency]
+
+
+def map_lines(hosts: Sequence[FactoryState], grid: Grid, look: Look, selected: int | None) -> list[Text]:
     """Return the lines of the map; `selected` is the index of the host with the cursor."""
     tiles = []
     for start in range(0, len(hosts), grid.hosts_per_tile):
         has_cursor = selected is not None and start <= selected < start + grid.hosts_per_tile
         if grid.bar:
-            tiles.append(_tile(hosts[start], grid, domain, inks, has_cursor=has_cursor))
+            tiles.append(_tile(hosts[start], grid, look, has_cursor=has_cursor))
         else:
             tiles.append(
-                [("@", "reverse") if has_cursor else _cell(hosts[start : start + grid.hosts_per_tile], inks)]
+                [("@", "reverse") if has_cursor else _cell(hosts[start : start + grid.hosts_per_tile], look)]
             )
     rows = (tiles[start : start + grid.columns] for start in range(0, len(tiles), grid.columns))
     return [_joined([ink for tile in row for ink in tile]) for row in rows]
@@ -124,14 +130,13 @@ def _joined(inks: Sequence[Ink]) -> Text:
     return Text.assemble(*(("".join(text for text, _ in run), style) for style, run in runs))
 
 
-def _tile(
-    host: FactoryState, grid: Grid, domain: str, inks: Mapping[str, Ink], *, has_cursor: bool
-) -> list[Ink]:
-    label, urgency = model.clean(short_name(host.name, domain)).removeprefix(grid.prefix), host_urgency(host)
+def _tile(host: FactoryState, grid: Grid, look: Look, *, has_cursor: bool) -> list[Ink]:
+    label = model.clean(short_name(host.name, look.domain)).removeprefix(grid.prefix)
+    urgency = look.urgencies.get(host.name)
     style = "bold reverse" if has_cursor else "dim" if urgency is None else "bold"
     sign = (" ", "") if urgency is None else _sign(urgency)
     blanks = " " * (grid.label - cell_len(label))
-    bar = _bar(host, grid.bar, inks) if grid.bar > 1 else [_cell([host], inks)]
+    bar = _bar(host, grid.bar, look.inks) if grid.bar > 1 else [_cell([host], look)]
     if grid.bar > NARROW_BAR or urgency is not None:
         bar = [sign, *bar[grid.bar <= NARROW_BAR :]]
     return [(blanks, ""), (label, style), *bar, (" ", "")]
@@ -143,17 +148,16 @@ def _sign(urgency: Urgency) -> Ink:
     return sign.text, "bold reverse" if urgency is Urgency.WARNING else STYLES[sign.tone]
 
 
-def _cell(hosts: Sequence[FactoryState], inks: Mapping[str, Ink]) -> Ink:
+def _cell(hosts: Sequence[FactoryState], look: Look) -> Ink:
     """Return the sign of the worst host or, if all are well, the largest part of the first."""
-    troubled = (host for host in hosts if host.note or host.flags or not host.is_live)
-    urgency = min((one for one in map(host_urgency, troubled) if one is not None), default=None)
+    urgency = min((look.urgencies[one.name] for one in hosts if one.name in look.urgencies), default=None)
     if urgency is not None:
         return _sign(urgency)
     host = hosts[0]
     if not (used := host.processors_by_target):
         return IN_USE if host.processors_total > 2 * host.processors_free else (IDLE, "dim")
     target = max(used, key=used.__getitem__)
-    return inks.get(target, IN_USE) if used[target] >= host.processors_free else (IDLE, "dim")
+    return look.inks.get(target, IN_USE) if used[target] >= host.processors_free else (IDLE, "dim")
 
 
 def _bar(host: FactoryState, width: int, inks: Mapping[str, Ink]) -> list[Ink]:

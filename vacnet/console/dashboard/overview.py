@@ -24,16 +24,17 @@ from vacnet.console.dashboard import host_map
 from vacnet.console.dashboard.history import RANGES, History
 from vacnet.console.dashboard.host_map import Grid, Ink
 from vacnet.console.dashboard.listing import Listing
-from vacnet.console.dashboard.needs import SIGNS, Need, needs_of
 from vacnet.console.dashboard.target_lines import LEFT, target_lines
 from vacnet.console.host_names import short_name
 from vacnet.console.model import Cell
+from vacnet.console.needs import SIGNS, Need, host_urgencies, needs_of
 from vacnet.console.plot.cells import DRAINED, IDLE, SILENT, plot_lines, points_for
 from vacnet.console.plot.colours import Depth, Palette, palette_for
 from vacnet.console.plot.stack import NOT_OFFERED
 
 PLOT_LINES_MIN, PLOT_LINES_MAX = 5, 28
 """With its title."""
+NEED_LINES_MAX = 4
 ROOMY_LINES = 30
 """From this height on, there are blank lines between the parts."""
 
@@ -72,10 +73,6 @@ class Overview(msgspec.Struct, kw_only=True):
         state, timeline = scene.state, self.history.timeline
         names = host_map.host_names(tuple(one.name for one in state.factories))
         self.hosts = [state.factories[index] for index in names.order]
-        if state.warnings and (here := self.index_of(state.factory)) is not None:
-            self.hosts[here] = msgspec.structs.replace(
-                self.hosts[here], note=self.hosts[here].note or state.warnings[0]
-            )
         palette = palette_for({one.name: one.share for one in state.targets}, timeline, self.depth)
         inks = {
             one.name: host_map.ink_of(palette, one.name, ascii_signs=self.ascii_signs)
@@ -149,7 +146,12 @@ class Overview(msgspec.Struct, kw_only=True):
             count = Text(f"{quantities.plural(len(self.hosts), 'host')}{pattern}{each}", "dim")
             shows = "its targets" if grid.bar > 1 else "its main target"
             heading = _spread(count, Text(f"each shows {shows}   Tab selects", "dim"), width)
-        return [heading, *host_map.map_lines(self.hosts, grid, domain, inks, selected)]
+        return [
+            heading,
+            *host_map.map_lines(
+                self.hosts, grid, host_map.Look(domain, inks, host_urgencies(scene.state)), selected
+            ),
+        ]
 
 
 def _spread(left: Text, right: Text, width: int) -> Text:
@@ -195,7 +197,7 @@ def _version(state: SpaceState, update: Mark | None) -> str:
 
 
 def _need_lines(needs: Sequence[Need], width: int, lines_max: int) -> list[Text]:
-    """Return a line for each need that fits; a long one takes two if there are lines to spare."""
+    """Return a line for each need that fits; a long one takes more if there are lines to spare."""
     shown, lines = needs[:lines_max], []
     who = min(width // 3, max((cell_len(model.clean(need.who)) for need in shown), default=0))
     spare = lines_max - len(shown)
@@ -204,7 +206,11 @@ def _need_lines(needs: Sequence[Need], width: int, lines_max: int) -> list[Text]
         start = Text.assemble(table.text_of(Cell((SIGNS[need.urgency],))), " ", name, table.GAP)
         room = max(1, width - start.cell_len)
         text = Text(model.clean(need.text))
-        first, *rest = table.wrap(text, room, 2) if spare and text.cell_len > room else [text]
+        first, *rest = (
+            table.wrap(text, room, 1 + min(spare, NEED_LINES_MAX - 1))
+            if spare and text.cell_len > room
+            else [text]
+        )
         spare -= len(rest)
         lines += [start + first, *(Text(" " * start.cell_len) + line for line in rest)]
     if len(needs) > len(shown):

@@ -24,7 +24,6 @@ from vacnet.console.dashboard import keys
 from vacnet.console.dashboard.data import MachinesAnswer, Poller, Scope, ScreenData, Source, TimeTravel
 from vacnet.console.dashboard.history import History
 from vacnet.console.dashboard.host_map import host_names
-from vacnet.console.dashboard.needs import Need, Urgency
 from vacnet.console.dashboard.other_hosts import OtherHosts
 from vacnet.console.dashboard.overview import Overview, Scene
 from vacnet.console.dashboard.pane import (
@@ -39,6 +38,7 @@ from vacnet.console.dashboard.pane import (
 from vacnet.console.dashboard.rows import KINDS, PaneKind, RowContext
 from vacnet.console.dashboard.story import story, with_others
 from vacnet.console.model import Cell, Span, Tone, View
+from vacnet.console.needs import Need, Urgency
 from vacnet.console.plot.colours import Depth, depth_of
 from vacnet.problems import Problem, ProblemError
 

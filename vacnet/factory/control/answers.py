@@ -10,7 +10,7 @@ import asyncio
 import os
 import sqlite3
 import time
-from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import aclosing
 from http import HTTPStatus
 from pathlib import Path
@@ -22,7 +22,6 @@ from vacnet.agent.agent import Agent
 from vacnet.api.answers import (
     HISTORY_SECONDS_MAX,
     Accounting,
-    Condition,
     DecisionState,
     Events,
     Health,
@@ -38,7 +37,7 @@ from vacnet.api.answers import (
     TimelineState,
     WhyState,
 )
-from vacnet.api.conditions import CONDITION_OF_RULE, TOPICS, HostCondition, Topic
+from vacnet.api.conditions import Topic
 from vacnet.api.space import FactoryState
 from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
@@ -47,6 +46,7 @@ from vacnet.factory import peers as factory_peers
 from vacnet.factory.accounting_export import accounting_owner
 from vacnet.factory.control.console_log import console_pieces
 from vacnet.factory.control.orders import unknown_machine
+from vacnet.factory.health.conditions import DROPPED_SECONDS, conditions
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.past.recorder import Recorder
@@ -54,6 +54,7 @@ from vacnet.factory.past.snapshots import Snapshots
 from vacnet.factory.peers import OwnAddresses, Resolver
 from vacnet.factory.queries.remote import RemoteFactories
 from vacnet.factory.queries.space_history import Period
+from vacnet.factory.queries.space_troubles import SpaceTroubles
 from vacnet.factory.targets import TargetCatalog
 from vacnet.gossip.liveness import Liveness
 from vacnet.machines.manager import MachineManager
@@ -63,48 +64,15 @@ from vacnet.problems import Problem
 from vacnet.record.disk_full import disk_problem
 from vacnet.record.rows import ENDED
 from vacnet.record.store import Record
-from vacnet.view.notices import (
-    name_conflict_addresses,
-    name_conflict_warnings,
-    why_unheard,
-    wrong_key_warnings,
-)
-from vacnet.view.reasons import host_conditions
+from vacnet.view.notices import name_conflict_addresses, why_unheard, wrong_key_warnings
 from vacnet.view.rule_versions import rule_version_trouble
 from vacnet.view.space import view_of, with_proofs
 from vacnet.view.why import why_of
-from vacnet.view.work import target_conditions
 
 ACCOUNTED_MAX = 5000
 """How many machines one answer may have, which is about 2 MB."""
 TIMELINE_SECONDS = 86_400
 TIMELINE_POINTS = 100
-DROPPED_SECONDS = 3600.0
-"""Longer than the few minutes between two checks of a monitor, so that it misses no loss."""
-
-
-def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Condition]:
-    """Yield the current problems of a factory; `now` is in seconds of CLOCK_BOOTTIME."""
-    for name, problem in _problems(agent, warnings, now):
-        yield Condition(name=name, words=str(problem), problem=problem)
-
-
-def _problems(
-    agent: Agent, warnings: Warnings, now: float
-) -> Iterator[tuple[Topic | HostCondition, Problem]]:
-    for reason in host_conditions(agent.host):
-        if condition := CONDITION_OF_RULE[reason.rule]:
-            yield condition, Problem(reason.rule, reason.words)
-    yield from ((topic, problem) for topic in TOPICS for problem in warnings.about(topic))
-    yield from (
-        (HostCondition.WRONG_KEY, problem) for problem in wrong_key_warnings(agent.gossip, now).values()
-    )
-    yield from (
-        (HostCondition.NAMESAKES, problem) for problem in name_conflict_warnings(agent.gossip.table, now)
-    )
-    for model, why in agent.host.facts.engines_away.items():
-        yield HostCondition.ENGINE, Problem("engine.unavailable", f"{model}: {why}")
-    yield from target_conditions(agent, now)
 
 
 def numbers(
@@ -139,6 +107,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     targets: TargetCatalog
     own_addresses: OwnAddresses
     remote: RemoteFactories
+    troubles: SpaceTroubles
     recorder: Recorder
     snapshots: Snapshots
     settings: Callable[[], Settings]
@@ -148,8 +117,12 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     """Returns the details of an ordered drain and of the site's downtime, or an empty string."""
     counters: Callable[[], dict[str, int]]
     started_at: float
+    config: Path
 
-    async def space(self) -> SpaceState:
+    async def space(self, *, in_words: bool = False) -> SpaceState:
+        """Return the space; `in_words` is for somebody who looks, and asks others about their troubles."""
+        if in_words:
+            await self.troubles.look()
         now, settings, gossip = boot_seconds(), self.settings(), self.agent.gossip
         view = view_of(self.agent, now)
         notes = why_unheard(gossip, now, brief=True)
@@ -157,6 +130,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             self._peers(view.factories), notes, name_conflict_addresses(gossip, now)
         )
         reasons = (self.restricted(), self.drained(), self.record.trouble)
+        rules = tuple(filter(None, (rule_version_trouble(view.rule_version),)))
+        troubles, unreported = self.troubles.known(now)
         return SpaceState(
             space=settings.space.name,
             factory=settings.factory.name,
@@ -171,8 +146,11 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
                 *filter(None, reasons),
                 *map(str, self.warnings.current()),
                 *map(str, wrong_key_warnings(gossip, now, brief=True).values()),
-                *filter(None, (rule_version_trouble(view.rule_version),)),
+                *rules,
             ),
+            troubles=troubles,
+            unreported=unreported,
+            notices=(*map(str, self.warnings.notices()), *rules),
             drain=self.drained(),
             refused=self.targets.refused(),
             bad_pipes=self.targets.bad_pipes(),
@@ -277,6 +255,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             conditions=tuple(conditions(self.agent, self.warnings, now)),
             numbers=numbers(factories, quiet, Path(settings.state_directory), dropped),
             held=restart_values(settings),
+            config=str(self.config),
         )
 
     async def log(self, machine: str, tail: int | None, *, follow: bool) -> AsyncGenerator[bytes]:

@@ -222,7 +222,7 @@ class ControlServer:
     def _gets(self) -> dict[str, JsonHandler]:
         answers = self._answers
         return {
-            "/v1/space": lambda _request: answers.space(),
+            "/v1/space": lambda _request: answers.space(in_words=True),
             "/v1/machines": lambda request: answers.machines(_number(request, "ended", 0, ENDED_MAX)),
             "/v1/factories/{factory}/machines": lambda request: answers.machines_of(
                 request.match_info["factory"], _number(request, "ended", 0, ENDED_MAX)

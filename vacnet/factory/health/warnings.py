@@ -70,6 +70,10 @@ class Warnings:
         now = boot_seconds()
         return tuple(problem for problem, until in self._shown_until.items() if now < until)
 
+    def notices(self) -> tuple[Problem, ...]:
+        """Return what is shown on this host, but is no problem for `vacnet health`."""
+        return (*chain.from_iterable(map(self.about, INFO_TOPICS)), *self.temporary())
+
     def current(self) -> tuple[Problem, ...]:
         """Return all warnings: those of topics, oldest topic first, then the temporary ones."""
         return (*chain.from_iterable(self._topics.values()), *self.temporary())

@@ -12,7 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from vacnet.agent.agent import Agent
-from vacnet.api.conditions import DONE_SECONDS, RECOVERY_SECONDS, STARTING_SECONDS, Topic
+from vacnet.api.conditions import DONE_SECONDS, RECOVERY_SECONDS, STARTING_SECONDS, TargetProblem, Topic
 from vacnet.api.space import MachineState
 from vacnet.factory.health.faults import recent_faults
 from vacnet.factory.health.warnings import Warnings
@@ -24,6 +24,7 @@ from vacnet.problems import Problem
 from vacnet.quantities import duration_in_words, plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
+from vacnet.view.waiting import WaitingJobs
 from vacnet.view.work import UselessTargets, failing_targets, startable_targets, why_idle
 
 CHECK_SECONDS = 5.0
@@ -38,6 +39,7 @@ HOST_TOPICS = (Topic.STUCK, Topic.CRASHES)
 
 USELESS = Problem("target.useless", "its machines have done nothing useful here for hours")
 FAILING = Problem("target.failing", "its machines fail wherever they are tried")
+FAILING_HERE = Problem("target.failing-here", "its machines fail here, one after another")
 
 
 class WorkWatch:
@@ -63,6 +65,7 @@ class WorkWatch:
         self._since: dict[tuple[str, str], float] = {}
         """When each machine was first seen in its state, by id and state."""
         self._useless = UselessTargets()
+        self._jobs = WaitingJobs()
         self._failing: dict[str, tuple[Problem, float]] = {}
         """By target: its warning, which does not change, and the earliest time at which it may end."""
 
@@ -91,9 +94,9 @@ class WorkWatch:
         """Warn of failing targets; `now` is in seconds of CLOCK_BOOTTIME."""
         agent = self._agent()
         startable = startable_targets(agent)
-        found = dict.fromkeys(self._useless.find(agent, now), USELESS) | dict.fromkeys(
-            failing_targets(agent, now), FAILING
-        )
+        found = dict.fromkeys(self._useless.find(agent, now), USELESS) | {
+            name: FAILING if everywhere else FAILING_HERE for name, everywhere in failing_targets(agent, now)
+        }
         for name, cause in found.items():
             problem = self._failing[name][0] if name in self._failing else await self._describe(name, cause)
             self._failing[name] = problem, now + RECOVERY_SECONDS
@@ -102,6 +105,13 @@ class WorkWatch:
                 del self._failing[name]
         self._warnings.replace(Topic.MACHINES, [problem for problem, _until in self._failing.values()])
         self._warnings.replace(Topic.IDLE, why_idle(agent, now))
+        self._warnings.replace(Topic.UNTAKEN, self._jobs.untaken(agent, now))
+        # The rule may change from one look to the next, and each new warning is logged.
+        told = {
+            one.target: one for one in self._warnings.about(Topic.WAITING) if isinstance(one, TargetProblem)
+        }
+        waiting = [told.get(one.target, one) for one in self._jobs.beside_room(agent, now)]
+        self._warnings.replace(Topic.WAITING, waiting)
 
     async def _describe(self, target: str, cause: Problem) -> Problem:
         """Return a warning for a target, with the message of its last machine here, and what to do."""
@@ -110,12 +120,13 @@ class WorkWatch:
             ended = await self._record.recent(MACHINES_READ)
             if last := next((one for one in ended if one.target == target), None):
                 message = f"{last.message_code} {last.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
-                text += f", the last one with `{message}` (`vacnet logs {last.id}` shows its output)"
+                logs = f"vacnet logs {last.id} --factory {self._agent().settings.factory}"
+                text += f", the last one with `{message}` (`{logs}` shows its output)"
         remedy = (
             f"if the fault is not this site's, tell those who run {target}; `vacnet target hold {target} "
             "--space --reason ...` stops the attempts"
         )
-        return Problem(cause.code, text, remedy)
+        return TargetProblem(cause.code, text, remedy, target=target)
 
 
 def _state(machine: MachineState) -> str:

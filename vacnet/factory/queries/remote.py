@@ -22,7 +22,15 @@ import msgspec
 from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Event, GatherAnswer, QuestionAnswered
-from vacnet.api.answers import REMOTE_ENDED_MAX, History, Machines, RefusedError, SpaceHistory, WhyState
+from vacnet.api.answers import (
+    REMOTE_ENDED_MAX,
+    History,
+    Machines,
+    RefusedError,
+    ReportedCondition,
+    SpaceHistory,
+    WhyState,
+)
 from vacnet.api.space import MachineState
 from vacnet.api.why import Why
 from vacnet.factory.host import boot_seconds
@@ -48,6 +56,8 @@ PATIENCE_SECONDS = 3.0
 """How long to wait without any progress. A query is repeated six times in this time."""
 ITEMS_MAX = 1 << 20
 """More machines than a host can run."""
+CONDITIONS_MAX = 1000
+"""More than a factory reports."""
 ANSWERS_AT_ONCE_MAX = 16
 """How many queries are answered at a time. Others are ignored, and the sender repeats them."""
 
@@ -241,6 +251,13 @@ class RemoteFactories(QuerySender):
             raise RefusedError(HTTPStatus.NOT_FOUND, "target.unknown", text, remedy)
         return WhyState(factory=member.name, time=time.time(), why=why)
 
+    async def conditions(self, member: Member) -> Sequence[ReportedCondition]:
+        """Return what is wrong with a factory; raise RefusedError if it does not say."""
+        found: list[ReportedCondition] = await self._document(
+            member, Topic.CONDITIONS, "", list[ReportedCondition]
+        )
+        return found[:CONDITIONS_MAX]
+
     async def history(self, record: Record, period: Period, *, by_factory: bool) -> SpaceHistory:
         """Return how machines ended here, according to `record`, and on all other live factories."""
         table, now = self._gossip().table, boot_seconds()
@@ -297,6 +314,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
     manager: MachineManager
     record: Record
     warnings: Callable[[], Iterable[str]]
+    conditions: Callable[[float], Sequence[ReportedCondition]]
     counters: Callable[[], dict[str, int]]
     feed: Callable[[Event], None]
     started_at: float
@@ -304,7 +322,11 @@ class QueryResponder(msgspec.Struct, kw_only=True):
     _documents: dict[int, Documents] = msgspec.field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self._documents = {Topic.WHY: Documents(self._why), Topic.HISTORY: Documents(self._history)}
+        self._documents = {
+            Topic.WHY: Documents(self._why),
+            Topic.HISTORY: Documents(self._history),
+            Topic.CONDITIONS: Documents(self._conditions),
+        }
 
     def gather(self, effect: GatherAnswer) -> None:
         """Collect the answer to a query and pass it to the agent, unless there are too many queries."""
@@ -341,6 +363,9 @@ class QueryResponder(msgspec.Struct, kw_only=True):
 
     async def _why(self, target: str) -> Why | None:
         return why_of(self.agent(), target, boot_seconds())
+
+    async def _conditions(self, _subject: str) -> Sequence[ReportedCondition]:
+        return self.conditions(boot_seconds())
 
     async def _history(self, subject: str) -> History | None:
         if (period := parse_period(subject)) is None:

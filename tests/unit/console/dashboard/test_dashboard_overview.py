@@ -13,7 +13,7 @@ from tools.pages.sites import DRAINING, OVERLOADED, SILENT, Site, SiteSource
 from vacnet.api.client import ClientError
 from vacnet.api.processors import count_processors
 from vacnet.console.dashboard import history, story
-from vacnet.console.dashboard.needs import Urgency, needs_of
+from vacnet.console.needs import Urgency, needs_of
 from vacnet.console.plot.colours import Depth
 from vacnet.console.space import of_whole_space, space_view, unused
 
@@ -59,7 +59,7 @@ async def test_it_fits_any_terminal(size, hosts):
 def test_the_worst_comes_first_and_nothing_when_all_is_well():
     needs = needs_of(of().state, ".example.org")
     assert [(one.who, one.urgency) for one in needs] == list(
-        zip(("vac40", "vac12", "vac3"), Urgency, strict=True)
+        zip(("vac40", "vac12", "vac3"), (Urgency.BROKEN, Urgency.WARNING, Urgency.INTENDED), strict=True)
     )
     assert needs_of(of(Site()).state, "") == []
 

@@ -1,0 +1,61 @@
+"""`vacnet health --space`: one line and one exit code for all hosts."""
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from tests import wording
+from tests.support.answer_builders import make_factory, make_view
+from tests.support.canned_factory import answering
+from tests.support.scenes import NOW
+from vacnet.api.space import Trouble
+from vacnet.console.health import Thresholds, line
+from vacnet.console.needs import needs_of
+from vacnet.console.space_health import judge_space
+from vacnet.problems import Problem
+
+NAMES = tuple(f"wn{number:03}.example.org" for number in range(1, 201))
+WELL = make_view(tuple(map(make_factory, NAMES)), troubles=())
+MISSING = Problem("host.cannot-start", "batch machines cannot start here: run.sh is missing", "copy it")
+NOT_MADE = Trouble(
+    name="not-made", target="batch", status="WARNING", factories=NAMES[1:], seconds=600, problems=(MISSING,)
+)
+RECORD = replace(NOT_MADE, name="record", target="", status="CRITICAL", factories=NAMES[:1])
+
+
+def with_first(**changes):
+    return replace(WELL, factories=(make_factory(NAMES[0], **changes), *WELL.factories[1:]))
+
+
+OLD = replace(with_first(version="0.18.0"), unreported=NAMES[:1])
+
+
+@pytest.mark.parametrize(
+    ("state", "options", "code", "names"),
+    [
+        (WELL, (), 0, []),
+        (replace(WELL, troubles=(NOT_MADE,)), (), 1, ["not-made"]),
+        (replace(WELL, troubles=(NOT_MADE,)), ("--level", "not-made=ok"), 0, ["not-made"]),
+        (replace(WELL, troubles=(NOT_MADE, RECORD)), (), 2, ["record", "not-made"]),
+        (OLD, (), 3, ["unreported"]),
+        (OLD, ("--level", "unreported=ok"), 0, ["unreported"]),
+        (replace(OLD, troubles=(NOT_MADE,)), (), 1, ["not-made", "unreported"]),
+        (with_first(state="silent"), (), 1, ["silent"]),
+        (with_first(state="silent"), ("--silent", "2,"), 0, []),
+        (with_first(state="departed"), (), 1, ["stopped"]),
+        (replace(WELL, troubles=None), (), 3, [""]),
+        (WELL, ("--disk-free", "2,1"), 3, [""]),
+    ],
+)
+def test_the_exit_code_is_the_worst_status_of_any_host(vacnet, short_path, state, options, code, names):
+    with answering(short_path / "control.sock", {"/v1/space": state}) as socket:
+        done = vacnet("health", "--space", "--json", *options, socket=socket)
+    assert (done.returncode, [one["name"] for one in json.loads(done.stdout)["findings"]]) == (code, names)
+
+
+def test_the_same_trouble_on_many_hosts_is_one_line_with_since():
+    state = replace(OLD, troubles=(NOT_MADE,), time=NOW)
+    needs = [f"{need.who}: {need.text}" for need in needs_of(state, ".example.org")]
+    assert len(needs) == 2
+    wording.check([*needs, line(judge_space(state, Thresholds()))])

@@ -1,0 +1,72 @@
+"""The health of a whole space, for `vacnet health --space`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from vacnet.api.answers import SpaceState
+from vacnet.api.conditions import Measure, SpaceCondition, Status
+from vacnet.api.processors import processors_of
+from vacnet.api.space import Trouble
+from vacnet.console import model
+from vacnet.console.health import Assessment, Finding, Thresholds
+from vacnet.console.host_names import as_ranges, common_domain, short_name
+from vacnet.console.needs import why_unreported
+from vacnet.gossip.liveness import Liveness
+from vacnet.problems import Problem
+from vacnet.quantities import plural
+
+WORST_FIRST = (Status.CRITICAL, Status.WARNING, Status.UNKNOWN, Status.OK)
+"""What is known to be wrong goes before what is not known, as in Nagios."""
+
+
+def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
+    """Return the result for the space that a factory sees."""
+    domain = common_domain(one.name for one in state.factories)
+    found = [_finding(one, state.time, domain, thresholds) for one in state.troubles or ()]
+    found += _absent(state, domain, thresholds)
+    if state.unreported:
+        status = thresholds.severities.get(SpaceCondition.UNREPORTED, Status.UNKNOWN)
+        problem = why_unreported(state).about(_hosts(state.unreported, domain))
+        found.append(Finding(status, SpaceCondition.UNREPORTED, problem, state.unreported))
+    findings = tuple(sorted(found, key=lambda one: WORST_FIRST.index(one.status)))
+    live, counts = sum(one.is_live for one in state.factories), processors_of(state)
+    waiting = sum(one.waiting or 0 for one in state.targets)
+    troubled = {name for one in findings if one.status for name in one.factories}
+    return Assessment(
+        status=findings[0].status if findings else Status.OK,
+        findings=findings,
+        summary=(
+            f"{state.space}: {live} of {plural(len(state.factories), 'host')} live, {counts.in_use} of "
+            f"{plural(counts.total, 'processor')} in use, {plural(waiting, 'job')} waiting"
+        ),
+        performance=(
+            f"hosts_live={live};;;0;{len(state.factories)} hosts_in_trouble={len(troubled)};;;0 "
+            f"processors_in_use={counts.in_use};;;0;{counts.total} jobs_waiting={waiting};;;0"
+        ),
+    )
+
+
+def _finding(trouble: Trouble, now: float, domain: str, thresholds: Thresholds) -> Finding:
+    default = Status.CRITICAL if trouble.status == Status.CRITICAL.name else Status.WARNING
+    where = f"{_hosts(trouble.factories, domain)} {model.since(now - trouble.seconds, now)}"
+    status = thresholds.severities.get(trouble.name, default)
+    return Finding(status, trouble.name, trouble.problems[0].about(where), trouble.factories)
+
+
+def _absent(state: SpaceState, domain: str, thresholds: Thresholds) -> Iterator[Finding]:
+    """Yield the factories that cannot report anything: silent ones, and those that were stopped."""
+    silent = tuple(one.name for one in state.factories if one.is_silent or one.state == Liveness.UNKNOWN)
+    if status := thresholds.silent.status(len(silent)):
+        text = f"{_hosts(silent, domain)} not heard"
+        yield Finding(
+            status, Measure.SILENT, Problem("peers.silent", text, "run `vacnet peers check`"), silent
+        )
+    if stopped := tuple(one.name for one in state.factories if one.state == Liveness.DEPARTED):
+        problem = Problem("peers.stopped", "its factory was stopped", "run `systemctl start vacnet` there")
+        status = thresholds.severities.get(SpaceCondition.STOPPED, Status.WARNING)
+        yield Finding(status, SpaceCondition.STOPPED, problem.about(_hosts(stopped, domain)), stopped)
+
+
+def _hosts(names: Sequence[str], domain: str) -> str:
+    return model.summarize_names(as_ranges(short_name(name, domain) for name in names))

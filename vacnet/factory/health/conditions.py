@@ -1,0 +1,135 @@
+"""Collects all that is wrong with this factory, for `vacnet health` and for its row."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from vacnet.agent.agent import Agent
+from vacnet.agent.events import Notify
+from vacnet.api.answers import Condition, ReportedCondition
+from vacnet.api.conditions import (
+    CONDITION_KINDS,
+    CONDITION_OF_RULE,
+    DISK_FREE_PERCENT_CRITICAL,
+    DISK_FREE_PERCENT_WARNING,
+    TOPICS,
+    HostCondition,
+    Measure,
+    Status,
+    TargetProblem,
+    Topic,
+    datagrams_dropped,
+    disk_low,
+    percent_free,
+)
+from vacnet.api.rules import advice_for
+from vacnet.factory.health.warnings import Warnings
+from vacnet.factory.host import boot_seconds, tick
+from vacnet.gossip.rows import RowCondition
+from vacnet.problems import Problem
+from vacnet.record.rows import RecordError
+from vacnet.record.store import Record
+from vacnet.view.notices import name_conflict_warnings, wrong_key_warnings
+from vacnet.view.reasons import host_conditions
+from vacnet.view.work import target_conditions
+
+CHECK_SECONDS = 2.0
+DROPPED_SECONDS = 3600.0
+"""Longer than the few minutes between two checks of a monitor, so that it misses no loss."""
+DROPPED_CHECK_SECONDS = 60.0
+LOGGED = (HostCondition.OVERLOAD, HostCondition.MEMORY, HostCondition.DISK, HostCondition.DEADLINE)
+"""The vetoes that have no events of their own."""
+
+
+def conditions(agent: Agent, warnings: Warnings, now: float) -> Iterator[Condition]:
+    """Yield the current problems of a factory; `now` is in seconds of CLOCK_BOOTTIME."""
+    for name, problem in _problems(agent, warnings, now):
+        yield Condition(name=name, words=str(problem), problem=problem)
+
+
+def _problems(
+    agent: Agent, warnings: Warnings, now: float
+) -> Iterator[tuple[Topic | HostCondition, Problem]]:
+    for reason in host_conditions(agent.host):
+        if condition := CONDITION_OF_RULE[reason.rule]:
+            remedy = advice_for(reason.rule).remedy if condition in LOGGED else ""
+            yield condition, Problem(reason.rule, reason.words, remedy)
+    yield from ((topic, problem) for topic in TOPICS for problem in warnings.about(topic))
+    yield from (
+        (HostCondition.WRONG_KEY, problem) for problem in wrong_key_warnings(agent.gossip, now).values()
+    )
+    yield from (
+        (HostCondition.NAMESAKES, problem) for problem in name_conflict_warnings(agent.gossip.table, now)
+    )
+    for model, why in agent.host.facts.engines_away.items():
+        yield HostCondition.ENGINE, Problem("engine.unavailable", f"{model}: {why}")
+    yield from target_conditions(agent, now)
+
+
+class ConditionWatch(msgspec.Struct):
+    """Notes since when each condition holds, and keeps the factory's row up to date."""
+
+    agent: Agent
+    warnings: Warnings
+    record: Record
+    state_directory: Path
+    report: Callable[[tuple[RowCondition, ...]], None]
+    notify: Callable[[Notify], None]
+    _since: dict[tuple[str, str], float] = msgspec.field(default_factory=dict)
+    """By name and target."""
+    _dropped: int = 0
+
+    async def run(self) -> None:
+        while True:
+            with suppress(RecordError):  # reported by the record itself
+                self._dropped = await self.record.dropped(time.time() - DROPPED_SECONDS)
+            for _ in range(round(DROPPED_CHECK_SECONDS / CHECK_SECONDS)):
+                self.check(boot_seconds())
+                await tick(CHECK_SECONDS)
+
+    def check(self, now: float) -> list[ReportedCondition]:
+        """Return the conditions that are not OK by default, and put them into the row."""
+        before, self._since, found = self._since, {}, []
+        for name, status, problem in self._all(now):
+            target = problem.target if isinstance(problem, TargetProblem) else ""
+            since = self._since[name, target] = before.get((name, target), now)
+            found.append(ReportedCondition(name, target, status, now - since, problem))
+            if name in LOGGED and (name, target) not in before:
+                self.notify(Notify("veto.began", {"condition": name, "why": str(problem)}, warning=True))
+        for name, _ in before.keys() - self._since.keys():
+            if name in LOGGED:
+                self.notify(Notify("veto.ended", {"condition": name}))
+        self.report(self._for_row(found))
+        return found
+
+    def _all(self, now: float) -> Iterator[tuple[str, Status, Problem]]:
+        agent = self.agent
+        problems = list(_problems(agent, self.warnings, now))
+        if restricted := agent.host.facts.settings_bad:
+            problems.append((HostCondition.RESTRICTED, Problem("settings.restricted", restricted)))
+        if self.record.problem:
+            problems.append((HostCondition.RECORD, self.record.problem))
+        for name, problem in problems:
+            if status := CONDITION_KINDS[name].status:
+                yield name.value, status, problem
+        if self._dropped:
+            yield Measure.DROPPED.value, Status.WARNING, datagrams_dropped(self._dropped)
+        with suppress(OSError):  # the condition `disk` says so
+            disk = os.statvfs(self.state_directory)
+            free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+            if (percent := percent_free(free, total)) < DISK_FREE_PERCENT_WARNING:
+                status = Status.CRITICAL if percent < DISK_FREE_PERCENT_CRITICAL else Status.WARNING
+                yield Measure.DISK_FREE.value, status, disk_low(free, total)
+
+    def _for_row(self, found: list[ReportedCondition]) -> tuple[RowCondition, ...]:
+        """Return each condition once. A row may not hold all, so one of each name goes first, by status."""
+        unique = {(one.name, one.target): one.status for one in found}
+        firsts = dict(reversed(unique.keys()))
+        order = sorted(unique, key=lambda key: (firsts[key[0]] != key[1], -unique[key]))
+        return tuple(RowCondition(*key, unique[key], self._since[key]) for key in order)

@@ -1,0 +1,106 @@
+"""Warnings about jobs that do not start: those that no machine takes, and any that wait beside free room."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from vacnet.agent.agent import Agent
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.constraints import StartCheck
+from vacnet.api.conditions import UNTAKEN_SECONDS, WAITING_SECONDS, TargetProblem
+from vacnet.api.rules import LACKS_ROOM, Rule, advice_for
+from vacnet.config.model import Proof
+from vacnet.outcomes import Kind, means
+from vacnet.quantities import duration_in_words
+from vacnet.view.failing import is_failing
+
+INTENDED = frozenset({Rule.SHARE_NONE, Rule.HOLD_SPACE, Rule.HOLD_HERE, Rule.CAP_FACTORY, Rule.CAP_SPACE})
+"""The admin has said that no more machines should start."""
+REPORTED = frozenset(
+    {Rule.HOST_VETO, Rule.ENGINE_AWAY, Rule.CVMFS_AWAY, Rule.CREDENTIALS_AWAY, Rule.TARGET_NOT_MADE}
+)
+"""These have conditions of their own."""
+NO_ROOM = LACKS_ROOM | {Rule.TIME_SHORT, Rule.CLOUD_UNFIT}
+
+
+class WaitingJobs:
+    """Follows for each target how long its jobs have not started."""
+
+    def __init__(self) -> None:
+        self._untaken_since: dict[str, float] = {}
+        self._room_since: dict[str, float] = {}
+        """Since when jobs have waited while nothing that is intended or reported kept them from this host."""
+
+    def untaken(self, agent: Agent, now: float) -> list[TargetProblem]:
+        """Return a warning for each target whose machines have found none of the counted jobs for a while."""
+        names = (name for name, target in agent.scheduler.targets.items() if _is_untaken(agent, target))
+        self._untaken_since = {name: self._untaken_since.get(name, now) for name in names}
+        return [
+            TargetProblem(
+                "queue.untaken",
+                f"{name}'s queue counts jobs, but its machines find none to take",
+                f"`vacnet why {name}` shows the last machine's message; check that machines may take these "
+                "jobs, and that work_command counts only those",
+                target=name,
+            )
+            for name, since in self._untaken_since.items()
+            if now >= since + UNTAKEN_SECONDS
+        ]
+
+    def beside_room(self, agent: Agent, now: float) -> Iterator[TargetProblem]:
+        """Yield a warning for each target whose jobs wait although they could start, whatever the cause."""
+        targets = agent.scheduler.targets
+        names = (name for name, target in targets.items() if _should_start(agent, target, now))
+        self._room_since = {name: self._room_since.get(name, now) for name in names}
+        for name, since in self._room_since.items():
+            target = targets[name]
+            booting = target.definition.fizzle_seconds if target.status.unproven else 0
+            if (
+                target.reason
+                and now >= max(since, _job_started_at(agent, target)) + WAITING_SECONDS + booting
+            ):
+                yield _waiting(name, target.reason.rule, agent.settings.factory)
+
+
+def _is_untaken(agent: Agent, target: ScheduledTarget) -> bool:
+    status = target.status
+    if status.waiting is None or status.jobs_set_aside:
+        return status.waiting is not None
+    ends = agent.activity.ends.get(target.name)  # under older rules, nothing is set aside
+    return bool(status.waiting and status.needs_probe and ends and means(ends[-1].code, Kind.NOWORK))
+
+
+def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
+    """Return whether jobs wait that this host has room for, or that are too large for every host."""
+    if not target.status.waiting or target.reason is None or _is_untaken(agent, target):
+        return False
+    if target.reason.rule == Rule.FIT_NEVER:
+        sizes = (member.row.processors_total for member in agent.gossip.table.counted(now))
+        return target.definition.min_processors > max(sizes)
+    is_explained = target.reason.rule in INTENDED | REPORTED | NO_ROOM
+    has_room = StartCheck(target, agent.scheduler.capacity, now).fits
+    return (
+        has_room
+        and not is_explained
+        and not is_failing(target, agent.activity.ends.get(target.name, ()), now)
+    )
+
+
+def _job_started_at(agent: Agent, target: ScheduledTarget) -> float:
+    """Return the last sign that a job has started anywhere. The age of a machine is none: it may hang."""
+    signs = [end.at for end in agent.activity.ends.get(target.name, ()) if means(end.code, Kind.OK)]
+    if target.definition.proof is Proof.JOB_STARTED and target.status.proof_at is not None:
+        signs.append(target.status.proof_at)
+    return max([target.space.backlog.fell_at, *signs])
+
+
+def _waiting(name: str, rule: str, factory: str) -> TargetProblem:
+    cause = f"although there is room; in the way is the rule {rule} ({advice_for(rule).verdict})"
+    if rule == Rule.FIT_NEVER:
+        cause = f"because no host has as many processors as its min_processors (rule {rule})"
+    return TargetProblem(
+        "queue.waiting",
+        f"none of {name}'s waiting jobs has started for {duration_in_words(WAITING_SECONDS)}, {cause}",
+        f"run `vacnet why {name} --factory {factory}`",
+        target=name,
+    )
