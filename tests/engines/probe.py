@@ -74,6 +74,13 @@ def probe_redis() -> str:
     return _runs("redis-server", "redis-server") or _runs("redis-cli", "redis-tools")
 
 
+def probe_sshd() -> str:
+    """Return why tests cannot have hosts that log in to each other; empty when they can."""
+    if os.geteuid() != 0:
+        return "hosts in name spaces take root"
+    return _lacks({"sshd": "openssh-server", "ssh": "openssh-client", "ip": "iproute2", "pgrep": "procps"})
+
+
 def probe_slurm() -> str:
     """Return why tests cannot have a Slurm of their own; empty when they can.
 

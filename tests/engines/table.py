@@ -27,6 +27,7 @@ from tests.engines.probe import (
     probe_redis,
     probe_rpm,
     probe_slurm,
+    probe_sshd,
     probe_systemd_guest,
     probe_tshark,
 )
@@ -95,6 +96,12 @@ ENGINES: Mapping[str, Engine] = {
             name="slurm",
             probe=probe_slurm,
             packages=("slurmctld", "slurmd", "slurm-client", "munge"),
+            on_demand=True,
+        ),
+        Engine(
+            name="sshd",
+            probe=probe_sshd,
+            packages=("openssh-server", "openssh-client", "iproute2", "procps"),
             on_demand=True,
         ),
         Engine(name="systemd", probe=probe_systemd_guest, packages=SYSTEMD_PACKAGES),

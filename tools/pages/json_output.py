@@ -19,6 +19,7 @@ from vacnet.cli import config, gossip, history, key, logs, pipe
 from vacnet.cli import health as cli_health
 from vacnet.cli import peers as cli_peers
 from vacnet.cli.checks import support
+from vacnet.cli.hosts import drain
 from vacnet.config import model, show
 from vacnet.console import doctor, peers
 from vacnet.decide import placement, shares
@@ -33,6 +34,7 @@ SOURCES = (
     history,
     sums,
     cli_health,
+    drain,
     cli_peers,
     config,
     key,
@@ -56,6 +58,7 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("targets", "SpaceState"),
     ("factories", "SpaceState"),
     ("machines", "Machines"),
+    ("machines --space", "SpaceMachines"),
     ("peers list", "Peers"),
     ("why", "WhyState"),
     ("why --at TIME", "DecisionState"),
@@ -64,6 +67,8 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("accounting", "Accounted"),
     ("drain", "DrainState"),
     ("undrain", "DrainState"),
+    ("drain HOST HOST ...", "HostResults"),
+    ("undrain HOST HOST ...", "HostResults"),
     ("stop", "Stopped"),
     ("target hold", "HoldState"),
     ("target release", "HoldState"),

@@ -132,8 +132,6 @@ class Health(Response, frozen=True, kw_only=True):
     """None: the factory is an older version."""
     held: dict[str, str] = {}
     """Current values of the settings that need a restart to change, by dotted key, in TOML syntax."""
-    config: str = ""
-    """The path of its settings; empty: the factory is an older version."""
 
 
 ENDED_MAX = 10_000
@@ -154,6 +152,35 @@ class Machines(Response, frozen=True, kw_only=True):
     """The factory that asked another one for this; empty: the factory answers for itself."""
     age_seconds: float = 0.0
     """Maximum age of the answer: how long it took."""
+
+
+class SpaceMachines(Machines, frozen=True, kw_only=True):
+    """`GET /v1/space/machines?ended=N`: the same for all live factories, with the last N of each."""
+
+    counted: int
+    """How many factories answered, including this one."""
+    missing: dict[str, str]
+    """Factories whose machines are not listed, each with why, such as `remote.silent`."""
+
+
+class FactoriesWith(Response, frozen=True, kw_only=True):
+    """`GET /v1/machines/{name or id}/factories`: the other factories that have such a machine."""
+
+    factories: tuple[str, ...]
+
+
+class Route(msgspec.Struct, frozen=True, kw_only=True):
+    """`GET /v1/factories/{name}/route`: how to reach the control socket of a factory."""
+
+    schema: int = SCHEMA
+    factory: str
+    itself: bool = False
+    hosts: tuple[str, ...]
+    """Names that may be its host's: its own, then those of other factories at its address."""
+    address: str = ""
+    socket: str = ""
+    config: str = ""
+    """With `socket`, the paths on its host; empty if it did not say."""
 
 
 class DrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -14,6 +14,7 @@ import os
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
+from http import HTTPStatus
 from pathlib import Path
 from typing import TypeVar
 from urllib.parse import quote, urlencode
@@ -28,6 +29,7 @@ from vacnet.api.answers import (
     DrainState,
     ErrorAnswer,
     Events,
+    FactoriesWith,
     Health,
     History,
     HoldOrder,
@@ -35,7 +37,9 @@ from vacnet.api.answers import (
     Machines,
     PastState,
     Peers,
+    Route,
     SpaceHistory,
+    SpaceMachines,
     SpaceState,
     StopOrder,
     Stopped,
@@ -109,6 +113,18 @@ class Client:
         """Return the machines of another factory, which this factory asks over the network."""
         return self._get(f"/v1/factories/{quote(factory, safe='')}/machines", Machines, ended=ended)
 
+    def space_machines(self, ended: int = 0) -> SpaceMachines:
+        """Return the machines of all live factories, with the last `ended` ones of each."""
+        return self._get("/v1/space/machines", SpaceMachines, ended=ended)
+
+    def factories_with(self, machine: str) -> FactoriesWith:
+        """Return the other factories that have a machine with this name or id."""
+        return self._get(f"/v1/machines/{quote(machine, safe='')}/factories", FactoriesWith)
+
+    def route(self, factory: str) -> Route:
+        """Return how to reach the control socket of a factory."""
+        return self._get(f"/v1/factories/{quote(factory, safe='')}/route", Route)
+
     def peers(self) -> Peers:
         """Return the configured peers and all other known factories."""
         return self._get("/v1/peers", Peers)
@@ -172,7 +188,7 @@ class Client:
         """
         path = f"/v1/machines/{quote(machine, safe='')}/log"
         query = {"tail": tail or 0, "new": int(tail == 0), "follow": int(follow)}
-        return self._stream(_with_query(path, query), endless=follow)
+        return self.fetch(_with_query(path, query), endless=follow)
 
     def why(self, target: str) -> WhyState:
         """Return everything on which the decision about a target is based."""
@@ -205,26 +221,29 @@ class Client:
 
     def recording(self, seconds: int = 0) -> Iterator[bytes]:
         """Yield a recording of the agent's events and effects, for `seconds` (0: endless)."""
-        return self._stream(_with_query("/v1/recording", {"seconds": seconds}), endless=True)
+        return self.fetch(_with_query("/v1/recording", {"seconds": seconds}), endless=True)
 
     def _get(self, path: str, answer: type[_Answer], **query: int) -> _Answer:
-        return self._ask(_with_query(path, query), None, answer)
+        return self.ask(_with_query(path, query), None, answer)
 
     def _post(self, path: str, order: msgspec.Struct, answer: type[_Answer]) -> _Answer:
-        return self._ask(path, msgspec.json.encode(order), answer)
+        return self.ask(path, msgspec.json.encode(order), answer)
 
-    def _ask(self, path: str, order: bytes | None, answer: type[_Answer]) -> _Answer:
-        with self._request(path, order) as (_, response):
-            return _decode(response.read(ANSWER_BYTES_MAX), response.status, answer)
+    def ask(self, path: str, order: bytes | None, answer: type[_Answer]) -> _Answer:
+        """Send a request, and decode its answer."""
+        return _decode(_joined(self.fetch(path, order)), HTTPStatus.OK, answer)
 
-    def _stream(self, path: str, *, endless: bool) -> Iterator[bytes]:
-        with self._request(path) as (connected, response):
+    def fetch(self, path: str, order: bytes | None = None, *, endless: bool = False) -> Iterator[bytes]:
+        """Send a request, and yield the pieces of its answer. An `endless` one may pause for any time."""
+        with self._request(path, order) as (connected, response):
             if response.status >= ERRORS_FROM:
                 _decode(response.read(ANSWER_BYTES_MAX), response.status, ErrorAnswer)
             if endless:
                 connected.settimeout(None)
             while chunk := response.read1(CHUNK_BYTES):
                 yield chunk
+            if response.length:
+                raise http.client.IncompleteRead(b"")
 
     @contextmanager
     def _request(
@@ -282,6 +301,15 @@ class _Envelope(msgspec.Struct):
     """The field that all answers have."""
 
     schema: int
+
+
+def _joined(chunks: Iterator[bytes]) -> bytes:
+    body = bytearray()
+    for chunk in chunks:
+        body += chunk
+        if len(body) > ANSWER_BYTES_MAX:
+            break
+    return bytes(body)
 
 
 def _with_query(path: str, query: dict[str, int]) -> str:

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from vacnet.problems import Problem
 
 MONITORING_COMMAND = "health"
+RELAY_COMMAND = "relay"
+"""What `--factory` runs through ssh. It is not for people, so no help lists it."""
 
 
 def main() -> None:
@@ -46,7 +48,9 @@ def run(words: Sequence[str]) -> int:
     """Run one command, flush its output and return its exit code."""
     overview = all(word.startswith("-") for word in words)  # `--help machines` is help for a command
     try:
-        result = build(overview=overview)(words, exit_on_error=False, print_error=False)
+        _check_reason_is_one_word(words)
+        command = _relay if list(words) == [RELAY_COMMAND] else build(overview=overview)
+        result = command(words, exit_on_error=False, print_error=False)
         sys.stdout.flush()
     except KeyboardInterrupt:
         return Exit.INTERRUPTED
@@ -58,6 +62,24 @@ def run(words: Sequence[str]) -> int:
     except Exception as error:  # noqa: BLE001 - bugs in vacnet are raised again
         return _report(error, words)
     return result if isinstance(result, int) else 0
+
+
+def _check_reason_is_one_word(arguments: Sequence[str]) -> None:
+    """Refuse `drain --reason replacing wn02`, which would drain wn02 for want of quotes."""
+    if "--reason" not in arguments or arguments[0] != "drain":
+        return
+    after = arguments[arguments.index("--reason") + 2 :]
+    if after and not after[0].startswith("-"):
+        from vacnet.cli.errors import UsageError  # late: only failures need it
+
+        remedy = "put a multi-word reason in quotes, and hosts before --reason"
+        raise UsageError("usage.invalid", f"unexpected argument {after[0]!r}", remedy)
+
+
+def _relay(*_: object, **__: object) -> int:
+    from vacnet.cli.hosts.relay import relay  # late: only this command needs it
+
+    return relay()
 
 
 def _report(error: Exception, words: Sequence[str]) -> int:
@@ -135,19 +157,18 @@ _OPTION_HINTS = {
         "your command on that host"
     ),
     "--factory": (
-        "only `machines` and `why` have this option, so run your command on the other factory's host"
+        "only `machines`, `why`, `logs`, `events`, `stop`, `drain`, `undrain` and `doctor` have this option, "
+        "so run your command on the other factory's host"
     ),
 }
 """Options that only some commands have, but that people try with others."""
 _HINTS = {
     "config": "; to use other settings, pass their path with --config",
     "config show": "; to use other settings, pass their path with --config; to find a value, use grep",
-    "drain": "; put a multi-word reason in quotes, and run this command on the host you want to drain",
     "stop": "; put a multi-word reason in quotes, and name only one machine",
     "target": "; put a multi-word reason in quotes, and name only one target",
-    "undrain": "; this command applies only to the host it runs on",
     "health": "; to check all hosts, use --space",
-    "doctor": "; this command checks only the host it runs on",
+    "doctor": "; to check another host, use --factory",
 }
 """What to do after an unexpected argument, by command."""
 

@@ -108,7 +108,10 @@ COMMANDS = {
         "space:space",
         "Show the whole space: how full it is, what needs you, its targets and its hosts.",
     ),
-    "machines": ("lists:machines", "List this factory's machines, or another's (--factory, --peer)."),
+    "machines": (
+        "lists:machines",
+        "List the machines of this host, of another (--factory) or of all (--space).",
+    ),
     "targets": (
         "lists:targets",
         "List the targets, their shares, and why their machines are or are not starting.",
@@ -131,10 +134,7 @@ COMMANDS = {
         "logs:logs",
         "Show a machine's console output or, if no machine is given, the factory's events.",
     ),
-    "events": (
-        "logs:events",
-        "Show this factory's events: machines, peers, settings, drains, holds, warnings.",
-    ),
+    "events": ("logs:events", "Show a factory's events: machines, peers, settings, drains, holds, warnings."),
     "health": (
         "health:health",
         "Print the health of this host, or of all, on one line for Nagios and others.",
@@ -153,14 +153,14 @@ COMMANDS = {
             "finds."
         ),
     ),
-    "stop": ("orders:stop", "Stop one machine on this host; this does not count as a failure."),
+    "stop": ("orders:stop", "Stop one machine; this does not count as a failure."),
     "drain": (
-        "orders:drain",
-        "Start no new machines on this host; let running ones finish, or stop them now or at a deadline.",
+        "hosts.drain:drain",
+        "Start no new machines on a host; let running ones finish, or stop them now or at a deadline.",
     ),
     "undrain": (
-        "orders:undrain",
-        "End a drain: start machines here again, and give running ones their original deadlines back.",
+        "hosts.drain:undrain",
+        "End a drain: start machines again, and give running ones their original deadlines back.",
     ),
     "files": (
         "files:files",

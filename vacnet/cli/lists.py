@@ -18,6 +18,7 @@ from vacnet.api.space import FactoryState
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, NO_PEERS, TARGET, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError, UsageError, suggest, suggest_similar
+from vacnet.cli.hosts.reach import check_factory_name
 from vacnet.config.text import PORT_DEFAULT, format_address, parse_address
 from vacnet.console.factories import by_name, factories_view
 from vacnet.console.machines import machines_view
@@ -164,14 +165,15 @@ def machines(
     *,
     every: Annotated[bool, Parameter(name="--all")] = False,
     ended: Annotated[int, Parameter(validator=Number(gte=0, lte=ENDED_MAX))] = 0,
+    space: bool = False,
     factory: Annotated[str | None, FACTORY] = None,
     remote: RemoteOptions = NO_PEERS,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """List this factory's machines, or another's (--factory, --peer).
+    """List the machines of this host, of another (--factory) or of all (--space).
 
-    With --factory, this host's factory asks the other one. With --peer, this host
-    needs no factory, only a key (observe is enough).
+    With --factory and --space, this host's factory asks the others. With --peer,
+    this host needs no factory, only a key (observe is enough).
 
     The kinds are VM, DC (docker), SC (apptainer) and PR (process). `cpu` shows how
     much of its processors a machine has used since its start, and `recent` in the
@@ -179,38 +181,44 @@ def machines(
 
     Example: vacnet machines --ended 20
 
+    Example: vacnet machines --space
+
     Example: vacnet machines --factory vac02.example.org
 
     Example: vacnet machines --peer vac02.example.org --key observe.key
 
     Args:
         every: Also show ended machines, up to the last 10000.
-        ended: Also show this many ended machines.
+        ended: Also show this many ended machines; with --space, of each host.
+        space: Show the machines of all live hosts.
         factory: Name of another factory, or the first part of it.
         remote: Whom to ask over the network, in place of this host's factory.
         options: Whom to ask and how to print.
     """
-    if factory is not None and remote.peer:
-        raise UsageError("usage.conflict", "use --factory or --peer, not both")
+    if sum((factory is not None, bool(remote.peer), space)) > 1:
+        raise UsageError("usage.conflict", "use only one of --factory, --peer and --space")
     check_factory_name(factory)
     output.check_remote(remote)
     ended = ENDED_MAX if every else ended
     with output.WaitingLine(f"asking {factory or 'the factory'}"):
-        if remote.peer:
-            from vacnet.cli.remote import access_for, read_machines  # late: they need the gossip protocol
-
-            answer = read_machines(access_for(remote, options.config), ended)
-        elif factory is not None:
-            answer = output.client_for(options, REMOTE_ANSWER_SECONDS).machines_of(factory, ended)
-        else:
-            answer = output.client_for(options).machines(ended)
-    _warn_if_truncated(answer, ended, is_remote=bool(factory or remote.peer))
+        answer = _ask_for_machines(ended, factory, remote, options, space=space)
+    if not space:
+        _warn_if_truncated(answer, ended, is_remote=bool(factory or remote.peer))
     output.print_table(answer, lambda state: machines_view(state, time.time()), options)
 
 
-def check_factory_name(factory: str | None) -> None:
-    if factory == "":
-        raise UsageError("usage.empty", "--factory is empty", "`vacnet factories` lists the names")
+def _ask_for_machines(
+    ended: int, factory: str | None, remote: RemoteOptions, options: FactoryOptions, *, space: bool
+) -> Machines:
+    if remote.peer:
+        from vacnet.cli.remote import access_for, read_machines  # late: they need the gossip protocol
+
+        return read_machines(access_for(remote, options.config), ended)
+    if space:
+        return output.client_for(options, REMOTE_ANSWER_SECONDS).space_machines(ended)
+    if factory is not None:
+        return output.client_for(options, REMOTE_ANSWER_SECONDS).machines_of(factory, ended)
+    return output.client_for(options).machines(ended)
 
 
 def _warn_if_truncated(answer: Machines, wanted: int, *, is_remote: bool) -> None:

@@ -16,14 +16,16 @@ import msgspec
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from vacnet.api.client import Client
+from vacnet.api.client import Client, ClientError
 from vacnet.api.history import EventState
 from vacnet.cli import output
-from vacnet.cli.app import LOCAL, MACHINE, TARGET, FactoryOptions
+from vacnet.cli.app import FACTORY, LOCAL, MACHINE, TARGET, FactoryOptions
 from vacnet.cli.errors import CommandError, UsageError, suggest, suggest_similar
+from vacnet.cli.hosts.reach import client_of
+from vacnet.cli.lists import REMOTE_ANSWER_SECONDS
 from vacnet.cli.orders import check_machine_name
 from vacnet.console.machines import event_line
-from vacnet.console.model import clean
+from vacnet.console.model import clean, summarize_names
 from vacnet.exits import Exit
 from vacnet.problems import Problem
 
@@ -31,6 +33,7 @@ EVENTS_SHOWN = 100
 """How many events are shown without --tail."""
 EVENTS_PER_PAGE = 1000
 
+NOT_HERE = ("machine.elsewhere", "machine.unknown")
 NO_EVENTS = "no events have been recorded"
 NO_SUCH_EVENTS = "no recorded events match"
 NOTHING_TO_SHOW = Problem(
@@ -64,11 +67,13 @@ def logs(
     follow: Annotated[bool, Parameter(name=["--follow", "-f"])] = False,
     tail: Annotated[int | None, Parameter(validator=Number(gte=0))] = None,
     full: bool = False,
+    factory: Annotated[str | None, FACTORY] = None,
     options: FactoryOptions = LOCAL,
 ) -> None:
     """Show a machine's console output or, if no machine is given, the factory's events.
 
-    `vacnet events` has filters for events.
+    On a terminal, a machine of another host is found by itself, and its output
+    comes by your own ssh. `vacnet events` has filters for events.
 
     Example: vacnet logs vac01-03.example.org --tail 50 -f
 
@@ -77,20 +82,49 @@ def logs(
         follow: Show new lines as they come, until the machine ends or Ctrl-C.
         tail: Show only this many of the last lines or events.
         full: Show long events in full.
+        factory: Another factory, which is reached by your own ssh.
         options: Whom to ask and how to print.
     """
-    client = output.client_for(options)
     if tail == 0 and not follow:
         raise UsageError(NOTHING_TO_SHOW)
     if machine is None:
-        found = select_events(client, EventFilter(), EVENTS_SHOWN if tail is None else tail, follow=follow)
-        _print_events(_explain_if_empty(found, lambda: NO_EVENTS), options, full=full)
+        with client_of(factory, options, ("logs",)) as client:
+            found = select_events(
+                client, EventFilter(), EVENTS_SHOWN if tail is None else tail, follow=follow
+            )
+            _print_events(_explain_if_empty(found, lambda: NO_EVENTS), options, full=full)
         return
     check_machine_name(machine)
     message = f"{machine} has written {'nothing more' if tail == 0 else 'nothing'} to its console"
-    _print_log(
-        machine, _explain_if_empty(client.log(machine, tail=tail, follow=follow), lambda: message), options
-    )
+
+    def show(factory: str | None) -> None:
+        with client_of(factory, options, ("logs", machine)) as client:
+            chunks = client.log(machine, tail=tail, follow=follow)
+            _print_log(machine, _explain_if_empty(chunks, lambda: message), options)
+
+    try:
+        show(factory)
+    except ClientError as error:
+        # A script never starts ssh without saying so.
+        if factory is not None or error.problem.code not in NOT_HERE or not sys.stdout.isatty():
+            raise
+        show(_factory_with(machine, error, options))
+
+
+def _factory_with(machine: str, not_here: ClientError, options: FactoryOptions) -> str:
+    """Return the one other factory that has a machine; raise an error if there is none, or several."""
+    try:
+        with output.WaitingLine(f"asking the other hosts for {clean(machine)}"):
+            found = output.client_for(options, REMOTE_ANSWER_SECONDS).factories_with(machine).factories
+    except ClientError:  # this host's factory is an older release
+        found = ()
+    if not found:
+        raise not_here
+    if len(found) > 1:
+        text = f"several hosts have a machine {machine!r}: {summarize_names(found)}"
+        raise CommandError("machine.ambiguous", text, "choose one with --factory", exit_code=Exit.NO_INPUT)
+    output.print_message(f"vacnet: {clean(machine)} is on {clean(found[0])}")
+    return found[0]
 
 
 def _explain_if_empty(items: Iterable[_Item], explain: Callable[[], str]) -> Iterator[_Item]:
@@ -161,9 +195,10 @@ def events(
     follow: Annotated[bool, Parameter(name=["--follow", "-f"])] = False,
     tail: Annotated[int | None, Parameter(validator=Number(gte=0))] = None,
     full: bool = False,
+    factory: Annotated[str | None, FACTORY] = None,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Show this factory's events: machines, peers, settings, drains, holds, warnings.
+    """Show a factory's events: machines, peers, settings, drains, holds, warnings.
 
     `!` marks a warning. The last 20,000 events are kept, for 30 days at most. Exit
     code 66 if there is no such target or machine.
@@ -181,6 +216,7 @@ def events(
         follow: Show new events as they come, until Ctrl-C.
         tail: Show only this many of the last events [default: 100; all with --since].
         full: Show long events in full.
+        factory: Another factory, which is reached by your own ssh.
         options: Whom to ask and how to print.
     """
     if tail == 0 and not follow:
@@ -194,9 +230,9 @@ def events(
     )
     if tail is None and not since:
         tail = EVENTS_SHOWN
-    client = output.client_for(options)
-    found = select_events(client, wanted, tail, follow=follow)
-    _print_events(_explain_if_empty(found, lambda: _why_no_events(client, wanted)), options, full=full)
+    with client_of(factory, options, ("events", *names)) as client:
+        found = select_events(client, wanted, tail, follow=follow)
+        _print_events(_explain_if_empty(found, lambda: _why_no_events(client, wanted)), options, full=full)
 
 
 def select_events(

@@ -25,8 +25,8 @@ from vacnet.api.client import ClientError
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, NO_PEERS, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError, UsageError
+from vacnet.cli.hosts.reach import author
 from vacnet.cli.lists import space_source
-from vacnet.cli.orders import sudo_user
 from vacnet.config.text import ADDRESS_FORM, parse_address, resolver_problem
 from vacnet.console.orders import Goal, progress
 from vacnet.console.space import space_view
@@ -215,7 +215,7 @@ def open_dashboard(
         simulated=clock is not None,
         observes=observes,
         clock=clock or time.time,
-        who=sudo_user(),
+        who=author(),
         asked=factory_options,
         past_moment=lambda text: output.parse_time(text, datetime.now().astimezone(), past=True),
     )

@@ -12,7 +12,8 @@ from vacnet.api.rules import Rule
 from vacnet.cli import output
 from vacnet.cli.app import FACTORY, LOCAL, TARGET, FactoryOptions
 from vacnet.cli.errors import UsageError
-from vacnet.cli.lists import REMOTE_ANSWER_SECONDS, check_factory_name, suggest_target
+from vacnet.cli.hosts.reach import check_factory_name
+from vacnet.cli.lists import REMOTE_ANSWER_SECONDS, suggest_target
 from vacnet.console.model import clean
 from vacnet.console.why import past, proof
 from vacnet.console.why_answer import answer

@@ -9,11 +9,11 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from vacnet import quantities
-from vacnet.api.answers import Machines
+from vacnet.api.answers import Machines, SpaceMachines
 from vacnet.api.history import EventState
 from vacnet.api.space import MachineState
 from vacnet.console import model
-from vacnet.console.host_names import natural_key
+from vacnet.console.host_names import as_ranges, common_domain, natural_key, short_name
 from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
 from vacnet.machines.lifecycle import State
@@ -45,6 +45,8 @@ def _with_ended() -> tuple[Column, ...]:
 
 
 WITH_ENDED = _with_ended()
+HOST_COLUMN = Column(key="host", title="host")
+WHY_MISSING = {"remote.silent": "silent", "remote.too-much": "too many machines; use --factory"}
 STATES: Mapping[str, Tone] = {
     State.CREATED: Tone.PLAIN,
     State.STARTING: Tone.STRONG,
@@ -56,13 +58,14 @@ EFFICIENCY_LOW = 0.2
 """The CPU efficiency below which a machine is marked, because it hardly uses its processors."""
 EFFICIENCY_MARKED_AFTER_HOURS = 1.0
 NO_MACHINES = (
-    "No machines. On the factory's host, `vacnet targets` says why none are starting, and `vacnet history` "
-    "shows how earlier ones ended."
+    "No machines. `vacnet why` says why none are starting, and --ended 20 shows how earlier ones ended."
 )
 
 
 def machines_view(state: Machines, now: float) -> View:
     """Return the view of a factory's machines; `now` is in Unix seconds."""
+    if isinstance(state, SpaceMachines):
+        return _space_view(state, now)
     counts = Counter(machine.state for machine in state.machines)
     any_ended = any(machine.ended is not None for machine in state.machines)
     live = sorted((one for one in state.machines if one.ended is None), key=lambda one: natural_key(one.name))
@@ -82,8 +85,41 @@ def machines_view(state: Machines, now: float) -> View:
     )
 
 
-def machine_row(machine: MachineState, now: float) -> Row:
-    """Return the row of one machine; `now` is in Unix seconds."""
+def _space_view(state: SpaceMachines, now: float) -> View:
+    """Return the view of the machines of all hosts: those that have not ended by host, then the others."""
+    counts = Counter(machine.state for machine in state.machines)
+    domain = common_domain({state.factory, *(one.factory for one in state.machines)})
+    machines = sorted(
+        state.machines, key=lambda one: (one.ended or 0.0, natural_key(one.factory), natural_key(one.name))
+    )
+    name, *columns = WITH_ENDED if counts[State.ENDED] else MACHINE_COLUMNS
+    return View(
+        facts=(
+            model.title("machines of", quantities.plural(state.counted, "host")),
+            *(cell(f"{counts[name]} {name}") for name in STATES if counts[name]),
+            model.seen_by(short_name(state.factory, domain), state.time),
+        ),
+        warnings=tuple(map(model.warning, missing_hosts(state, domain))),
+        tables=(
+            Table(
+                columns=(name, HOST_COLUMN, *columns),
+                rows=tuple(machine_row(one, now, domain) for one in machines),
+                empty=NO_MACHINES,
+            ),
+        ),
+    )
+
+
+def missing_hosts(state: SpaceMachines, domain: str) -> list[str]:
+    """Return which hosts' machines are not listed, and why."""
+    alike: dict[str, list[str]] = {}
+    for name, code in state.missing.items():
+        alike.setdefault(WHY_MISSING.get(code, "no answer"), []).append(short_name(name, domain))
+    return [f"not listed ({why}): {model.summarize_names(as_ranges(names))}" for why, names in alike.items()]
+
+
+def machine_row(machine: MachineState, now: float, domain: str = "") -> Row:
+    """Return the row of one machine; `now` is in Unix seconds, and the name of its host loses `domain`."""
     sign = OUTCOMES.get(machine.outcome) if machine.ended is not None else None
     state = (Span(machine.state, STATES.get(machine.state, Tone.PLAIN)),)
     until = now if machine.ended is None else machine.ended
@@ -91,6 +127,7 @@ def machine_row(machine: MachineState, now: float) -> Row:
     began = machine.started or (machine.created if machine.ended is None else until)
     cells = {
         "name": cell(model.clean(machine.name), Tone.STRONG),
+        "host": cell(model.clean(short_name(machine.factory, domain))),
         "target": cell(model.clean(machine.target)),
         "state": Cell((*state, Span(f" {sign.glyph}", sign.tone)) if sign else state),
         "processors": cell(machine.processors),

@@ -68,10 +68,11 @@ def _previous(state: DrainState) -> str:
     return clean(state.before_summary or state.before)
 
 
-def over(state: DrainState) -> str:
+def over(state: DrainState, *, is_here: bool = True) -> str:
     """Return the message for a finished drain."""
     until = "the host is rebooted or you" if state.until_reboot else "you"
-    return f"{state.factory}: nothing is running and nothing will start until {until} run `vacnet undrain`"
+    command = "vacnet undrain" if is_here else f"vacnet undrain {state.factory}"
+    return f"{state.factory}: nothing is running and nothing will start until {until} run `{command}`"
 
 
 def undrained(state: DrainState) -> str:
@@ -159,7 +160,7 @@ def progress(state: SpaceState, goal: Goal) -> GoalProgress:
         factories = [factory for factory in state.factories if factory.is_draining]
         done = f"no machines are left on {_format_names(factories)}"
     if not factories and goal == "drained":
-        remedy = "run `vacnet drain --reason TEXT` on a host"
+        remedy = "run `vacnet drain HOST --reason TEXT`"
         problem = Problem("wait.none-draining", "no factory in the space is draining", remedy)
         return GoalProgress(done=False, text="", problem=problem)
     busy = [factory for factory in factories if _machines(factory) or factory.is_silent]

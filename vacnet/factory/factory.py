@@ -53,7 +53,7 @@ from vacnet.factory.metrics_server import MetricsServer
 from vacnet.factory.past.recorder import Recorder
 from vacnet.factory.past.snapshots import Snapshots
 from vacnet.factory.peers import OwnAddresses, Resolver
-from vacnet.factory.queries.remote import QueryResponder, RemoteFactories
+from vacnet.factory.queries.remote import CONFIG, SOCKET, QueryResponder, RemoteFactories
 from vacnet.factory.queries.space_troubles import SpaceTroubles
 from vacnet.factory.queues import QueueAsker
 from vacnet.factory.repositories import Repositories
@@ -98,7 +98,6 @@ class Factory:
     _agent: Agent
     _loop: EventLoop
     _conditions: ConditionWatch
-    _config: Path
 
     def __init__(
         self, settings: Settings, record: Record, problems: tuple[FileProblem, ...], on_step: OnStep
@@ -187,7 +186,6 @@ class Factory:
 
     async def start(self, config: Path) -> None:
         """Adopt the running machines, and create the agent; `config` is where the settings are."""
-        self._config = config
         self._host.measure()
         await self._crashes.begin(boot_id(), boot_seconds())
         await self._orders.load()
@@ -212,6 +210,7 @@ class Factory:
             record=self._record,
             warnings=self._all_warnings,
             conditions=self._conditions.check,
+            paths={CONFIG: str(config), SOCKET: self.settings.control.socket},
             counters=self._counters,
             feed=self._feed,
             started_at=self._started_at,
@@ -287,7 +286,6 @@ class Factory:
             drained=self._orders.drained,
             counters=self._counters,
             started_at=self._started_at,
-            config=self._config,
         )
 
     def tasks(self) -> tuple[Coroutine[Any, Any, None], ...]:

@@ -263,7 +263,7 @@ def test_a_shell_completes_names_that_the_factory_knows(home, shell, line, word)
 
 
 @pytest.mark.parametrize(
-    "line", ["vacnet why --at ", "vacnet why --js", "vacnet why", "vacnet peers add vac", "vacnet drain "]
+    "line", ["vacnet why --at ", "vacnet why --js", "vacnet why", "vacnet peers add vac", "vacnet space "]
 )
 def test_names_are_not_offered_in_other_places(home, line):
     assert not {"lhcb-prod", "vac02.example.org"} & set(_bash(home, line).split())
@@ -282,6 +282,7 @@ KINDS = {
     "MACHINE": "machines",
     "--machine": "machines",
     "--factory": "factories",
+    "HOSTS": "factories",
     "PEER": "peers",
     "--peer": "peers",
 }

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from tests.unit.cli.states import DRAIN
 from vacnet.api.client import Client
 from vacnet.cli.errors import CommandError
-from vacnet.cli.orders import wait_until_drained
+from vacnet.cli.hosts.drain import wait_until_drained
 from vacnet.exits import Exit
 
 UNKNOWN = replace(DRAIN, draining=True, left=(), unknown="docker: connection refused")
@@ -36,4 +36,4 @@ def test_drain_now_is_suggested_only_if_it_would_stop_machines(state, *, hinted)
     with pytest.raises(CommandError) as failed:
         wait_until_drained(_Answering(state), 0.0, "")
     assert failed.value.exit_code == Exit.TOO_SLOW
-    assert ("`vacnet drain --now --reason TEXT`" in failed.value.problem.remedy) is hinted
+    assert ("--now --reason TEXT" in failed.value.problem.remedy) is hinted

@@ -53,7 +53,7 @@ def test_a_malformed_period_is_none(subject):
 
 
 def test_thousands_are_added_up_and_the_others_are_named(monkeypatch):
-    monkeypatch.setattr(space_history, "LIMIT_SECONDS", 1.0)
+    monkeypatch.setattr("vacnet.factory.queries.ask_all.LIMIT_SECONDS", 1.0)
 
     async def ask(name):
         if name == "old":

@@ -5,16 +5,19 @@ from __future__ import annotations
 import stat
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Annotated
 
 from msgspec.structs import replace
 
 from vacnet import __version__
+from vacnet.api.answers import Route
 from vacnet.api.client import ClientError
 from vacnet.api.conditions import Measure, Status
 from vacnet.api.space import FactoryFlag
-from vacnet.cli.app import LOCAL, FactoryOptions, RemoteOptions
+from vacnet.cli.app import FACTORY, LOCAL, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError
+from vacnet.cli.hosts.reach import connected, route_to
+from vacnet.cli.hosts.relay import DOCTOR
 from vacnet.cli.load_config import LoadedConfig, default_settings, load_config
 from vacnet.cli.output import WaitingLine, client_for, print_table
 from vacnet.config.model import FileProblem, Settings
@@ -30,7 +33,7 @@ if TYPE_CHECKING:
     from vacnet.console.peers import CheckedPeer
 
 
-def doctor(*, options: FactoryOptions = LOCAL) -> int:
+def doctor(*, factory: Annotated[str | None, FACTORY] = None, options: FactoryOptions = LOCAL) -> int:
     """Check the host, settings, key, disk, clock, ports, factory and peers, and say how to fix each problem.
 
     It changes nothing and needs no running factory. Run it as root to check
@@ -40,12 +43,29 @@ def doctor(*, options: FactoryOptions = LOCAL) -> int:
     Example: vacnet doctor || vacnet doctor --json > for-a-colleague.json
 
     Args:
+        factory: Check another host, which is reached by your own ssh.
         options: Whom to ask and how to print.
     """
-    with WaitingLine("checking the settings") as wait:
-        found = Diagnosis.from_findings(diagnose(options, wait))
+    if (route := _route(factory, options)) and not route.itself:
+        with connected(route, options, ("doctor",)) as client:
+            found = client.ask(DOCTOR, None, Diagnosis)
+    else:
+        with WaitingLine("checking the settings") as wait:
+            found = Diagnosis.from_findings(diagnose(options, wait))
     print_table(found, doctor_view, options)
     return Exit.FAILED if found.count("bad") else Exit.OK
+
+
+def _route(factory: str | None, options: FactoryOptions) -> Route | None:
+    """Return how to reach a factory. One that is not known may be on a host that has failed to join."""
+    if factory is None:
+        return None
+    try:
+        return route_to(factory, options)
+    except ClientError as error:
+        if error.problem.code != "factory.unknown":
+            raise
+    return Route(factory="", hosts=(factory,))
 
 
 def diagnose(

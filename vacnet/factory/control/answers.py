@@ -21,9 +21,11 @@ from vacnet import __version__
 from vacnet.agent.agent import Agent
 from vacnet.api.answers import (
     HISTORY_SECONDS_MAX,
+    REMOTE_ENDED_MAX,
     Accounting,
     DecisionState,
     Events,
+    FactoriesWith,
     Health,
     HealthNumbers,
     History,
@@ -33,6 +35,7 @@ from vacnet.api.answers import (
     Readiness,
     RefusedError,
     SpaceHistory,
+    SpaceMachines,
     SpaceState,
     TimelineState,
     WhyState,
@@ -45,7 +48,7 @@ from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
 from vacnet.factory.accounting_export import accounting_owner
 from vacnet.factory.control.console_log import console_pieces
-from vacnet.factory.control.orders import unknown_machine
+from vacnet.factory.control.orders import owning_factory, unknown_machine
 from vacnet.factory.health.conditions import DROPPED_SECONDS, conditions
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds
@@ -117,7 +120,6 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     """Returns the details of an ordered drain and of the site's downtime, or an empty string."""
     counters: Callable[[], dict[str, int]]
     started_at: float
-    config: Path
 
     async def space(self, *, in_words: bool = False) -> SpaceState:
         """Return the space; `in_words` is for somebody who looks, and asks others about their troubles."""
@@ -167,7 +169,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
                 ended_machine_state(row := rows.pop(), name, str(home / row.id)) for _ in range(len(rows))
             ]
         )
-        live = with_proofs(self.manager.live(), self.agent)
+        ended_ids = {one.id for one in last}  # one may have ended while the record was read
+        live = (one for one in with_proofs(self.manager.live(), self.agent) if one.id not in ended_ids)
         return Machines(factory=name, time=time.time(), machines=(*live, *last))
 
     async def machines_of(self, factory: str, ended: int) -> Machines:
@@ -176,6 +179,17 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             return await self.machines(ended)
         found = await self.remote.machines(member, ended)
         return msgspec.structs.replace(found, asked_by=self.settings().factory.name)
+
+    async def space_machines(self, ended: int) -> SpaceMachines:
+        return await self.remote.space_machines(await self.machines(ended), ended)
+
+    async def factories_with(self, machine: str) -> FactoriesWith:
+        own = Machines(factory=self.settings().factory.name, time=time.time(), machines=())
+        if owner := owning_factory(machine, self.agent, self.settings()):
+            return FactoriesWith(factory=own.factory, time=own.time, factories=(owner,))
+        found = await self.remote.space_machines(own, REMOTE_ENDED_MAX, named=machine)
+        names = sorted({one.factory for one in found.machines})
+        return FactoriesWith(factory=own.factory, time=found.time, factories=tuple(names))
 
     async def peers(self) -> Peers:
         now, gossip = boot_seconds(), self.agent.gossip
@@ -255,7 +269,6 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             conditions=tuple(conditions(self.agent, self.warnings, now)),
             numbers=numbers(factories, quiet, Path(settings.state_directory), dropped),
             held=restart_values(settings),
-            config=str(self.config),
         )
 
     async def log(self, machine: str, tail: int | None, *, follow: bool) -> AsyncGenerator[bytes]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from http import HTTPStatus
 
@@ -273,19 +273,12 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
 
 def unknown_machine(machine: str, agent: Agent, settings: Settings, command: str) -> RefusedError:
-    """Return the error for a machine that this factory never had; it says where to run `vacnet COMMAND`."""
-    others = (member.name for member in agent.gossip.table.others())
+    """Return the error for a machine that this factory never had; it says where `vacnet COMMAND` works."""
     text = f"this factory has no machine {machine!r}"
-    if owner := _owning_factory(machine, others, settings.factory.machine_name_pattern):
-        remedy = (
-            f"judging by its name, it belongs to {owner}, so run `vacnet {command}` there (`vacnet machines "
-            f"--factory {owner}` lists that host's machines)"
-        )
+    if owner := owning_factory(machine, agent, settings):
+        remedy = f"judging by its name, it belongs to {owner}, so run `vacnet {command} --factory {owner}`"
         return RefusedError(HTTPStatus.NOT_FOUND, "machine.elsewhere", text, remedy)
-    remedy = (
-        "`vacnet machines --ended 100` lists this factory's latest machines, and this command works only on "
-        "the machine's own host"
-    )
+    remedy = "`vacnet machines --space --ended 20` lists those of all hosts; for another host, add --factory"
     return RefusedError(HTTPStatus.NOT_FOUND, "machine.unknown", text, remedy)
 
 
@@ -333,10 +326,11 @@ def _describe_end(row: MachineRecord) -> str:
     return f"{row.name} already ended{at} with the message `{row.message_code} {row.message_text}`"
 
 
-def _owning_factory(machine: str, factories: Iterable[str], pattern: str) -> str:
+def owning_factory(machine: str, agent: Agent, settings: Settings) -> str:
     """Return the factory to which a machine's name belongs, if all factories use our pattern, or nothing."""
     numbers = {int(digits) for digits in re.findall(r"\d{1,4}", machine)}
-    for factory in factories:
+    pattern = settings.factory.machine_name_pattern
+    for factory in (member.name for member in agent.gossip.table.others()):
         host, dot, domain = factory.partition(".")
         with suppress(ValueError):
             if machine in {machine_name(pattern, host, dot + domain, number) for number in numbers}:

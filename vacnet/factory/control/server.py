@@ -211,7 +211,7 @@ class ControlServer:
     def _application(self) -> web.Application:
         middlewares = [self._mark_active, _errors_as_json]
         application = web.Application(middlewares=middlewares, client_max_size=ORDER_BYTES_MAX)
-        for path, answer in self._gets().items():
+        for path, answer in (self._gets() | self._gets_of_others()).items():
             application.router.add_get(path, _json(answer))
         for path, answer in self._posts().items():
             application.router.add_post(path, _json(answer))
@@ -224,9 +224,6 @@ class ControlServer:
         return {
             "/v1/space": lambda _request: answers.space(in_words=True),
             "/v1/machines": lambda request: answers.machines(_number(request, "ended", 0, ENDED_MAX)),
-            "/v1/factories/{factory}/machines": lambda request: answers.machines_of(
-                request.match_info["factory"], _number(request, "ended", 0, ENDED_MAX)
-            ),
             "/v1/peers": lambda _request: answers.peers(),
             "/v1/events": lambda request: answers.events(
                 _number(request, "after", 0, 1 << 62), _number(request, "limit", 100, EVENTS_MAX)
@@ -239,17 +236,6 @@ class ControlServer:
             ),
             "/v1/health": lambda _request: answers.health(),
             "/v1/targets/{target}/why": lambda request: answers.why(request.match_info["target"]),
-            "/v1/factories/{factory}/targets/{target}/why": lambda request: answers.why_of(
-                request.match_info["factory"], request.match_info["target"]
-            ),
-            "/v1/space/history": lambda request: answers.space_history(
-                Period(
-                    _number(request, "since", 0, 1 << 40),
-                    _number(request, "until", 1 << 40, 1 << 40),
-                    hours=bool(_number(request, "hours", 0, 1)),
-                ),
-                by_factory=bool(_number(request, "factories", 0, 1)),
-            ),
             "/v1/decisions": lambda request: answers.decision(_number(request, "at", 0, 1 << 40)),
             "/v1/past": lambda request: answers.past(
                 _number(request, "at", 0, 1 << 50) / 1000,
@@ -261,6 +247,35 @@ class ControlServer:
                 _number(request, "points", 0, POINTS_MAX),
             ),
             "/v1/drain": lambda _request: self._orders.drain_state(),
+        }
+
+    def _gets_of_others(self) -> dict[str, JsonHandler]:
+        """Return the requests for which other factories are asked."""
+        answers = self._answers
+        return {
+            "/v1/factories/{factory}/machines": lambda request: answers.machines_of(
+                request.match_info["factory"], _number(request, "ended", 0, ENDED_MAX)
+            ),
+            "/v1/factories/{factory}/targets/{target}/why": lambda request: answers.why_of(
+                request.match_info["factory"], request.match_info["target"]
+            ),
+            "/v1/factories/{factory}/route": lambda request: answers.remote.route(
+                request.match_info["factory"]
+            ),
+            "/v1/machines/{machine}/factories": lambda request: answers.factories_with(
+                request.match_info["machine"]
+            ),
+            "/v1/space/machines": lambda request: answers.space_machines(
+                _number(request, "ended", 0, ENDED_MAX)
+            ),
+            "/v1/space/history": lambda request: answers.space_history(
+                Period(
+                    _number(request, "since", 0, 1 << 40),
+                    _number(request, "until", 1 << 40, 1 << 40),
+                    hours=bool(_number(request, "hours", 0, 1)),
+                ),
+                by_factory=bool(_number(request, "factories", 0, 1)),
+            ),
         }
 
     def _posts(self) -> dict[str, JsonHandler]:

@@ -4,14 +4,14 @@ Queries and answers use the gossip port, so no other port must be open in a fire
 sealed with this factory's key, and their answers are not passed to the agent. Silent factories are asked too,
 because they may hear us even if we do not hear them.
 
-Other factories get less information than commands on the same host: no paths, and fewer ended machines.
+Other factories get less information than commands on the same host: no logs, and fewer ended machines.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 from random import SystemRandom
@@ -28,15 +28,18 @@ from vacnet.api.answers import (
     Machines,
     RefusedError,
     ReportedCondition,
+    Route,
     SpaceHistory,
+    SpaceMachines,
     WhyState,
 )
 from vacnet.api.space import MachineState
 from vacnet.api.why import Why
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
+from vacnet.factory.queries.ask_all import NO_ANSWER, ask_all
 from vacnet.factory.queries.documents import PIECES_MAX, SUBJECT, Documents, unpack
-from vacnet.factory.queries.space_history import NO_ANSWER, Period, own_history, parse_period, space_history
+from vacnet.factory.queries.space_history import Period, own_history, parse_period, space_history
 from vacnet.gossip.constants import ROWS_MAX, TARGET_NAME_BYTES_MAX
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, Topic, Type
@@ -56,6 +59,11 @@ PATIENCE_SECONDS = 3.0
 """How long to wait without any progress. A query is repeated six times in this time."""
 ITEMS_MAX = 1 << 20
 """More machines than a host can run."""
+SPACE_MACHINES_MAX = 100_000
+"""Their JSON is below what a client reads. Factories whose machines would exceed it are left out."""
+HOST_NAMES_MAX = 4
+SOCKET, CONFIG = "path.socket", "path.config"
+"""The details by which `--factory` finds one of several factories on a host."""
 CONDITIONS_MAX = 1000
 """More than a factory reports."""
 ANSWERS_AT_ONCE_MAX = 16
@@ -174,6 +182,13 @@ class QuerySender:
         machines = tuple(_machine_state(item, name, now - boot, now) for item in items)
         return Machines(factory=name, time=now, machines=machines, age_seconds=boot - began)
 
+    async def read_paths(self, key: Key, address: Address) -> dict[str, str]:
+        """Return the details that begin with a factory's paths; raise TimeoutError if it falls silent."""
+        query = QueryClient(key, Topic.DETAILS, address, SystemRandom(), boot_seconds())
+        query.after = "path"
+        await self._run(query, len((SOCKET, CONFIG)), PATIENCE_SECONDS)
+        return {detail.name: detail.value for detail in query.details}
+
     async def read_document(self, key: Key, address: Address, topic: Topic, subject: str) -> list[Detail]:
         """Return the pieces of a document; none if the factory does not know the topic.
 
@@ -260,10 +275,8 @@ class RemoteFactories(QuerySender):
 
     async def history(self, record: Record, period: Period, *, by_factory: bool) -> SpaceHistory:
         """Return how machines ended here, according to `record`, and on all other live factories."""
-        table, now = self._gossip().table, boot_seconds()
-        live = {one.name: one for one in table.others() if one.liveness(now) is Liveness.LIVE}
-        silent = {one.name: "remote.silent" for one in table.others() if one.liveness(now) is Liveness.SILENT}
-        own = await own_history(record, table.me.name, period, time.time())
+        live, silent = self._others()
+        own = await own_history(record, self._gossip().table.me.name, period, time.time())
         history = await space_history(
             own,
             live,
@@ -272,6 +285,50 @@ class RemoteFactories(QuerySender):
             by_factory=by_factory,
         )
         return msgspec.structs.replace(history, time=time.time(), missing={**history.missing, **silent})
+
+    async def space_machines(self, own: Machines, ended: int, named: str = "") -> SpaceMachines:
+        """Return our machines and those of all other live factories; with `named`, only that name or id."""
+        (live, silent), machines, began = self._others(), list(own.machines), boot_seconds()
+
+        def take(_name: str, answer: Machines) -> bool:
+            found = [one for one in answer.machines if named in {"", one.name, one.id}]
+            has_room = len(machines) + len(found) <= SPACE_MACHINES_MAX
+            machines.extend(found if has_room else ())
+            return has_room
+
+        missing = await ask_all(live, lambda name: self.machines(live[name], ended), take)
+        return SpaceMachines(
+            factory=own.factory,
+            time=time.time(),
+            machines=tuple(machines),
+            age_seconds=boot_seconds() - began,
+            counted=1 + len(live) - len(missing),
+            missing=missing | silent,
+        )
+
+    async def route(self, name: str) -> Route:
+        """Return how to reach a factory's control socket; raise RefusedError if the factory is not known."""
+        member, table = self.find(name), self._gossip().table
+        if member.itself or member.address is None:
+            return Route(factory=member.name, itself=member.itself, hosts=(member.name,))
+        address, details = member.address[0], {}
+        with suppress(RefusedError):  # its host may still be reached, and have it in a usual place
+            if member.liveness(boot_seconds()) is Liveness.LIVE:
+                details = await self._ask(member, self.read_paths)
+        beside = (one.name for one in table.others() if one.address and one.address[0] == address)
+        return Route(
+            factory=member.name,
+            hosts=tuple(dict.fromkeys((member.name, *sorted(beside))))[:HOST_NAMES_MAX],
+            address=address,
+            socket=details.get(SOCKET, ""),
+            config=details.get(CONFIG, ""),
+        )
+
+    def _others(self) -> tuple[dict[str, Member], dict[str, str]]:
+        """Return the live factories, and the silent ones with the code that says why they are not asked."""
+        others, now = self._gossip().table.others(), boot_seconds()
+        live = {one.name: one for one in others if one.liveness(now) is Liveness.LIVE}
+        return live, {one.name: "remote.silent" for one in others if one.liveness(now) is Liveness.SILENT}
 
     async def _document(self, member: Member, topic: Topic, subject: str, kind: Any) -> Any:
         pieces = await self._ask(
@@ -316,6 +373,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
     warnings: Callable[[], Iterable[str]]
     conditions: Callable[[float], Sequence[ReportedCondition]]
     counters: Callable[[], dict[str, int]]
+    paths: Mapping[str, str]
     feed: Callable[[Event], None]
     started_at: float
     _tasks: set[asyncio.Task[None]] = msgspec.field(default_factory=set)
@@ -377,6 +435,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
         details = {
             "factory": agent.settings.factory,
             "version": __version__,
+            **self.paths,
             "up_seconds": f"{now - self.started_at:.0f}",
             **{f"counter.{name}": str(count) for name, count in self.counters().items()},
             **{f"target.{one.name}": f"{one.words}; here: {one.here}" for one in view_of(agent, now).targets},

@@ -1,25 +1,20 @@
-"""How machines ended across the space: asks many factories side by side, and adds up their counts."""
+"""How machines ended across the space: the counts of all factories, added up."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
 
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.api.answers import HISTORY_SECONDS_MAX, History, RefusedError, SpaceHistory
+from vacnet.api.answers import HISTORY_SECONDS_MAX, History, SpaceHistory
 from vacnet.api.history import TallyState
+from vacnet.factory.queries.ask_all import ask_all
 from vacnet.record.store import Record
 
-ASKED_AT_ONCE = 64
-"""Their answers fit into the socket's buffer together, so that no gossip is lost because of them."""
-LIMIT_SECONDS = 20.0
 TALLIES_MAX = 200_000
 """About 60 MB. Factories whose counts would exceed it are left out."""
-NO_ANSWER = "remote.no-answer"
-TOO_MUCH = "remote.too-much"
 
 
 class Period(msgspec.Struct, frozen=True):
@@ -89,26 +84,15 @@ async def space_history(
     """Add the history of the `others` to our own. `ask` raises RefusedError if one does not give it."""
     totals, begins = _Totals(hours=period.hours), [own.since]
     totals.add(own.tallies, own.factory if by_factory else "")
-    missing = dict.fromkeys(others, NO_ANSWER)
-    waiting = iter(list(missing))
 
-    async def ask_in_turn() -> None:
-        for name in waiting:
-            try:
-                history = await ask(name)
-            except RefusedError as error:
-                missing[name] = error.problem.code
-                continue
-            if len(totals.tallies) + len(history.tallies) > TALLIES_MAX:
-                missing[name] = TOO_MUCH
-                continue
-            totals.add(history.tallies, name if by_factory else "")
-            begins.append(history.since)
-            del missing[name]
+    def take(name: str, history: History) -> bool:
+        if len(totals.tallies) + len(history.tallies) > TALLIES_MAX:
+            return False
+        totals.add(history.tallies, name if by_factory else "")
+        begins.append(history.since)
+        return True
 
-    with suppress(TimeoutError):
-        async with asyncio.timeout(LIMIT_SECONDS):
-            await asyncio.gather(*(ask_in_turn() for _ in range(ASKED_AT_ONCE)))
+    missing = await ask_all(others, ask, take)
     return SpaceHistory(
         factory=own.factory,
         time=own.time,

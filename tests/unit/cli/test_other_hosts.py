@@ -1,0 +1,135 @@
+"""`--factory` up to the start of ssh, and the relay behind it. `tests/integration/hosts` has a real sshd."""
+
+import json
+import os
+import shlex
+import sys
+
+import pytest
+
+from tests import wording
+from tests.support.canned_factory import LOG, answering, answers
+from tests.unit.cli.conftest import PROGRAM
+from vacnet.api.answers import Route
+from vacnet.api.client import ClientError
+from vacnet.cli.errors import UsageError
+from vacnet.cli.hosts.ranges import expand
+from vacnet.cli.hosts.ssh import host_for
+
+MACHINE = "vac01-03.example.org"
+RELAY = shlex.join((sys.executable, "-c", PROGRAM, "relay"))
+
+
+@pytest.mark.parametrize(
+    ("lists", "names"),
+    [
+        (["wn[08-11]"], "wn08 wn09 wn10 wn11"),
+        (["wn[9-10,3].a,db", "db wn3.a"], "wn9.a wn10.a wn3.a db"),
+        (["r[1-2]n[01,03]"], "r1n01 r1n03 r2n01 r2n03"),
+    ],
+)
+def test_ranges_are_expanded_with_their_zeros_and_each_name_comes_once(lists, names):
+    assert expand(lists) == names.split()
+
+
+@pytest.mark.parametrize("text", ["wn[3-1]", "wn[1-", "wn[]", "wn[a-c]", ","])
+def test_a_list_of_hosts_that_cannot_be_read_is_refused(text):
+    with wording.raises(UsageError, "hosts.invalid"):
+        expand([text])
+
+
+@pytest.mark.parametrize("text", ["wn[0-999999999]", "r[1-999]n[1-999]x[1-999]"])
+def test_too_many_hosts_are_refused_before_they_are_listed(text):
+    with wording.raises(UsageError, "hosts.too-many"):
+        expand([text])
+
+
+@pytest.fixture
+def ssh(tmp_path, monkeypatch):
+    """Return a function that makes `ssh` a script; `settings` is what it prints for -G."""
+
+    def install(script, settings=""):
+        program = tmp_path / "bin/ssh"
+        program.parent.mkdir(exist_ok=True)
+        program.write_text(f'#!/bin/sh\nif [ "$1" = -G ]; then {settings or ":"}; exit; fi\n{script}\n')
+        program.chmod(0o755)
+        monkeypatch.setenv("PATH", f"{program.parent}:{os.environ['PATH']}")
+        return {"PATH": os.environ["PATH"]}
+
+    return install
+
+
+@pytest.mark.parametrize(
+    ("settings", "host"),
+    [
+        ("", "localhost"),
+        ('[ "$3" = cloud ] && echo hostname other', "cloud"),
+        ('[ "$3" = cloud ] && echo proxyjump gate', "cloud"),
+        ("echo proxyjump gate", "localhost"),
+    ],
+)
+def test_the_first_name_that_ssh_can_use_is_the_host(ssh, monkeypatch, settings, host):
+    def resolve(name, _port):
+        if name != "localhost":
+            raise OSError
+        return [name]
+
+    ssh("", settings)
+    monkeypatch.setattr("socket.getaddrinfo", resolve)
+    assert host_for(Route(factory="cloud", hosts=("cloud", "localhost"), address="192.0.2.1")) == host
+    assert host_for(Route(factory="x", hosts=("x",), address="192.0.2.1")) == "192.0.2.1"
+
+
+@pytest.mark.parametrize("name", ["-oProxyCommand=x", "a b", "a;b", "$(a)", "root@a", "a\n", "%h"])
+def test_a_name_that_could_be_an_option_or_a_command_never_reaches_ssh(name):
+    with pytest.raises(ClientError) as caught:
+        host_for(Route(factory=name, hosts=(name,), address=name))
+    assert caught.value.problem.code == "ssh.no-host"
+
+
+@pytest.fixture
+def here(short_path):
+    """Yield the socket of a factory that knows the way to two others, of which only `vac01` is there."""
+    there = short_path / "there.sock"
+    routes = {
+        f"/v1/factories/{name}/route": Route(factory=name, hosts=("far",), socket=str(there), config="/etc/b")
+        for name in ("vac01", "vac09")
+    }
+    with answering(there, answers()), answering(short_path / "control.sock", routes) as socket:
+        yield socket
+
+
+def test_a_log_comes_unchanged_through_a_login_shell_that_prints_something(vacnet, ssh, here):
+    path = ssh(f"echo welcome; printf 'no end of line'; exec {RELAY}")
+    done = vacnet("logs", MACHINE, "--factory", "vac01", socket=here, **path)
+    assert (done.returncode, done.stdout.encode()) == (0, LOG)
+
+
+def test_several_requests_share_one_login(vacnet, ssh, here, tmp_path):
+    path = ssh(f"echo login >>{tmp_path}/logins; exec {RELAY}")
+    done = vacnet("events", "--factory", "vac01", "--json", socket=here, **path)
+    assert (len(done.stdout.splitlines()) > 1, (tmp_path / "logins").read_text()) == (True, "login\n")
+
+
+def test_no_order_goes_to_a_factory_with_another_name(vacnet, ssh, here):
+    done = vacnet("undrain", "vac09,vac10", "--json", socket=here, **ssh(f"exec {RELAY}"))
+    first, _ = json.loads(done.stdout)["hosts"]
+    assert (done.returncode != 0, first["problem"]["code"]) == (True, "relay.no-factory")
+
+
+@pytest.mark.parametrize(
+    ("script", "code"),
+    [
+        ("echo 'root@far: Permission denied (publickey).' >&2; exit 255", 77),
+        ("echo 'ssh: connect to host far port 22: No route to host' >&2; exit 255", 69),
+        ("exit 127", 1),
+        ("exit 2", 76),
+        ("yes", 76),
+        ("echo vacnet relay 1; echo '[]'; exec cat >/dev/null", 76),
+    ],
+    ids=["refused", "down", "no vacnet", "old vacnet", "endless", "nonsense"],
+)
+def test_without_an_answer_the_message_says_what_to_type(vacnet, ssh, here, script, code):
+    done = vacnet("stop", MACHINE, "--reason", "it hangs", "--factory", "vac01", socket=here, **ssh(script))
+    assert done.returncode == code
+    wording.check(done.stderr)

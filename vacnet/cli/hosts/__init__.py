@@ -1,0 +1,1 @@
+"""`--factory`: commands for other hosts, through the admin's own ssh."""

@@ -1,0 +1,290 @@
+"""`vacnet drain` and `vacnet undrain`, for this host, another, or many."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
+from typing import Annotated
+
+import msgspec
+from cyclopts import Parameter
+from cyclopts.validators import Number
+from msgspec.structs import replace
+
+from vacnet.api.answers import DrainOrder, DrainState, Route
+from vacnet.api.client import Client, ClientError
+from vacnet.cli import output
+from vacnet.cli.app import FACTORY, LOCAL, FactoryOptions
+from vacnet.cli.errors import CommandError, UsageError
+from vacnet.cli.hosts.ranges import expand
+from vacnet.cli.hosts.reach import author, check_factory_name, connected, route_to
+from vacnet.console import orders
+from vacnet.console.host_names import as_ranges
+from vacnet.exits import Exit
+from vacnet.problems import Problem
+
+DRAIN_ANSWER_SECONDS = 30.0
+"""How long to wait for the answer: it needs the state of all engines, and a busy engine takes seconds."""
+AT_ONCE = 8
+"""A jump host's sshd refuses logins above ten at a time."""
+
+Factories = Annotated[tuple[str, ...], FACTORY, Parameter(consume_multiple=False)]
+Give = Callable[[Client, Route | None], DrainState]
+
+
+class HostResult(msgspec.Struct, frozen=True, kw_only=True):
+    """How an order went on one host."""
+
+    factory: str
+    drain: DrainState | None = None
+    """null: the factory did not answer."""
+    problem: Problem | None = None
+    """null: all went well."""
+    exit_code: int = 0
+    """What the command would have returned for this host alone."""
+
+
+class HostResults(msgspec.Struct, frozen=True, kw_only=True):
+    """What `vacnet drain --json` and `vacnet undrain --json` print for several hosts."""
+
+    schema: int = 1
+    hosts: tuple[HostResult, ...]
+
+
+def drain(
+    *hosts: Annotated[str, FACTORY],
+    reason: str,
+    by: str = "",
+    now: bool = False,
+    until_reboot: bool = False,
+    wait: bool = False,
+    timeout: Annotated[float | None, Parameter(validator=Number(gte=0))] = None,
+    factory: Factories = (),
+    options: FactoryOptions = LOCAL,
+) -> int:
+    """Start no new machines on a host; let running ones finish, or stop them now or at a deadline.
+
+    A second drain replaces the first. A drain survives restarts and reboots until
+    `vacnet undrain`. With --wait the exit code is 0 when the engines show that
+    nothing runs, and 75 after --timeout. Other hosts are reached by your own ssh.
+
+    Example: vacnet drain --reason "new DIMMs" --by 18:00 --wait
+
+    Example: vacnet drain 'wn[01-12]' --reason "new switch"
+
+    Args:
+        hosts: Factories to drain, by name or in ranges; default: this one.
+        reason: Why the host is drained; shown on all hosts, in logs and in machines' messages.
+        by: Deadline for running machines: 18:00, 2h or 2026-11-24T18:00. The machines are told at once.
+        now: Ask all machines to end now, and kill them after their grace period.
+        until_reboot: End the drain when the host has been rebooted.
+        wait: Wait until nothing is running.
+        timeout: Wait no longer than this many seconds.
+        factory: The same as HOSTS; may be repeated.
+        options: Whom to ask and how to print.
+    """
+    if by and now:
+        raise UsageError("usage.conflict", "use --by or --now, not both")
+    if timeout is not None and not wait:
+        raise UsageError("usage.needs-option", "--timeout needs --wait")
+    deadline = output.time_option("--by", by, past=False) if by else None
+    order = DrainOrder(reason=reason, by=deadline, now=now, until_reboot=until_reboot)
+    flags = {"--now": now, "--until-reboot": until_reboot, f"--by={by}": by}
+    words = ("drain", f"--reason={reason}", *(flag for flag, is_given in flags.items() if is_given))
+    names = _names(hosts, factory)
+    if len(names) > 1:
+        return _drain_several(names, order, words, options, timeout, wait=wait)
+    _drain_one(route_to(names[0], options) if names else None, order, words, options, timeout, wait=wait)
+    return Exit.OK
+
+
+def undrain(*hosts: Annotated[str, FACTORY], factory: Factories = (), options: FactoryOptions = LOCAL) -> int:
+    """End a drain: start machines again, and give running ones their original deadlines back.
+
+    Example: vacnet undrain
+
+    Example: vacnet undrain 'wn[01-12]'
+
+    Args:
+        hosts: Factories to undrain, by name or in ranges; default: this one.
+        factory: The same as HOSTS; may be repeated.
+        options: Whom to ask and how to print.
+    """
+    names = _names(hosts, factory)
+    if len(names) > 1:
+        given = _on_each(
+            names,
+            lambda client, route: client.undrain(author(by_ssh=route is not None)),
+            ("undrain",),
+            options,
+        )
+        return _report(map(_unless_still_draining, given), orders.undrained, options)
+    route = route_to(names[0], options) if names else None
+    with connected(route, options, ("undrain",), DRAIN_ANSWER_SECONDS) as client:
+        state = client.undrain(author(by_ssh=route is not None))
+    if options.json:
+        output.print_json(state)
+    elif not state.in_settings:
+        print(orders.undrained(state))
+    if state.in_settings:
+        raise CommandError(orders.why_still_draining(state))
+    return Exit.OK
+
+
+def _names(hosts: Sequence[str], factories: Sequence[str]) -> list[str]:
+    for factory in factories:
+        check_factory_name(factory)
+    return expand((*hosts, *factories))
+
+
+# --- one host ----------------------------------------------------------------------------------------------
+
+
+def _drain_one(
+    route: Route | None,
+    order: DrainOrder,
+    words: Sequence[str],
+    options: FactoryOptions,
+    timeout_seconds: float | None,
+    *,
+    wait: bool,
+) -> None:
+    with connected(route, options, words, DRAIN_ANSWER_SECONDS) as client:
+        # A status line would overwrite a question of ssh.
+        with output.WaitingLine("asking the engines what is running") if route is None else nullcontext():
+            state = client.drain(replace(order, who=author(by_ssh=route is not None)))
+        text = orders.drained(state)
+        if wait and not orders.is_over(state):
+            output.print_message(text)
+            state = wait_until_drained(client, timeout_seconds, orders.left(state))
+            text = orders.over(state, is_here=route is None)
+    output.print_result(state, text, options)
+
+
+def wait_until_drained(client: Client, timeout_seconds: float | None, printed: str) -> DrainState:
+    """Wait until the engines show that no machine of the factory is left; print each change on stderr.
+
+    Args:
+        client: Connects to the factory, which may restart during the wait.
+        timeout_seconds: How long to wait; None: no limit.
+        printed: The last message about what is left, so that it is not printed again.
+
+    Raises:
+        CommandError: the timeout was reached, or somebody ended the drain.
+    """
+    state = None
+    with output.WaitingLine("waiting"):
+        for answer in output.poll(client.drain_state, timeout_seconds):
+            if isinstance(answer, ClientError):
+                state, status, more = None, str(answer), "; trying again"
+            else:
+                state, status, more = answer, orders.left(answer), ""
+                if state.draining and orders.is_over(state):
+                    return state
+            if status != printed:
+                output.print_message(f"{status}{more}")
+            printed = status
+            if state is not None and not state.draining:
+                text = f"{state.factory} is no longer draining, because somebody ended the drain"
+                raise CommandError("drain.cancelled", text)
+    if state is None:
+        text = f"after {timeout_seconds:g} s, it is still unclear whether the drain has finished: {printed}"
+        raise CommandError("drain.unconfirmed", text, exit_code=Exit.TOO_SLOW)
+    text = f"the drain is still in progress after {timeout_seconds:g} s: {printed}"
+    stop_now = f"to stop the remaining machines now, run `vacnet drain {state.factory} --now --reason TEXT`"
+    remedy = stop_now if state.left and not state.now else ""
+    raise CommandError("drain.timeout", text, remedy, exit_code=Exit.TOO_SLOW)
+
+
+# --- several hosts -----------------------------------------------------------------------------------------
+
+
+def _drain_several(
+    names: Sequence[str],
+    order: DrainOrder,
+    words: Sequence[str],
+    options: FactoryOptions,
+    timeout_seconds: float | None,
+    *,
+    wait: bool,
+) -> int:
+    """Give the order to all hosts first; then, with `wait`, wait for one after another."""
+    given = _on_each(
+        names,
+        lambda client, route: client.drain(replace(order, who=author(by_ssh=route is not None))),
+        words,
+        options,
+    )
+    if not wait:
+        return _report(given, orders.drained, options)
+    results = []
+    for result in given:
+        output.print_message(_line(result, orders.drained))
+        results.append(result)
+    end = None if timeout_seconds is None else time.monotonic() + timeout_seconds
+
+    def finish(result: HostResult) -> HostResult:
+        if result.drain is None or orders.is_over(result.drain):
+            return result
+        left, printed = (
+            None if end is None else round(max(0.0, end - time.monotonic())),
+            orders.left(result.drain),
+        )
+        return _on(
+            result.factory, lambda client, _route: wait_until_drained(client, left, printed), words, options
+        )
+
+    return _report(map(finish, results), lambda state: orders.over(state, is_here=False), options)
+
+
+def _on(name: str, give: Give, words: Sequence[str], options: FactoryOptions) -> HostResult:
+    try:
+        route = route_to(name, options)
+        with connected(route, options, words, DRAIN_ANSWER_SECONDS, may_prompt=False) as client:
+            state = give(client, route)
+    except (ClientError, CommandError) as error:
+        return HostResult(factory=name, problem=error.problem, exit_code=error.exit_code)
+    return HostResult(factory=state.factory, drain=state)
+
+
+def _on_each(
+    names: Sequence[str], give: Give, words: Sequence[str], options: FactoryOptions
+) -> Iterator[HostResult]:
+    pool = ThreadPoolExecutor(AT_ONCE)
+    try:
+        yield from pool.map(lambda name: _on(name, give, words, options), names)
+    finally:
+        pool.shutdown(cancel_futures=True)  # after Ctrl-C, no further host gets the order
+
+
+def _unless_still_draining(result: HostResult) -> HostResult:
+    if result.drain is None or not result.drain.in_settings:
+        return result
+    return replace(result, problem=orders.why_still_draining(result.drain), exit_code=Exit.FAILED)
+
+
+def _line(result: HostResult, describe: Callable[[DrainState], str]) -> str:
+    if result.problem or result.drain is None:
+        return f"{result.factory}: FAILED: {result.problem}"
+    return describe(result.drain).replace("\n", "; ")
+
+
+def _report(
+    results: Iterator[HostResult], describe: Callable[[DrainState], str], options: FactoryOptions
+) -> int:
+    """Print a line for each host as it answers. Return the exit code that all failures share, or else 1."""
+    hosts = []
+    for result in results:
+        hosts.append(result)
+        if not options.json:
+            print(_line(result, describe), flush=True)
+    if options.json:
+        output.print_json(HostResults(hosts=tuple(hosts)))
+    failed = [one for one in hosts if one.problem]
+    if failed:
+        names = ",".join(as_ranges(one.factory for one in failed))
+        output.print_message(f"vacnet: failed on {len(failed)} of {len(hosts)} hosts: {names}")
+    codes = {one.exit_code for one in failed} or {Exit.OK}
+    return codes.pop() if len(codes) == 1 else Exit.FAILED
