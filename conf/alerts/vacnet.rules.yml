@@ -120,7 +120,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            jobs wait in {{ $labels.space }} and do not start: {{ $labels.about }}
+            jobs wait and do not start: {{ $labels.about }}
           runbook: >-
             `vacnet health --space` on any host names the target, and says what to do
       - alert: VacnetMachinesFail

@@ -67,7 +67,7 @@ ATLAS = make_target(
 SKA = make_target(
     "ska-sim",
     "back-off",
-    "no work; 4m12s left, then vac03.example.org probes first",
+    "no work; 4m12s left, then host vac03.example.org tries first",
     share=0.2,
     got=0.0,
     window_number=19,
@@ -123,7 +123,7 @@ BACK_OFF = space(
         make_target(
             "ska-sim",
             "back-off",
-            "no work; 1m20s left, then vac03.example.org probes first",
+            "no work; 1m20s left, then host vac03.example.org tries first",
             share=0.8,
             got=0.0,
             streak=4,

@@ -56,6 +56,9 @@ from vacnet.problems import Problem, ProblemError
 ANSWER_BYTES_MAX = 64 << 20
 """Far more than any factory sends: 10,000 machines and a thousand factories take 10 MB."""
 
+SPACE_ANSWER_SECONDS = 30.0
+"""Longer than a factory waits for the answers of all others."""
+
 CHUNK_BYTES = 1 << 16
 ERRORS_FROM = 400
 EXIT_OF_STATUS = {
@@ -115,7 +118,8 @@ class Client:
 
     def space_machines(self, ended: int = 0) -> SpaceMachines:
         """Return the machines of all live factories, with the last `ended` ones of each."""
-        return self._get("/v1/space/machines", SpaceMachines, ended=ended)
+        patient = Client(self.socket_path, max(self.timeout_seconds, SPACE_ANSWER_SECONDS))
+        return patient.ask(_with_query("/v1/space/machines", {"ended": ended}), None, SpaceMachines)
 
     def factories_with(self, machine: str) -> FactoriesWith:
         """Return the other factories that have a machine with this name or id."""

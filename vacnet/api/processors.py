@@ -9,6 +9,8 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from vacnet.api.space import FactoryFlag, FactoryState, ProcessorCounts, TargetState
 
 _STARTS_NOTHING = frozenset({FactoryFlag.DRAINING, FactoryFlag.VETO})
@@ -65,9 +67,18 @@ def in_use_by_target(space: Space) -> dict[str, float]:
     return dict(used)
 
 
-def due_of(space: Space, target: TargetState) -> int:
+def of_whole_space(state: Space) -> list[TargetState]:
+    """Return the targets without the processors of silent hosts, and with `due`."""
+    counts = processors_of(state)
+    has = Counter({target.name: target.processors for target in state.targets})
+    if state.processors is None:
+        has = Counter({name: round(count) for name, count in in_use_by_target(state).items()})
+    elif counts.silent:
+        for silent in (factory for factory in state.factories if factory.is_silent):
+            has -= Counter(silent.processors_by_target)
+    return [replace(one, processors=has[one.name], due=due_of(counts, one)) for one in state.targets]
+
+
+def due_of(counts: ProcessorCounts, target: TargetState) -> int:
     """Return a target's `due`, whichever release described the space."""
-    if target.due is not None:
-        return target.due
-    counts = processors_of(space)
-    return round(target.share * (counts.in_use + counts.idle))
+    return round(target.share * (counts.in_use + counts.idle)) if target.due is None else target.due

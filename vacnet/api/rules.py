@@ -198,7 +198,7 @@ ADVICE: Mapping[Rule, Advice] = {
     Rule.WINDOW_BACK_OFF: Advice(
         "paused; it is tried again when the back-off ends",
         "nothing, if there is no work for the target; if there is, `vacnet target wake {target}` ends the "
-        f"back-off; on {{opener}}, {_SEE_LOGS}",
+        "back-off, and `vacnet machines --ended 20 --factory {opener}` shows what its machines said",
         may_be_harmless=True,
     ),
     Rule.QUEUE_UNANSWERED: Advice(NO_START),

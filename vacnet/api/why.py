@@ -188,6 +188,8 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """If the target lacks room here: the targets that use the host, those with the most processors first."""
     room_in: float | None = None
     """Seconds until one of its machines fits here at the latest; None: it fits, or it is not known."""
+    room_likely_in: float | None = None
+    """The same if machines live as long as they usually do; None: that is not known."""
     queue: QueueFacts | None = None
     """Only for targets with a `work_command`."""
     host_order: tuple[str, ...] = ()

@@ -38,10 +38,11 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
 
     Args:
         name: Print this file, such as `vacnet.service` or `examples/batch/worker`.
-        directory: Write the file, or without NAME all files, into this directory; existing ones are kept.
+        directory: Write the file or folder, or without NAME all, into this directory; those there are kept.
     """
     known = _list_files()
-    chosen = [_find(name, known)] if name else known
+    folder = [each for each in known if each.startswith(f"{name.rstrip('/')}/")] if directory else []
+    chosen = (folder or [_find(name, known)]) if name else known
     if directory is not None:
         for each in chosen:
             print(f"{_write(each, directory)} {directory / each}")
@@ -65,7 +66,7 @@ def _find(name: str, known: list[str]) -> str:
     if name in known or len(found) == 1:
         return name if name in known else found[0]
     if inside := [each for each in known if each.startswith(f"{name.rstrip('/')}/")]:
-        remedy = f"name one of its files, such as {inside[0]} (`vacnet files` lists them)"
+        remedy = f"name one of its files, such as {inside[0]}, or copy it with --directory"
         problem = Problem("bundled.directory", f"{name} is a directory", remedy)
     elif found:
         remedy = f"choose one of {', '.join(found)}"

@@ -159,8 +159,7 @@ def _plot(
     )
     with output.WaitingLine("reading the timeline"):
         space, timeline = client.space(), _timeline(client, period, points)
-    shares = {target.name: target.share for target in space.targets}
-    palette = colours.palette_for(shares, timeline, colours.depth_of(console))
+    palette = colours.palette_of(space.targets, timeline, colours.depth_of(console))
     if targets:
         _check_targets(targets, {name for one in timeline.points if one for name in one.by_target}, client)
         timeline = msgspec.structs.replace(

@@ -46,7 +46,10 @@ def space_source(remote: RemoteOptions, options: FactoryOptions) -> Iterator[Cli
 
 
 def targets(
-    *target: Annotated[str, TARGET], remote: RemoteOptions = NO_PEERS, options: FactoryOptions = LOCAL
+    *target: Annotated[str, TARGET],
+    full: bool = False,
+    remote: RemoteOptions = NO_PEERS,
+    options: FactoryOptions = LOCAL,
 ) -> None:
     """List the targets, their shares, and why their machines are or are not starting.
 
@@ -57,12 +60,17 @@ def targets(
 
     Args:
         target: Show only these targets.
+        full: Show the numbers behind each state: window, tickets and proofs.
         remote: Whom to ask over the network, in place of this host's factory.
         options: Whom to ask and how to print.
     """
     with space_source(remote, options) as source:
-        state = _only_targets(source.space(), target)
-    output.print_table(state, lambda state: targets_view(state, time.time()), options)
+        whole = source.space()
+    output.print_table(
+        _only_targets(whole, target),
+        lambda state: targets_view(state, time.time(), output.inks_for(whole, options), full=full),
+        options,
+    )
 
 
 def _only_targets(state: SpaceState, names: tuple[str, ...]) -> SpaceState:

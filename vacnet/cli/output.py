@@ -26,6 +26,7 @@ from vacnet.api.space import SpaceView
 from vacnet.cli.app import FactoryOptions, OutputOptions, RemoteOptions
 from vacnet.cli.connect import find_socket
 from vacnet.cli.errors import CommandError, UsageError
+from vacnet.console.bars import Inks
 from vacnet.console.model import View
 from vacnet.exits import Exit
 from vacnet.problems import ProblemError
@@ -140,6 +141,16 @@ def print_view(view: View, options: FactoryOptions | OutputOptions) -> None:
     from vacnet.console import table  # late: JSON needs no rich
 
     table.print_view(view, table.console_for(), ascii_signs=options.ascii)
+
+
+def inks_for(state: SpaceState, options: FactoryOptions) -> Inks:
+    """Return what the processors of each target are drawn with on stdout."""
+    from vacnet.console import table  # late: JSON needs no rich
+    from vacnet.console.plot.colours import depth_of, palette_of
+
+    palette = palette_of(state.targets, depth=depth_of(table.console_for()))
+    ascii_signs = options.ascii or not table.knows_unicode(sys.stdout)
+    return palette.inks((one.name for one in state.targets), ascii_signs=ascii_signs)
 
 
 def print_message(text: str) -> None:

@@ -21,6 +21,7 @@ import msgspec
 
 from vacnet.api.answers import Machines, SpaceState
 from vacnet.api.client import ClientError
+from vacnet.api.positions import Positions
 from vacnet.cli.app import RemoteOptions
 from vacnet.cli.errors import CommandError
 from vacnet.cli.load_config import LoadedConfig, load_config, read_named_keys
@@ -171,6 +172,7 @@ class SpaceReader:
         self._observer = Observer(
             access.key, access.space, access.addresses, SystemRandom(), time.monotonic()
         )
+        self._positions = Positions()
         self._view = ObserverView(self._observer, access.space)
 
     def __enter__(self) -> Self:
@@ -200,7 +202,10 @@ class SpaceReader:
         state = space_state(self._view.view(now), self._access.space, observer.responder.name, time.time())
         reported = reported_in_rows(observer.table, now)
         return msgspec.structs.replace(
-            state, troubles=troubles_of(reported, now), unreported=unreported(reported)
+            state,
+            targets=self._positions.give(state.targets),
+            troubles=troubles_of(reported, now),
+            unreported=unreported(reported),
         )
 
     def _run(self, until: float, done: Callable[[], bool]) -> None:

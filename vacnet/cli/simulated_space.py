@@ -114,7 +114,7 @@ class SimulatedSource:
         """Return the running machines of a factory, then its last `ended` machines that have ended."""
         with self._lock:
             found = [one for node in self._nodes if node.name == factory for one in node.machines.values()]
-            states = [self._machine(factory, number, machine) for number, machine in enumerate(found)]
+            states = [self._machine(factory, machine) for machine in found]
             agent = next((node.agent for node in self._nodes if node.name == factory), None)
             states = with_proofs(states, agent) if agent else states
         live = [state for state in states if state.ended is None]
@@ -198,7 +198,7 @@ class SimulatedSource:
         at = self._began_wall + now
         if isinstance(what, Decided) and (agent := self._node.agent) is not None:
             self._decision = at, explain_decision(agent.scheduler, what.decision)
-        elif event := _event_for(what):
+        elif event := _event_for(what, factory):
             name, fields, serial = event.name, dict(event.fields), next(self._serials)
             self._events.append(
                 EventState(serial=serial, time=at, name=name, fields=fields, warning=event.warning)
@@ -218,13 +218,12 @@ class SimulatedSource:
         view, warnings = view_of(self._agent, self._clock.now), tuple(map(str, self.warnings()))
         return space_state(view, self._site.name, self._here, self.clock(), warnings)
 
-    def _machine(self, factory: str, number: int, machine: RestoredMachine) -> MachineState:
+    def _machine(self, factory: str, machine: RestoredMachine) -> MachineState:
         began, outcome = self._began_wall, machine.outcome
         started = None if machine.started_at is None else began + machine.started_at
         ended = None if machine.ended_at is None else began + machine.ended_at
-        host, _, domain = factory.partition(".")
         return MachineState(
-            name=f"{host}-{number:02}.{domain}",
+            name=_machine_name(factory, machine.uuid),
             id=machine.uuid,
             uuid=machine.uuid,
             factory=factory,
@@ -245,11 +244,27 @@ class SimulatedSource:
         )
 
 
-def _event_for(what: object) -> Notify | None:
+def _machine_name(factory: str, uuid: str) -> str:
+    host, _, domain = factory.partition(".")
+    return f"{host}-{uuid[:4]}.{domain}"
+
+
+def _event_for(what: object, factory: str) -> Notify | None:
     """Return the event that a factory would log for an effect or for the end of a machine."""
     if isinstance(what, StartMachine):
-        return Notify("machine.starting", {"target": what.target.name, "machine": what.uuid})
+        return Notify(
+            "machine.starting",
+            {"target": what.target.name, "machine": _machine_name(factory, what.uuid), "id": what.uuid},
+        )
     if isinstance(what, MachineEnded):
         kind, code = what.outcome.kind.value, what.outcome.message.code
-        return Notify("machine.ended", {"outcome": kind, "message": str(code), "machine": what.uuid})
+        return Notify(
+            "machine.ended",
+            {
+                "outcome": kind,
+                "message": str(code),
+                "machine": _machine_name(factory, what.uuid),
+                "id": what.uuid,
+            },
+        )
     return what if isinstance(what, Notify) else None

@@ -11,7 +11,8 @@ import os
 import shlex
 import sys
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from datetime import datetime
 from pathlib import Path
 from socket import gaierror
@@ -25,7 +26,8 @@ from vacnet.api.client import ClientError
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, NO_PEERS, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError, UsageError
-from vacnet.cli.hosts.reach import author
+from vacnet.cli.hosts.drain import DRAIN_ANSWER_SECONDS
+from vacnet.cli.hosts.reach import author, connected, route_to
 from vacnet.cli.lists import space_source
 from vacnet.config.text import ADDRESS_FORM, parse_address, resolver_problem
 from vacnet.console.orders import Goal, progress
@@ -34,6 +36,7 @@ from vacnet.exits import Exit
 
 if TYPE_CHECKING:
     from vacnet.console.dashboard.data import Source
+    from vacnet.console.dashboard.screen import Reach
 
 PACE, PACE_MAX = 10.0, 3600.0
 WEB_PORT = 8884
@@ -108,7 +111,9 @@ def space(
     else:
         with space_source(remote, options) as source:
             state = wait_for(source.space, until, timeout) if until else source.space()
-        output.print_table(state, lambda state: space_view(state, time.time()), options)
+        output.print_table(
+            state, lambda state: space_view(state, time.time(), output.inks_for(state, options)), options
+        )
 
 
 def wait_for(ask: Callable[[], SpaceState], goal: Goal, timeout_seconds: float | None) -> SpaceState:
@@ -150,20 +155,37 @@ def wait_for(ask: Callable[[], SpaceState], goal: Goal, timeout_seconds: float |
 def _on_screen() -> bool:
     """Return whether the dashboard can open: on a terminal with a keyboard, or in a browser."""
     streams = (sys.stdin, sys.stdout)  # None: the shell has closed it
-    return "TEXTUAL_DRIVER" in os.environ or all(stream and stream.isatty() for stream in streams)
+    return _in_browser() or all(stream and stream.isatty() for stream in streams)
+
+
+def _in_browser() -> bool:
+    return "TEXTUAL_DRIVER" in os.environ
 
 
 def _open(remote: RemoteOptions, options: FactoryOptions, *, write: bool) -> None:
     if not remote.peer:
         client = output.client_for(options, DASHBOARD_ANSWER_SECONDS)
         given = {"--socket": options.socket, "--config": options.config}
-        open_dashboard(client, options, write=write, factory_options=_as_arguments(given))
+        open_dashboard(
+            client, options, write=write, factory_options=_as_arguments(given), reach=_by_ssh(options)
+        )
         return
     from vacnet.cli.remote import RemoteSource, SpaceReader, access_for  # late: they need the gossip protocol
 
     access = access_for(remote, options.config)
     with SpaceReader(access, DASHBOARD_ANSWER_SECONDS) as reader:
         open_dashboard(RemoteSource(reader, access), options, write=write, observes=True)
+
+
+def _by_ssh(options: FactoryOptions) -> Reach | None:
+    """Return how the dashboard reaches other hosts. Visitors of the web page must not use this ssh."""
+
+    def reach(factory: str, arguments: Sequence[str]) -> AbstractContextManager[Source]:
+        return connected(
+            route_to(factory, options), options, arguments, DRAIN_ANSWER_SECONDS, may_prompt=False
+        )
+
+    return None if _in_browser() else reach
 
 
 def _open_simulated(scenario: Path, pace: float, options: FactoryOptions) -> None:
@@ -187,6 +209,7 @@ def open_dashboard(
     write: bool = False,
     observes: bool = False,
     factory_options: tuple[str, ...] = (),
+    reach: Reach | None = None,
     clock: Callable[[], float] | None = None,
 ) -> None:
     """Show the dashboard until the user quits, then print the space as it was last seen.
@@ -197,6 +220,7 @@ def open_dashboard(
         write: Whether the user can give orders.
         observes: Whether the source is a factory that is asked over the network.
         factory_options: Options that name this host's factory, for the commands that the dashboard suggests.
+        reach: Connects to other hosts.
         clock: Returns the time of a simulation in Unix seconds; None: the space is real.
 
     Raises:
@@ -215,7 +239,8 @@ def open_dashboard(
         simulated=clock is not None,
         observes=observes,
         clock=clock or time.time,
-        who=author(),
+        who=author(by_ssh=True),
+        reach=reach,
         asked=factory_options,
         past_moment=lambda text: output.parse_time(text, datetime.now().astimezone(), past=True),
     )
@@ -224,7 +249,8 @@ def open_dashboard(
     with ending_with_terminal(dashboard.leave_soon):
         dashboard.run()
         if sys.stdout.isatty():
-            view = space_view(dashboard.live.space, (clock or time.time)(), trouble=dashboard.live.trouble)
+            last, now = dashboard.live, (clock or time.time)()
+            view = space_view(last.space, now, output.inks_for(last.space, options), trouble=last.trouble)
             table.print_view(view, table.console_for(), ascii_signs=ascii_signs)
 
 

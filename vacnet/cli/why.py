@@ -16,7 +16,7 @@ from vacnet.cli.hosts.reach import check_factory_name
 from vacnet.cli.lists import REMOTE_ANSWER_SECONDS, suggest_target
 from vacnet.console.model import clean
 from vacnet.console.why import past, proof
-from vacnet.console.why_answer import answer
+from vacnet.console.why_answer import answer, last_bad_machine
 
 NO_TARGET = (
     "this factory has no targets; add a [targets.NAME] or [pipes.PREFIX] section to its settings, then run "
@@ -96,11 +96,11 @@ def _explain(
     if options.json:
         output.print_json(state)
         return
-    text = (
-        proof(state.why, _width())
-        if full
-        else answer(state.why, _width(), space, _first_end(client, state, space))
-    )
+    if full:
+        text = proof(state.why, _width())
+    else:
+        last = last_bad_machine(space, state.why.target, client.machines_of)
+        text = answer(state.why, _width(), space, _first_end(client, state, space), last)
     for paragraph in (text, *map(clean, state.flaws)):
         print(paragraph, end="\n\n")
 

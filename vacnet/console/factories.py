@@ -6,7 +6,7 @@ If a factory is not live, its numbers are the last ones known, and have a `?`.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 
 import msgspec
 
@@ -14,8 +14,11 @@ from vacnet import quantities
 from vacnet.api.answers import SpaceState
 from vacnet.api.space import FactoryFlag, FactoryState
 from vacnet.console import model
+from vacnet.console.bars import Inks, host_bar
 from vacnet.console.host_names import common_domain, natural_key, short_name
-from vacnet.console.model import STALE_SECONDS, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
+from vacnet.console.host_status import LIVE, STATUSES, FactoryStatus, status_of
+from vacnet.console.model import STALE_SECONDS, Cell, Column, Row, Span, Table, Tone, View, cell
+from vacnet.console.needs import SIGNS, Urgency, host_troubles, host_urgencies
 from vacnet.gossip.liveness import Liveness
 
 LOAD_HIGH = 1.25
@@ -27,59 +30,12 @@ UNMEASURED_BYTES = 1 << 60
 _EXPLAIN_A_VETO = frozenset({FactoryFlag.DRAINING, FactoryFlag.CONFLICT, FactoryFlag.SETTLING})
 
 
-class FactoryStatus(msgspec.Struct, frozen=True):
-    """The condition of a factory in a word or two, with its sign."""
-
-    name: str
-    glyph: str
-    tone: Tone
-    flag: Liveness | FactoryFlag
-    """The state or flag of factories with this status."""
-    meaning: str = ""
-    """What the status means and what to do, for a factory without a note."""
-
-
-STATUSES: tuple[FactoryStatus, ...] = (
-    FactoryStatus("silent", model.SILENT, Tone.BAD, Liveness.SILENT),
-    FactoryStatus("departed", model.SILENT, Tone.FAINT, Liveness.DEPARTED),
-    FactoryStatus(
-        "conflict",
-        model.ERROR,
-        Tone.BAD,
-        FactoryFlag.CONFLICT,
-        "two factories have this name; stop or rename one of them",
-    ),
-    FactoryStatus("never heard from", model.SILENT, Tone.WARN, Liveness.UNKNOWN),
-    FactoryStatus("draining", model.DRAINING, Tone.WARN, FactoryFlag.DRAINING, "not starting new machines"),
-    FactoryStatus(
-        "settling",
-        model.DRAINING,
-        Tone.PLAIN,
-        FactoryFlag.SETTLING,
-        "listening to other factories before starting machines",
-    ),
-    FactoryStatus("vetoed", model.DRAINING, Tone.WARN, FactoryFlag.VETO),
-    FactoryStatus(
-        "isolated",
-        model.DRAINING,
-        Tone.WARN,
-        FactoryFlag.ISOLATED,
-        "no contact with other factories, working alone; run `vacnet peers check` on this factory's host",
-    ),
-    FactoryStatus("in trouble", model.DRAINING, Tone.WARN, FactoryFlag.TROUBLE),
-    FactoryStatus("suspect", model.DRAINING, Tone.WARN, FactoryFlag.SUSPECT),
-    FactoryStatus("live", model.LIVE, Tone.GOOD, Liveness.LIVE),
-)
-"""All statuses, the worst first. The first one that applies is shown."""
-LIVE = STATUSES[-1]
-RANKS = {status.name: rank for rank, status in enumerate(STATUSES)}
 FACTORY_LIST_COLUMNS = (
-    Column(key="name", title="FACTORY"),
+    Column(key="name", title="  host"),
     Column(key="state", title="state"),
     Column(key="heard", title="heard", right=True),
-    Column(key="processors", title="processors", right=True),
-    Column(key="running", title="run", right=True),
-    Column(key="starting", title="start", right=True, drop=7),
+    Column(key="processors", title="in use", right=True),
+    Column(key="running", title="machines", right=True),
     Column(key="load", title="load", right=True, drop=3),
     Column(key="memory", title="memory free", right=True, drop=5),
     Column(key="disk", title="disk free", right=True, drop=6),
@@ -87,30 +43,30 @@ FACTORY_LIST_COLUMNS = (
     Column(key="address", title="address", drop=8),
     Column(key="meaning", title="note", drop=1, below=True, width=30),
 )
-NO_FACTORIES = "No factories are known yet."
+NO_FACTORIES = "No hosts are known yet."
 
 
-def status_of(factory: FactoryState) -> FactoryStatus:
-    """Return the worst status that applies to a factory."""
-    if factory.is_live and not factory.flags:
-        return LIVE
-    flags = {factory.state, *factory.flags}
-    return next((status for status in STATUSES if status.flag in flags), LIVE)
+class HostLook(msgspec.Struct, frozen=True):
+    """What the row or the tile of a host depends on, besides the host."""
+
+    domain: str = ""
+    """What the names of all hosts end with."""
+    inks: Inks = {}
+    urgencies: Mapping[str, Urgency] = {}
+    troubles: Mapping[str, str] = {}
+
+    @classmethod
+    def of(cls, state: SpaceState, domain: str, inks: Inks) -> HostLook:
+        return cls(domain, inks, host_urgencies(state), host_troubles(state))
 
 
-def status_rank(factory: FactoryState) -> int:
-    """Return the rank of a factory's status; 0 is the worst."""
-    return RANKS[status_of(factory).name]
-
-
-def factory_row(factory: FactoryState, late_seconds: float, domain: str = "") -> Row:
-    """Return a factory's row for any view, its name without `domain`. `late_seconds` is the answer's age."""
+def factory_row(factory: FactoryState, late_seconds: float, look: HostLook) -> Row:
+    """Return a factory's row for any view; `late_seconds` is the answer's age."""
     status, known = status_of(factory), factory.is_live
     total, used = factory.processors_total, factory.processors_total - factory.processors_free
     heard = factory.heard_seconds
     high = known and _is_load_high(factory)
     load = f"{factory.load:.1f}{HIGH if high else ''}" if known else model.UNKNOWN
-    starting = f"+{factory.machines_starting}" if known and factory.machines_starting else ""
     # The overview has no room to explain how the machines of absent factories are counted.
     note = _with_deadline(
         "" if factory.state in {Liveness.SILENT, Liveness.DEPARTED} else _note(factory), factory
@@ -119,21 +75,21 @@ def factory_row(factory: FactoryState, late_seconds: float, domain: str = "") ->
         processors = running = "?"
     else:
         processors = f"{used if known else '?'}/{total}"
-        running = f"{factory.machines_running}{'' if known else '?'}"
-    name = model.clean(short_name(factory.name, domain))
+        running = f"{factory.machines_running + factory.machines_starting}{'' if known else '?'}"
+    name, urgency = model.clean(short_name(factory.name, look.domain)), look.urgencies.get(factory.name)
+    trouble = model.clean(look.troubles.get(factory.name, ""))
     cells = {
-        "name": Cell((Span(status.glyph, status.tone), Span(f" {name}", Tone.STRONG))),
+        "name": Cell((Span(" ") if urgency is None else SIGNS[urgency], Span(f" {name}", Tone.STRONG))),
         "state": cell(status.name, status.tone),
         "processors": cell(processors),
-        "bar": Cell(bar=Bar(used / total) if known and total else None),
+        "bar": Cell(bar=host_bar(factory, look.inks) if total else None),
         "load": cell(load, Tone.WARN if high else Tone.PLAIN),
         "running": cell(running),
-        "starting": cell(starting, Tone.FAINT),
         "heard": cell(
             "here" if factory.itself else model.age(None if heard is None else heard + late_seconds)
         ),
-        "note": _with_status(factory, status, note),
-        "meaning": cell(_with_deadline(_note(factory) or status.meaning, factory)),
+        "note": _with_status(factory, status, note if factory.is_draining else trouble or note),
+        "meaning": cell(_with_deadline(trouble or _note(factory) or status.meaning, factory)),
         "memory": cell(_size(factory.memory_free_bytes, known=known)),
         "disk": cell(_size(factory.disk_free_bytes, known=known)),
         "address": cell(model.clean(factory.address)),
@@ -200,18 +156,19 @@ def by_name(factories: Iterable[FactoryState]) -> list[FactoryState]:
 def factories_table(state: SpaceState, columns: tuple[Column, ...], now: float) -> Table:
     late = model.late_by(state.time, now)
     domain = common_domain(factory.name for factory in state.factories)
-    rows = tuple(factory_row(factory, late, domain) for factory in by_name(state.factories))
+    look = HostLook.of(state, domain, {})
+    rows = tuple(factory_row(factory, late, look) for factory in by_name(state.factories))
     return Table(columns=columns, rows=rows, empty=NO_FACTORIES)
 
 
 def status_counts(factories: Collection[FactoryState]) -> list[Cell]:
-    """Return how many factories have each status, with its sign."""
+    """Return how many factories have each status."""
     others = [factory for factory in factories if not factory.is_live or factory.flags]
     counts = Counter(status_of(factory).name for factory in others)
     # Live factories are not looked at one by one: there may be thousands, and this runs every second.
     counts[LIVE.name] += len(factories) - len(others)
     return [
-        model.with_sign(status.glyph, status.tone, f"{counts[status.name]} {status.name}")
+        cell(f"{counts[status.name]} {status.name}", status.tone)
         for status in (LIVE, *STATUSES[:-1])
         if counts[status.name]
     ]
@@ -222,7 +179,7 @@ def factories_view(state: SpaceState, now: float) -> View:
     domain = common_domain(factory.name for factory in state.factories)
     return View(
         facts=(
-            model.title("factories of space", state.space),
+            model.title("hosts of", state.space),
             *status_counts(state.factories),
             *([cell(f"in {model.clean(domain[1:])}", Tone.FAINT)] if domain else []),
             model.seen_by(short_name(state.factory, domain), state.time),

@@ -14,23 +14,24 @@ from vacnet.api.history import EventState
 from vacnet.api.space import MachineState
 from vacnet.console import model
 from vacnet.console.host_names import as_ranges, common_domain, natural_key, short_name
-from vacnet.console.model import Cell, Column, Row, Span, Table, Tone, View, cell
+from vacnet.console.model import EMPTY, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.targets import OUTCOMES
 from vacnet.machines.lifecycle import State
 
 # --- `vacnet machines` -------------------------------------------------------------------------------------
 
 MACHINE_COLUMNS = (
-    Column(key="name", title="MACHINE"),
+    Column(key="name", title="machine"),
     Column(key="target", title="target"),
     Column(key="state", title="state"),
     Column(key="processors", title="procs", right=True, drop=1),
     Column(key="kind", title="kind", drop=2),
     Column(key="ran", title="ran", right=True),
     Column(key="efficiency", title="cpu", right=True),
-    Column(key="recent", title="recent", right=True, drop=4),
+    Column(key="recent", title="recent", right=True, drop=8),
     Column(key="memory", title="memory", right=True, drop=5),
     Column(key="left", title="left", right=True, drop=3),
+    Column(key="work", title="work", drop=7),
     Column(key="message", title="last message", drop=6, below=True, width=20, lines_max=2),
     Column(key="id", title="id", drop=9),
 )
@@ -38,19 +39,28 @@ MACHINE_COLUMNS = (
 
 def _with_ended() -> tuple[Column, ...]:
     """Return the columns for a list with ended machines: the id comes first, because names are used again."""
-    drop = {"target": 10, "processors": 5, "kind": 6, "recent": 8, "memory": 9, "left": 7, "message": 11}
+    drop = {
+        "target": 10,
+        "processors": 5,
+        "kind": 6,
+        "recent": 8,
+        "memory": 9,
+        "left": 7,
+        "work": 12,
+        "message": 11,
+    }
     name, *rest, _ = (replace(column, drop=drop.get(column.key, 0)) for column in MACHINE_COLUMNS)
     rest[-1] = replace(rest[-1], width=36)
     return (name, Column(key="id", title="id", uncut=True), *rest)
 
 
 WITH_ENDED = _with_ended()
-HOST_COLUMN = Column(key="host", title="host")
+HOST_COLUMN = Column(key="host", title="host", drop=1)
 WHY_MISSING = {"remote.silent": "silent", "remote.too-much": "too many machines; use --factory"}
 STATES: Mapping[str, Tone] = {
     State.CREATED: Tone.PLAIN,
     State.STARTING: Tone.STRONG,
-    State.RUNNING: Tone.GOOD,
+    State.RUNNING: Tone.PLAIN,
     State.STOPPING: Tone.WARN,
     State.ENDED: Tone.FAINT,
 }
@@ -137,6 +147,7 @@ def machine_row(machine: MachineState, now: float, domain: str = "") -> Row:
         "recent": _efficiency(machine, machine.cpu_efficiency_recent),
         "memory": cell(quantities.size(machine.memory_bytes)),
         "left": cell("" if machine.ended is not None else quantities.duration(machine.deadline - now)),
+        "work": _work(machine),
         "message": _message(machine, now),
         "id": cell(model.clean(machine.id), Tone.FAINT),
     }
@@ -150,13 +161,17 @@ def _efficiency(machine: MachineState, efficiency: float | None) -> Cell:
     return cell(model.percent(efficiency) + ("!" if marked else ""), Tone.WARN if marked else Tone.PLAIN)
 
 
+def _work(machine: MachineState) -> Cell:
+    """Return whether a running machine has shown that it found work."""
+    if machine.state != State.RUNNING:
+        return EMPTY
+    return cell("found") if machine.proven else cell("not yet", Tone.FAINT)
+
+
 def _message(machine: MachineState, now: float) -> Cell:
-    """Return the last message of a machine or, if it has none, that it has shown no sign of work yet."""
     message = f'"{model.clean(machine.message)}"'
     if machine.ended is None:
-        is_unproven = machine.state == State.RUNNING and not machine.proven
-        unproven = cell("no sign of work yet" if is_unproven else "", Tone.FAINT)
-        return cell(message) if machine.message else unproven
+        return cell(message) if machine.message else EMPTY
     sign = OUTCOMES.get(machine.outcome)
     by_vacnet = ", vacnet wrote" if machine.by_vacnet else ""
     # The age goes first, because a long message is cut at its end.

@@ -10,6 +10,7 @@ from __future__ import annotations
 import enum
 import time
 from collections.abc import Mapping, Sequence
+from itertools import accumulate
 
 import msgspec
 
@@ -39,6 +40,8 @@ class Span(msgspec.Struct, frozen=True):
 
     text: str
     tone: Tone = Tone.PLAIN
+    style: str = ""
+    """The colour of a target, in place of the tone."""
 
 
 class Bar(msgspec.Struct, frozen=True):
@@ -48,11 +51,32 @@ class Bar(msgspec.Struct, frozen=True):
     mark: float | None = None
 
 
+Ink = tuple[str, str]
+"""A character and its style."""
+
+
+class Stack(msgspec.Struct, frozen=True):
+    """A bar of several parts. `whole` fills its column, and `mark` is a point on the same scale."""
+
+    parts: tuple[tuple[Ink, int], ...]
+    whole: int
+    mark: int | None = None
+
+    def inks(self, width: int) -> list[Ink]:
+        """Return `width` cells. A first part that is not empty gets at least one."""
+        drawn: list[Ink] = []
+        for (ink, _), end in zip(self.parts, accumulate(count for _, count in self.parts), strict=True):
+            drawn += [ink] * (max(bool(end), round(end * width / self.whole)) - len(drawn))
+        if self.mark is not None and (at := round(self.mark * width / self.whole)) < len(drawn) - 1:
+            drawn[at] = MARK, "bold"
+        return [*drawn, *[(" ", "")] * width][:width]
+
+
 class Cell(msgspec.Struct, frozen=True):
     """The content of one column in one row: text or a bar."""
 
     spans: tuple[Span, ...] = ()
-    bar: Bar | None = None
+    bar: Bar | Stack | None = None
 
     @property
     def text(self) -> str:
@@ -65,6 +89,8 @@ class Cell(msgspec.Struct, frozen=True):
 
 
 EMPTY = Cell()
+NEW_LINE = Cell((Span(""),))
+"""Among the facts of a view: the next one begins a line."""
 
 
 def cell(text: object, tone: Tone = Tone.PLAIN) -> Cell:
@@ -151,6 +177,9 @@ NOWORK = "\N{WHITE SQUARE}"
 ERROR = "\N{MULTIPLICATION SIGN}"
 NEUTRAL = "\N{MIDDLE DOT}"
 
+HATCHED = "\N{BOX DRAWINGS LIGHT DIAGONAL UPPER RIGHT TO LOWER LEFT}"
+CROSSED = "\N{BOX DRAWINGS LIGHT DIAGONAL CROSS}"
+
 LIVE = "\N{BLACK CIRCLE}"
 DRAINING = "\N{CIRCLE WITH LEFT HALF BLACK}"
 SILENT = "\N{WHITE CIRCLE}"
@@ -167,10 +196,7 @@ LEVELS = " \u2581\u2582\u2583\u2584\u2585\u2586\u2587\u2588"
 _TO_ASCII = str.maketrans(
     dict(zip(OK + NOWORK + ERROR + NEUTRAL + LIVE + DRAINING + SILENT, "o-x.*%_", strict=True))
     | dict(zip(MARK + ELLIPSIS + RULE + FULL, "|~-#", strict=True))
-    | {
-        "\N{BOX DRAWINGS LIGHT DIAGONAL UPPER RIGHT TO LOWER LEFT}": "/",
-        "\N{BOX DRAWINGS LIGHT DIAGONAL CROSS}": "x",
-    }
+    | {HATCHED: "/", CROSSED: "x"}
     | dict(zip(EIGHTHS, "    ####", strict=True))
     | dict(zip(LEVELS, " __--==##", strict=True))
 )

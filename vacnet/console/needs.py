@@ -11,8 +11,9 @@ from vacnet import quantities
 from vacnet.api.answers import SpaceState
 from vacnet.api.conditions import HostCondition, Measure, Status, Topic
 from vacnet.api.space import FactoryFlag, FactoryState, TargetState, Trouble
-from vacnet.console import factories, model
+from vacnet.console import model
 from vacnet.console.host_names import as_ranges, natural_key, short_name
+from vacnet.console.host_status import status_of, status_rank
 from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem
 
@@ -63,6 +64,16 @@ class Need(msgspec.Struct, frozen=True):
     urgency: Urgency
     who: str
     text: str
+
+    def as_cell(self) -> model.Cell:
+        who, text = model.Span(f" {model.clean(self.who)}", model.Tone.STRONG), model.clean(self.text)
+        return model.Cell((SIGNS[self.urgency], who, model.Span(f"  {text}")))
+
+
+def host_troubles(state: SpaceState) -> dict[str, str]:
+    """Return the worst trouble of each host that has one, without what to do."""
+    own = (one for one in reversed([*_shown(state)]) if not _is_of_target(one, state))
+    return {name: one.problems[0].text for one in own for name in one.factories}
 
 
 def host_urgencies(state: SpaceState) -> dict[str, Urgency]:
@@ -158,7 +169,7 @@ def _noted(state: SpaceState) -> Iterator[FactoryState]:
     troubled = {name for one in state.troubles or () for name in one.factories}
     for host in state.factories:
         if host.note or host.flags or not host.is_live:
-            is_told = host.name in troubled and factories.status_of(host).flag in EXPLAINED
+            is_told = host.name in troubled and status_of(host).flag in EXPLAINED
             if not is_told:
                 yield host
 
@@ -167,13 +178,13 @@ def _host_urgency(host: FactoryState, state: SpaceState) -> Urgency:
     if host.is_live and not host.flags:  # a hold, or one failure: what lasts becomes a trouble
         is_harmless = state.troubles is not None and not host.settings_differ
         return Urgency.INTENDED if is_harmless else Urgency.WARNING
-    return URGENCIES.get(factories.status_of(host).flag, Urgency.WARNING)
+    return URGENCIES.get(status_of(host).flag, Urgency.WARNING)
 
 
 def _host_needs(state: SpaceState, domain: str, *, folded: bool) -> Iterator[Need]:
     alike: dict[tuple[int, str], list[FactoryState]] = {}
     for host in _noted(state):
-        alike.setdefault((factories.status_rank(host), "" if host.flags else host.note), []).append(host)
+        alike.setdefault((status_rank(host), "" if host.flags else host.note), []).append(host)
     for key in sorted(alike):
         group = sorted(alike[key], key=lambda host: natural_key(host.name))
         urgency = _host_urgency(group[0], state)
@@ -185,14 +196,14 @@ def _host_needs(state: SpaceState, domain: str, *, folded: bool) -> Iterator[Nee
 
 
 def _in_common(hosts: Sequence[FactoryState]) -> str:
-    status = factories.status_of(hosts[0])
+    status = status_of(hosts[0])
     if hosts[0].is_live and len({host.note for host in hosts}) == 1:
         return _sentence(hosts[0], count_machines=False)
     return VERBS.get(status.flag) or status.name
 
 
 def _sentence(host: FactoryState, *, count_machines: bool = True) -> str:
-    status, machines = factories.status_of(host), quantities.plural(host.machines_running, "machine")
+    status, machines = status_of(host), quantities.plural(host.machines_running, "machine")
     if host.is_silent:
         running = f" with {machines}" if host.machines_running else ""
         since = quantities.duration(host.heard_seconds or 0)
@@ -211,5 +222,5 @@ def _target_need(target: TargetState, *, is_told: bool) -> Need | None:
         text = f"its machines fail on every host, last with code {target.last_code}; `vacnet why` says more"
         return Need(Urgency.BROKEN, target.name, text)
     if target.is_held_in_space or target.held_here:
-        return Need(Urgency.INTENDED, target.name, target.words)
+        return Need(Urgency.INTENDED, target.name, target.detail or target.words)
     return None

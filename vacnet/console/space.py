@@ -6,96 +6,83 @@ The processors and machines of silent factories are shown next to the others, ne
 from __future__ import annotations
 
 import functools
+import time
 from collections import Counter
 from collections.abc import Iterable
 
-import msgspec
-
 from vacnet import quantities
 from vacnet.api.answers import SpaceState
-from vacnet.api.processors import count_processors, due_of, in_use_by_target, processors_of
-from vacnet.api.space import FactoryState, ProcessorCounts, TargetState
+from vacnet.api.processors import count_processors, of_whole_space, processors_of
+from vacnet.api.space import FactoryState, ProcessorCounts
+from vacnet.api.timeline import Mark
 from vacnet.console import model
-from vacnet.console.factories import NO_FACTORIES, factory_legend, factory_row, status_counts, status_rank
-from vacnet.console.host_names import common_domain, natural_key
+from vacnet.console.bars import NO_INKS, Inks
+from vacnet.console.factories import NO_FACTORIES, HostLook, factory_legend, factory_row
+from vacnet.console.host_names import common_domain, natural_key, short_name
+from vacnet.console.host_status import status_rank
 from vacnet.console.model import Cell, Column, Span, Table, Tone, View, cell
-from vacnet.console.targets import bar_scale, by_share, own_note, target_legend, target_row, why_no_targets
+from vacnet.console.needs import needs_of
+from vacnet.console.targets import (
+    TARGET_COLUMNS,
+    bar_scale,
+    by_share,
+    target_legend,
+    target_row,
+    why_no_targets,
+)
 from vacnet.problems import Problem
 
-TARGET_COLUMNS = (
-    Column(key="name", title="TARGETS"),
-    Column(key="share", title="share", right=True),
-    Column(key="got", title="got", right=True),
-    Column(key="bar", width=8, width_max=16),
-    Column(key="running", title="run", right=True),
-    Column(key="starting", title="start", right=True, drop=2),
-    Column(key="outcomes", title="outcomes, newest right", short="outcomes", keep_end=True, width=24),
-    Column(key="state", title="state", drop=9, below=True, width=36),
-)
-FACTORY_COLUMNS = (
-    Column(key="name", title="FACTORIES"),
-    Column(key="processors", title="processors", right=True),
+HOST_COLUMNS = (
+    Column(key="name", title="  host"),
+    Column(key="processors", title="in use", right=True),
     Column(key="bar", width=10, width_max=20, drop=4),
     Column(key="load", title="load", right=True, drop=3),
-    Column(key="running", title="run", right=True),
-    Column(key="starting", title="start", right=True, drop=2),
+    Column(key="running", title="machines", right=True),
     Column(key="heard", title="heard", right=True),
-    Column(key="note", title="note", drop=1, below=True, width=28),
+    Column(key="state", title="now"),
 )
 
 
-def space_view(state: SpaceState, now: float, *, trouble: Problem | None = None) -> View:
-    """Return the view of a space; `now` is in Unix seconds, and `trouble` says why the data is old."""
-    late, measured = model.late_by(state.time, now), of_whole_space(state)
-    scale, domain = bar_scale(measured), common_domain(factory.name for factory in state.factories)
-    factories = sorted(state.factories, key=trouble_first)
-    note = own_note(state)  # shown in this factory's row, so the targets need not repeat it
-    targets = (
-        msgspec.structs.replace(one, words=one.detail) if one.detail and one.here == note else one
-        for one in by_share(measured)
-    )
+def space_view(
+    state: SpaceState, now: float, inks: Inks = NO_INKS, *, trouble: Problem | None = None
+) -> View:
+    """Return the first screen for printing; `now` is in Unix seconds, and `trouble` says why it is old."""
+    late, targets = model.late_by(state.time, now), by_share(of_whole_space(state))
+    scale, domain = bar_scale(targets), common_domain(factory.name for factory in state.factories)
+    look = HostLook.of(state, domain, inks)
+    hosts = sorted(state.factories, key=lambda one: (one.name not in look.urgencies, trouble_first(one)))
     return View(
         facts=(
-            *header_facts(state),
-            *([cell(f"hosts: *{model.clean(domain)}", Tone.FAINT)] if domain else []),
+            cell(model.clean(state.space), Tone.STRONG),
+            cell(version_in_use(state, None)),
+            model.seen_by(short_name(state.factory, domain), state.time),
+            model.NEW_LINE,
+            *usage(state),
+            machines_running(state),
         ),
         warnings=(
             *model.staleness(state.factory, state.time, now),
             *([model.warning(trouble)] if trouble else []),
-            *map(model.warning, state.warnings),
+            *(need.as_cell() for need in needs_of(state, domain)),
         ),
         tables=(
             Table(
                 columns=TARGET_COLUMNS,
-                rows=tuple(target_row(target, scale, late) for target in targets),
+                rows=tuple(target_row(target, scale, late, inks) for target in targets),
                 empty=why_no_targets(state),
             ),
             Table(
-                columns=FACTORY_COLUMNS,
-                rows=tuple(factory_row(factory, late, domain) for factory in factories),
+                columns=HOST_COLUMNS,
+                rows=tuple(factory_row(one, late, look) for one in hosts),
                 empty=NO_FACTORIES,
             ),
         ),
-        legend=(*(target_legend() if state.targets else ()), *factory_legend(state.factories)),
+        legend=(
+            *(target_legend() if state.targets else ()),
+            *factory_legend(state.factories),
+            *([cell(f"hosts: *{model.clean(domain)}", Tone.FAINT)] if domain else []),
+        ),
     )
-
-
-def of_whole_space(state: SpaceState) -> list[TargetState]:
-    """Return the targets without the processors of silent hosts, with `due`, and `got` as a part of all."""
-    counts = processors_of(state)
-    counted = msgspec.structs.replace(state, processors=counts)  # so that nobody counts again
-    has = Counter({target.name: target.processors for target in state.targets})
-    if state.processors is None:
-        has = Counter({name: round(count) for name, count in in_use_by_target(state).items()})
-    elif counts.silent:
-        for silent in (factory for factory in state.factories if factory.is_silent):
-            has -= Counter(silent.processors_by_target)
-    return [
-        msgspec.structs.replace(
-            one, processors=has[one.name], got=has[one.name] / max(1, counts.total), due=due_of(counted, one)
-        )
-        for one in state.targets
-    ]
 
 
 def trouble_first(factory: FactoryState) -> tuple[int, bool, object]:
@@ -117,18 +104,30 @@ def unused(counts: ProcessorCounts, factories: Iterable[FactoryState]) -> list[t
     return [("idle", counts.idle), *((what, count) for what, count in others.items() if count)]
 
 
-def header_facts(state: SpaceState) -> tuple[Cell, ...]:
-    """Return the header: the name of the space, the totals, and which factory's view this is."""
-    live = [factory for factory in state.factories if factory.is_live]
+def usage(state: SpaceState, *, brief: bool = False) -> list[Cell]:
+    """Return how the processors are used."""
     counts = processors_of(state)
-    rest = "".join(f", {count} {what}" for what, count in unused(counts, state.factories))
-    running = sum(factory.machines_running for factory in live)
-    silent = sum(factory.machines_running for factory in state.factories) - running
-    return (
-        model.title("space", state.space),
-        *status_counts(state.factories),
-        Cell((Span(f"{counts.in_use}/{counts.total}", Tone.STRONG), Span(f" processors used{rest}"))),
-        model.machine_count(running, f" (perhaps {silent} more on silent hosts)" if silent else ""),
-        cell(f"{quantities.plural(state.starts_last_minute, 'start')}/min"),
-        model.seen_by(state.factory, state.time),
+    used = Span(model.percent(counts.in_use / max(1, counts.total)), Tone.STRONG)
+    rest = (
+        Cell((Span(str(count), Tone.STRONG), Span(f" {what}")))
+        for what, count in unused(counts, state.factories)
     )
+    return [Cell((used, Span(" in use" if brief else f" of {counts.total} processors in use"))), *rest]
+
+
+def machines_running(state: SpaceState) -> Cell:
+    return cell(
+        quantities.plural(sum(one.machines_running for one in state.factories if one.is_live), "machine"),
+        Tone.FAINT,
+    )
+
+
+def version_in_use(state: SpaceState, update: Mark | None) -> str:
+    """Return which version runs, on how many hosts if not on all, and since when."""
+    versions = Counter([one.version for one in state.factories if one.version and one.is_live])
+    if update and (update.time > state.time or update.version not in versions):
+        update = None
+    version = update.version if update else max(versions, key=versions.__getitem__, default=state.version)
+    hosts = f" on {versions[version]} of {versions.total()}" if len(versions) > 1 else ""
+    since = time.strftime(", upgraded %a %-d %b %H:%M", time.localtime(update.time)) if update else ""
+    return f"vacnet {model.clean(version)}{hosts}{since}"

@@ -20,7 +20,8 @@ import io
 import os
 import sys
 from collections.abc import Iterable, Iterator
-from itertools import zip_longest
+from itertools import groupby, zip_longest
+from operator import itemgetter
 from typing import IO
 
 import msgspec
@@ -29,7 +30,7 @@ from rich.console import Console
 from rich.text import Text
 
 from vacnet.console import model
-from vacnet.console.model import EMPTY, Bar, Cell, Column, Row, Span, Table, Tone, View
+from vacnet.console.model import EMPTY, Bar, Cell, Column, Ink, Row, Span, Stack, Table, Tone, View
 
 STYLES: dict[Tone, str] = {
     Tone.PLAIN: "",
@@ -65,11 +66,18 @@ UNBOUNDED = 1 << 16
 
 def text_of(cell: Cell) -> Text:
     """Return the text of a cell in its colours."""
-    return Text.assemble(*((span.text, STYLES[span.tone]) for span in cell.spans))
+    return Text.assemble(*((span.text, span.style or STYLES[span.tone]) for span in cell.spans))
 
 
-def _bar_text(bar: Bar, width: int) -> Text:
+def inked(inks: Iterable[Ink]) -> Text:
+    runs = groupby(inks, key=itemgetter(1))
+    return Text.assemble(*(("".join(text for text, _ in run), style) for style, run in runs))
+
+
+def _bar_text(bar: Bar | Stack, width: int) -> Text:
     """Return a bar as text, with its mark highlighted."""
+    if isinstance(bar, Stack):
+        return inked(bar.inks(width))
     drawn = Text(model.draw_bar(bar, width), style=STYLES[Tone.BAR])
     drawn.highlight_regex(model.MARK, "not dim bold default")
     return drawn
@@ -198,7 +206,7 @@ def _table_lines(table: Table, width: int) -> Iterator[Text]:
 def title_line(layout: ColumnLayout) -> Text:
     titles: list[Text] = []
     for column, width in layout.columns:
-        style = STYLES[Tone.FAINT if titles else Tone.STRONG]
+        style = STYLES[Tone.FAINT]
         title = column.title if cell_len(column.title) <= width else column.short or column.title
         titles.append(fit(Text(title, style=style), width, column))
     return _join(titles)
@@ -244,7 +252,7 @@ def _with_title(row: Row, column: Column) -> Cell:
 def _dim_if_stale(line: Text, row: Row) -> Text:
     """Dim a row that is out of date, unless it begins with a bad sign: the worst must not be the faintest."""
     first = next(iter(row.cells.values()), EMPTY)
-    if row.stale and not any(span.tone is Tone.BAD for span in first.spans):
+    if row.stale and not any(span.tone in {Tone.BAD, Tone.ALARM} for span in first.spans):
         line.stylize_before(STALE_STYLE)
         line.spans = [span for span in line.spans if span.style != STYLES[Tone.STRONG]]
     return line
@@ -261,7 +269,7 @@ def draw(view: View, width: int, *, ascii_signs: bool = False) -> list[Text]:
     """Return the lines of a view, with a blank line between its parts."""
     blocks = [
         list(_flow(view.facts, width)),
-        [line for warning in view.warnings for line in wrap_cell(warning, width)],
+        [line for warning in view.warnings for line in _wrap_hanging(warning, width)],
         *(list(_table_lines(table, width)) for table in view.tables),
         list(_flow(view.legend, width)),
     ]
@@ -271,12 +279,18 @@ def draw(view: View, width: int, *, ascii_signs: bool = False) -> list[Text]:
     return [finish(line, ascii_signs=ascii_signs) for line in lines]
 
 
+def _wrap_hanging(cell: Cell, width: int) -> Iterator[Text]:
+    """Yield the lines of a warning; all but the first are indented, so that its sign stands out."""
+    for number, line in enumerate(wrap(text_of(cell), max(1, width - len(INDENT)))):
+        yield Text(INDENT) + line if number else line
+
+
 def _flow(facts: tuple[Cell, ...], width: int) -> Iterator[Text]:
     """Put as many facts on each line as fit; only a fact that is longer than a line is broken."""
     line = Text()
     for fact in facts:
         text = text_of(fact)
-        if line and line.cell_len + len(BETWEEN_FACTS) + text.cell_len > width:
+        if line and (fact is model.NEW_LINE or line.cell_len + len(BETWEEN_FACTS) + text.cell_len > width):
             yield line
             line = Text()
         line = line + Text(BETWEEN_FACTS) + text if line else text

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from itertools import groupby
 
 import msgspec
 
 from vacnet.api.answers import SpaceState
-from vacnet.api.processors import due_of
+from vacnet.api.processors import of_whole_space
 from vacnet.api.rules import NO_JOB_KNOWN, Rule
-from vacnet.api.space import OutcomeState, TargetState, Unscheduled
+from vacnet.api.space import TargetState, Unscheduled
 from vacnet.console import model
+from vacnet.console.bars import IN_USE, NO_INKS, Inks, target_bar
 from vacnet.console.host_names import common_domain, short_name
-from vacnet.console.model import STALE_SECONDS, Bar, Cell, Column, Row, Span, Table, Tone, View, cell
+from vacnet.console.model import EMPTY, STALE_SECONDS, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.decide.backoff import WindowState
 from vacnet.outcomes import Kind
+from vacnet.quantities import duration
 
 
 class OutcomeSign(msgspec.Struct, frozen=True):
@@ -26,36 +29,52 @@ class OutcomeSign(msgspec.Struct, frozen=True):
 
 
 OUTCOMES: Mapping[str, OutcomeSign] = {
-    Kind.OK: OutcomeSign(model.OK, Tone.GOOD, "ok"),
+    Kind.OK: OutcomeSign(model.OK, Tone.FAINT, "ok"),
     Kind.NOWORK: OutcomeSign(model.NOWORK, Tone.PLAIN, "no work"),
     Kind.ERROR: OutcomeSign(model.ERROR, Tone.BAD, "error"),
     Kind.NEUTRAL: OutcomeSign(model.NEUTRAL, Tone.FAINT, "neutral"),
 }
 OUTCOMES_SHOWN = 24
-STATES: Mapping[str, Tone] = {
-    WindowState.OPEN: Tone.GOOD,
-    WindowState.GROWING: Tone.GOOD,
-    WindowState.PROBING: Tone.STRONG,
-    WindowState.BACK_OFF: Tone.WARN,
-    WindowState.EMPTY: Tone.PLAIN,
-    Unscheduled.NO_SHARE: Tone.FAINT,
+NO_WORK, FAILS, UNTAKEN = "no work", "fails", "finds none of its jobs"
+SIGNS = f"{model.OK} ok {model.NOWORK} no work {model.ERROR} error"
+STATES: Mapping[str, str] = {
+    WindowState.OPEN: "running",
+    WindowState.GROWING: "growing",
+    WindowState.PROBING: "looking for work",
+    WindowState.BACK_OFF: "paused",
+    WindowState.EMPTY: NO_WORK,
+    Unscheduled.NO_SHARE: "no share",
 }
+"""The word for each state, if nothing hinders the target."""
+NAME = Column(key="name", title="  target")
+HAS, DUE = Column(key="processors", title="has", right=True), Column(key="due", title="due", right=True)
+WAITING = Column(key="waiting", title="jobs waiting", short="waiting", drop=1)
+NOW = Column(key="now", title="now")
+TARGET_COLUMNS = (
+    *(NAME, HAS, DUE),
+    Column(key="bar", width=8, width_max=24, drop=2),
+    WAITING,
+    Column(key="outcomes", title="last ends", keep_end=True, width=9, width_max=OUTCOMES_SHOWN, drop=3),
+    NOW,
+)
+"""Those of the first screen."""
+DETAIL = Column(key="detail", drop=4, below=True, width=36, lines_max=3)
+HERE = Column(key="here", title="here", drop=5, below=True, named_below=True, width=24, lines_max=3)
 TARGET_LIST_COLUMNS = (
-    Column(key="name", title="TARGET"),
+    NAME,
     Column(key="model", title="model", drop=3),
     Column(key="share", title="share", right=True),
-    Column(key="processors", title="has", right=True),
-    Column(key="due", title="due", right=True),
+    *(HAS, DUE, WAITING, NOW),
+    Column(key="last", title="last end", drop=8),
+    *(DETAIL, HERE),
+)
+FULL_COLUMNS = (
+    *(NAME, HAS, DUE),
     Column(key="running", title="run", right=True),
     Column(key="starting", title="start", right=True, drop=2),
-    Column(key="window", title="window", right=True, drop=2),
-    Column(key="streak", title="streak", right=True, drop=6),
-    Column(key="tickets", title="tickets", right=True, drop=3),
-    Column(key="proofs", title="proofs", right=True, drop=3),
-    Column(key="noworks", title="noworks", right=True, drop=7),
-    Column(key="last", title="last outcome", drop=8),
-    Column(key="state", title="state", drop=4, below=True, width=36, lines_max=3),
-    Column(key="here", title="here", drop=5, below=True, named_below=True, width=24, lines_max=3),
+    Column(key="state", title="state"),
+    *(Column(key=key, title=key, right=True) for key in ("window", "streak", "tickets", "proofs", "noworks")),
+    *(DETAIL, HERE),
 )
 NO_TARGETS = (
     "No targets. Add [targets.NAME] or [pipes.PREFIX] to vacnet.toml, then run `vacnet config check`."
@@ -65,60 +84,101 @@ NO_GOOD_TARGET = "No usable targets (see the errors above)."
 
 
 def target_legend() -> tuple[Cell, ...]:
-    """Return the legend for the signs of outcomes and for the mark in bars."""
+    """Return the legend for the signs of outcomes, and for the line and the mark of bars."""
     signs = (model.with_sign(sign.glyph, sign.tone, sign.name) for sign in OUTCOMES.values())
-    return (*signs, model.with_sign(model.MARK, Tone.PLAIN, "share"))
+    return (*signs, model.with_sign(model.RULE + model.MARK, Tone.PLAIN, "due by its share"))
 
 
-def bar_scale(targets: Iterable[TargetState]) -> float:
-    """Return the share that fills a bar. It is the same for all targets, so that bars can be compared."""
-    most = max((max(target.share, target.got) for target in targets), default=1.0)
-    return next((scale for scale in (0.25, 0.5) if most <= scale), 1.0)
+def bar_scale(targets: Iterable[TargetState]) -> int:
+    """Return the processors that fill a bar. It is the same for all targets, so that bars can be compared."""
+    return max((max(one.processors, one.due or 0) for one in targets), default=1)
 
 
-def target_row(target: TargetState, scale: float, late_seconds: float) -> Row:
+def target_row(target: TargetState, scale: int, late_seconds: float, inks: Inks) -> Row:
     """Return a row with the cells for all views of targets; `late_seconds` is how old the answer is."""
-    last = cell("none yet", Tone.FAINT)
+    last, ink = cell("none yet", Tone.FAINT), inks.get(target.name)
     if target.last_ago_seconds is not None:
         ago = model.age(target.last_ago_seconds)
         last = cell(f"{target.last_code} {ago} ago on {model.clean(target.last_factory)}")
+    swatch = Span(ink[0], style=ink[1]) if ink else Span(" ")
     cells = {
-        "name": cell(model.clean(target.name), Tone.STRONG),
+        "name": Cell((swatch, Span(" "), Span(model.clean(target.name), Tone.STRONG))),
         "share": cell(model.percent(target.share)),
-        "got": cell(model.percent(target.got)),
-        "bar": Cell(bar=Bar(target.got / scale, target.share / scale if target.share else None)),
-        "running": cell(target.machines_running, Tone.PLAIN if target.machines_running else Tone.FAINT),
-        "starting": cell(f"+{target.machines_starting}" if target.machines_starting else ""),
-        "outcomes": _outcomes(target.outcomes),
-        "state": target_state(target),
-        "model": cell(model.clean(target.model)),
         "processors": cell(target.processors),
-        "due": cell(model.UNKNOWN if target.due is None else target.due),
-        "window": cell(target.window_number or model.UNKNOWN),
-        "streak": cell(target.streak or ""),
-        "tickets": cell(f"{target.tickets_taken}/{target.tickets_available}"),
-        "proofs": cell(target.proofs),
-        "noworks": cell(target.noworks),
+        "due": cell(model.UNKNOWN if target.due is None else target.due, Tone.FAINT),
+        "bar": Cell(bar=target_bar(target.processors, target.due or 0, scale, ink or IN_USE)),
+        "waiting": waiting(target),
+        "outcomes": strip(target),
+        "now": now_cell(target),
+        "detail": cell(model.clean(target.words), Tone.FAINT),
+        "model": cell(model.clean(target.model)),
         "last": last,
         "here": cell(model.clean(target.here)),
     }
-    return Row(cells=cells, stale=late_seconds > STALE_SECONDS)
+    return Row(cells=cells | _numbers(target), stale=late_seconds > STALE_SECONDS)
 
 
-def _outcomes(outcomes: tuple[OutcomeState, ...]) -> Cell:
-    """Return the last outcomes as a strip of signs, with the newest on the right."""
-    unknown = OutcomeSign("?", Tone.WARN, "?")
-    signs = (OUTCOMES.get(outcome.kind, unknown) for outcome in outcomes[-OUTCOMES_SHOWN:])
-    return Cell(tuple(Span(sign.glyph, sign.tone) for sign in signs))
+def _numbers(target: TargetState) -> dict[str, Cell]:
+    """Return the cells that only `--full` shows."""
+    return {
+        "running": cell(target.machines_running),
+        "starting": cell(target.machines_starting or ""),
+        "state": cell(model.clean(target.state)),
+        "window": cell(target.window_number or model.UNKNOWN),
+        "streak": cell(target.streak),
+        "tickets": cell(f"{target.tickets_taken}/{target.tickets_available}"),
+        "proofs": cell(target.proofs),
+        "noworks": cell(target.noworks),
+    }
 
 
-def target_state(target: TargetState) -> Cell:
-    """Return the state and its explanation. The explanation of a hold already says that it is one."""
-    text = model.clean(target.words)
-    if target.is_held_in_space or (target.held_here and target.state != Unscheduled.NO_SHARE):
-        return cell(text, Tone.WARN)
-    name = Span(target.state, STATES.get(target.state, Tone.PLAIN))
-    return Cell((name, Span(f": {text}"))) if text else Cell((name,))
+def waiting(target: TargetState) -> Cell:
+    """Return how many jobs wait, and for how long the queue has not been empty."""
+    if not target.waiting:
+        return EMPTY if target.waiting is None else cell(0, Tone.FAINT)
+    seconds = target.waiting_seconds
+    return Cell(
+        (Span(str(target.waiting)), Span("" if seconds is None else f" for {duration(seconds)}", Tone.FAINT))
+    )
+
+
+def strip(target: TargetState) -> Cell:
+    """Return the last outcomes, the newest on the right. Those that are as they should be stay faint."""
+    signs = (OUTCOMES.get(one.kind, OUTCOMES[Kind.NEUTRAL]) for one in target.outcomes[-OUTCOMES_SHOWN:])
+    return Cell(tuple(Span(sign.glyph * len([*run]), sign.tone) for sign, run in groupby(signs)))
+
+
+def hindrance(target: TargetState) -> str:
+    """Return why a target does not grow: `NO_WORK`, `FAILS` or `UNTAKEN`; empty if nothing hinders it."""
+    if target.failing:
+        return FAILS
+    if target.state == WindowState.EMPTY:
+        return NO_WORK
+    last = next((one.kind for one in reversed(target.outcomes) if one.kind != Kind.NEUTRAL), "")
+    is_probing_again = target.state == WindowState.PROBING and last in {Kind.ERROR, Kind.NOWORK}
+    if target.state != WindowState.BACK_OFF and not is_probing_again:
+        return ""
+    if last == Kind.ERROR:
+        return FAILS
+    return UNTAKEN if target.waiting else NO_WORK
+
+
+def now_cell(target: TargetState) -> Cell:
+    """Return how a target is doing, in a few words."""
+    if (why := hindrance(target)) == UNTAKEN:
+        return cell(why, Tone.BAD)
+    if why:
+        endings: dict[str, str] = {
+            WindowState.BACK_OFF: f", next try in {duration(target.back_off_left_seconds)}",
+            WindowState.PROBING: ", trying again",
+        }
+        return Cell(
+            (Span(why, Tone.STRONG if why == NO_WORK else Tone.BAD), Span(endings.get(target.state, "")))
+        )
+    text = STATES.get(target.state, model.clean(target.state))
+    if target.state == WindowState.OPEN and not target.machines_running + target.machines_starting:
+        text = "no machines"
+    return cell(f"{text}, held here" if target.held_here else text)
 
 
 def own_note(state: SpaceState) -> str:
@@ -138,7 +198,7 @@ def why_no_targets(state: SpaceState) -> str:
     return NO_GOOD_TARGET if state.refused else NO_TARGETS
 
 
-def targets_view(state: SpaceState, now: float) -> View:
+def targets_view(state: SpaceState, now: float, inks: Inks = NO_INKS, *, full: bool = False) -> View:
     """Return the view of all targets; `now` is in Unix seconds."""
     late = model.late_by(state.time, now)
     note = own_note(state)
@@ -146,11 +206,9 @@ def targets_view(state: SpaceState, now: float) -> View:
     domain = common_domain(factory.name for factory in state.factories)
     targets = (
         msgspec.structs.replace(
-            without_repeats(target, common),
-            due=due_of(state, target),
-            last_factory=short_name(target.last_factory, domain),
+            without_repeats(target, common), last_factory=short_name(target.last_factory, domain)
         )
-        for target in by_share(state.targets)
+        for target in by_share(of_whole_space(state))
     )
     warnings = (
         *([f"no machines will start here: {common}"] if common else []),
@@ -159,12 +217,12 @@ def targets_view(state: SpaceState, now: float) -> View:
         *(target.words for target in state.flawed),
     )
     return View(
-        facts=(model.title("targets of space", state.space), model.seen_by(state.factory, state.time)),
+        facts=(model.title("targets of", state.space), model.seen_by(state.factory, state.time)),
         warnings=(*model.staleness(state.factory, state.time, now), *map(model.warning, warnings)),
         tables=(
             Table(
-                columns=TARGET_LIST_COLUMNS,
-                rows=tuple(target_row(target, 1.0, late) for target in targets),
+                columns=FULL_COLUMNS if full else TARGET_LIST_COLUMNS,
+                rows=tuple(target_row(target, 1, late, inks) for target in targets),
                 empty=why_no_targets(state),
             ),
         ),

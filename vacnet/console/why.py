@@ -101,8 +101,7 @@ def _reason(why: Why, reason: Reason) -> str:
 
 
 def _back_off(why: Why) -> str:
-    window = why.window
-    return f"back-off ends in {duration(window.ends_in)}; {window.opener} opened window {window.number}"
+    return f"back-off ends in {duration(why.window.ends_in)}"
 
 
 def waits_without_room(why: Why) -> bool:

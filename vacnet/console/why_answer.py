@@ -6,66 +6,119 @@ It shows only the deciding reason: the first veto of the host or, if there is no
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 
-from vacnet.api.answers import SpaceState
-from vacnet.api.processors import due_of, processors_of
+from vacnet.api.answers import Machines, SpaceState
+from vacnet.api.client import ClientError
+from vacnet.api.processors import of_whole_space, processors_of
 from vacnet.api.rules import HOST_IN_USE, NO_START, Rule, advice_for
+from vacnet.api.space import MachineState, TargetState
 from vacnet.api.why import FactoryCounts, Why
 from vacnet.console import model
-from vacnet.console.space import of_whole_space
+from vacnet.console.targets import FAILS, UNTAKEN, hindrance
 from vacnet.console.why import as_page, proof_steps, waits_without_room
 from vacnet.console.why_room import holder_lines, room_remedy, taking_back_lines
 from vacnet.decide.backoff import WindowState
+from vacnet.outcomes import Kind
 from vacnet.quantities import duration, plural
 
+ENDED_READ = 50
 
-def answer(why: Why, width: int, space: SpaceState | None = None, first_end: float | None = None) -> str:
+
+def last_bad_machine(
+    space: SpaceState, name: str, machines_of: Callable[[str, int], Machines]
+) -> MachineState | None:
+    """Return the last machine of a target that fails or finds none of its jobs, by asking its host."""
+    target = next((one for one in space.targets if one.name == name), None)
+    if target is None or not (hindrance(target) in {FAILS, UNTAKEN} or target.set_aside):
+        return None
+    with suppress(ClientError):  # the answer then has only its code
+        ended = (one for one in machines_of(target.last_factory, ENDED_READ).machines if one.target == name)
+        bad = [one for one in ended if one.outcome in {Kind.ERROR, Kind.NOWORK}]
+        return max(bad, key=lambda one: one.ended or 0.0, default=None)
+    return None
+
+
+def answer(
+    why: Why,
+    width: int,
+    space: SpaceState | None = None,
+    first_end: float | None = None,
+    last: MachineState | None = None,
+) -> str:
     """Return why machines are or are not starting, and what helps.
 
-    `space` tells what the target is due, and `first_end` when a machine of the factory must end (Unix time).
+    `space` tells how the target is doing, `first_end` when a machine of the factory must end (Unix time), and
+    `last` is what `last_bad_machine` has found.
     """
     rules = [reason.rule for reason in (*why.vetoes, why.reason) if reason is not None] or [""]
     if waits_without_room(why):
         rules.insert(
             0, Rule.WINDOW_BACK_OFF if why.window.state == WindowState.BACK_OFF else Rule.QUEUE_EMPTY
         )
-    has_share, standing = _standing(why, space) if space else (False, "")
-    is_elsewhere = space is not None and space.factory != why.factory
-    there = f" --factory {why.factory}" if is_elsewhere else ""
+    target = next((one for one in of_whole_space(space) if one.name == why.target), None) if space else None
+    has_share, standing = _standing(target, space) if space and target else (False, "")
+    there = f" --factory {why.factory}" if space is not None and space.factory != why.factory else ""
     proof = dict(proof_steps(why, width))
-    if space and has_share and rules[0] in HOST_IN_USE:
-        head = f"{why.target} has its share: {standing}"
-        facts, remedies = [("Next", [_next_start(why, rules[0], space.time, first_end)])], []
+    facts: list[tuple[str, Sequence[str]]] = [("Here", proof["Here"])]
+    if space and target and (trouble := _trouble(target, why)):
+        head, remedies = f"{why.target}: {trouble}", _mending(target, last)
+        facts.insert(0, ("Last", [_last_end(target, last, space.time)]))
+    elif space and has_share and rules[0] in HOST_IN_USE:
+        head, remedies = f"{why.target} has its share: {standing}", []
+        facts = [("Next", [_next_start(why, rules[0], space.time, first_end)])]
     else:
-        head = f"{why.target} on {why.factory}: {_verdict(why, rules[0])}"
-        is_paused = why.window.state == WindowState.BACK_OFF and not why.vetoes
-        facts = [
-            ("Here", list(proof["Here"])),
-            ("Window", list(proof["Window"]) if is_paused else []),
-            ("Room", [*holder_lines(why), *taking_back_lines(why)] if not why.vetoes else []),
-            ("Has", [standing]),
-        ]
-        remedies = _remedies(why, rules)
-    where = [f"on {why.factory}:"] if remedies and is_elsewhere else []
+        head, remedies = f"{why.target} on {why.factory}: {_verdict(why, rules[0])}", _remedies(why, rules)
+        room = [*holder_lines(why), *taking_back_lines(why)] if not why.vetoes else []
+        facts += [("Room", room), ("Has", [standing])]
+        remedies = [f"on {why.factory}:", *remedies] if remedies and there else remedies
     steps = [
         *facts,
         ("Queue", proof["Queue"]),
         ("Space", [f"{_machines(why.has)}{_able_factories(why.has)}"]),
-        ("Do", [*where, *remedies, *_queue_remedy(why)]),
+        ("Do", [*remedies, *_queue_remedy(why)]),
         ("More", [f"`vacnet why {why.target}{there} --full` shows every number"]),
     ]
     return as_page(head, steps, width)
 
 
-def _standing(why: Why, space: SpaceState) -> tuple[bool, str]:
+def _trouble(target: TargetState, why: Why) -> str:
+    """Return what is wrong with a target's machines on any host; empty if nothing is, or if it is held."""
+    if target.is_held_in_space or (why.reason is not None and why.reason.rule == Rule.HOLD_HERE):
+        return ""
+    if hindrance(target) == FAILS:
+        return "its machines fail"
+    is_untaken = hindrance(target) == UNTAKEN or (target.set_aside and target.set_aside == target.waiting)
+    return "jobs wait, but its machines find none to take" if is_untaken else ""
+
+
+def _last_end(target: TargetState, last: MachineState | None, now: float) -> str:
+    if last is None:
+        ago = duration(target.last_ago_seconds or 0.0)
+        return f"code {target.last_code}, {ago} ago on {target.last_factory}" if target.last_code else ""
+    return f"`{last.message}`, {duration(now - (last.ended or now))} ago on {last.factory}"
+
+
+def _mending(target: TargetState, last: MachineState | None) -> list[str]:
+    look = f"`vacnet events --target {target.name} --factory {target.last_factory}` lists its machines"
+    if last is not None:
+        look = f"`vacnet logs {last.id} --factory {last.factory}` shows that machine's output"
+    then = [f"once that is mended, `vacnet target wake {target.name}` tries again at once"]
+    if hindrance(target) != FAILS:
+        check = "check that machines may take these jobs, and that work_command counts only those"
+        then = [
+            f"{check}; {then[0]}",
+            *(["further jobs still get machines at once"] if target.set_aside else []),
+        ]
+    return [look if last or target.last_factory else "", *then]
+
+
+def _standing(target: TargetState, space: SpaceState) -> tuple[bool, str]:
     """Return whether a target has its share of the space, and what it has and is due on live hosts."""
-    target = next((one for one in of_whole_space(space) if one.name == why.target), None)
-    counts = processors_of(space)
-    total = counts.in_use + counts.idle
-    if target is None or not total:
+    counts, due = processors_of(space), target.due or 0
+    if not (total := counts.in_use + counts.idle):
         return False, ""
-    due = due_of(space, target)
     words = (
         f"{target.processors} of {plural(total, 'processor')} ({target.processors / total:.0%}, due {due})"
     )
@@ -76,6 +129,8 @@ def _next_start(why: Why, rule: str, now: float, first_end: float | None) -> str
     """Return when a target that has its share gets another machine."""
     if rule != Rule.FIT_NONE:
         return f"another target goes first on {why.factory}"
+    if why.room_likely_in is not None:
+        return f"when a machine ends on {why.factory}, probably in {duration(why.room_likely_in)}"
     latest = f"; the first must within {duration(max(0.0, first_end - now))}" if first_end else ""
     return f"when a machine ends on {why.factory}{latest}"
 
@@ -100,7 +155,7 @@ def _remedies(why: Why, rules: Sequence[str]) -> list[str]:
 def _queue_remedy(why: Why) -> list[str]:
     if why.queue is None or not why.queue.fails_on:
         return []
-    return [f"on {why.queue.fails_on[0]}, `vacnet space` shows why work_command fails"]
+    return ["`vacnet space` shows why work_command fails"]
 
 
 def _machines(counts: Sequence[FactoryCounts]) -> str:

@@ -52,6 +52,8 @@ def holder_lines(why: Why) -> list[str]:
         return []
     holders = [f"{one.target} with {plural(one.processors, 'processor')}" for one in why.holders]
     until = f"; a machine will fit in {duration(why.room_in)} at the latest" if why.room_in else ""
+    if why.room_likely_in is not None:
+        until = f"; a machine will probably fit in {duration(why.room_likely_in)}"
     return [f"taken by machines of {model.summarize_names(holders)}{until}"]
 
 

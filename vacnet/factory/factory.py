@@ -243,7 +243,7 @@ class Factory:
             Path(settings.state_directory), partial(self._warnings.replace, Topic.SNAPSHOTS)
         )
         servers.push_async_callback(snapshots.close)
-        answers = self._answers(snapshots)
+        answers = await self._answers(snapshots)
         control = ControlServer(Path(settings.control.socket), settings.control.group, answers, self._orders)
         await control.start()
         servers.push_async_callback(control.close)
@@ -268,7 +268,7 @@ class Factory:
         self._notify(Notify("factory.started", fields))
         notify_systemd(READY=1, STATUS=f"{plural(machines, 'machine')} adopted")
 
-    def _answers(self, snapshots: Snapshots) -> FactoryAnswers:
+    async def _answers(self, snapshots: Snapshots) -> FactoryAnswers:
         return FactoryAnswers(
             agent=self._agent,
             manager=self._manager,
@@ -279,6 +279,7 @@ class Factory:
             own_addresses=OwnAddresses(self._endpoint.addresses()),
             remote=self._remote,
             troubles=SpaceTroubles(self._agent.gossip.table, self._conditions.check, self._remote.conditions),
+            positions=await snapshots.last_positions(),
             recorder=Recorder(self._agent, self._loop, boot_seconds),
             snapshots=snapshots,
             settings=lambda: self.settings,

@@ -180,11 +180,6 @@ def _space_processors_used(scrape: Scrape) -> Samples:
     return [((name,), processors) for name, processors in (used | in_use_by_target(scrape.space)).items()]
 
 
-def _target_positions(scrape: Scrape) -> Samples:
-    names = sorted(target.name for target in scrape.space.targets)
-    return [((name,), position) for position, name in enumerate(names, 1)]
-
-
 def _target_states(scrape: Scrape) -> Samples:
     return [
         ((target.name, state), float(target.state == state))
@@ -339,7 +334,9 @@ METRICS: tuple[MetricSpec, ...] = (
     MetricSpec(
         "vacnet_space_processors_due",
         "The target's share of the processors that machines have or could have now.",
-        lambda scrape: [((one.name,), due_of(scrape.space, one)) for one in scrape.space.targets],
+        lambda scrape: [
+            ((one.name,), due_of(processors_of(scrape.space), one)) for one in scrape.space.targets
+        ],
         ("target",),
     ),
     MetricSpec(
@@ -349,11 +346,10 @@ METRICS: tuple[MetricSpec, ...] = (
         _space_processors,
         ("state",),
     ),
-    MetricSpec(
+    _per_target(
         "vacnet_space_target_position",
-        "The target's position by name, from 1. It gives the target its colour in Grafana.",
-        _target_positions,
-        ("target",),
+        "The target's position, from 1. It gives the target its colour, and stays when others are added.",
+        "position",
     ),
     _per_target(
         "vacnet_space_share_ratio",

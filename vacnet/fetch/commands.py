@@ -25,6 +25,8 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks, in_own_thread
 
+_USUAL_PATH = re.compile(r"(?<!\S)/(?:data|etc|home|mnt|opt|run|scratch|srv|tmp|usr|var)(?:/[\w.+-]*)+(?!\S)")
+"""The name of a file is no secret, and an error says little without it."""
 BYTES_MAX = 1 << 16
 CHECK_SECONDS = 5.0
 """How long to wait for the file system of a program."""
@@ -165,7 +167,7 @@ def program_of(line: str) -> str:
 
 def secrets_in(line: str) -> set[str]:
     """Return the arguments of a command, and their parts that may be a password, as in a URL or `-pWORD`."""
-    arguments = shlex.split(line)[1:]
+    arguments = [_USUAL_PATH.sub("", argument) for argument in shlex.split(line)[1:]]
     parts = {part for argument in arguments for part in re.split(r"[\s=:@/&?,;'\"]", argument)}
     values = {part[2:] for part in parts if re.match(r"-\w", part)}
     return {

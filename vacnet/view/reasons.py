@@ -253,44 +253,23 @@ def _no_room(check: StartCheck) -> str:
 
 
 def _back_off(check: StartCheck) -> str:
-    window = check.target.status.window
-    return (
-        f"back-off ends in {_until(check, window.ends_at())}; {window.opener} opened window {window.number}"
-    )
+    return f"back-off ends in {_until(check, check.target.status.window.ends_at())}"
 
 
 def _in_line(check: StartCheck) -> str:
     claim = check.target.claim
-    place = f"number {claim.turn.rank + 1} of {claim.candidates}"
-    words = f"this factory is {place} in line for ticket {claim.turn.ticket}"
+    words = f"this factory is number {claim.turn.rank + 1} of {claim.candidates} in line for the next machine"
     if check.host.contact.met and claim.due > check.now:
         words += f"; waiting {_until(check, claim.due)} so that isolated hosts do not all probe at once"
     return words
 
 
-def _claimed(check: StartCheck) -> str:
-    return (
-        f"this factory has claimed ticket {check.target.claim.ticket} and will start a machine shortly "
-        "unless another factory gets there first"
-    )
-
-
-def _not_drawn(check: StartCheck) -> str:
-    return f"each second, this factory's chance of starting a machine is {_numbers(check)['chance']:.3g}"
-
-
 def _chosen(check: StartCheck) -> str:
     claim = check.target.claim
     if claim.claimed_at is None:
-        ticket = int(_numbers(check)["ticket"])
-        return "this factory starts a machine" + (f" with ticket {ticket}" if ticket >= 0 else "")
-    right = f"the right to start {plural(claim.machines, 'machine')}"
-    what = right if claim.open else f"ticket {claim.ticket} for a machine"
-    return f"this factory has claimed {what} with {plural(claim.processors, 'processor')}"
-
-
-def _numbers(check: StartCheck) -> Mapping[str, float | int | str]:
-    return check.target.reason.numbers if check.target.reason else {}
+        return "this factory starts a machine"
+    machines, processors = plural(claim.machines, "machine"), plural(claim.processors, "processor")
+    return f"this factory is about to start {machines} with {processors}"
 
 
 EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
@@ -329,11 +308,11 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.CAP_CLAIMED: (
         "this factory will start a machine in a moment, unless other factories start enough first"
     ),
-    Rule.TICKET_NONE_FREE: "no free tickets; each machine that finds work adds more",
+    Rule.TICKET_NONE_FREE: "enough machines are looking for work; each that finds some lets more start",
     Rule.TICKET_WAITING: _in_line,
     Rule.TICKET_READY_TO_CLAIM: _in_line,
-    Rule.TICKET_CLAIMED: _claimed,
-    Rule.OPEN_NOT_DRAWN: _not_drawn,
+    Rule.TICKET_CLAIMED: "this factory will start a machine shortly, unless another gets there first",
+    Rule.OPEN_NOT_DRAWN: "hosts take turns at random, so that not too many machines look for work at once",
     Rule.CHOICE_PAUSE: "this factory could start a machine, but it waits a moment between two choices",
     Rule.CHOICE_KEPT: "this factory could start a machine, but the target it is keeping room for comes first",
     Rule.SHARE_OTHER: "another target was chosen this time; this factory will choose again in a moment",

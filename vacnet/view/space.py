@@ -279,16 +279,17 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         if status.state is WindowState.BACK_OFF:
             left = duration(max(0.0, status.window.ends_at() - self.now))
             who = first_in_line(status)
-            probes = f", then {who} probes first" if who else ""
+            probes = f", then host {who} tries first" if who else ""
             return f"{self._why_back_off(target)}; {left} left{probes}"
         if status.state is WindowState.PROBING:
             return _explain_probing(target)
         cap = describe_cap(status)
         if status.state is WindowState.GROWING:
-            taken = f"{status.taken.bit_count()} of {status.available} tickets taken"
-            words = f"{plural(status.proofs, 'machine')} found work, {taken}"
+            words = f"{plural(status.proofs, 'machine')} found work; each that does lets more start"
         elif not status.machines_running + status.machines_starting:
             words = "no machine is running"
+        elif status.waiting is not None:  # most have a job, although their age does not prove it yet
+            words = f"{plural(status.machines_running + status.machines_starting, 'machine')} running"
         else:
             found = plural(status.proven_running, "running machine")
             words = f"{found} found work, {status.unproven} still looking"
@@ -335,9 +336,9 @@ def _explain_absence(member: Member, state: Liveness) -> str:
 
 def _explain_probing(target: ScheduledTarget) -> str:
     if target.status.taken & 1:
-        return "a probe is running"
+        return "one machine is looking for work"
     who = _next_prober(target)
-    return f"{who} probes next" if who else "no factory can probe right now"
+    return f"host {who} tries next" if who else "no host can try right now"
 
 
 def _next_prober(target: ScheduledTarget) -> str:

@@ -45,6 +45,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
     )
     lacks_room = target.reason is not None and target.reason.rule == Rule.FIT_NONE
     counts = tuple(_counts(report, status, now) for report in (own, *target.space.others()))
+    likely = scheduler.capacity.room_likely_in(target, now) if lacks_room else math.inf
     order = _host_order(scheduler, target, now)
     return Why(
         target=name,
@@ -65,6 +66,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         choice_ago=None if scheduler.choice is None else now - scheduler.chosen_at,
         holders=_holders(scheduler, name, now) if lacks_room else (),
         room_in=scheduler.capacity.room_in(target, now) if lacks_room else None,
+        room_likely_in=likely if math.isfinite(likely) else None,
         queue=queue_of(target, scheduler.members(now).rule_version, now),
     )
 

@@ -35,7 +35,7 @@ def test_the_targets_of_an_older_release_have_no_more_than_is_in_use():
     targets = (make_target("x", processors=21), make_target("y", processors=7))
     old = make_view((make_factory("a"),), targets)
     assert in_use_by_target(old) == {"x": 10.5, "y": 3.5}
-    assert due_of(old, targets[0]) == 8
+    assert due_of(count_processors(old.factories), targets[0]) == 8
 
 
 def test_only_the_back_off_of_a_target_that_had_processors_is_marked():

@@ -192,3 +192,8 @@ def test_the_wheel_has_every_file_that_is_listed(vacnet):
 def test_sudo_is_not_suggested_to_root(monkeypatch, user):
     monkeypatch.setattr("os.geteuid", lambda: user)
     wording.check(or_sudo("choose another path"))
+
+
+def test_a_folder_is_copied_with_all_its_files(vacnet, tmp_path):
+    assert vacnet("files", "examples/batch", "--directory", tmp_path).returncode == Exit.OK
+    assert {path.name for path in (tmp_path / "examples/batch").iterdir()} == {"vacnet.toml", "worker"}

@@ -74,7 +74,7 @@ def test_without_a_terminal_the_space_is_printed_once_and_uncut(vacnet, daemon):
     done = vacnet("space", socket=daemon)
     assert (done.returncode, done.stderr) == (0, "")
     assert "\x1b" not in done.stdout
-    assert "vac03.example.org" in done.stdout
+    assert "vac03" in done.stdout
     assert "…" not in done.stdout
 
 

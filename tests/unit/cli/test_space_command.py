@@ -70,7 +70,7 @@ def test_an_idle_space_is_not_waited_for(vacnet, short_path):
         done = vacnet("space", "--until", "idle", socket=socket)
     assert done.returncode == 0
     wording.check(done.stderr)
-    assert done.stdout.startswith("space vac.example.org")
+    assert done.stdout.startswith("vac.example.org")
 
 
 def test_a_first_question_without_an_answer_fails_as_everywhere(vacnet):

@@ -7,9 +7,12 @@ import pytest
 from msgspec.structs import replace
 
 from tests import wording
+from tests.support.answer_builders import make_machine
 from tests.support.scenes import HEALTHY, NOW
-from vacnet.api.answers import DecisionState
+from vacnet.api.answers import DecisionState, Machines
+from vacnet.api.client import ClientError
 from vacnet.api.rules import ADVICE, NO_START, Decision, Reason
+from vacnet.api.space import OutcomeState
 from vacnet.api.why import (
     Candidate,
     FactoryCounts,
@@ -21,7 +24,7 @@ from vacnet.api.why import (
     WindowFacts,
 )
 from vacnet.console.why import past, proof
-from vacnet.console.why_answer import answer
+from vacnet.console.why_answer import answer, last_bad_machine
 from vacnet.decide.shares import Choice, Contender, Deficit, Quota
 from vacnet.decide.tickets import NO_CAP
 
@@ -247,7 +250,7 @@ def test_each_obstacle_has_its_remedy():
 def test_back_off_decides_before_lack_of_room():
     shown = steps(answer(replace(IDLE, reason=Reason("idle", "fit.none", "full")), 100))
     alone = steps(answer(IDLE, 100))
-    assert (shown["Window"], shown["Do"]) == (alone["Window"], alone["Do"])
+    assert shown["Do"] == alone["Do"]
     assert shown["Here"] == alone["Here"].replace("(window.back-off)", "full (fit.none)")
 
 
@@ -314,4 +317,25 @@ def test_a_target_with_its_share_on_a_full_host_needs_nothing(processors, is_wel
     why = replace(IDLE, window=window, reason=Reason(IDLE.target, "fit.none", "no room"))
     text = answer(why, 100, replace(HEALTHY, targets=(target,)), NOW + 600)
     assert ("Next" in steps(text), "Here" in steps(text)) == (is_well, not is_well)
+    wording.check(text)
+
+
+@pytest.mark.parametrize("answers", [True, False], ids=["its host answers", "it does not"])
+@pytest.mark.parametrize(
+    ("kind", "message", "waiting"), [("error", "600 token expired", None), ("nowork", "300 no tasks", 10)]
+)
+def test_a_target_that_gets_nothing_done_shows_its_last_message(kind, message, waiting, answers):
+    code, host = int(message[:3]), NAMES[1]
+    ends = (OutcomeState(kind=kind, code=code, factory=host, ago_seconds=3.0),)
+    target = replace(HEALTHY.targets[0], name="idle", state="back-off", outcomes=ends, waiting=waiting)
+    space = replace(HEALTHY, targets=(replace(target, last_factory=host, last_code=code),))
+    machine = make_machine(1, "idle", "ended", ended=NOW - 3, factory=host, outcome=kind, message=message)
+
+    def machines_of(factory, _ended):
+        if not answers:
+            raise ClientError("remote.no-answer", "no answer")
+        return Machines(factory=factory, time=NOW, machines=(machine,) * (factory == host))
+
+    text = answer(IDLE, 100, space, last=last_bad_machine(space, "idle", machines_of))
+    assert (message in text, f"logs {machine.id} --factory {host}" in text) == (answers, answers)
     wording.check(text)

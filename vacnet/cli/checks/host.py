@@ -97,8 +97,7 @@ def _check_limits(host: InspectedHost) -> Iterator[Finding]:
         )
     lines = host.read("proc/self/status").splitlines()
     bounding = next((int(line.split()[1], 16) for line in lines if line.startswith("CapBnd:")), -1)
-    has_engines = not host.settings.openstack.cloud
-    if has_engines and os.geteuid() == 0 and not bounding >> CAP_SYS_RESOURCE & 1:
+    if _may_use_engines(host) and os.geteuid() == 0 and not bounding >> CAP_SYS_RESOURCE & 1:
         yield warning(
             "host.no-capability",
             "this container lacks CAP_SYS_RESOURCE, so Podman and other engines that raise resource limits "
@@ -106,6 +105,15 @@ def _check_limits(host: InspectedHost) -> Iterator[Finding]:
             "start the container with `--cap-add SYS_RESOURCE`, or run the factory and the engines "
             "outside it",
         )
+
+
+def _may_use_engines(host: InspectedHost) -> bool:
+    """Return whether anything but processes may run here. A pipe may bring any kind of machine."""
+    settings = host.settings
+    has_only_processes = {one.machine_model for one in settings.targets} == {
+        Model.PROCESS
+    } and not settings.pipes
+    return not (settings.openstack.cloud or has_only_processes)
 
 
 def _check_kvm(host: InspectedHost) -> Iterator[Finding]:
@@ -224,6 +232,8 @@ def _check_cgroups(host: InspectedHost) -> Iterator[Finding]:
     cgroups = host.root / "sys/fs/cgroup"
     if host.read("sys/fs/cgroup/cgroup.controllers"):
         yield good("cgroups.v2", "version 2")
+    elif (cgroups / "unified").is_dir() and not _may_use_engines(host):
+        yield good("cgroups.hybrid", "hybrid mode")
     elif (cgroups / "unified").is_dir():
         yield warning(
             "cgroups.hybrid",

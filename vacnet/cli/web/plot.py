@@ -15,7 +15,7 @@ from vacnet.api.client import Client, ClientError
 from vacnet.api.timeline import Timeline
 from vacnet.console.plot import svg
 from vacnet.console.plot.axes import DAY, HOUR
-from vacnet.console.plot.colours import palette_for
+from vacnet.console.plot.colours import palette_of
 from vacnet.console.plot.stack import By
 
 RANGES = {"1h": HOUR, "24h": DAY, "7d": 7 * DAY, "30d": 30 * DAY, "90d": 90 * DAY}
@@ -45,7 +45,7 @@ class PlotHandler:
                 space, timeline = await asyncio.to_thread(self._ask, seconds)
             except ClientError as error:
                 raise web.HTTPServiceUnavailable(text=str(error)) from error
-        palette = palette_for({target.name: target.share for target in space.targets}, timeline)
+        palette = palette_of(space.targets, timeline)
         picture = svg.plot_svg(timeline, palette, space.space, by=by, dark=dark, size=size)
         return web.Response(text=picture, content_type="image/svg+xml", headers={"Cache-Control": "no-store"})
 

@@ -7,7 +7,8 @@ opens when it arrives. Each `action_` method belongs to a key in `keys.KEYS`.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import ClassVar
 
 import msgspec
@@ -20,10 +21,10 @@ from vacnet.api.history import EventState
 from vacnet.api.space import FactoryState, MachineState, TargetState
 from vacnet.console import factories, model, targets, why, why_answer
 from vacnet.console.dashboard import keys, rows
-from vacnet.console.dashboard.data import MachinesAnswer, Scope
+from vacnet.console.dashboard.data import MachinesAnswer, Scope, Source
 from vacnet.console.dashboard.pane import OVERVIEW, LinePopup, Pane, TextPopup
-from vacnet.console.dashboard.screen import SpaceScreen, alarms, domain_of
-from vacnet.console.needs import SIGNS, needs_of
+from vacnet.console.dashboard.screen import SpaceScreen
+from vacnet.console.needs import SIGNS
 
 ENDED_SHOWN = 50
 LOG_LINES = 500
@@ -68,6 +69,12 @@ class Dashboard(SpaceScreen):
         self.show_panes()
         self.poll_machines()
         self.draw()
+
+    def action_all_machines(self) -> None:
+        if self.snapshot is self.live and self.live.machines.scope != Scope():
+            self.live.machines = MachinesAnswer(scope=Scope())
+        self.action_pane("machines")
+        self.update_panes()
 
     def action_overview(self) -> None:
         """Go to the first screen, which has neither filters nor an enlarged pane."""
@@ -149,7 +156,7 @@ class Dashboard(SpaceScreen):
             self.live.machines = MachinesAnswer(scope=scope)
         elif shown != scope:
             leave = "press t to return to the present" if self._is_past() else "press z to unfreeze"
-            self.show_message(f"this snapshot shows only {shown}'s machines; for others, {leave}")
+            self.show_message(f"this snapshot shows only the machines of {shown}; for others, {leave}")
         self._came_from, self._came_from_overview = self.active, False
         self.action_pane("machines")
         self.update_panes()
@@ -238,7 +245,7 @@ class Dashboard(SpaceScreen):
 
     # --- reading more -------------------------------------------------------------------------------------
 
-    def action_why(self) -> None:
+    def action_why(self, full: bool = False) -> None:  # noqa: FBT001, FBT002 (textual passes it by position)
         """Show why machines of the selected target are or are not starting."""
         target, width = self._selected_target(), self._popup_width()
         if target is None:
@@ -246,13 +253,15 @@ class Dashboard(SpaceScreen):
         elif self._is_past():
             at = int(self.travel.made)
             self._open(f"why {target}", lambda: why.past(self.source.decision(at), target, width))
+        elif full:
+            self._open(f"why {target}", lambda: why.proof(self.source.why(target).why, width))
         else:
             self._open(f"why {target}", lambda: self._why_text(target, width))
 
     def _why_text(self, target: str, width: int) -> str:
-        """Return the plain answer, and every number below it."""
-        found = self.source.why(target).why
-        return f"{why_answer.answer(found, width, self.snapshot.space)}\n\n{why.proof(found, width)}"
+        found, state = self.source.why(target).why, self.snapshot.space
+        last = why_answer.last_bad_machine(state, target, self.source.machines_of)
+        return why_answer.answer(found, width, state, last=last)
 
     def _popup_width(self) -> int:
         return max(40, self.size.width - 4)
@@ -273,13 +282,14 @@ class Dashboard(SpaceScreen):
         machine = self.pane.listing.selected
         if not isinstance(machine, MachineState) or self._is_simulated("its machines have no logs"):
             return
-        if self._is_elsewhere(machine.factory):
-            command = shlex.join(("vacnet", "logs", machine.id, "--tail", str(LOG_LINES), "-f"))
-            self._open_text(f"log of {machine.name}", _run_elsewhere_hint(machine.factory, command))
+        if not self._can_reach(machine.factory):
+            command = shlex.join(("vacnet", "logs", machine.id, "--factory", machine.factory, "-f"))
+            self._open_text(f"log of {machine.name}", _run_hint(command))
             return
 
         def log() -> str:
-            data = self.source.log_tail(machine.id, LOG_LINES)
+            with self._source_at(machine.factory, ("logs", machine.id)) as source:
+                data = source.log_tail(machine.id, LOG_LINES)
             return data.decode("utf-8", "backslashreplace").strip("\n")
 
         self._open(f"last lines of {machine.name}'s log", log, at_end=True)
@@ -295,11 +305,7 @@ class Dashboard(SpaceScreen):
 
     def action_warnings(self) -> None:
         """Show all needs in full, because the screen has room for only a few."""
-        state = self.snapshot.space
-        needs = (
-            *alarms(self.snapshot, self.mode, self.options.clock()),
-            *needs_of(state, domain_of(state), folded=False),
-        )
+        needs = self.needs(folded=False)
         text = "\n\n".join(model.clean(f"{SIGNS[one.urgency].text} {one.who}: {one.text}") for one in needs)
         text = model.ascii_only(text) if self.options.ascii_signs else text
         self._open_text("What needs you", text or "Nothing needs you.")
@@ -324,9 +330,17 @@ class Dashboard(SpaceScreen):
             self.show_message(f"this space is simulated, so {consequence}")
         return self.options.simulated
 
-    def _is_elsewhere(self, factory: str) -> bool:
-        """Return whether a log or an order is possible only on that factory's own host."""
-        return self.options.observes or factory not in {"", self.snapshot.here}
+    def _can_reach(self, factory: str) -> bool:
+        """Return whether a factory's logs can be read from this screen, and orders be given to it."""
+        is_here = factory in {"", self.snapshot.here}
+        return not self.options.observes and (is_here or self.options.reach is not None)
+
+    def _source_at(self, factory: str, arguments: Sequence[str]) -> AbstractContextManager[Source]:
+        """Connect to a factory; only a worker's thread may wait for that."""
+        if self.options.reach is None or factory in {"", self.snapshot.here}:
+            return nullcontext(self.source)
+        self.call_from_thread(self.notify, model.clean(f"asking {factory} by ssh"), timeout=2, markup=False)
+        return self.options.reach(factory, arguments)
 
     def _open_text(self, title: str, text: str) -> None:
         self.push_screen(TextPopup(title, text))
@@ -422,15 +436,15 @@ class Dashboard(SpaceScreen):
         """Ask for a reason and give the order, or show the command to run."""
         if self._is_simulated("you cannot hold, drain or stop anything"):
             return
-        if self._is_elsewhere(order.where):
+        if not self._can_reach(order.where):
             self._open_text(
-                order.title, _run_elsewhere_hint(order.where or self.snapshot.here, order.command())
+                order.title, _run_hint(order.command(""), "" if order.where else self.snapshot.here)
             )
             return
         if not self.options.write:
             writing = shlex.join(("vacnet", "space", "--write", *self.options.asked))
             hint = f"This screen is read-only. Use `{writing}`, or run"
-            command = f"{order.command()} {shlex.join(self.options.asked)}".rstrip()
+            command = f"{order.command(self.snapshot.here)} {shlex.join(self.options.asked)}".rstrip()
             self._open_text(order.title, f"{hint}\n\n    {command}")
             return
 
@@ -438,9 +452,14 @@ class Dashboard(SpaceScreen):
             is_missing = order.needs_reason and not reason
             return "Give a reason so that others know why this was done." if is_missing else ""
 
+        def send(reason: str) -> str:
+            arguments = (*order.arguments[1:], *([f"--reason={reason}"] if order.needs_reason else []))
+            with self._source_at(order.where, arguments) as source:
+                return order.give(source, reason)
+
         def give(reason: str | None) -> None:
             if reason is not None:
-                self._open(order.title, lambda: order.give(self.source, reason))
+                self._open(order.title, lambda: send(reason))
 
         prompt = f"{order.consequence}{' Your reason:' if order.needs_reason else ''}"
         self.push_screen(LinePopup(order.title, prompt, check), give)
@@ -451,15 +470,11 @@ class Dashboard(SpaceScreen):
 
 def _legend() -> Iterator[str]:
     """Yield the meaning of each symbol in the panes."""
-    yield f"{'needs':<12}{model.ERROR} broken   ! look at it   {model.DRAINING} intended, or passes by itself"
+    yield f"{'needs':<12}{model.ERROR} broken   ! look at it   ? not known   {model.DRAINING} intended"
     yield f"{'targets':<12}{'   '.join(cell.text for cell in targets.target_legend())}"
-    names: dict[str, list[str]] = {}
-    for status in reversed(factories.STATUSES):
-        names.setdefault(status.glyph, []).append(status.name)
-    for number, (glyph, statuses) in enumerate(names.items()):
-        yield f"{'' if number else 'factories':<12}{glyph} {', '.join(statuses)}"
-    yield f"{'':<12}{factories.HIGH} high load   ? last known value, out of date"
+    yield f"{'hosts':<12}{model.NEUTRAL} idle   {model.HATCHED} drained or blocked   {model.CROSSED} silent"
+    yield f"{'':<12}after a number: {factories.HIGH} high load   ? last known value, out of date"
 
 
-def _run_elsewhere_hint(factory: str, command: str) -> str:
-    return f"This cannot be done from here. On {factory}, run\n\n    {command}"
+def _run_hint(command: str, host: str = "") -> str:
+    return f"This screen cannot do that. In a terminal{f' on {host}' if host else ''}, run\n\n    {command}"

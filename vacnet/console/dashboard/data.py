@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import statistics
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 import msgspec
 from msgspec.structs import replace
@@ -26,6 +26,7 @@ from vacnet.api.answers import (
     Machines,
     PastState,
     Peers,
+    SpaceMachines,
     SpaceState,
     StopOrder,
     Stopped,
@@ -35,16 +36,17 @@ from vacnet.api.client import ClientError
 from vacnet.api.history import EventState
 from vacnet.api.space import MachineState
 from vacnet.console import model
+from vacnet.console.dashboard.history import OLDER_RELEASE
 from vacnet.console.dashboard.rows import decision_event
+from vacnet.console.machines import missing_hosts
 from vacnet.problems import Problem, ProblemError
 
 EVENTS_KEPT = 1_000
 """How many events the dashboard keeps; `vacnet events` shows all."""
 FACTORIES_ASKED_MAX = 16
-"""How many factories are asked for the machines of a target, because each is asked over the network.
-
-The heading says how many were not asked.
-"""
+"""How many factories are asked for their machines if the source cannot ask all; the heading says so."""
+MACHINES_PER_SECOND = 500
+"""How many machines the dashboard asks for, on average."""
 
 
 class Source(Protocol):
@@ -90,15 +92,23 @@ class Source(Protocol):
         """Hold a target, or release it."""
 
 
+@runtime_checkable
+class SpaceMachinesSource(Protocol):
+    """A source that asks all factories for their machines by itself."""
+
+    def space_machines(self, ended: int = 0) -> SpaceMachines:
+        """Return the machines of all live factories."""
+
+
 class Scope(msgspec.Struct, frozen=True):
-    """Which machines are shown: those of a factory, or those of a target on all factories that run it."""
+    """Which machines are shown: those of a factory, those of a target, or else all."""
 
     factory: str = ""
     target: str = ""
 
     def __str__(self) -> str:
         """Return the name of the factory or target, for a heading."""
-        return self.factory or self.target
+        return self.factory or self.target or "all hosts"
 
 
 class MachinesAnswer(msgspec.Struct, frozen=True, kw_only=True):
@@ -142,6 +152,7 @@ class Poller:
         self.ended = 0
         """How many ended machines to ask for as well."""
         self._busy: set[str] = set()
+        self._machines_wanted = ""
         self._serial = 0
         self._decided = 0.0
 
@@ -157,7 +168,12 @@ class Poller:
         await self._unless_busy("events", self._events)
 
     async def machines(self) -> None:
-        await self._unless_busy(f"machines {self.snapshot.machines.scope} {self.ended}", self._machines)
+        """Ask for machines; if there are many, less often, because every host has to send them."""
+        wanted, answer = f"machines {self.snapshot.machines.scope} {self.ended}", self.snapshot.machines
+        due = (answer.asked_at or 0.0) + len(answer.machines) // MACHINES_PER_SECOND
+        if wanted != self._machines_wanted or self._clock() >= due:
+            self._machines_wanted = wanted
+            await self._unless_busy(wanted, self._machines)
 
     async def _unless_busy(self, kind: str, request: Callable[[], Awaitable[None]]) -> None:
         if kind in self._busy:
@@ -224,12 +240,27 @@ class Poller:
         Raises:
             ClientError: no factory answered.
         """
-        factories = [scope.factory]
-        if scope.target:
-            why = (await asyncio.to_thread(self.source.why, scope.target)).why
-            factories = [
-                one.factory for one in why.has if one.live and one.machines_running + one.machines_starting
-            ]
+        if not scope.factory and isinstance(self.source, SpaceMachinesSource):
+            try:
+                found = await asyncio.to_thread(self.source.space_machines, self.ended)
+            except ClientError as error:
+                if error.problem.code not in OLDER_RELEASE:
+                    raise
+            else:
+                missing = "; ".join(missing_hosts(found, ""))
+                return [found], Problem("machines.incomplete", missing) if missing else None
+        return await self._ask_each([scope.factory] if scope.factory else self._hosts_with(scope.target))
+
+    def _hosts_with(self, target: str) -> list[str]:
+        """Return the live factories that may have machines of a target, or of any."""
+        live = (one for one in self.snapshot.space.factories if one.is_live)
+        return [
+            one.name
+            for one in live
+            if not target or one.processors_by_target is None or target in one.processors_by_target
+        ]
+
+    async def _ask_each(self, factories: Sequence[str]) -> tuple[list[Machines], Problem | None]:
         left = len(factories) - FACTORIES_ASKED_MAX
         asked = (
             asyncio.to_thread(self.source.machines_of, factory, self.ended)
@@ -241,9 +272,9 @@ class Poller:
         for error in errors:
             if not answers or not isinstance(error, ClientError):
                 raise error
-        missing = [f"machines on {quantities.plural(left, 'more factory')} not shown"] if left > 0 else []
+        missing = [f"machines on {quantities.plural(left, 'more host')} not shown"] if left > 0 else []
         if errors:
-            whole = quantities.plural(len(results), "factory")
+            whole = quantities.plural(len(results), "host")
             missing.append(f"machines on {len(errors)} of {whole} not shown: {errors[0]}")
         return answers, Problem("machines.incomplete", "; ".join(missing)) if missing else None
 

@@ -10,17 +10,17 @@ from typing import Protocol, runtime_checkable
 from vacnet.api.answers import SpaceState
 from vacnet.api.client import ClientError
 from vacnet.api.timeline import POINTS_MAX, Mark, Sample, Timeline, marks_between, point_of, timeline_of
+from vacnet.quantities import DAY, HOUR, MINUTE
 
-HOUR, DAY = 3600, 86_400
-RANGES = {
-    HOUR: "hour",
-    6 * HOUR: "6 hours",
-    DAY: "24 hours",
-    3 * DAY: "3 days",
-    7 * DAY: "7 days",
-    30 * DAY: "30 days",
-    90 * DAY: "90 days",
-}
+RANGES = (5 * MINUTE, 15 * MINUTE, HOUR, 6 * HOUR, *(days * DAY for days in (1, 3, 7, 30, 90)))
+"""What the user can choose."""
+FITTING_RANGES = (
+    *(minutes * MINUTE for minutes in (1, 2, 3, 5, 7, 10, 15, 20, 30, 45, 60, 90)),
+    *(hours * HOUR for hours in (2, 3, 4, 6, 9, 12, 18, 24)),
+)
+"""Until then, the shortest of these that shows all there is."""
+FITS_MAX = 4
+"""Each range tells more exactly when the data begins."""
 SAMPLE_SECONDS = 10.0
 SAMPLES_MAX = 8_640
 """A day."""
@@ -64,8 +64,8 @@ class History:
 
     def zoom(self, by: int) -> None:
         """Choose the next longer range, or the next shorter one."""
-        ranges = list(RANGES)
-        self.seconds = ranges[max(0, min(len(ranges) - 1, ranges.index(self.seconds) + by))]
+        beyond = [seconds for seconds in RANGES if (seconds - self.seconds) * by > 0]
+        self.seconds = (min if by > 0 else max)(beyond, default=self.seconds)
         self._is_chosen = True
 
     def include(self, at: float) -> None:
@@ -87,7 +87,7 @@ class History:
         seconds, points, at = self._asked
         if self._is_busy or not self.points:
             return False
-        is_old = abs(self._clock() - at) >= min(RENEW_SECONDS, self.seconds / self.points / 4)
+        is_old = abs(self._clock() - at) >= max(1.0, min(RENEW_SECONDS, self.seconds / self.points / 4))
         return is_old or (seconds, points) != (self.seconds, self.points)
 
     async def renew(self, state: SpaceState) -> None:
@@ -98,7 +98,9 @@ class History:
         self._asked = (self.seconds, self.points, self._clock())
         try:
             timeline = await self._fetch(state)
-            if not self._is_chosen and (seconds := _fitting_range(timeline)) != self.seconds:
+            for _ in range(FITS_MAX):
+                if self._is_chosen or (seconds := _fitting_range(timeline)) == self.seconds:
+                    break
                 self.seconds, self._asked = seconds, (seconds, *self._asked[1:])
                 timeline = await self._fetch(state)
             self.timeline = timeline
@@ -126,4 +128,11 @@ def _fitting_range(timeline: Timeline) -> int:
     points = timeline.points
     first = next((index for index, point in enumerate(points) if point), len(points))
     known = (len(points) - first + 1) * timeline.step_seconds
-    return next((seconds for seconds in RANGES if known <= seconds < DAY), DAY)
+    return next((seconds for seconds in FITTING_RANGES if known <= seconds), DAY)
+
+
+def range_in_words(seconds: int) -> str:
+    """Return what follows `last`: `hour`, `24 hours`, `3 days`."""
+    units = ((DAY, "day"), (HOUR, "hour")) if seconds > DAY else ((HOUR, "hour"),)
+    size, unit = next(((size, unit) for size, unit in units if seconds % size == 0), (MINUTE, "minute"))
+    return unit if seconds == size else f"{seconds // size} {unit}s"

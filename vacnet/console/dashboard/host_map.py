@@ -5,39 +5,29 @@ A host gets its name and a bar if there is room, else one cell, else a cell toge
 
 from __future__ import annotations
 
-import bisect
 import functools
-import itertools
 import math
-import operator
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 import msgspec
 from rich.cells import cell_len
 from rich.text import Text
 
-from vacnet.api.processors import count_processors
 from vacnet.api.space import FactoryState
 from vacnet.console import model
+from vacnet.console.bars import IDLE, IN_USE, host_bar
+from vacnet.console.factories import HostLook
 from vacnet.console.host_names import common_domain, natural_key, short_name
+from vacnet.console.model import Ink
 from vacnet.console.needs import SIGNS, Urgency
-from vacnet.console.plot.cells import DRAINED, IDLE, SILENT
-from vacnet.console.plot.colours import Palette
-from vacnet.console.table import STYLES
+from vacnet.console.table import STYLES, inked
 
 BAR_WIDTHS = (16, 12, 10, 8, 6, 5, 4, 3, 2)
-NARROW_BAR = 2
-"""Up to this width, the sign of a host that needs somebody covers the start of its bar."""
-BLOCK = model.LEVELS[6]
-"""Lower than a line, so that the bars of two lines stay apart."""
+GAP = "  "
+"""Between two hosts. It is wider than what is between a name and its bar, so that the eye pairs those."""
 SHORT_LABEL = 8
 """Names up to this length are shown in full if there is room."""
-
-Ink = tuple[str, str]
-"""A character and its style."""
-IN_USE: Ink = (BLOCK, "dim")
-"""For processors whose target is not known."""
 
 
 class HostNames(msgspec.Struct, frozen=True):
@@ -79,7 +69,7 @@ class Grid(msgspec.Struct, frozen=True):
 
 
 def _tile_width(label: int, bar: int) -> int:
-    return label + (bar > NARROW_BAR) + bar + 1
+    return label + 1 + bar + len(GAP)
 
 
 def grid_for(names: HostNames, width: int, lines_max: int) -> Grid:
@@ -89,28 +79,14 @@ def grid_for(names: HostNames, width: int, lines_max: int) -> Grid:
         is_whole = names.longest <= SHORT_LABEL and bar >= SHORT_LABEL
         for prefix in ("", names.prefix) if is_whole else (names.prefix,):
             label = names.longest - cell_len(prefix)
-            columns = width // _tile_width(label, bar)
+            columns = (width + len(GAP)) // _tile_width(label, bar)
             if columns * lines_max >= count:
                 return Grid(columns, math.ceil(count / columns), bar, label, prefix)
     per_tile = math.ceil(count / (width * lines_max))
     return Grid(width, math.ceil(count / per_tile / width), hosts_per_tile=per_tile)
 
 
-def ink_of(palette: Palette, target: str, *, ascii_signs: bool) -> Ink:
-    """Return what a target's processors are drawn with."""
-    colour = palette.colour(target)
-    return (BLOCK if colour and not ascii_signs else palette.letter(target)), colour
-
-
-class Look(msgspec.Struct, frozen=True):
-    """What the tile of a host depends on, besides the host."""
-
-    domain: str
-    inks: Mapping[str, Ink]
-    urgencies: Mapping[str, Urgency]
-
-
-def map_lines(hosts: Sequence[FactoryState], grid: Grid, look: Look, selected: int | None) -> list[Text]:
+def map_lines(hosts: Sequence[FactoryState], grid: Grid, look: HostLook, selected: int | None) -> list[Text]:
     """Return the lines of the map; `selected` is the index of the host with the cursor."""
     tiles = []
     for start in range(0, len(hosts), grid.hosts_per_tile):
@@ -122,24 +98,18 @@ def map_lines(hosts: Sequence[FactoryState], grid: Grid, look: Look, selected: i
                 [("@", "reverse") if has_cursor else _cell(hosts[start : start + grid.hosts_per_tile], look)]
             )
     rows = (tiles[start : start + grid.columns] for start in range(0, len(tiles), grid.columns))
-    return [_joined([ink for tile in row for ink in tile]) for row in rows]
+    lines = (inked(ink for tile in row for ink in tile) for row in rows)
+    return [line[: -len(GAP)] if grid.bar else line for line in lines]
 
 
-def _joined(inks: Sequence[Ink]) -> Text:
-    runs = itertools.groupby(inks, key=operator.itemgetter(1))
-    return Text.assemble(*(("".join(text for text, _ in run), style) for style, run in runs))
-
-
-def _tile(host: FactoryState, grid: Grid, look: Look, *, has_cursor: bool) -> list[Ink]:
+def _tile(host: FactoryState, grid: Grid, look: HostLook, *, has_cursor: bool) -> list[Ink]:
     label = model.clean(short_name(host.name, look.domain)).removeprefix(grid.prefix)
     urgency = look.urgencies.get(host.name)
     style = "bold reverse" if has_cursor else "dim" if urgency is None else "bold"
     sign = (" ", "") if urgency is None else _sign(urgency)
     blanks = " " * (grid.label - cell_len(label))
-    bar = _bar(host, grid.bar, look.inks) if grid.bar > 1 else [_cell([host], look)]
-    if grid.bar > NARROW_BAR or urgency is not None:
-        bar = [sign, *bar[grid.bar <= NARROW_BAR :]]
-    return [(blanks, ""), (label, style), *bar, (" ", "")]
+    bar = host_bar(host, look.inks).inks(grid.bar) if grid.bar > 1 else [_main_ink(host, look)]
+    return [(blanks, ""), (label, style), sign, *bar, (GAP, "")]
 
 
 def _sign(urgency: Urgency) -> Ink:
@@ -148,26 +118,14 @@ def _sign(urgency: Urgency) -> Ink:
     return sign.text, "bold reverse" if urgency is Urgency.WARNING else STYLES[sign.tone]
 
 
-def _cell(hosts: Sequence[FactoryState], look: Look) -> Ink:
+def _cell(hosts: Sequence[FactoryState], look: HostLook) -> Ink:
     """Return the sign of the worst host or, if all are well, the largest part of the first."""
     urgency = min((look.urgencies[one.name] for one in hosts if one.name in look.urgencies), default=None)
-    if urgency is not None:
-        return _sign(urgency)
-    host = hosts[0]
+    return _main_ink(hosts[0], look) if urgency is None else _sign(urgency)
+
+
+def _main_ink(host: FactoryState, look: HostLook) -> Ink:
     if not (used := host.processors_by_target):
-        return IN_USE if host.processors_total > 2 * host.processors_free else (IDLE, "dim")
+        return IN_USE if host.processors_total > 2 * host.processors_free else IDLE
     target = max(used, key=used.__getitem__)
-    return look.inks.get(target, IN_USE) if used[target] >= host.processors_free else (IDLE, "dim")
-
-
-def _bar(host: FactoryState, width: int, inks: Mapping[str, Ink]) -> list[Ink]:
-    """Return `width` cells, each for the processors in its middle."""
-    counts, used = count_processors([host]), host.processors_by_target
-    if not counts.total:
-        return [(" ", "")] * width
-    parts = [(inks.get(name, IN_USE), count) for name, count in sorted((used or {}).items())]
-    if used is None or counts.silent:
-        parts = [(IN_USE, counts.in_use)]
-    parts += [((IDLE, "dim"), counts.idle), ((DRAINED, "dim"), counts.drained), ((SILENT, ""), counts.silent)]
-    ends = list(itertools.accumulate(count for _, count in parts))
-    return [parts[bisect.bisect(ends, (cell + 0.5) * ends[-1] / width)][0] for cell in range(width)]
+    return look.inks.get(target, IN_USE) if used[target] >= host.processors_free else IDLE

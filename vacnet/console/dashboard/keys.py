@@ -1,7 +1,7 @@
 """The keys of the dashboard, and the orders that some of them give.
 
 `KEYS` is the only list of keys: the screen, the footer, `?` and `docs/dashboard.md` all use it. A letter
-means the same in every pane. Orders can be given only to the factory that answers, and only with `--write`.
+means the same in every pane. Orders can be given only with `--write`, and go to other hosts by ssh.
 Otherwise the dashboard shows the command to run instead, quoted so that it can be copied.
 """
 
@@ -31,10 +31,11 @@ class AdminOrder(msgspec.Struct, frozen=True, kw_only=True):
     give: Callable[[Source, str], str]
     """Gives the order with a reason, and returns the result as text."""
 
-    def command(self) -> str:
-        """Return the command that gives the same order."""
+    def command(self, here: str) -> str:
+        """Return the command that gives the same order, on the host of the factory `here`."""
+        there = ("--factory", self.where) if self.where not in {"", here} else ()
         reasons = ("--reason", "REASON") if self.needs_reason else ()
-        return shlex.join((*self.arguments, *reasons))
+        return shlex.join((*self.arguments, *there, *reasons))
 
 
 def order_in_force(item: object) -> str:
@@ -139,8 +140,8 @@ class KeyBinding(msgspec.Struct, frozen=True):
 KEYS = (
     KeyBinding("0", "0", "overview", "go to the first screen"),
     KeyBinding("1", "1", "pane('targets')", "go to the targets"),
-    KeyBinding("2", "2", "pane('factories')", "go to the factories"),
-    KeyBinding("3", "3", "pane('machines')", "go to the machines"),
+    KeyBinding("2", "2", "pane('factories')", "go to the hosts"),
+    KeyBinding("3", "3", "all_machines", "go to the machines of all hosts"),
     KeyBinding("4", "4", "pane('events')", "go to decisions and events", "1-4 lists"),
     KeyBinding("tab", "Tab", "next_pane(1)", "next pane; on the first screen, targets or hosts"),
     KeyBinding("shift+tab", "Shift-Tab", "next_pane(-1)", "previous pane"),
@@ -160,6 +161,7 @@ KEYS = (
     KeyBinding("S", "S", "reverse", "reverse the order"),
     KeyBinding("plus", "+", "enlarge", "enlarge this pane, or show all panes again"),
     KeyBinding("w", "w", "why", "show why a target's machines do or do not start", "w why"),
+    KeyBinding("W", "W", "why(True)", "the same with every number"),
     KeyBinding("l", "l", "log", "show the machine's console log", "l log", pane="machines"),
     KeyBinding("e", "e", "ended", "show or hide ended machines", "e ended", pane="machines"),
     KeyBinding("exclamation_mark", "!", "warnings", "show everything that needs you, in full"),
@@ -167,7 +169,7 @@ KEYS = (
     KeyBinding("c", "c", "copy", "copy the name of the selected line", "c copy"),
     KeyBinding("z", "z", "freeze", "freeze or unfreeze the screen", "z freeze"),
     KeyBinding("left_square_bracket", "[", "step(-1)", "plot a longer time, up to 90 days", past=False),
-    KeyBinding("right_square_bracket", "]", "step(1)", "plot a shorter time, down to an hour", past=False),
+    KeyBinding("right_square_bracket", "]", "step(1)", "plot a shorter time, down to 5 min", past=False),
     KeyBinding("t", "t", "travel", "go back in time", "t time", past=False),
     KeyBinding("t", "t", "travel", "return to the present", "t now", past=True),
     KeyBinding("left_square_bracket", "[", "step(-1)", "previous snapshot", "[ ] step", past=True),
@@ -179,7 +181,7 @@ KEYS = (
         past=True),
     KeyBinding("h", "h", "hold", "hold (no new machines) or release the target", "h hold", pane="targets",
         past=False, orders=True, undoing="h release"),
-    KeyBinding("d", "d", "drain", "drain or undrain the factory", "d drain", pane="factories", past=False,
+    KeyBinding("d", "d", "drain", "drain or undrain the host", "d drain", pane="factories", past=False,
         orders=True, undoing="d undrain"),
     KeyBinding("x", "x", "stop", "stop the machine", "x stop", pane="machines", past=False, orders=True),
     KeyBinding("question_mark", "?", "keys", "show what each key does", "? keys"),

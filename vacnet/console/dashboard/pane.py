@@ -217,7 +217,9 @@ class PaneRenderer(msgspec.Struct):
             line = Text(CURSOR if has_cursor else NO_CURSOR) + row_line(row, layout)
             if has_cursor:
                 line.stylize("bold")
-                line.stylize("reverse", 0, len(CURSOR) + layout.columns[0][1])
+                first, width = layout.columns[0]  # a title is indented to leave room for a colour or sign
+                sign = len(first.title) - len(first.title.lstrip())
+                line.stylize("reverse", len(CURSOR) + sign, len(CURSOR) + width)
             yield index, line
             if two_lines and _has_text_below(row, layout):
                 yield index, Text(NO_CURSOR) + below_line(row, layout)
@@ -268,6 +270,8 @@ def _count_texts_below(rows: list[Row], layout: ColumnLayout) -> int:
 # --- widgets -----------------------------------------------------------------------------------------------
 
 WHEEL_LINES = 3
+SHORT_LINES, SHORT_WIDTH = 6, 60
+"""A text of about this size is shown in a box, with the screen behind it."""
 
 
 class Lines(Widget):
@@ -341,7 +345,7 @@ class Pane(Lines):
 
 
 class TextPopup(ModalScreen[None]):
-    """A text that fills the screen until the user closes it."""
+    """A text that is shown until the user closes it."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q,enter", "dismiss", "close"),
@@ -359,6 +363,9 @@ class TextPopup(ModalScreen[None]):
         super().__init__()
         self._title, self._at_end = clean(title), at_end
         self.text = "\n".join(clean(line.rstrip("\r").expandtabs()) for line in text.split("\n"))
+        self.set_class(
+            len(self.text) + SHORT_WIDTH * self.text.count("\n") <= SHORT_LINES * SHORT_WIDTH, "short"
+        )
 
     def compose(self) -> ComposeResult:
         with Vertical(id="paper"):

@@ -18,9 +18,12 @@ from vacnet.api.answers import DecisionState
 from vacnet.api.history import EventState
 from vacnet.api.space import FactoryState, MachineState, TargetState
 from vacnet.console import factories, machines, model, space, targets
+from vacnet.console.bars import IN_USE
 from vacnet.console.dashboard import story
 from vacnet.console.dashboard.listing import Listing, SortOrder
+from vacnet.console.factories import HostLook
 from vacnet.console.host_names import short_name
+from vacnet.console.host_status import status_of
 from vacnet.console.model import Cell, Column, Row, Span, Tone, cell
 
 
@@ -31,10 +34,9 @@ class RowContext(msgspec.Struct, frozen=True, kw_only=True):
     """Unix seconds."""
     late_seconds: float = 0.0
     """How old the answer is."""
-    scale: float = 1.0
-    """The share that fills the bar of a target."""
-    domain: str = ""
-    """What the names of all hosts end with."""
+    scale: int = 1
+    """The processors that fill the bar of a target."""
+    look: HostLook = msgspec.field(default_factory=HostLook)
 
 
 class PaneKind(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,7 +70,7 @@ _BY_NAME: SortOrder[Any] = SortOrder("name", lambda item: space.name_key(item.na
 def _summarize_target(target: TargetState) -> str:
     target = targets.without_repeats(target)
     here = f"; here: {target.here}" if target.here else ""
-    return f"{target.name}: {targets.target_state(target).text}{here}"
+    return f"{target.name}: {target.words}{here}"
 
 
 def _last_ago(target: TargetState) -> float:
@@ -78,25 +80,25 @@ def _last_ago(target: TargetState) -> float:
 TARGETS = PaneKind(
     name="targets",
     title="Targets",
-    columns=(
-        Column(key="name"),
-        *space.TARGET_COLUMNS[1:-1],
-        Column(key="state", title="state", below=True, width=14),
+    columns=(*targets.TARGET_COLUMNS, Column(key="detail", drop=9, below=True, width=30)),
+    row_of=lambda target, context: targets.target_row(
+        target, context.scale, context.late_seconds, context.look.inks
     ),
-    row_of=lambda target, context: targets.target_row(target, context.scale, context.late_seconds),
     summarize=_summarize_target,
     empty=targets.NO_TARGETS,
     listing=lambda: Listing(
         orders=(
             _descending("share", lambda target: target.share),
             _BY_NAME,
-            _descending("got", lambda target: target.got),
-            _descending("running", lambda target: target.machines_running),
-            _ascending("last outcome", _last_ago),
-            _ascending("state", lambda target: target.state),
+            _descending("has", lambda target: target.processors),
+            _descending("jobs waiting", lambda target: target.waiting or 0),
+            _ascending("last end", _last_ago),
+            _ascending("now", lambda target: targets.now_cell(target).text),
         ),
         id_of=lambda target: target.name,
-        text_of=lambda target: f"{target.name} {target.state} {target.words} {target.model}",
+        text_of=lambda target: (
+            f"{target.name} {targets.now_cell(target).text} {target.state} {target.words} {target.model}"
+        ),
     ),
 )
 
@@ -108,26 +110,25 @@ def _summarize_factory(factory: FactoryState) -> str:
 
 
 def _factory_text(factory: FactoryState) -> str:
-    status = factories.status_of(factory).name
+    status = status_of(factory).name
     return f"{factory.name} {status} {factory.note} {factory.version} {factory.address}"
 
 
 FACTORIES = PaneKind(
     name="factories",
-    title="Factories",
+    title="Hosts",
     columns=(
-        Column(key="name"),
-        Column(key="processors", title="procs", right=True),
+        Column(key="name", title="  host"),
+        Column(key="processors", title="in use", right=True),
         Column(key="bar", width=8, width_max=16, drop=5),
         Column(key="load", title="load", right=True, drop=3),
         Column(key="memory", title="mem free", right=True, drop=6),
         Column(key="disk", title="disk free", right=True, drop=7),
-        Column(key="running", title="run", right=True),
-        Column(key="starting", title="start", right=True, drop=4),
+        Column(key="running", title="machines", right=True),
         Column(key="heard", title="heard", right=True),
         Column(key="note", title="note", drop=1, below=True, width=36),
     ),
-    row_of=lambda factory, context: factories.factory_row(factory, context.late_seconds, context.domain),
+    row_of=lambda factory, context: factories.factory_row(factory, context.late_seconds, context.look),
     summarize=_summarize_factory,
     empty=factories.NO_FACTORIES,
     listing=lambda: Listing(
@@ -136,7 +137,7 @@ FACTORIES = PaneKind(
             _BY_NAME,
             _descending("free processors", lambda factory: factory.processors_free),
             _descending("load", lambda factory: factory.load),
-            _descending("running", lambda factory: factory.machines_running),
+            _descending("machines", lambda factory: factory.machines_running),
             _descending("heard", lambda factory: factory.heard_seconds or 0.0),
         ),
         id_of=lambda factory: factory.name,
@@ -155,20 +156,28 @@ def _machine_text(machine: MachineState) -> str:
     return f"{what} {machine.id} {machine.message} {machine.factory}"
 
 
+def _machine_row(machine: MachineState, context: RowContext) -> Row:
+    """Return a machine's row without the domain in its name, and with the colour of its target."""
+    domain, (sign, style) = context.look.domain, context.look.inks.get(machine.target, IN_USE)
+    cells = {
+        "name": cell(model.clean(short_name(machine.name, domain)), Tone.STRONG),
+        "target": Cell((Span(sign, style=style), Span(f" {model.clean(machine.target)}"))),
+    }
+    return Row(cells={**machines.machine_row(machine, context.now, domain).cells, **cells})
+
+
 MACHINES = PaneKind(
     name="machines",
     title="Machines",
-    columns=(Column(key="name"), *machines.MACHINE_COLUMNS[1:]),
-    row_of=lambda machine, context: machines.machine_row(machine, context.now),
+    columns=(machines.MACHINE_COLUMNS[0], machines.HOST_COLUMN, *machines.MACHINE_COLUMNS[1:]),
+    row_of=_machine_row,
     summarize=_summarize_machine,
-    empty=(
-        "No machines. Press `w` on a target to see why none are starting here; for other hosts, run `vacnet "
-        "why` there."
-    ),
+    empty="No machines. Press `w` on a target to see why none are starting.",
     listing=lambda: Listing(
         orders=(
             SortOrder("created", lambda machine: machine.created),
             _BY_NAME,
+            _ascending("host", lambda machine: space.name_key(machine.factory)),
             _ascending("target", lambda machine: machine.target),
             _ascending("state", lambda machine: machine.state),
             _ascending("cpu", lambda machine: machine.cpu_efficiency or 0.0),
@@ -231,11 +240,12 @@ def event_text(event: EventState, width: int) -> str:
 
 def _event_row(event: EventState, context: RowContext) -> Row:
     sign = Span("! " if story.is_trouble(event) else "  ", Tone.WARN)
-    who, what = short_name(story.subject(event), context.domain), story.sentence(event)
+    who, what = short_name(story.subject(event), context.look.domain), story.sentence(event)
     if isinstance(folded := event.fields.get(story.FOLDED), list):
         who = quantities.plural(len(folded), event.name.partition(".")[0])
-    if not what or not who:
-        who, what = event.name, what or _summarize_fields(event)
+    if event.name == DECISION:
+        what = f"starts {event.fields['chose']}: {'; '.join(_reasons(event))}"
+    who, what = who or "this host", what or f"{event.name} {_summarize_fields(event)}"
     cells = {
         "time": cell(model.clock(event.time), Tone.FAINT),
         "event": Cell((sign, Span(model.clean(who), Tone.STRONG))),

@@ -1,15 +1,16 @@
 """Draws the dashboard, and fetches new data at intervals; `app` has what the keys do.
 
 The screen never waits for an answer. It draws the data that it has, and draws again when more arrives. The
-header begins with LIVE, FROZEN, PAST or PLAYING, so that nobody takes an old snapshot for the present.
+headline ends with LIVE, FROZEN, PAST or PLAYING, so that nobody takes an old snapshot for the present.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager
 from typing import Any, ClassVar
 
 import msgspec
@@ -19,95 +20,23 @@ from textual.widgets import Input
 
 from vacnet import quantities
 from vacnet.api.answers import SpaceState
-from vacnet.console import model, space, table, targets
+from vacnet.api.processors import of_whole_space
+from vacnet.console import model, table, targets
 from vacnet.console.dashboard import keys
 from vacnet.console.dashboard.data import MachinesAnswer, Poller, Scope, ScreenData, Source, TimeTravel
+from vacnet.console.dashboard.header import LIVE, Mode, alarms, headline, need_lines
 from vacnet.console.dashboard.history import History
 from vacnet.console.dashboard.host_map import host_names
 from vacnet.console.dashboard.other_hosts import OtherHosts
 from vacnet.console.dashboard.overview import Overview, Scene
-from vacnet.console.dashboard.pane import (
-    HEADING_LINES,
-    HIGH_SCREEN_LINES,
-    OVERVIEW,
-    Lines,
-    Pane,
-    heights,
-    panes_shown,
-)
+from vacnet.console.dashboard.pane import HEADING_LINES, OVERVIEW, Lines, Pane, heights, panes_shown
 from vacnet.console.dashboard.rows import KINDS, PaneKind, RowContext
 from vacnet.console.dashboard.story import story, with_others
-from vacnet.console.model import Cell, Span, Tone, View
-from vacnet.console.needs import Need, Urgency
-from vacnet.console.plot.colours import Depth, depth_of
+from vacnet.console.factories import HostLook
+from vacnet.console.model import Tone
+from vacnet.console.needs import Need, needs_of
+from vacnet.console.plot.colours import Depth, Palette, depth_of, palette_of
 from vacnet.problems import Problem, ProblemError
-
-# --- the header --------------------------------------------------------------------------------------------
-
-WARNINGS_SHOWN = 2
-STALE = "NOT LIVE"
-RETURN_HINTS = {"FROZEN": "z resumes", "PAST": "t: back to now", "PLAYING": "p stops, t: back to now"}
-
-
-class Mode(msgspec.Struct, frozen=True, kw_only=True):
-    """Which time the screen shows."""
-
-    name: str = "LIVE"
-    """`LIVE`, or a key of `RETURN_HINTS`."""
-    since: float = 0.0
-    """The time of a frozen or past snapshot, in Unix seconds."""
-    simulated: bool = False
-
-
-LIVE = Mode()
-
-
-def _header(snapshot: ScreenData, mode: Mode, now: float) -> View:
-    """Return the header as a view without tables, `now` in Unix seconds."""
-    state, delay = snapshot.space, snapshot.delay_seconds
-    all_warnings = warnings(snapshot, mode, now)
-    shown = list(all_warnings[:WARNINGS_SHOWN])
-    if len(all_warnings) > len(shown):
-        more = f"! (press ! for {len(all_warnings) - len(shown)} more) "
-        shown[-1] = Cell((Span(more, Tone.WARN), *shown[-1].spans[1:]))
-    differ = sum(factory.settings_differ for factory in state.factories)
-    held = sum(target.is_held_in_space for target in state.targets)
-    special = (
-        model.cell("" if delay is None else f"gossip {_milliseconds(delay)}"),
-        model.cell(f"settings differ on {quantities.plural(differ, 'factory')}" if differ else "", Tone.WARN),
-        model.cell(f"{quantities.plural(held, 'target')} held" if held else "", Tone.WARN),
-    )
-    facts = (_mode(mode, state.time, now), *space.header_facts(state), *filter(None, special))
-    return View(facts=facts, warnings=tuple(shown))
-
-
-def warnings(snapshot: ScreenData, mode: Mode, now: float) -> tuple[Cell, ...]:
-    """Return all warnings. If live data is out of date, the first ones say how old it is, and why."""
-    return tuple(
-        map(model.warning, (*(one.text for one in alarms(snapshot, mode, now)), *snapshot.space.warnings))
-    )
-
-
-def alarms(snapshot: ScreenData, mode: Mode, now: float) -> list[Need]:
-    """Return how old live data is, and why, if it is out of date."""
-    late = model.staleness(snapshot.here, snapshot.space.time, now)
-    texts = (*(cell.spans[-1].text for cell in late), str(snapshot.trouble or ""))
-    return [Need(Urgency.BROKEN, "no answer", text) for text in texts if text and mode == LIVE]
-
-
-def _mode(mode: Mode, answered: float, now: float) -> Cell:
-    late = mode == LIVE and model.late_by(answered, now) > model.STALE_SECONDS
-    name = f"{'SIMULATED ' if mode.simulated else ''}{STALE if late else mode.name}"
-    if mode.name == "LIVE":
-        return model.cell(name, Tone.BAD if late else Tone.GOOD)
-    ago = quantities.duration(now - mode.since)
-    text = f"{name} {model.date_time(mode.since)}, {ago} ago"
-    return Cell((Span(text, Tone.CAUTION), Span(f" ({RETURN_HINTS[mode.name]})", Tone.FAINT)))
-
-
-def _milliseconds(seconds: float) -> str:
-    return f"{1000 * seconds:.{0 if seconds >= 0.001 else 1}f} ms"  # noqa: PLR2004 (a millisecond)
-
 
 # --- the two lines at the bottom, and the status of a pane -------------------------------------------------
 
@@ -136,7 +65,10 @@ def _keys_line(texts: Iterable[str], width: int, *, write: bool) -> Text:
 def _pane_status(name: str, snapshot: ScreenData, age_of: Callable[[float], str]) -> str:
     """Return the status of a pane's data for its heading; `age_of` turns a time into an age as text."""
     if name == "factories":
-        return f"*{domain}" if (domain := domain_of(snapshot.space)) else ""
+        state, delay = snapshot.space, snapshot.delay_seconds
+        gossip = "" if delay is None else f"gossip {model.milliseconds(delay)}"
+        starts = f"{quantities.plural(state.starts_last_minute, 'start')}/min"
+        return "  ".join(filter(None, (f"*{domain}" if (domain := domain_of(state)) else "", starts, gossip)))
     if name != "machines":
         return str(_pane_trouble(name, snapshot) or "")
     answer = snapshot.machines
@@ -155,7 +87,7 @@ def _empty_text(name: str, snapshot: ScreenData) -> str:
     if name == "targets":
         return targets.why_no_targets(snapshot.space)
     if name == "machines":
-        asking = f"Fetching {answer.scope}'s machines ..."
+        asking = f"Fetching the machines of {answer.scope} ..."
         return "" if answer.asked_at is not None else str(answer.trouble or asking)
     return str(_pane_trouble(name, snapshot) or "")
 
@@ -168,6 +100,10 @@ def _pane_trouble(name: str, snapshot: ScreenData) -> Problem | None:
 # --- the screen --------------------------------------------------------------------------------------------
 
 
+Reach = Callable[[str, Sequence[str]], AbstractContextManager[Source]]
+"""Connects to a factory by its name; the words are the command to suggest if that fails."""
+
+
 class DashboardOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options of the dashboard, from the command line."""
 
@@ -177,7 +113,9 @@ class DashboardOptions(msgspec.Struct, frozen=True, kw_only=True):
     observes: bool = False
     """Whether the factory is asked over the network, so that it shows no logs and accepts no orders."""
     who: str = ""
-    """The user who gives orders, from sudo."""
+    """The user who gives orders."""
+    reach: Reach | None = None
+    """None if other hosts are not to be reached by ssh, as from a web page."""
     clock: Callable[[], float] = time.time
     asked: tuple[str, ...] = ()
     """Options that name this host's factory, for the commands that the dashboard suggests."""
@@ -192,8 +130,8 @@ MACHINES_SECONDS = 3.0
 DELAY_SECONDS = 10.0
 THREADS_MAX = 32
 """More than the number of requests at any time, so that none waits for a slow answer to another."""
-WARNING_LINES = 2
-"""How many lines a warning may take if the screen is high or there is only one; `!` shows them in full."""
+LINES_PER_NEED = 12
+"""Above the lists, needs get one line in so many; `!` shows them in full."""
 FRAME_LINES = 4
 """The approximate height of header and footer together."""
 FOOT_LINES = 2
@@ -205,13 +143,16 @@ Lines { height: 1; width: 100%; }
 #filter { dock: bottom; height: 1; border: none; padding: 0 1; display: none; background: ansi_default; }
 #filter.open { display: block; }
 TextPopup { background: ansi_default; }
+TextPopup.short { align: center middle; background: transparent; }
+TextPopup.short #paper { height: auto; border: round ansi_bright_black; background: ansi_default; }
+TextPopup.short #paper-body { height: auto; }
 LinePopup { align: center middle; background: transparent; }
 #paper { width: 100%; height: 100%; padding: 0 1; }
 #paper-title { height: 1; }
 #paper-body { height: 1fr; scrollbar-size-vertical: 1; }
 #question { width: 90%; max-width: 100; height: auto; }
 #question { border: round ansi_bright_black; padding: 0 1; background: ansi_default; }
-#question-line { border: none; height: 1; padding: 0; background: ansi_default; }
+#question-line { border: round ansi_default; height: 3; padding: 0 1; background: ansi_default; }
 """
 
 
@@ -227,7 +168,7 @@ class SpaceScreen(App[None]):
         """Show `first`, then the later answers of `source`."""
         super().__init__(ansi_color=True)
         self.source, self.options = source, options
-        self.live = ScreenData(space=first, machines=MachinesAnswer(scope=Scope(factory=first.factory)))
+        self.live = ScreenData(space=first, machines=MachinesAnswer(scope=Scope()))
         self.frozen: ScreenData | None = None
         self.poller = Poller(source, self.live, options.clock)
         self.travel = TimeTravel(source)
@@ -236,8 +177,10 @@ class SpaceScreen(App[None]):
         """Whether the first screen is shown, rather than the panes."""
         self.history = History(source, options.clock)
         self._others = OtherHosts()
-        depth = Depth.NONE if self.no_color else depth_of(self.console)
-        self.overview = Overview(history=self.history, depth=depth, ascii_signs=options.ascii_signs)
+        self._depth = Depth.NONE if self.no_color else depth_of(self.console)
+        self._look: tuple[object, Palette, HostLook] = None, Palette(()), HostLook()
+        """The colours and the signs of hosts, after what they were made from."""
+        self.overview = Overview(history=self.history, ascii_signs=options.ascii_signs)
         self._event_loop: asyncio.AbstractEventLoop | None = None
         self._rows_context = RowContext(now=first.time)
         self._put: dict[str, object] = {}
@@ -364,7 +307,7 @@ class SpaceScreen(App[None]):
         if self.history.timeline:
             self._others.recall(self.history.timeline.marks)
         if self._is_new("targets", snapshot.space):
-            self.panes["targets"].listing.put(space.of_whole_space(snapshot.space))
+            self.panes["targets"].listing.put(of_whole_space(snapshot.space))
         if not self.on_overview or self.active == "factories":
             self.panes["factories"].listing.put(snapshot.space.factories)
         self.panes["machines"].listing.put(snapshot.machines.machines)
@@ -384,7 +327,8 @@ class SpaceScreen(App[None]):
         if self.on_overview:
             self._draw_overview(width, height)
             return
-        head = self._head(width)[: max(1, height // 2)]
+        needs = need_lines(self.needs(), width, max(1, height // LINES_PER_NEED))
+        head = [*self._headline(width), *needs][: max(1, height // 2)]
         foot_lines = FOOT_LINES if height >= LOW_SCREEN_LINES else 0
         self._lines["head"].styles.height = len(head)
         self._lines["head"].show(head)
@@ -403,15 +347,17 @@ class SpaceScreen(App[None]):
         self._draw_foot(width)
 
     def _draw_overview(self, width: int, height: int) -> None:
-        snapshot, mode, now = self.snapshot, self.mode, self.options.clock()
+        snapshot, mode, (palette, look) = self.snapshot, self.mode, self._colours()
         self._heights = {}
         for pane in self.panes.values():
             pane.display = False
         host = self.panes["factories"].listing.selected if self.active == "factories" else None
         scene = Scene(
             state=snapshot.space,
-            mode=_mode(mode, snapshot.space.time, now),
-            alarms=alarms(snapshot, mode, now),
+            head=self._headline(width),
+            needs=self.needs(),
+            palette=palette,
+            look=look,
             targets=self.panes["targets"].listing,
             host=host.name if host else None,
             cursor=None if mode.name == "LIVE" else mode.since,
@@ -424,13 +370,23 @@ class SpaceScreen(App[None]):
         if self.history.is_due() and not self.frozen:
             self._poll(lambda: self.history.renew(self.live.space))
 
-    def _head(self, width: int) -> list[Text]:
-        view = _header(self.snapshot, self.mode, self.options.clock())
-        facts = table.draw(View(facts=view.facts), width)
-        is_roomy = self.size.height >= HIGH_SCREEN_LINES or len(view.warnings) == 1
-        lines_max = WARNING_LINES if is_roomy else 1
-        wrapped = (table.wrap_cell(warning, width, lines_max=lines_max) for warning in view.warnings)
-        return [*facts, *(line for lines in wrapped for line in lines)]
+    def _headline(self, width: int) -> list[Text]:
+        update = self.history.timeline.last_update if self.history.timeline else None
+        return headline(self.snapshot.space, self.mode, update, self.options.clock(), width)
+
+    def needs(self, *, folded: bool = True) -> list[Need]:
+        """Return who needs an admin. A screen that is out of date says so first."""
+        state, here = self.snapshot.space, "simulation" if self.options.simulated else ""
+        late = alarms(self.snapshot, self.mode, self.options.clock())
+        return [*late, *needs_of(state, domain_of(state), folded=folded, here=here)]
+
+    def _colours(self) -> tuple[Palette, HostLook]:
+        state, timeline = self.snapshot.space, self.history.timeline
+        if self._look[0] != (made_from := (state, timeline)):
+            palette = palette_of(state.targets, timeline, self._depth)
+            inks = palette.inks((one.name for one in state.targets), ascii_signs=self.options.ascii_signs)
+            self._look = made_from, palette, HostLook.of(state, domain_of(state), inks)
+        return self._look[1:]
 
     def _draw_panes(self, width: int, lines: int) -> None:
         context = self._rows_context = self._row_context()
@@ -479,7 +435,7 @@ class SpaceScreen(App[None]):
         state = self.snapshot.space
         now = self.options.clock() if self.mode == LIVE else state.time
         late, scale = model.late_by(state.time, now), targets.bar_scale(self.panes["targets"].listing.all)
-        return RowContext(now=now, late_seconds=late, scale=scale, domain=domain_of(state))
+        return RowContext(now=now, late_seconds=late, scale=scale, look=self._colours()[1])
 
     def _format_age(self, at: float) -> str:
         return f"{model.age(self.options.clock() - at)} old" if self.mode.name == "LIVE" else ""

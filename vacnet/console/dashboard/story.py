@@ -12,6 +12,7 @@ from itertools import groupby
 from msgspec.structs import replace
 
 from vacnet.api.answers import SpaceState
+from vacnet.api.conditions import TOPICS
 from vacnet.api.history import EventState
 
 LIFE = frozenset({"machine.starting", "machine.started", "machine.proved", "machine.ended"})
@@ -33,6 +34,12 @@ SENTENCES: Mapping[str, str] = {
     "factory.drained-earlier": "began a drain that has ended since",
     "factory.drained-by-order": "{drain}",
     "factory.undrained": "stopped draining",
+    "target.woken": "woken by {who}",
+    "loop.stalled": "stood still for {seconds} s",
+    "veto.began": "starts nothing: {why}",
+    "veto.ended": "{condition} is no longer in the way",
+    **{f"{topic}.bad": "{why}" for topic in TOPICS},
+    **{f"{topic}.good": f"the warning `{topic}` has ended" for topic in TOPICS},
 }
 """Other events are shown with their name and fields."""
 

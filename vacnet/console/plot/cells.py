@@ -7,7 +7,7 @@ letter. Unused processors are signs on the terminal's own background, so they su
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import accumulate, groupby, pairwise
+from itertools import accumulate, groupby, pairwise, takewhile
 
 from rich.text import Text
 
@@ -18,8 +18,7 @@ from vacnet.console.plot.colours import Depth, Palette
 from vacnet.console.plot.stack import NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
 
 IDLE = model.NEUTRAL
-DRAINED = "\N{BOX DRAWINGS LIGHT DIAGONAL UPPER RIGHT TO LOWER LEFT}"
-SILENT = "\N{BOX DRAWINGS LIGHT DIAGONAL CROSS}"
+DRAINED, SILENT = model.HATCHED, model.CROSSED
 TICK = "\N{BOX DRAWINGS LIGHT VERTICAL AND LEFT}"
 POINTER = "\N{BLACK DOWN-POINTING TRIANGLE}"
 SIGNS = {"idle": IDLE, NOT_OFFERED: DRAINED, "silent": SILENT}
@@ -31,7 +30,6 @@ LABEL_WIDTH = 12
 """The least room for each label of the time axis."""
 MARKS_HEIGHT = 6
 """From this height, marks have a line of their own."""
-MARK_TEXT_MIN = 10
 FAINT = "dim"
 
 Cell = tuple[str, str]
@@ -240,11 +238,19 @@ def _marks_line(timeline: Timeline, marks: Sequence[Mark], columns: int) -> list
     taken = [at for at, cell in enumerate(line) if cell != BLANK][:1]
     for at, following in pairwise(sorted([*placed, *taken, columns + 1])):
         if at in placed:
-            room = following - at - 3
-            text = _mark_text(placed[at], room)
-            is_readable = room >= min(MARK_TEXT_MIN, len(placed[at].text))
-            _write(line, at, f"{POINTER} {text}" if is_readable else POINTER, FAINT)
+            _write_mark(line, placed[at], at, following - at - 3)
     return line
+
+
+def _write_mark(line: list[Cell], mark: Mark, at: int, room_after: int) -> None:
+    """Write a pointer with the whole text on the side where it fits, or else with only its kind."""
+    room_before = sum(1 for _ in takewhile(BLANK.__eq__, reversed(line[:at]))) - 3
+    for text in (_mark_text(mark, len(line)), model.ascii_only(model.clean(mark.kind))):
+        if len(text) <= room_after:
+            return _write(line, at, f"{POINTER} {text}", FAINT)
+        if len(text) <= room_before:
+            return _write(line, at - len(text) - 1, f"{text} {POINTER}", FAINT)
+    return _write(line, at, POINTER, FAINT)
 
 
 def _mark_text(mark: Mark, room: int) -> str:

@@ -41,6 +41,7 @@ from vacnet.api.answers import (
     WhyState,
 )
 from vacnet.api.conditions import Topic
+from vacnet.api.positions import Positions
 from vacnet.api.space import FactoryState
 from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
@@ -111,6 +112,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     own_addresses: OwnAddresses
     remote: RemoteFactories
     troubles: SpaceTroubles
+    positions: Positions
     recorder: Recorder
     snapshots: Snapshots
     settings: Callable[[], Settings]
@@ -140,7 +142,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             time=time.time(),
             version=__version__,
             factories=(*view.factories, *unheard),
-            targets=view.targets,
+            targets=self.positions.give(view.targets),
             starts_last_minute=view.starts_last_minute,
             rule_version=view.rule_version,
             processors=view.processors,

@@ -37,9 +37,9 @@ DONE = "done"
 HOST_TOPICS = (Topic.STUCK, Topic.CRASHES)
 """Topics of warnings about this host, which other factories should know."""
 
-USELESS = Problem("target.useless", "its machines have done nothing useful here for hours")
-FAILING = Problem("target.failing", "its machines fail wherever they are tried")
-FAILING_HERE = Problem("target.failing-here", "its machines fail here, one after another")
+USELESS = Problem("target.useless", "machines have done nothing useful here for hours")
+FAILING = Problem("target.failing", "machines fail everywhere")
+FAILING_HERE = Problem("target.failing-here", "machines fail here, one after another")
 
 
 class WorkWatch:
@@ -115,13 +115,13 @@ class WorkWatch:
 
     async def _describe(self, target: str, cause: Problem) -> Problem:
         """Return a warning for a target, with the message of its last machine here, and what to do."""
-        text = f"nothing gets done for {target}: {cause.text}"
+        text = f"{target} {cause.text}"
         with suppress(RecordError):  # reported by the record itself
             ended = await self._record.recent(MACHINES_READ)
             if last := next((one for one in ended if one.target == target), None):
                 message = f"{last.message_code} {last.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
                 logs = f"vacnet logs {last.id} --factory {self._agent().settings.factory}"
-                text += f", the last one with `{message}` (`{logs}` shows its output)"
+                text += f", the last with `{message}` (`{logs}` shows its output)"
         remedy = (
             f"if the fault is not this site's, tell those who run {target}; `vacnet target hold {target} "
             "--space --reason ...` stops the attempts"

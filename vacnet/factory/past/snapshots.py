@@ -8,14 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import sqlite3
+import time
 import zlib
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
 import msgspec
 
 from vacnet.api.answers import Machines, PastState, SpaceState
+from vacnet.api.positions import Positions
 from vacnet.api.space import MachineState
 from vacnet.api.timeline import Timeline, timeline_of
 from vacnet.factory.logs import log_event
@@ -103,6 +106,13 @@ class Snapshots:
             space=content.space,
             machines=content.machines,
         )
+
+    async def last_positions(self) -> Positions:
+        """Return the positions that the targets had in the newest snapshot."""
+        with suppress(sqlite3.Error):  # reported when the next one is stored
+            if space := (await self.past("", 0.0, time.time(), 0)).space:
+                return Positions(space.targets)
+        return Positions()
 
     async def timeline(self, since: float, until: float, points: int, now: float) -> Timeline:
         """Return the timeline between two times (Unix seconds).

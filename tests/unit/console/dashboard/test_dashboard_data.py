@@ -3,17 +3,15 @@
 import asyncio
 
 import pytest
-from msgspec import structs
 from msgspec.structs import replace
 
 from tests import wording
 from tests.support import scenes
-from tests.support.answer_builders import make_machine
+from tests.support.answer_builders import make_factory, make_machine
 from tests.support.past import event
 from tests.support.scenes import NOW
 from tests.unit.console.dashboard.sources import GONE, HERE, FakeSource
-from tests.unit.console.test_console_why import HAS, IDLE
-from vacnet.api.answers import DecisionState, Machines, WhyState
+from vacnet.api.answers import DecisionState, Machines, SpaceMachines
 from vacnet.api.rules import Decision, Reason
 from vacnet.console.dashboard.data import (
     EVENTS_KEPT,
@@ -99,10 +97,14 @@ async def test_an_answer_that_comes_when_others_are_shown_is_dropped():
     assert one.snapshot.machines.asked_at is None
 
 
-def running(*names):
-    has = (structs.replace(HAS, factory=name, machines_running=1) for name in names)
-    dead = structs.replace(HAS, factory="gone", machines_running=1, live=False)
-    return WhyState(factory=HERE, time=NOW, why=structs.replace(IDLE, has=(*has, HAS, dead)))
+def of_lhcb(source, *names):
+    """Return a poller for the machines of a target that runs on these hosts, and not on two others."""
+    hosts = [make_factory(name, processors_by_target={"lhcb-prod": 1}) for name in (*names, "gone")]
+    hosts[-1:] = [replace(hosts[-1], state="silent"), make_factory("other", processors_by_target={})]
+    one = asking(source)
+    one.snapshot.space = replace(one.snapshot.space, factories=tuple(hosts))
+    one.snapshot.machines = MachinesAnswer(scope=Scope(target="lhcb-prod"))
+    return one
 
 
 class Many(FakeSource):
@@ -110,9 +112,6 @@ class Many(FakeSource):
 
     names: tuple[str, ...] = ()
     silent = ""
-
-    def why(self, target):
-        return running(*self.names)
 
     def machines_of(self, factory, ended=0):
         self.failing = {"machines": f"{factory} does not answer"} if factory == self.silent else {}
@@ -125,8 +124,7 @@ class Many(FakeSource):
 async def test_a_silent_factory_does_not_hide_the_machines_of_others():
     source = Many()
     source.names, source.silent = ("a", "b", "c"), "b"
-    one = asking(source)
-    one.snapshot.machines = MachinesAnswer(scope=Scope(target="lhcb-prod"))
+    one = of_lhcb(source, *source.names)
     await one.machines()
     answer = one.snapshot.machines
     assert [machine.id for machine in answer.machines] == ["of a", "of c"]
@@ -137,18 +135,31 @@ async def test_a_silent_factory_does_not_hide_the_machines_of_others():
 async def test_only_a_limited_number_of_factories_is_asked():
     source = Many()
     source.names = tuple(f"n{number:02d}" for number in range(FACTORIES_ASKED_MAX + 4))
-    one = asking(source)
-    one.snapshot.machines = MachinesAnswer(scope=Scope(target="lhcb-prod"))
+    one = of_lhcb(source, *source.names)
     await one.machines()
     assert source.asked["machines"] == FACTORIES_ASKED_MAX
+    wording.check(one.snapshot.machines.trouble)
+
+
+async def test_a_source_that_can_ask_all_hosts_is_asked_once_and_says_who_is_missing():
+    source, machines = Many(), tuple(make_machine(number, "a", "running") for number in range(1000))
+    found = SpaceMachines(
+        factory=HERE, time=NOW, machines=machines, counted=99, missing={"b": "remote.silent"}
+    )
+    answers = [found]
+    source.space_machines = lambda _ended: answers.pop()
+    one = asking(source)
+    one.snapshot.machines = MachinesAnswer(scope=Scope())
+    await one.machines()
+    await one.machines()  # so many are not asked for again at once
+    assert (one.snapshot.machines.machines, source.asked["machines"]) == (machines, 0)
     wording.check(one.snapshot.machines.trouble)
 
 
 async def test_if_no_factory_answers_the_first_error_is_shown():
     source = Many()
     source.names = source.silent, *_ = ("b",)
-    one = asking(source)
-    one.snapshot.machines = MachinesAnswer(scope=Scope(target="lhcb-prod"))
+    one = of_lhcb(source, *source.names)
     await one.machines()
     assert one.snapshot.machines.trouble.code == "test.failed"
 

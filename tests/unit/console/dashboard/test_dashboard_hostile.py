@@ -142,11 +142,11 @@ async def test_a_clock_that_went_back_makes_nothing_older_and_one_that_jumped_sa
         now[0] = NOW - 9e4
         shown.app.draw()
         await shown.settled()
-        assert shown.text.startswith("LIVE")
+        assert "  LIVE" in shown.text.splitlines()[0]
         now[0] = NOW + 9e4
         shown.app.draw()
         await shown.settled()
-        assert shown.text.startswith("NOT LIVE")
+        assert "NOT LIVE" in shown.text.splitlines()[0]
         assert "1d01h" in shown.text
 
 

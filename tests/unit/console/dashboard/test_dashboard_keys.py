@@ -126,10 +126,10 @@ async def test_enter_on_a_factory_asks_it_for_its_machines_and_esc_comes_back():
         assert (shown.app.active, selected(shown)) == ("factories", "vac02.example.org")
 
 
-async def test_enter_on_a_target_asks_who_runs_it():
+async def test_enter_on_a_target_shows_its_machines():
     async with opened() as shown:
         await shown.press("enter")
-        assert shown.source.asked["why"] == 1
+        assert {one.target for one in shown.app.live.machines.machines} == {"lhcb-prod"}
         assert "of lhcb-prod" in shown.text
         assert shown.app.active == "machines"
 
@@ -199,8 +199,8 @@ async def test_sorting_goes_through_the_orders_and_turns_round():
 
 async def test_plus_gives_a_pane_the_whole_screen_and_esc_takes_it_back():
     async with opened(size=LARGE) as shown:
-        assert "2 Factories" not in await shown.press("plus")
-        assert "2 Factories" in await shown.press("escape")
+        assert "2 Hosts" not in await shown.press("plus")
+        assert "2 Hosts" in await shown.press("escape")
 
 
 async def test_why_is_asked_of_the_target_that_is_meant_in_every_pane():
@@ -296,7 +296,7 @@ async def test_what_comes_later_does_not_change_a_frozen_snapshot():
         assert shown.app.live.space is scenes.ONE_SILENT
         assert shown.text == before
         assert "LIVE" in await shown.press("z")
-        assert "1 silent" in shown.text
+        assert "16 silent" in shown.text
 
 
 async def test_a_frozen_snapshot_has_no_machines_that_were_not_asked_then():

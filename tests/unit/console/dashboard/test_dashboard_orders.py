@@ -1,6 +1,7 @@
 """Orders: each is shown as a command, given only with `--write` and a reason, and to this factory alone."""
 
 import shlex
+from contextlib import nullcontext
 
 import msgspec
 import pytest
@@ -108,15 +109,30 @@ async def test_without_write_there_is_the_command_to_run(order):
 
 
 @pytest.mark.parametrize("write", [True, False])
-async def test_what_another_factory_has_to_do_is_a_command_for_its_host(*, write):
+async def test_without_ssh_an_order_for_another_host_is_shown_as_a_command(*, write):
     source = FakeSource()
     async with opened(source, write=write) as shown:
         text = await shown.press("2", "down", "d")
         assert "vac02.example.org" in text
-        assert "vacnet drain --reason REASON" in text
+        assert "vacnet drain --factory vac02.example.org --reason REASON" in text
         text = await shown.press("escape", "enter", "x")
-        assert "vacnet stop 1795520000_lhcb-prod_00 --reason REASON" in text
+        assert "vacnet stop 1795520000_lhcb-prod_00 --factory vac02.example.org" in text
         assert source.orders == []
+
+
+async def test_orders_and_logs_of_another_host_go_through_its_own_connection():
+    here, there, reached = FakeSource(), FakeSource(), []
+
+    def reach(factory, arguments):
+        reached.append((factory, arguments[0]))
+        return nullcontext(there)
+
+    async with opened(here, write=True, reach=reach) as shown:
+        await shown.press("2", "down", "d", "x", "enter")
+        await shown.press("escape", "enter", "l")
+        await shown.press("escape", "x", "y", "enter")
+    assert reached == [("vac02.example.org", command) for command in ("drain", "logs", "stop")]
+    assert (len(here.orders), len(there.orders)) == (0, 3)
 
 
 async def test_an_observer_is_shown_where_to_give_an_order():
@@ -137,5 +153,5 @@ def test_nothing_from_a_name_reaches_a_shell_unquoted(name):
     target = msgspec.structs.replace(scenes.LHCB, name=name)
     machine = make_machine(1, "lhcb-prod", "running", id=name, factory=HERE)
     hold, stop = dashboard_keys.hold(target, HERE, "ada"), dashboard_keys.stop(machine, "ada")
-    assert shlex.split(hold.command()) == ["vacnet", "target", "hold", name, "--reason", "REASON"]
-    assert shlex.split(stop.command()) == ["vacnet", "stop", name, "--reason", "REASON"]
+    assert shlex.split(hold.command(HERE)) == ["vacnet", "target", "hold", name, "--reason", "REASON"]
+    assert shlex.split(stop.command(HERE)) == ["vacnet", "stop", name, "--reason", "REASON"]

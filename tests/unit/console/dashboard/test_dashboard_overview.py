@@ -1,5 +1,7 @@
 """The first screen: what it says, and where its keys lead."""
 
+from types import SimpleNamespace
+
 import pytest
 from rich.cells import cell_len
 
@@ -11,11 +13,13 @@ from tests.unit.console.dashboard.screens import SMALL, opened
 from tests.unit.console.dashboard.sources import GONE, SNAPSHOTS, FakeSource
 from tools.pages.sites import DRAINING, OVERLOADED, SILENT, Site, SiteSource
 from vacnet.api.client import ClientError
-from vacnet.api.processors import count_processors
+from vacnet.api.processors import count_processors, of_whole_space
+from vacnet.api.timeline import Sample, point_of, timeline_of
+from vacnet.console.bars import target_bar
 from vacnet.console.dashboard import history, story
 from vacnet.console.needs import Urgency, needs_of
 from vacnet.console.plot.colours import Depth
-from vacnet.console.space import of_whole_space, space_view, unused
+from vacnet.console.space import space_view, unused
 
 TROUBLED = Site(name="vac{}.example.org", troubles={3: DRAINING, 40: SILENT, 12: OVERLOADED})
 
@@ -81,9 +85,20 @@ def test_printed_once_trouble_is_first_and_2_is_before_10():
     ]
 
 
-def test_got_is_a_part_of_all_processors():
-    site = Site(hosts=10, shares={"a": 1.0}, troubles=dict.fromkeys(range(1, 11), OVERLOADED))
-    assert space_view(of(site).state, NOW).tables[0].rows[0].cells["got"].text == "38%"
+@pytest.mark.parametrize(("has", "drawn"), [(2, "##────  "), (6, "######  "), (8, "######│#")])
+def test_a_bar_shows_what_is_due_also_if_the_target_has_more(has, drawn):
+    assert "".join(sign for sign, _ in target_bar(has, 6, 8, ("#", "")).inks(8)) == drawn
+
+
+@pytest.mark.parametrize(("known", "shown"), [(20, 60), (400, 420), (5000, 5400), (10**6, 86_400)])
+async def test_the_plot_fits_the_data_that_there_is(known, shown):
+    def timeline(since, until, points):
+        return timeline_of([Sample(NOW - known, known, point_of(of().state))], since, until, points)
+
+    fitted = history.History(SimpleNamespace(timeline=timeline), lambda: NOW)
+    fitted.points = 74
+    await fitted.renew(of().state)
+    assert fitted.seconds == shown
 
 
 def test_what_the_targets_have_adds_up_to_what_is_in_use():
@@ -93,7 +108,7 @@ def test_what_the_targets_have_adds_up_to_what_is_in_use():
 
 async def test_the_colours_of_the_plot_reach_the_right_edge():
     async with opened(of(), overview=True) as shown:
-        shown.app.overview.depth = Depth.FULL
+        shown.app._depth, shown.app._look = Depth.FULL, (None, None, None)
         shown.app.draw()
         await shown.settled()
         assert not shown.app.screen.get_style_at(SMALL[0] - 1, 11).bgcolor.is_default
@@ -110,16 +125,19 @@ async def test_enter_goes_deeper_and_escape_comes_back():
 
 async def test_a_click_selects_a_host_or_a_target():
     async with opened(of(), overview=True) as shown:
-        for line, name in ((20, "vac2.example.org"), (15, "cms")):
-            await shown.pilot.click("#overview", offset=(5, line))
+        lines = shown.text.splitlines()
+        hosts = next(number for number, line in enumerate(lines) if "Tab selects" in line) + 1
+        cms = max(number for number, line in enumerate(lines[:hosts]) if line[2:6] == "cms ")
+        for line, name in ((hosts, shown.app.overview.hosts[1].name), (cms, "cms")):
+            await shown.pilot.click("#overview", offset=(shown.app.overview.grid.tile_width, line))
             await shown.settled()
             assert shown.app.pane.listing.selected.name == name
 
 
-async def test_the_range_goes_from_an_hour_to_ninety_days():
+async def test_the_range_goes_from_five_minutes_to_ninety_days():
     async with opened(of(), overview=True) as shown:
         for key, seconds in (
-            ("right_square_bracket", history.HOUR),
+            ("right_square_bracket", 5 * history.MINUTE),
             ("left_square_bracket", 90 * history.DAY),
         ):
             await shown.press(*[key] * len(history.RANGES))

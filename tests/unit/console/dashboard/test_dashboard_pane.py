@@ -101,7 +101,7 @@ def test_second_lines_go_before_rows_do():
     renderer, listing = filled("targets", THINGS["targets"])
     lines = renderer.lines(listing, MOMENT, 80, HEADING_LINES + 5, active=True)
     assert [renderer.row_at(line) for line in range(2, 7)] == [0, 1, 2, None, None]
-    assert "back-off" in lines[4].plain, "its state keeps a place beside the rest"
+    assert "no work" in lines[4].plain, "its state keeps a place beside the rest"
 
 
 def test_columns_stand_still_while_one_scrolls():
@@ -127,7 +127,7 @@ def test_the_heading_says_how_many_in_which_order_and_what_is_left_out():
     listing.sort()
     listing.reverse()
     text = renderer.lines(listing, MOMENT, 100, 5, active=True, status="of x")[0].plain
-    assert text.startswith(" 1 Factories  3 of 4  by name reversed  /vac0 !silent  of x ──")
+    assert text.startswith(" 1 Hosts  3 of 4  by name reversed  /vac0 !silent  of x ──")
 
 
 def test_only_visible_rows_are_built():

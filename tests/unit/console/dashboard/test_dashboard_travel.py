@@ -24,7 +24,7 @@ def ago(shown):
 
 async def test_t_goes_to_the_newest_snapshot_and_back_to_now():
     async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
-        assert "PAST 2026-11-24 12:02:51, 10s ago" in await shown.press("t")
+        assert "PAST 12:02:51, 10s ago" in await shown.press("t")
         assert "LIVE" in await shown.press("t")
 
 
@@ -82,7 +82,7 @@ async def test_the_past_is_whole_and_nothing_of_now_is_mixed_into_it():
     )
     async with opened(source, LARGE) as shown:
         text = await shown.press("t", "g", *"2h", "enter")
-        assert "probing: vac02.example.org holds the only ticket" in text
+        assert "vac02.example.org holds the only ticket" in text
         assert "one.before" in text
         assert "one.later" not in text
         assert not shown.app.panes["machines"].listing.all
@@ -169,7 +169,7 @@ async def test_an_unreadable_snapshot_is_reported_and_skipped():
     async with opened(FakeSource(snapshots=(*SNAPSHOTS[:2], unreadable, SNAPSHOTS[3]))) as shown:
         await shown.press("t", "left_square_bracket")
         wording.check(await shown.message())
-        assert "PAST 2026-11-24 12:02:51" in shown.text
+        assert "PAST 12:02:51" in shown.text
         await shown.press("left_square_bracket")
         assert ago(shown) == 1_200.0
 
