@@ -188,16 +188,19 @@ LINE_BYTES_MAX = 1022
 FINDING_BYTES_MAX = 240
 """The length to which findings are cut if not all fit; this leaves room for the three worst."""
 MORE = "`vacnet health --json` shows everything"
+SEE_SPACE = "`vacnet space` says what to do"
 
 
 def line(assessment: Assessment, encoding: str = "utf-8") -> str:
     """Return the line for the monitoring system; characters that the encoding lacks are escaped."""
-    parts = [
-        _sanitize(part, encoding) for part in (*_describe(assessment.findings), assessment.summary) if part
-    ]
     prefix = f"VACNET {assessment.status.name}: "
     suffix = f" | {assessment.performance}" if assessment.performance else ""
-    return prefix + _fit(parts, LINE_BYTES_MAX - len(prefix + suffix), encoding) + suffix
+    room, findings = LINE_BYTES_MAX - len(prefix + suffix), assessment.findings
+    texts = [*_describe(findings), assessment.summary]
+    if sum(map(len, texts)) > room and any(one.factories for one in findings):
+        # Better all troubles of a space than what to do about the first three.
+        texts = [*(f"{one.name}: {one.problem.text}" for one in findings), SEE_SPACE]
+    return prefix + _fit([_sanitize(text, encoding) for text in texts if text], room, encoding) + suffix
 
 
 def _describe(findings: Iterable[Finding]) -> Iterator[str]:

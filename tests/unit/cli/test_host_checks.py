@@ -122,6 +122,12 @@ def test_cgroups_of_each_version(tmp_path, file, status, code):
     _expect(_about("cgroups", _check(tmp_path, {file: "cpu memory"})), (status, code))
 
 
+def test_hybrid_cgroups_are_no_warning_where_only_processes_run(tmp_path):
+    only = Target(name="a", machine_model=Model.PROCESS)
+    found = _check(tmp_path, {"sys/fs/cgroup/unified/cgroup.procs": ""}, only)
+    assert _codes(_about("cgroups", found) + _about("host.no-capability", found)) == [(OK, "cgroups.hybrid")]
+
+
 LOADED = "LoadState=loaded KillMode=process"
 
 

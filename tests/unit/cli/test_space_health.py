@@ -54,6 +54,13 @@ def test_the_exit_code_is_the_worst_status_of_any_host(vacnet, short_path, state
     assert (done.returncode, [one["name"] for one in json.loads(done.stdout)["findings"]]) == (code, names)
 
 
+def test_a_line_that_would_be_too_long_names_all_troubles_without_their_remedies():
+    troubles = tuple(replace(NOT_MADE, name=f"kind{number}") for number in range(8))
+    troubles = tuple(replace(one, problems=(replace(MISSING, remedy=one.name * 50),)) for one in troubles)
+    printed = line(judge_space(replace(WELL, troubles=troubles), Thresholds()))
+    assert all(printed.count(one.name) == 1 for one in troubles)
+
+
 def test_the_same_trouble_on_many_hosts_is_one_line_with_since():
     state = replace(OLD, troubles=(NOT_MADE,), time=NOW)
     needs = [f"{need.who}: {need.text}" for need in needs_of(state, ".example.org")]

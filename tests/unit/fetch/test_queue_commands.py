@@ -11,6 +11,7 @@ from tests.unit.fetch.test_tokens import _has_ended
 from tests.unit.machines.harness import until
 from tests.unit.test_tasks import no_thread
 from vacnet.fetch import queues
+from vacnet.fetch.commands import quote_output
 from vacnet.fetch.queues import WAITING_MAX, JobCounter
 from vacnet.machines.driver import UnavailableError
 
@@ -126,3 +127,10 @@ async def test_a_password_of_the_scripts_own_is_not_quoted(tmp_path):
         await JobCounter().count(command(tmp_path, "echo redis://:S3cret@there:6379 refused >&2; exit 1"))
     assert "S3cret" not in str(caught.value)
     assert "there:6379" in str(caught.value)
+
+
+def test_a_path_stays_readable_while_a_password_beside_it_is_hidden():
+    line = "/bin/sh -c 'cd /srv/tasks/new && count -psecret123 https://host/hook/token456 /b64+token789'"
+    quoted = quote_output(b"cd /srv/tasks/new: secret123 token456 b64+token789", line)
+    assert "/srv/tasks/new" in quoted
+    assert not any(secret in quoted for secret in ("secret123", "token456", "token789"))
