@@ -5,7 +5,7 @@ import pytest
 from tests import wording
 from tests.simulation.test_demand import ONLY_THE_COMMAND, SHARE
 from tests.simulation.test_queues import jobs
-from tests.simulation.workers import ASKS, Run
+from tests.simulation.workers import ASKS, QUICK, Run
 from vacnet.agent.turns import Turns
 from vacnet.api.rules import Reason, Rule
 from vacnet.view.space import view_of
@@ -50,8 +50,11 @@ def test_machines_that_hang_are_reported_although_their_age_counts_as_proof():
     assert list(warnings_of(Run(2, 64, {"t": target}, writes_job_started=False), 500)) == ["queue.waiting"]
 
 
-def test_jobs_that_are_too_large_for_every_host_are_reported():
-    targets = {"t": (SHARE + ASKS + "min_processors = 8", jobs((30, 1))), "small": (SHARE, "")}
+@pytest.mark.parametrize(
+    ("needs", "others"), [("min_processors = 8", ""), ("gpus = 1", "jobs = [[0, 0]]")], ids=["busy", "empty"]
+)
+def test_jobs_that_are_too_large_for_every_host_are_reported(needs, others):
+    targets = {"t": (SHARE + ASKS + needs, jobs((30, 1))), "small": (SHARE + ASKS * bool(others), others)}
     wording.check(warnings_of(Run(2, 4, targets), 400)["queue.waiting"][1])
 
 
@@ -81,3 +84,9 @@ def test_a_target_is_failing_within_two_minutes_if_all_its_machines_fail(error_p
     for now in range(20, 125, 5):
         seen += [found for node in run.until(now).nodes for found in failing_targets(node.agent, now)]
     assert set(seen) == ({("t", True)} if is_failing else set())
+
+
+def test_a_few_failures_beside_long_jobs_are_no_warning():
+    run = Run(4, 64, {"t": (SHARE + QUICK, "work_seconds = 86400\nerror_part = 0.05\nerror_code = 600")})
+    for now in range(20, 200, 10):
+        assert [found for node in run.until(now).nodes for found in failing_targets(node.agent, now)] == []

@@ -280,6 +280,7 @@ class LocalTarget(msgspec.Struct):
         has_successor = machine.end_kind is not EndKind.EMPTIED and machine.leave_by is None
         if has_successor and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
             self.open_vacancies(now).append(now + VACANCY_LIVES * lived_seconds)
+        self.self_check.failures_after_work.note_end(outcome.kind, lived_seconds, now)
         usual = self.usual_life_seconds or lived_seconds
         self.usual_life_seconds = usual + LIFE_GAIN * (lived_seconds - usual)
 

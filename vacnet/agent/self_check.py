@@ -15,8 +15,24 @@ from vacnet.config.model import Target
 from vacnet.decide import host_failures
 from vacnet.decide.host_failures import Suspicion
 from vacnet.decide.target_status import TargetReport
+from vacnet.outcomes import Kind
 
 DECAY_SECONDS = 3600.0
+
+
+class FailureRun(msgspec.Struct):
+    """The last machines that failed after they had found work, with none between that ended well."""
+
+    count: int = 0
+    longest_seconds: float = 0.0
+    last_at: float = 0.0
+
+    def note_end(self, kind: Kind, lived_seconds: float, now: float) -> None:
+        if kind is Kind.ERROR:
+            self.count, self.last_at = self.count + 1, now
+            self.longest_seconds = max(self.longest_seconds, lived_seconds)
+        elif kind is Kind.OK:
+            self.count, self.longest_seconds = 0, 0.0
 
 
 class SelfCheck(msgspec.Struct):
@@ -41,6 +57,8 @@ class SelfCheck(msgspec.Struct):
     has_new_error: bool = False
     """Whether there was a local error since the last review; `has_new_nowork` likewise."""
     has_new_nowork: bool = False
+    failures_after_work: FailureRun = msgspec.field(default_factory=FailureRun)
+    """Only for warnings."""
 
     def restore(self, suspicion: Suspicion) -> None:
         """Restore the suspicion from the record."""

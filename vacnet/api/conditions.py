@@ -229,7 +229,8 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         (
             f"nothing gets done for a target: for {count_in_words(FAILING_STREAK)} back-offs in a row its "
             "machines have failed, here and wherever else they were tried, or its last "
-            f"{count_in_words(FAILURES_IN_A_ROW)} machines have failed after they found work, or for "
+            f"{count_in_words(FAILURES_IN_A_ROW)} machines here, or as many as run, have failed after they "
+            "found work, or for "
             f"{duration_in_words(USELESS_SECONDS)} none has done anything useful here; ends "
             f"{duration_in_words(RECOVERY_SECONDS)} after one finds work"
         ),

@@ -175,9 +175,8 @@ def _noted(state: SpaceState) -> Iterator[FactoryState]:
 
 
 def _host_urgency(host: FactoryState, state: SpaceState) -> Urgency:
-    if host.is_live and not host.flags:  # a hold, or one failure: what lasts becomes a trouble
-        is_harmless = state.troubles is not None and not host.settings_differ
-        return Urgency.INTENDED if is_harmless else Urgency.WARNING
+    if host.is_live and not host.flags:  # a hold, an edit or one failure; what lasts gets a line of its own
+        return Urgency.WARNING if state.troubles is None else Urgency.INTENDED
     return URGENCIES.get(status_of(host).flag, Urgency.WARNING)
 
 

@@ -24,6 +24,7 @@ from vacnet.agent.events import AgentSettings
 from vacnet.agent.members import members_of
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
+from vacnet.api.conditions import Topic
 from vacnet.api.processors import count_processors
 from vacnet.api.space import (
     FactoryFlag,
@@ -47,7 +48,7 @@ from vacnet.gossip.rows import NO_HOLD, Asking, Flags, TargetRow, initial_window
 from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration, plural
-from vacnet.view.failing import is_failing
+from vacnet.view.failing import fails_everywhere
 from vacnet.view.notices import differences, name_conflict
 from vacnet.view.queues import as_observed, queue_of, waiting_seconds
 from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
@@ -213,11 +214,31 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             last_ago_seconds=last.ago_seconds if last else None,
             last_factory=last.factory if last else "",
             outcomes=outcomes,
-            failing=state == status.state and is_failing(target, self.activity.ends.get(name, ()), self.now),
+            failing=state == status.state and self._is_failing(target, last),
             waiting=status.waiting,
             waiting_seconds=waiting_seconds(target, self.now),
             set_aside=min(status.jobs_set_aside, status.waiting or 0),
         )
+
+    def _is_failing(self, target: ScheduledTarget, last: OutcomeState | None) -> bool:
+        """Return whether it backs off for errors, or all hosts that run its machines say that they fail."""
+        if fails_everywhere(target, self.activity.ends.get(target.name, ())):
+            return True
+        hosts = self._failing_hosts.get(target.name)
+        if not hosts or last is None or last.kind != Kind.ERROR:
+            return False
+        return all(
+            one.factory in hosts for one in target.space.totals.reports.values() if one.row.proven_running
+        )
+
+    @cached_property
+    def _failing_hosts(self) -> dict[str, set[str]]:
+        hosts: dict[str, set[str]] = {}
+        for member in self._members:
+            for one in member.row.conditions or ():
+                if one.name == Topic.MACHINES:
+                    hosts.setdefault(one.target, set()).add(member.name)
+        return hosts
 
     def _outcomes(self, target: str) -> tuple[OutcomeState, ...]:
         return tuple(

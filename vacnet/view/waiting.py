@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 
 from vacnet.agent.agent import Agent
@@ -10,17 +11,20 @@ from vacnet.agent.constraints import StartCheck
 from vacnet.api.conditions import UNTAKEN_SECONDS, WAITING_SECONDS, TargetProblem
 from vacnet.api.rules import LACKS_ROOM, Rule, advice_for
 from vacnet.config.model import Proof
+from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration_in_words
-from vacnet.view.failing import is_failing
+from vacnet.view.failing import fails_everywhere
 
+RULE_SECONDS = 60.0
 INTENDED = frozenset({Rule.SHARE_NONE, Rule.HOLD_SPACE, Rule.HOLD_HERE, Rule.CAP_FACTORY, Rule.CAP_SPACE})
 """The admin has said that no more machines should start."""
 REPORTED = frozenset(
     {Rule.HOST_VETO, Rule.ENGINE_AWAY, Rule.CVMFS_AWAY, Rule.CREDENTIALS_AWAY, Rule.TARGET_NOT_MADE}
 )
 """These have conditions of their own."""
-NO_ROOM = LACKS_ROOM | {Rule.TIME_SHORT, Rule.CLOUD_UNFIT}
+NO_ROOM = LACKS_ROOM | {Rule.TIME_SHORT}
+NEVER_FITS = (Rule.FIT_NEVER, Rule.CLOUD_UNFIT)
 
 
 class WaitingJobs:
@@ -30,6 +34,8 @@ class WaitingJobs:
         self._untaken_since: dict[str, float] = {}
         self._room_since: dict[str, float] = {}
         """Since when jobs have waited while nothing that is intended or reported kept them from this host."""
+        self._rules: dict[str, tuple[str, float]] = {}
+        """The rule that a warning names, and since when. It is kept a while, as each change is logged."""
 
     def untaken(self, agent: Agent, now: float) -> list[TargetProblem]:
         """Return a warning for each target whose machines have found none of the counted jobs for a while."""
@@ -52,6 +58,7 @@ class WaitingJobs:
         targets = agent.scheduler.targets
         names = (name for name, target in targets.items() if _should_start(agent, target, now))
         self._room_since = {name: self._room_since.get(name, now) for name in names}
+        before, self._rules = self._rules, {}
         for name, since in self._room_since.items():
             target = targets[name]
             booting = target.definition.fizzle_seconds if target.status.unproven else 0
@@ -59,7 +66,9 @@ class WaitingJobs:
                 target.reason
                 and now >= max(since, _job_started_at(agent, target)) + WAITING_SECONDS + booting
             ):
-                yield _waiting(name, target.reason.rule, agent.settings.factory)
+                rule, at = before.get(name, ("", -math.inf))
+                self._rules[name] = (rule, at) if now < at + RULE_SECONDS else (target.reason.rule, now)
+                yield _waiting(name, self._rules[name][0], agent.settings.factory)
 
 
 def _is_untaken(agent: Agent, target: ScheduledTarget) -> bool:
@@ -74,16 +83,21 @@ def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
     """Return whether jobs wait that this host has room for, or that are too large for every host."""
     if not target.status.waiting or target.reason is None or _is_untaken(agent, target):
         return False
-    if target.reason.rule == Rule.FIT_NEVER:
-        sizes = (member.row.processors_total for member in agent.gossip.table.counted(now))
-        return target.definition.min_processors > max(sizes)
-    is_explained = target.reason.rule in INTENDED | REPORTED | NO_ROOM
+    if target.reason.rule in NEVER_FITS:
+        others = (one for one in agent.gossip.table.counted(now) if not one.itself)
+        return not any(_may_fit(member, target) for member in others)
+    if target.reason.rule in INTENDED | REPORTED | NO_ROOM:
+        return False
     has_room = StartCheck(target, agent.scheduler.capacity, now).fits
-    return (
-        has_room
-        and not is_explained
-        and not is_failing(target, agent.activity.ends.get(target.name, ()), now)
-    )
+    return has_room and not fails_everywhere(target, agent.activity.ends.get(target.name, ()))
+
+
+def _may_fit(member: Member, target: ScheduledTarget) -> bool:
+    """Return whether another host may ever run a target. Only an empty one shows that it cannot."""
+    host, row = member.row, member.targets.get(target.name)
+    if row is None or host.processors_total < target.definition.min_processors:
+        return False
+    return bool(row.can_start or host.flags or host.note or host.processors_free < host.processors_total)
 
 
 def _job_started_at(agent: Agent, target: ScheduledTarget) -> float:
@@ -96,8 +110,8 @@ def _job_started_at(agent: Agent, target: ScheduledTarget) -> float:
 
 def _waiting(name: str, rule: str, factory: str) -> TargetProblem:
     cause = f"although there is room; in the way is the rule {rule} ({advice_for(rule).verdict})"
-    if rule == Rule.FIT_NEVER:
-        cause = f"because no host has as many processors as its min_processors (rule {rule})"
+    if rule in NEVER_FITS:
+        cause = f"because its machines fit on no host (rule {rule})"
     return TargetProblem(
         "queue.waiting",
         f"none of {name}'s waiting jobs has started for {duration_in_words(WAITING_SECONDS)}, {cause}",

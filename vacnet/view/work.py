@@ -19,7 +19,7 @@ from vacnet.decide.backoff import WindowState
 from vacnet.outcomes import Kind, means
 from vacnet.problems import Problem
 from vacnet.quantities import duration_in_words
-from vacnet.view.failing import failures_without_back_off, is_failing
+from vacnet.view.failing import fails_after_work_here, fails_everywhere
 from vacnet.view.reasons import why_too_large
 
 USELESS_ENDS = 6
@@ -86,13 +86,11 @@ def why_idle(agent: Agent, now: float) -> Iterator[Problem]:
 def failing_targets(agent: Agent, now: float) -> Iterator[tuple[str, bool]]:
     """Yield the targets whose machines keep failing here, each with whether they do so everywhere."""
     for name, target in agent.scheduler.targets.items():
-        if not means(target.local.message_code, Kind.ERROR):
-            continue
-        ends = agent.activity.ends.get(name, ())
-        hosts = {end.factory for end in failures_without_back_off(target, ends, now)}
-        if is_failing(target, ends, now):
+        if means(target.local.message_code, Kind.ERROR) and fails_everywhere(
+            target, agent.activity.ends.get(name, ())
+        ):
             yield name, True
-        elif agent.settings.factory in hosts and not target.local.self_check.suspicion.count:
+        elif fails_after_work_here(target, now) and not target.local.self_check.suspicion.count:
             yield name, False  # a suspicion is reported separately
 
 

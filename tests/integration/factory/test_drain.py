@@ -104,9 +104,7 @@ def test_the_reason_is_seen_by_all_who_look_and_gossiped_as_a_flag(make_space: M
     first, second = space.members
     assert vacnet(first, "drain", "--reason", "new DIMMs", SUDO_USER="andrew").returncode == 0
     shown = vacnet(first, "space").stdout
-    header, rest = shown.split("TARGETS")
-    assert "new DIMMs" in header
-    assert "new DIMMs" in rest.split("FACTORIES")[1], "in the note"
+    assert "new DIMMs" in shown
     assert "new DIMMs" in vacnet(first, "factories").stdout
     assert "new DIMMs" in vacnet(first, "logs").stdout
     until(

@@ -33,6 +33,12 @@ proof = "job_started"
 backoff_seconds = 5
 max_machines_per_factory = 1
 memory_per_processor = "64 MiB"
+
+[targets.queue]
+target_share = 1
+machine_model = "process"
+user_data = "{work}"
+work_command = "/bin/echo 0"
 """
 
 Told = dict[str, list[tuple[dict[str, str], float]]]
@@ -54,6 +60,9 @@ def factory() -> Iterator[Member]:
         space = Space.make(directory / "s", 2, fragment=TARGET.format(work=directory / "work"))
         try:
             space.start()
+            until(
+                lambda: "vacnet_space_jobs_waiting" in _told(space.member(1)), PATIENCE_SECONDS, "it is asked"
+            )
             yield space.member(1)
         finally:
             space.down()
@@ -136,7 +145,7 @@ def test_the_page_lists_all_that_is_told_and_no_more(factory: Member) -> None:
     for row in METRICS:
         labels = {frozenset(sample.labels) for sample in told[row.name].samples}
         assert labels <= {frozenset(row.labels)}, row.name
-        assert labels or row.name in {"vacnet_deadline_timestamp_seconds", "vacnet_space_jobs_waiting"}
+        assert labels or row.name == "vacnet_deadline_timestamp_seconds"
 
 
 def _queries() -> Iterator[str]:

@@ -14,6 +14,7 @@ from vacnet.api.answers import Route
 from vacnet.api.client import ClientError
 from vacnet.cli.errors import UsageError
 from vacnet.cli.hosts.ranges import expand
+from vacnet.cli.hosts.relay import Wanted
 from vacnet.cli.hosts.ssh import host_for
 
 MACHINE = "vac01-03.example.org"
@@ -133,3 +134,15 @@ def test_without_an_answer_the_message_says_what_to_type(vacnet, ssh, here, scri
     done = vacnet("stop", MACHINE, "--reason", "it hangs", "--factory", "vac01", socket=here, **ssh(script))
     assert done.returncode == code
     wording.check(done.stderr)
+
+
+def test_logins_that_hang_are_given_up(vacnet, ssh, here, monkeypatch):
+    monkeypatch.setattr("vacnet.cli.hosts.ssh.LOGIN_SECONDS", 0.1)
+    done = vacnet("undrain", "vac01,vac09", "--json", socket=here, **ssh("exec sleep 600"))
+    assert [one["problem"]["code"] for one in json.loads(done.stdout)["hosts"]] == ["ssh.timeout"] * 2
+    assert done.returncode == 75
+
+
+@pytest.mark.parametrize(("is_whole_name", "matches"), [(True, False), (False, True)])
+def test_a_whole_name_is_not_taken_for_the_first_part_of_another(is_whole_name, matches):
+    assert Wanted("vac01", is_whole_name).matches("vac01.cloud") is matches

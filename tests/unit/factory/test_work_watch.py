@@ -38,7 +38,7 @@ LONG = 1200.0
 
 
 class Site:
-    """A factory alone with one target, whose machines live for five seconds."""
+    """A factory alone with one target, whose machines live for five seconds or `life`."""
 
     def __init__(self, *others, **options):
         self.now, self.said, self.told = 1000.0, b"", []
@@ -49,7 +49,7 @@ class Site:
         self.warnings = Warnings(self.told.append)
         record = SimpleNamespace(recent=self._recent)
         self.watch = WorkWatch(lambda: self.agent, list, record, self.warnings, str)
-        self.ends, self.says_job_started = {}, False
+        self.ends, self.says_job_started, self.life = {}, False, 5.0
 
     async def _recent(self, _limit):
         code, _, text = self.said.decode().partition(" ")
@@ -60,18 +60,18 @@ class Site:
         """Let time pass in which each machine ends with these words; return the warnings."""
         self.said, until = said, self.now + seconds
         while self.now < until:
-            ended = {uuid for uuid, at in self.ends.items() if at <= self.now}
+            ended = {uuid for uuid, (at, _) in self.ends.items() if at <= self.now}
             for uuid in ended:
-                del self.ends[uuid]
-                outcome = judge(Ending(lived_seconds=5.0, message=said), Policy(fizzle_seconds=600))
-                self.agent.handle(MachineEnded(uuid, outcome, 5.0), self.now)
+                _, lived = self.ends.pop(uuid)
+                outcome = judge(Ending(lived_seconds=lived, message=said), Policy(fizzle_seconds=600))
+                self.agent.handle(MachineEnded(uuid, outcome, lived), self.now)
             self.agent.handle(Woke(), self.now)
             for effect in self.agent.effects():
                 if isinstance(effect, StartMachine):
                     self.agent.handle(MachineStarted(effect.uuid), self.now)
                     if self.says_job_started:
                         self.agent.handle(MachineProved(effect.uuid), self.now)
-                    self.ends[effect.uuid] = self.now + 5.0
+                    self.ends[effect.uuid] = self.now + self.life, self.life
             await self.watch.check_targets(self.now)
             self.now += 1.0
         return self.warnings.about("machines")
@@ -219,5 +219,25 @@ async def test_machines_that_all_fail_after_job_started_are_told_within_a_minute
     site = Site(proof=Proof.JOB_STARTED)
     site.says_job_started = True
     (problem,) = await site.run(60.0, NO_SQUID)
-    assert (problem.code, problem.target) == ("target.failing", "atlas")
+    assert (problem.code, problem.target) == ("target.failing-here", "atlas")
     assert site.agent.scheduler.targets["atlas"].status.window.number == 0
+
+
+async def test_the_warning_lasts_between_slow_failures_and_ends_when_machines_outlive_them():
+    site = Site(proof=Proof.JOB_STARTED)
+    site.says_job_started, site.life = True, 900.0
+    await site.run(6 * 900.0, NO_SQUID)
+    assert [event.name for event in site.told] == ["machines.bad"]
+    site.life = 86_400.0
+    assert await site.run(4 * 900.0, NO_SQUID) == ()
+
+
+def test_settings_that_differ_are_a_warning_only_once_that_has_lasted():
+    rows = [SimpleNamespace(row=SimpleNamespace(settings_digest=digest)) for digest in (b"a", b"", b"b")]
+    agent = SimpleNamespace(gossip=SimpleNamespace(table=SimpleNamespace(live=lambda _now: rows)))
+    warnings = Warnings(lambda _event: None)
+    watch, shown = WorkWatch(lambda: agent, list, None, warnings, str), []
+    for now in (0.0, 500.0, 601.0):
+        watch.check_settings(now)
+        shown.append(len(warnings.notices()))
+    assert shown == [0, 0, 1]

@@ -252,11 +252,14 @@ def _on(name: str, give: Give, words: Sequence[str], options: FactoryOptions) ->
 def _on_each(
     names: Sequence[str], give: Give, words: Sequence[str], options: FactoryOptions
 ) -> Iterator[HostResult]:
+    from vacnet.cli.hosts.ssh import end_all  # late: most drains are for this host
+
     pool = ThreadPoolExecutor(AT_ONCE)
     try:
         yield from pool.map(lambda name: _on(name, give, words, options), names)
     finally:
-        pool.shutdown(cancel_futures=True)  # after Ctrl-C, no further host gets the order
+        pool.shutdown(wait=False, cancel_futures=True)  # after Ctrl-C, no further host gets the order
+        end_all()
 
 
 def _unless_still_draining(result: HostResult) -> HostResult:

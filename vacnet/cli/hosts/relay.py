@@ -36,10 +36,15 @@ class Wanted(msgspec.Struct, frozen=True):
     """The first line: which factory of this host is meant."""
 
     factory: str
-    """Its name, or the first part of it; empty: the usual one."""
+    """Empty: the usual one."""
+    is_whole_name: bool
+    """False if it is what the admin typed, and so may lack its domain."""
     socket: str = ""
     config: str = ""
     """With `socket`, what the factory has told the others; empty if it has not."""
+
+    def matches(self, name: str) -> bool:
+        return name == self.factory or (not self.is_whole_name and name.startswith(f"{self.factory}."))
 
 
 class Request(msgspec.Struct, frozen=True):
@@ -128,10 +133,10 @@ def find_factory(wanted: Wanted) -> FactoryOptions:
                 error if isinstance(error, ClientError) and error.exit_code == Exit.NO_PERMISSION else refusal
             )
             continue
-        if _is_named(health.factory, wanted.factory):
+        if wanted.matches(health.factory):
             return FactoryOptions(socket=options.socket, config=options.config)
         others.append(health.factory)
-    if stopped := next((one for one in silent if _is_named(_name_in_settings(one), wanted.factory)), None):
+    if stopped := next((one for one in silent if wanted.matches(_name_in_settings(one))), None):
         return stopped
     found = f", only {', '.join(sorted(set(others)))}" if others else ""
     remedy = "if ssh has reached the wrong host, give the factory's name a HostName in ~/.ssh/config"
@@ -145,10 +150,6 @@ def _candidates(wanted: Wanted) -> Iterator[FactoryOptions]:
     yield FactoryOptions()
     directory, pattern = OTHER_CONFIGS
     yield from (FactoryOptions(config=config) for config in sorted(directory.glob(pattern)))
-
-
-def _is_named(name: str, wanted: str) -> bool:
-    return f"{name}.".startswith(f"{wanted}.")
 
 
 def _name_in_settings(options: FactoryOptions) -> str:

@@ -12,8 +12,9 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
@@ -30,9 +31,35 @@ HOST = re.compile(r"[A-Za-z0-9_:][A-Za-z0-9_.:-]{0,252}")
 """A name or an address. ssh puts it into the shell commands of ProxyCommand and Match exec."""
 OPTIONS = ("-T", "-o", "ConnectTimeout=15", "-o", "ServerAliveInterval=15")
 LOGIN_LINES_MAX = 1000
+LOGIN_SECONDS = 30.0
 END_SECONDS = 5.0
 SSH_FAILED, NOT_FOUND = 255, 127
 USUAL_CONFIG = "/etc/vacnet"
+_RUNNING: set[subprocess.Popen[bytes]] = set()
+
+
+def end_all() -> None:
+    """End the ssh of every thread, so that none of them waits any longer."""
+    for ssh in _RUNNING.copy():
+        ssh.kill()
+
+
+@contextmanager
+def _killed_after(seconds: float | None, ssh: subprocess.Popen[bytes]) -> Iterator[threading.Event]:
+    """Kill ssh if the block takes too long; yield an event that says whether it did."""
+    is_late = threading.Event()
+
+    def expire() -> None:
+        is_late.set()
+        ssh.kill()
+
+    timer = threading.Timer(seconds or 0.0, expire)
+    if seconds is not None:
+        timer.start()
+    try:
+        yield is_late
+    finally:
+        timer.cancel()
 
 
 def remote_command() -> str:
@@ -107,7 +134,8 @@ class SshClient(Client):
         try:
             ssh = self._ssh or self._connect()
             self._send(ssh, Request(path, order, endless, self.timeout_seconds))
-            while (reply := self._receive(ssh)).data:
+            seconds = None if endless else self.timeout_seconds + LOGIN_SECONDS
+            while (reply := self._receive(ssh, seconds)).data:
                 yield reply.data
         finally:
             if reply is None or reply.data:
@@ -133,9 +161,12 @@ class SshClient(Client):
         except OSError as error:
             text = f"ssh cannot be run ({error.strerror})"
             raise ClientError("ssh.missing", text, f"install it, or {self._by_hand()}") from error
-        self._ssh = self._open.enter_context(ssh)
-        self._send(ssh, Wanted(self._route.factory, self._route.socket, self._route.config))
-        if not any(self._line(ssh).endswith(GREETING) for _ in range(LOGIN_LINES_MAX)):
+        route, self._ssh = self._route, self._open.enter_context(ssh)
+        _RUNNING.add(ssh)
+        self._open.callback(_RUNNING.discard, ssh)
+        self._send(ssh, Wanted(route.factory, bool(route.address), route.socket, route.config))
+        seconds = None if self._may_prompt else LOGIN_SECONDS
+        if not any(self._line(ssh, seconds).endswith(GREETING) for _ in range(LOGIN_LINES_MAX)):
             raise self._bad_answer()
         return ssh
 
@@ -145,16 +176,21 @@ class SshClient(Client):
             ssh.stdin.write(msgspec.json.encode(message) + b"\n")
             ssh.stdin.flush()
 
-    def _receive(self, ssh: subprocess.Popen[bytes]) -> Reply:
+    def _receive(self, ssh: subprocess.Popen[bytes], seconds: float | None) -> Reply:
         try:
-            return msgspec.json.decode(self._line(ssh), type=Reply)
+            return msgspec.json.decode(self._line(ssh, seconds), type=Reply)
         except msgspec.MsgspecError as error:
             raise self._bad_answer() from error
 
-    def _line(self, ssh: subprocess.Popen[bytes]) -> bytes:
+    def _line(self, ssh: subprocess.Popen[bytes], seconds: float | None) -> bytes:
+        """Return the next line. A login can hang for ever, on a home directory for example."""
         assert ssh.stdout is not None  # noqa: S101 (it is a pipe)
-        if line := ssh.stdout.readline(LINE_BYTES_MAX):
-            return line
+        with _killed_after(seconds, ssh) as is_late:
+            if line := ssh.stdout.readline(LINE_BYTES_MAX):
+                return line
+        if is_late.is_set():
+            text = f"{self._host} did not answer through ssh within {seconds:g} s"
+            raise ClientError("ssh.timeout", text, self._by_hand(), exit_code=Exit.TOO_SLOW)
         with suppress(subprocess.TimeoutExpired):
             ssh.wait(END_SECONDS)
         self._errors.seek(max(0, self._errors.seek(0, 2) - 1000))

@@ -6,6 +6,7 @@ empty queue is not a problem, and neither is a host that is drained, held, or ha
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -37,6 +38,12 @@ DONE = "done"
 HOST_TOPICS = (Topic.STUCK, Topic.CRASHES)
 """Topics of warnings about this host, which other factories should know."""
 
+COPYING_SECONDS = 600.0
+SETTINGS_DIFFER = Problem(
+    "settings.differ",
+    f"the hosts have had different settings for over {duration_in_words(COPYING_SECONDS)}",
+    "`vacnet factories` shows where and how; copy the right ones to all",
+)
 USELESS = Problem("target.useless", "machines have done nothing useful here for hours")
 FAILING = Problem("target.failing", "machines fail everywhere")
 FAILING_HERE = Problem("target.failing-here", "machines fail here, one after another")
@@ -66,6 +73,7 @@ class WorkWatch:
         """When each machine was first seen in its state, by id and state."""
         self._useless = UselessTargets()
         self._jobs = WaitingJobs()
+        self._differ_since = math.inf
         self._failing: dict[str, tuple[Problem, float]] = {}
         """By target: its warning, which does not change, and the earliest time at which it may end."""
 
@@ -74,6 +82,7 @@ class WorkWatch:
             self._warnings.replace(Topic.FAULTS, recent_faults(boot_seconds()))
             self.check_machines(time.monotonic())
             await self.check_targets(boot_seconds())
+            self.check_settings(boot_seconds())
             await tick(CHECK_SECONDS)
 
     def check_machines(self, now: float) -> None:
@@ -106,12 +115,15 @@ class WorkWatch:
         self._warnings.replace(Topic.MACHINES, [problem for problem, _until in self._failing.values()])
         self._warnings.replace(Topic.IDLE, why_idle(agent, now))
         self._warnings.replace(Topic.UNTAKEN, self._jobs.untaken(agent, now))
-        # The rule may change from one look to the next, and each new warning is logged.
-        told = {
-            one.target: one for one in self._warnings.about(Topic.WAITING) if isinstance(one, TargetProblem)
-        }
-        waiting = [told.get(one.target, one) for one in self._jobs.beside_room(agent, now)]
-        self._warnings.replace(Topic.WAITING, waiting)
+        self._warnings.replace(Topic.WAITING, self._jobs.beside_room(agent, now))
+
+    def check_settings(self, now: float) -> None:
+        """Show that other hosts have other settings, once that has lasted for longer than copying takes."""
+        table = self._agent().gossip.table
+        digests = {member.row.settings_digest for member in table.live(now)} - {b""}
+        self._differ_since = min(self._differ_since, now) if len(digests) > 1 else math.inf
+        if now >= self._differ_since + COPYING_SECONDS:
+            self._warnings.show_for(2 * CHECK_SECONDS, SETTINGS_DIFFER)
 
     async def _describe(self, target: str, cause: Problem) -> Problem:
         """Return a warning for a target, with the message of its last machine here, and what to do."""
