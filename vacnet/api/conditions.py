@@ -102,7 +102,7 @@ def percent_free(free_bytes: int, total_bytes: int) -> float:
 
 def disk_low(free_bytes: int, total_bytes: int) -> Problem:
     left = f"{size(free_bytes)} ({percent_free(free_bytes, total_bytes):.0f}%)"
-    remedy = "delete files outside that directory, enlarge the disk, or stop a machine that fills it"
+    remedy = "delete files on it that are not vacnet's, enlarge the disk, or stop a machine that fills it"
     return Problem("disk.low", f"only {left} is left on the state directory's disk", remedy)
 
 
@@ -142,8 +142,10 @@ FAILURES_IN_A_ROW = 6
 UNTAKEN_SECONDS = 60.0
 """Jobs that are set aside by mistake are released well within this time."""
 WAITING_SECONDS = 300.0
-RECOVERY_SECONDS = 600.0
+RECOVERY_SECONDS = 60.0
 """How long a target must work before its warning ends, so that the warning does not come and go."""
+UNPROVEN_RECOVERY_SECONDS = 600.0
+"""The same if its machines have only ceased to fail, as between two jobs."""
 USELESS_SECONDS = 7200.0
 """How long the machines of a target may neither find work nor report that there is none."""
 SETTLING_SECONDS = 600.0
@@ -232,7 +234,8 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
             f"{count_in_words(FAILURES_IN_A_ROW)} machines here, or as many as run, have failed after they "
             "found work, or for "
             f"{duration_in_words(USELESS_SECONDS)} none has done anything useful here; ends "
-            f"{duration_in_words(RECOVERY_SECONDS)} after one finds work"
+            f"{duration_in_words(RECOVERY_SECONDS)} after one finds work, or "
+            f"{duration_in_words(UNPROVEN_RECOVERY_SECONDS)} after the last failure"
         ),
     ),
     Topic.UNTAKEN: ConditionKind(

@@ -126,9 +126,12 @@ def why_unreported(state: SpaceState) -> Problem:
 def _shown(state: SpaceState) -> Iterator[Trouble]:
     """Yield the troubles that need a line: a drain has the host's own, and a full disk needs only one."""
     full = {one.factories for one in state.troubles or () if one.name == HostCondition.DISK}
+    low = {one.factories: one.status for one in state.troubles or () if one.name == Measure.DISK_FREE}
     for one in state.troubles or ():
-        if one.name != HostCondition.DRAINING and not (
-            one.name == Measure.DISK_FREE and one.factories in full
+        if one.name == HostCondition.DISK:
+            yield msgspec.structs.replace(one, status=low.get(one.factories, one.status))
+        elif one.name != HostCondition.DRAINING and (
+            one.name != Measure.DISK_FREE or one.factories not in full
         ):
             yield one
 

@@ -79,7 +79,7 @@ def undrained(state: DrainState) -> str:
     """Return the answer to an order to undrain."""
     if not state.before:
         return f"{state.factory} is not draining; nothing was changed"
-    return f"{state.factory} starts machines again\nbefore: {_previous(state)}"
+    return f"{state.factory} is no longer draining\nbefore: {_previous(state)}"
 
 
 def why_still_draining(state: DrainState) -> Problem:

@@ -11,11 +11,13 @@ from contextlib import suppress
 
 from vacnet.api.answers import Machines, SpaceState
 from vacnet.api.client import ClientError
+from vacnet.api.conditions import HostCondition
 from vacnet.api.processors import of_whole_space, processors_of
 from vacnet.api.rules import HOST_IN_USE, NO_START, Rule, advice_for
 from vacnet.api.space import MachineState, TargetState
 from vacnet.api.why import FactoryCounts, Why
 from vacnet.console import model
+from vacnet.console.host_names import as_ranges
 from vacnet.console.targets import FAILS, UNTAKEN, hindrance
 from vacnet.console.why import as_page, proof_steps, waits_without_room
 from vacnet.console.why_room import holder_lines, room_remedy, taking_back_lines
@@ -77,6 +79,7 @@ def answer(
         *facts,
         ("Queue", proof["Queue"]),
         ("Space", [f"{_machines(why.has)}{_able_factories(why.has)}"]),
+        ("Hosts", _on_some_hosts(why.target, space)),
         ("Do", [*remedies, *_queue_remedy(why)]),
         ("More", [f"`vacnet why {why.target}{there} --full` shows every number"]),
     ]
@@ -91,6 +94,16 @@ def _trouble(target: TargetState, why: Why) -> str:
         return "its machines fail"
     is_untaken = hindrance(target) == UNTAKEN or (target.set_aside and target.set_aside == target.waiting)
     return "jobs wait, but its machines find none to take" if is_untaken else ""
+
+
+def _on_some_hosts(target: str, space: SpaceState | None) -> list[str]:
+    """Return why some hosts cannot run a target, although others may."""
+    troubles = (space.troubles or ()) if space else ()
+    return [
+        f"{model.summarize_names(as_ranges(one.factories))}: {one.problems[0].text}"
+        for one in troubles
+        if one.target == target and one.name in {HostCondition.NOT_MADE, HostCondition.BLACK_HOLE}
+    ]
 
 
 def _last_end(target: TargetState, last: MachineState | None, now: float) -> str:

@@ -138,7 +138,7 @@ def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition,
             yield HostCondition.BLACK_HOLE, TargetProblem("host.black-hole", text, remedy, target=name)
         if keeps_failing_to_start(target.local, now):
             text = f"{name} machines cannot start here: {target.local.not_made}"
-            remedy = f"mend that on the host (`vacnet doctor --factory {agent.settings.factory}` checks it)"
+            remedy = "mend that on the host; it tries again by itself"
             yield HostCondition.NOT_MADE, TargetProblem("host.cannot-start", text, remedy, target=name)
 
 

@@ -60,9 +60,6 @@ def factory() -> Iterator[Member]:
         space = Space.make(directory / "s", 2, fragment=TARGET.format(work=directory / "work"))
         try:
             space.start()
-            until(
-                lambda: "vacnet_space_jobs_waiting" in _told(space.member(1)), PATIENCE_SECONDS, "it is asked"
-            )
             yield space.member(1)
         finally:
             space.down()
@@ -79,6 +76,10 @@ def _told(factory: Member) -> Told:
         for sample in family.samples:
             told.setdefault(sample.name, []).append((sample.labels, sample.value))
     return told
+
+
+def _wait_for_the_queue(factory: Member) -> None:
+    until(lambda: "vacnet_space_jobs_waiting" in _told(factory), PATIENCE_SECONDS, "the queue has answered")
 
 
 def _value(factory: Member, name: str, **labels: str) -> float:
@@ -138,6 +139,7 @@ def test_what_was_counted_of_machines_outlives_a_kill(factory: Member) -> None:
 
 
 def test_the_page_lists_all_that_is_told_and_no_more(factory: Member) -> None:
+    _wait_for_the_queue(factory)
     families = {family.name: family for family in text_string_to_metric_families(_text(factory))}
     told = {f"{name}_total" if one.type == "counter" else name: one for name, one in families.items()}
     listed = set(re.findall(r"`((?:vacnet|process)_[a-z_]+)`", metrics_page())) - {"vacnet_space_"}
@@ -155,6 +157,7 @@ def _queries() -> Iterator[str]:
 
 @pytest.mark.slow
 def test_every_query_asks_for_what_there_is(factory: Member) -> None:
+    _wait_for_the_queue(factory)
     told = _told(factory)
     build_labels = {
         name: {label for found, _ in samples for label in found} for name, samples in told.items()

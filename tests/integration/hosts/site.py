@@ -171,6 +171,7 @@ class Site(ExitStack):
             host.add_factory(host.name)
 
     def start(self, command: tuple[str, ...], variables: dict[str, object]) -> int:
+        command = ("setpriv", "--pdeathsig", "KILL", *command)  # also if the tests are killed
         environment = os.environ | {name: str(value) for name, value in variables.items()}
         process = self.enter_context(subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL))
         self.callback(process.kill)

@@ -121,7 +121,7 @@ async def test_the_warning_ends_when_machines_do_better_for_a_while():
     site = Site()
     await site.run(LONG, NO_SQUID)
     assert await site.run(RECOVERY_SECONDS / 2, DONE)
-    assert await site.run(RECOVERY_SECONDS, DONE) == ()
+    assert await site.run(3 * RECOVERY_SECONDS, DONE) == ()
     assert [event.name for event in site.told] == ["machines.bad", "machines.good"]
 
 

@@ -210,7 +210,7 @@ def _check_disk(host: InspectedHost) -> Iterator[Finding]:
         text = f"{state} is mounted with noexec, so processes and containers cannot run their user_data"
         yield bad("disk.noexec", text, move)
     free, needed = shutil.disk_usage(existing).free, host.settings.factory.disk_free_bytes_min
-    delete = f"delete files on this disk (not in {state})"
+    delete = "delete files on this disk that are not vacnet's"
     if free < needed:
         text = f"{state} has {size(free)} free, but machines need at least {size(needed)} to start"
         yield bad("disk.full", text, f"{delete}, or lower disk_free_min in [factory]")

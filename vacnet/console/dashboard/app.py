@@ -21,15 +21,15 @@ from vacnet.api.history import EventState
 from vacnet.api.space import FactoryState, MachineState, TargetState
 from vacnet.console import factories, model, targets, why, why_answer
 from vacnet.console.dashboard import keys, rows
-from vacnet.console.dashboard.data import MachinesAnswer, Scope, Source
+from vacnet.console.dashboard.data import MachinesAnswer, Scope, Source, SpaceSource
 from vacnet.console.dashboard.pane import OVERVIEW, LinePopup, Pane, TextPopup
 from vacnet.console.dashboard.screen import SpaceScreen
-from vacnet.console.needs import SIGNS
+from vacnet.console.needs import OF_TARGETS, SIGNS
 
 ENDED_SHOWN = 50
 LOG_LINES = 500
-PRIORITY_KEYS = ("tab", "shift+tab")
-"""Keys that textual would otherwise use to move between its widgets."""
+PRIORITY_KEYS = ("tab", "shift+tab", "slash")
+"""Textual would use Tab to move between its widgets, and pass on the keys after `/` before the line opens."""
 
 
 class Dashboard(SpaceScreen):
@@ -51,6 +51,8 @@ class Dashboard(SpaceScreen):
             return super().check_action(action, parameters)
         if len(self.screen_stack) > 1:
             return action == "leave"
+        if action == "filter" and any(line.has_class("open") for line in self.query("#filter")):
+            return False  # a `/` in the filter
         return any(key.name == action for key in keys.active(self.active, past=self._is_past()))
 
     def _is_past(self) -> bool:
@@ -215,7 +217,7 @@ class Dashboard(SpaceScreen):
         line = self.query_one("#filter", Input)
         line.value = self.pane.listing.filter
         line.add_class("open")
-        line.focus()
+        self.set_focus(line)
 
     def on_input_changed(self, event: Input.Changed) -> None:
         """Apply the filter while it is being typed."""
@@ -253,18 +255,26 @@ class Dashboard(SpaceScreen):
         elif self._is_past():
             at = int(self.travel.made)
             self._open(f"why {target}", lambda: why.past(self.source.decision(at), target, width))
-        elif full:
-            self._open(f"why {target}", lambda: why.proof(self.source.why(target).why, width))
         else:
-            self._open(f"why {target}", lambda: self._why_text(target, width))
+            host = self._selected_host()
+            self._open(f"why {target}", lambda: self._why_text(target, host, width, full=full))
 
-    def _why_text(self, target: str, width: int) -> str:
-        found, state = self.source.why(target).why, self.snapshot.space
+    def _why_text(self, target: str, host: str, width: int, *, full: bool) -> str:
+        source, state = self.source, self.snapshot.space
+        found = (
+            source.why_of(host, target) if host and isinstance(source, SpaceSource) else source.why(target)
+        ).why
+        if full:
+            return why.proof(found, width)
         last = why_answer.last_bad_machine(state, target, self.source.machines_of)
         return why_answer.answer(found, width, state, last=last)
 
     def _popup_width(self) -> int:
         return max(40, self.size.width - 4)
+
+    def _selected_host(self) -> str:
+        item = self.pane.listing.selected
+        return item.name if isinstance(item, FactoryState) else ""
 
     def _selected_target(self) -> str | None:
         item = self.pane.listing.selected
@@ -274,6 +284,13 @@ class Dashboard(SpaceScreen):
             return item.target
         if isinstance(item, EventState):
             return str(item.fields.get("target") or "") or None
+        for trouble in self.snapshot.space.troubles or ():
+            if (
+                trouble.target
+                and trouble.name not in OF_TARGETS
+                and self._selected_host() in trouble.factories
+            ):
+                return trouble.target
         selected = self.panes["targets"].listing.selected
         return selected.name if selected is not None else None
 
@@ -462,7 +479,7 @@ class Dashboard(SpaceScreen):
                 self._open(order.title, lambda: send(reason))
 
         prompt = f"{order.consequence}{' Your reason:' if order.needs_reason else ''}"
-        self.push_screen(LinePopup(order.title, prompt, check), give)
+        self.push_screen(LinePopup(order.title, prompt, check, shows_line=order.needs_reason), give)
 
     def action_leave(self) -> None:
         self.exit()

@@ -93,11 +93,14 @@ class Source(Protocol):
 
 
 @runtime_checkable
-class SpaceMachinesSource(Protocol):
-    """A source that asks all factories for their machines by itself."""
+class SpaceSource(Protocol):
+    """A source that asks other factories by itself."""
 
     def space_machines(self, ended: int = 0) -> SpaceMachines:
         """Return the machines of all live factories."""
+
+    def why_of(self, factory: str, target: str) -> WhyState:
+        """Return what another factory's decision about a target depends on."""
 
 
 class Scope(msgspec.Struct, frozen=True):
@@ -240,7 +243,7 @@ class Poller:
         Raises:
             ClientError: no factory answered.
         """
-        if not scope.factory and isinstance(self.source, SpaceMachinesSource):
+        if not scope.factory and isinstance(self.source, SpaceSource):
             try:
                 found = await asyncio.to_thread(self.source.space_machines, self.ended)
             except ClientError as error:

@@ -164,7 +164,7 @@ KEYS = (
     KeyBinding("W", "W", "why(True)", "the same with every number"),
     KeyBinding("l", "l", "log", "show the machine's console log", "l log", pane="machines"),
     KeyBinding("e", "e", "ended", "show or hide ended machines", "e ended", pane="machines"),
-    KeyBinding("exclamation_mark", "!", "warnings", "show everything that needs you, in full"),
+    KeyBinding("exclamation_mark", "!", "warnings", "show everything that needs you, in full", "! needs"),
     KeyBinding("y", "y", "raw", "show everything about the selected line as JSON"),
     KeyBinding("c", "c", "copy", "copy the name of the selected line", "c copy"),
     KeyBinding("z", "z", "freeze", "freeze or unfreeze the screen", "z freeze"),
@@ -187,6 +187,9 @@ KEYS = (
     KeyBinding("question_mark", "?", "keys", "show what each key does", "? keys"),
     KeyBinding("q", "q", "leave", "quit", "q quit"),
 )  # fmt: skip
+LIST_ORDER = ("?", "q", "special", "w", "Enter", "Esc", "t", "4", "/")
+FIRST_SCREEN_ORDER = ("?", "q", "!", "w", "4", "special", "t", "Enter", "/")
+"""The keys in the footer, the most useful first; `special` are those of one pane, or of the past."""
 ACTIONS = frozenset(key.name for key in KEYS)
 
 
@@ -205,7 +208,7 @@ def footer(
     `in_force` is the order that is in force for the selected item, which its key would undo.
     """
     here = [key for key in active(pane, past=past) if key.brief and (write or not key.orders)]
-    for key in sorted(here, key=_rank):
+    for key in sorted(here, key=lambda key: _rank(key, FIRST_SCREEN_ORDER if on_overview else LIST_ORDER)):
         if not on_overview or key.name not in {"out", "sort", "copy"}:
             yield key.undoing if key.name == in_force else key.brief
 
@@ -220,8 +223,6 @@ def _is_special(key: KeyBinding) -> bool:
     return bool(key.pane) or key.past is True
 
 
-def _rank(key: KeyBinding) -> int:
-    """Sort `?` and `q` first, then the keys that are special to this pane, then the most useful ones."""
-    order = ("?", "q", "special", "w", "Enter", "Esc", "t", "4", "/")
+def _rank(key: KeyBinding, order: tuple[str, ...]) -> int:
     name = key.label if key.label in order or not _is_special(key) else "special"
     return order.index(name) if name in order else len(order)

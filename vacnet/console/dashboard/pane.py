@@ -162,7 +162,8 @@ class PaneRenderer(msgspec.Struct):
                 text = f"No lines match {listing.filter!r}; Esc clears the filter."
             drawn += [Text(NO_CURSOR) + line for line in wrap(Text(text, style="dim"), max(1, room))]
         for line in drawn:
-            line.truncate(width)
+            line.rstrip_end(width)
+            line.truncate(width, overflow="ellipsis")
         return [*drawn, *(Text() for _ in range(height - len(drawn)))][:height]
 
     def lines_wanted(self, items: Sequence[Any], context: RowContext, width: int) -> int:
@@ -396,9 +397,11 @@ class LinePopup(ModalScreen[str | None]):
     AUTO_FOCUS = "Input"
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "dismiss", "no", priority=True)]
 
-    def __init__(self, title: str, prompt: str, check: Callable[[str], str]) -> None:
+    def __init__(
+        self, title: str, prompt: str, check: Callable[[str], str], *, shows_line: bool = True
+    ) -> None:
         """Ask for a line; `check` returns what is wrong with it, or an empty text."""
-        super().__init__()
+        super().__init__(classes="" if shows_line else "yes-or-no")
         self._title, self._prompt, self._check = clean(title), prompt, check
 
     def compose(self) -> ComposeResult:

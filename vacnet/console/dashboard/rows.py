@@ -172,7 +172,7 @@ MACHINES = PaneKind(
     columns=(machines.MACHINE_COLUMNS[0], machines.HOST_COLUMN, *machines.MACHINE_COLUMNS[1:]),
     row_of=_machine_row,
     summarize=_summarize_machine,
-    empty="No machines. Press `w` on a target to see why none are starting.",
+    empty="No machines. `e` shows those that have ended, and `w` why none are starting.",
     listing=lambda: Listing(
         orders=(
             SortOrder("created", lambda machine: machine.created),

@@ -152,6 +152,7 @@ LinePopup { align: center middle; background: transparent; }
 #paper-body { height: 1fr; scrollbar-size-vertical: 1; }
 #question { width: 90%; max-width: 100; height: auto; }
 #question { border: round ansi_bright_black; padding: 0 1; background: ansi_default; }
+LinePopup.yes-or-no #question-line { border: none; height: 0; }
 #question-line { border: round ansi_default; height: 3; padding: 0 1; background: ansi_default; }
 """
 

@@ -13,7 +13,15 @@ from contextlib import suppress
 from pathlib import Path
 
 from vacnet.agent.agent import Agent
-from vacnet.api.conditions import DONE_SECONDS, RECOVERY_SECONDS, STARTING_SECONDS, TargetProblem, Topic
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.api.conditions import (
+    DONE_SECONDS,
+    RECOVERY_SECONDS,
+    STARTING_SECONDS,
+    UNPROVEN_RECOVERY_SECONDS,
+    TargetProblem,
+    Topic,
+)
 from vacnet.api.space import MachineState
 from vacnet.factory.health.faults import recent_faults
 from vacnet.factory.health.warnings import Warnings
@@ -75,7 +83,7 @@ class WorkWatch:
         self._jobs = WaitingJobs()
         self._differ_since = math.inf
         self._failing: dict[str, tuple[Problem, float]] = {}
-        """By target: its warning, which does not change, and the earliest time at which it may end."""
+        """By target: its warning, which does not change, and when its cause was last seen."""
 
     async def run(self) -> None:
         while True:
@@ -108,11 +116,11 @@ class WorkWatch:
         }
         for name, cause in found.items():
             problem = self._failing[name][0] if name in self._failing else await self._describe(name, cause)
-            self._failing[name] = problem, now + RECOVERY_SECONDS
-        for name, (_problem, until) in list(self._failing.items()):
-            if name not in startable or now >= until:
+            self._failing[name] = problem, now
+        for name, (_problem, seen_at) in list(self._failing.items()):
+            if name not in startable or _has_recovered(agent.scheduler.targets[name], seen_at, now):
                 del self._failing[name]
-        self._warnings.replace(Topic.MACHINES, [problem for problem, _until in self._failing.values()])
+        self._warnings.replace(Topic.MACHINES, [problem for problem, _at in self._failing.values()])
         self._warnings.replace(Topic.IDLE, why_idle(agent, now))
         self._warnings.replace(Topic.UNTAKEN, self._jobs.untaken(agent, now))
         self._warnings.replace(Topic.WAITING, self._jobs.beside_room(agent, now))
@@ -133,12 +141,17 @@ class WorkWatch:
             if last := next((one for one in ended if one.target == target), None):
                 message = f"{last.message_code} {last.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
                 logs = f"vacnet logs {last.id} --factory {self._agent().settings.factory}"
-                text += f", the last with `{message}` (`{logs}` shows its output)"
+                text += f", one with `{message}` (`{logs}` shows its output)"
         remedy = (
             f"if the fault is not this site's, tell those who run {target}; `vacnet target hold {target} "
             "--space --reason ...` stops the attempts"
         )
         return TargetProblem(cause.code, text, remedy, target=target)
+
+
+def _has_recovered(target: ScheduledTarget, failed_at: float, now: float) -> bool:
+    has_found_work = (target.status.proof_at or -math.inf) >= failed_at
+    return now >= failed_at + (RECOVERY_SECONDS if has_found_work else UNPROVEN_RECOVERY_SECONDS)
 
 
 def _state(machine: MachineState) -> str:

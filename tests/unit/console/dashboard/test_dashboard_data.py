@@ -147,7 +147,7 @@ async def test_a_source_that_can_ask_all_hosts_is_asked_once_and_says_who_is_mis
         factory=HERE, time=NOW, machines=machines, counted=99, missing={"b": "remote.silent"}
     )
     answers = [found]
-    source.space_machines = lambda _ended: answers.pop()
+    source.space_machines, source.why_of = lambda _ended: answers.pop(), source.why
     one = asking(source)
     one.snapshot.machines = MachinesAnswer(scope=Scope())
     await one.machines()

@@ -4,6 +4,7 @@ import itertools
 
 import pytest
 from rich.cells import cell_len
+from textual.events import Key
 from textual.widgets import Input
 
 from tests import wording
@@ -355,3 +356,27 @@ async def test_the_line_of_an_order_is_not_a_filter():
         await shown.press("h", "slash")
         assert isinstance(shown.app.screen, LinePopup)
         assert shown.app.panes["targets"].listing.filter == ""
+
+
+async def test_a_filter_that_is_typed_at_once_runs_no_commands():
+    async with opened() as shown:
+        await shown.press("3")
+        for key, character in (("slash", "/"), ("w", "w"), ("slash", "/"), ("l", "l")):
+            shown.app.post_message(Key(key, character))
+        await shown.settled()
+        assert (shown.app.pane.listing.filter, len(shown.app.screen_stack)) == ("w/l", 1)
+
+
+async def test_w_on_a_host_asks_that_host():
+    asked = []
+
+    class Asking(FakeSource):
+        space_machines = FakeSource.machines_of
+
+        def why_of(self, factory, target):
+            asked.append(factory)
+            return self.why(target)
+
+    async with opened(Asking()) as shown:
+        await shown.press("2", "down", "w")
+    assert asked == ["vac02.example.org"]
