@@ -31,7 +31,7 @@ MACHINE_COLUMNS = (
     Column(key="recent", title="recent", right=True, drop=8),
     Column(key="memory", title="memory", right=True, drop=5),
     Column(key="left", title="left", right=True, drop=3),
-    Column(key="work", title="work", drop=7),
+    Column(key="work", title="work seen", drop=7),
     Column(key="message", title="last message", drop=6, below=True, width=20, lines_max=2),
     Column(key="id", title="id", drop=9),
 )
@@ -165,7 +165,7 @@ def _work(machine: MachineState) -> Cell:
     """Return whether a running machine has shown that it found work."""
     if machine.state != State.RUNNING:
         return EMPTY
-    return cell("found") if machine.proven else cell("not yet", Tone.FAINT)
+    return cell("yes") if machine.proven else cell("not yet", Tone.FAINT)
 
 
 def _message(machine: MachineState, now: float) -> Cell:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import functools
 from collections.abc import Iterator, Sequence
 
 import msgspec
@@ -159,7 +160,8 @@ def _trouble_needs(trouble: Trouble, state: SpaceState, domain: str, *, folded: 
         yield Need(_urgency(trouble), who, f"{when}: {problem}")
 
 
-def _who(names: Sequence[str], domain: str, *, folded: bool) -> str:
+@functools.lru_cache(maxsize=64)  # each key of the dashboard asks again, and 5,000 names take 50 ms
+def _who(names: tuple[str, ...], domain: str, *, folded: bool) -> str:
     ranges = ",".join(as_ranges(short_name(name, domain) for name in names))
     return f"{len(names)} hosts" if folded and len(names) > 1 and len(ranges) > WHO_WIDTH_MAX else ranges
 

@@ -42,7 +42,7 @@ STATES: Mapping[str, str] = {
     WindowState.GROWING: "growing",
     WindowState.PROBING: "looking for work",
     WindowState.BACK_OFF: "paused",
-    WindowState.EMPTY: NO_WORK,
+    WindowState.EMPTY: "running",
     Unscheduled.NO_SHARE: "no share",
 }
 """The word for each state, if nothing hinders the target."""
@@ -153,7 +153,7 @@ def hindrance(target: TargetState) -> str:
     if target.failing:
         return FAILS
     if target.state == WindowState.EMPTY:
-        return NO_WORK
+        return "" if target.machines_running + target.machines_starting else NO_WORK
     last = next((one.kind for one in reversed(target.outcomes) if one.kind != Kind.NEUTRAL), "")
     is_probing_again = target.state == WindowState.PROBING and last in {Kind.ERROR, Kind.NOWORK}
     if target.state != WindowState.BACK_OFF and not is_probing_again:

@@ -191,6 +191,8 @@ MACHINES = PaneKind(
 # --- events, and decisions in the form of events -----------------------------------------------------------
 
 DECISION = "decision"
+SUBJECTS = {"machine": "machine", "factory": "host", "target": "target"}
+"""What a folded line counts, by the first part of its event's name."""
 FIRST_FIELDS = ("target", "outcome", "message", "why", "factory", "machine")
 """The fields that matter most to an admin; they come first, because a narrow line is cut at its end."""
 
@@ -242,7 +244,7 @@ def _event_row(event: EventState, context: RowContext) -> Row:
     sign = Span("! " if story.is_trouble(event) else "  ", Tone.WARN)
     who, what = short_name(story.subject(event), context.look.domain), story.sentence(event)
     if isinstance(folded := event.fields.get(story.FOLDED), list):
-        who = quantities.plural(len(folded), event.name.partition(".")[0])
+        who = quantities.plural(len(folded), SUBJECTS.get(event.name.partition(".")[0], "event"))
     if event.name == DECISION:
         what = f"starts {event.fields['chose']}: {'; '.join(_reasons(event))}"
     who, what = who or "this host", what or f"{event.name} {_summarize_fields(event)}"
