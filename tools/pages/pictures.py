@@ -98,7 +98,7 @@ async def draw(story: Sequence[Frame]) -> list[str]:
     site = build_site([read_scenario_file(SCENARIO)])
     source = SimulatedSource(site, pace=1.0, seed=SEED)  # not entered, so only `pass_time` advances its clock
     dashboard = Dashboard(source, source.space(), DashboardOptions(simulated=True, clock=source.clock))
-    dashboard.overview.depth = Depth.FULL
+    dashboard.depth = Depth.FULL
     screens = []
     async with dashboard.run_test(size=SIZE) as pilot:
         for frame in story:
@@ -122,7 +122,7 @@ async def draw_still(still: Still) -> tuple[str, str]:
     dashboard = Dashboard(
         source, source.space(), DashboardOptions(clock=lambda: NOW, ascii_signs=still.ascii_signs)
     )
-    dashboard.overview.depth = still.depth
+    dashboard.depth = still.depth
     if still.depth is Depth.NONE:
         dashboard._filters.append(NoColor())  # noqa: SLF001 (as textual does with NO_COLOR)
     async with dashboard.run_test(size=still.size) as pilot:

@@ -178,7 +178,7 @@ class SpaceScreen(App[None]):
         """Whether the first screen is shown, rather than the panes."""
         self.history = History(source, options.clock)
         self._others = OtherHosts()
-        self._depth = Depth.NONE if self.no_color else depth_of(self.console)
+        self.depth = Depth.NONE if self.no_color else depth_of(self.console)
         self._look: tuple[object, Palette, HostLook] = None, Palette(()), HostLook()
         """The colours and the signs of hosts, after what they were made from."""
         self.overview = Overview(history=self.history, ascii_signs=options.ascii_signs)
@@ -383,8 +383,8 @@ class SpaceScreen(App[None]):
 
     def _colours(self) -> tuple[Palette, HostLook]:
         state, timeline = self.snapshot.space, self.history.timeline
-        if self._look[0] != (made_from := (state, timeline)):
-            palette = palette_of(state.targets, timeline, self._depth)
+        if self._look[0] != (made_from := (state, timeline, self.depth)):
+            palette = palette_of(state.targets, timeline, self.depth)
             inks = palette.inks((one.name for one in state.targets), ascii_signs=self.options.ascii_signs)
             self._look = made_from, palette, HostLook.of(state, domain_of(state), inks)
         return self._look[1:]

@@ -108,7 +108,7 @@ def test_what_the_targets_have_adds_up_to_what_is_in_use():
 
 async def test_the_colours_of_the_plot_reach_the_right_edge():
     async with opened(of(), overview=True) as shown:
-        shown.app._depth, shown.app._look = Depth.FULL, (None, None, None)
+        shown.app.depth = Depth.FULL
         shown.app.draw()
         await shown.settled()
         assert not shown.app.screen.get_style_at(SMALL[0] - 1, 11).bgcolor.is_default
