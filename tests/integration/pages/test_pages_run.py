@@ -114,7 +114,7 @@ def test_a_site_switches_from_vac_as_the_page_says(make_site: MakeSite, home: Pa
     (home / "vac.d" / "vo.conf").write_text(target)
     told = [printed for _, printed in _do(site, DOCS / "coming-from-vac.md")]
     assert len(told) == 3
-    assert "vo" in told[-1].partition("\nTARGET")[2]
+    assert "vo" in told[-1].partition("\n  target")[2]
 
 
 @pytest.mark.slow
@@ -134,7 +134,7 @@ def test_a_space_is_run_as_the_guide_says(space: PageSpace) -> None:
     assert found["vacnet peers check"].count("● yes") == 1
     assert "`vacnet why hello --full`" in found["vacnet why hello"]
     assert "\nSpace " in found["vacnet why hello"]
-    assert "2 live" in next(printed for text, printed in told.items() if "--peer" in text)
+    assert next(printed for text, printed in told.items() if "--peer" in text).count("  live") == 2
 
 
 PAGES = [CHECKOUT / "README.md", *DOCS.rglob("*.md")]
