@@ -1,7 +1,8 @@
-"""What tests of several rooms share: SELinux's labels, and a directory that is open to all users."""
+"""What tests of several rooms share: SELinux's labels, a directory that is open to all users, and UTC."""
 
 import os
 import tempfile
+import time
 from pathlib import Path
 
 import pytest
@@ -26,3 +27,13 @@ def open_path():
     with tempfile.TemporaryDirectory() as name:
         Path(name).chmod(0o755)
         yield Path(name)
+
+
+@pytest.fixture
+def utc():
+    """Show times in UTC, wherever the tests run."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "UTC")
+        time.tzset()
+        yield
+    time.tzset()

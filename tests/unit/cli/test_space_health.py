@@ -61,6 +61,7 @@ def test_a_line_that_would_be_too_long_names_all_troubles_without_their_remedies
     assert all(printed.count(one.name) == 1 for one in troubles)
 
 
+@pytest.mark.usefixtures("utc")
 def test_the_same_trouble_on_many_hosts_is_one_line_with_since():
     state = replace(OLD, troubles=(NOT_MADE,), time=NOW)
     needs = [f"{need.who}: {need.text}" for need in needs_of(state, ".example.org")]

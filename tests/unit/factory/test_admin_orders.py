@@ -21,14 +21,7 @@ from vacnet.factory.holds_and_drains import (
 from vacnet.fetch.gocdb import Outage
 from vacnet.gossip.rows import Hold
 
-
-@pytest.fixture(autouse=True)
-def utc(monkeypatch):
-    monkeypatch.setenv("TZ", "UTC")
-    time.tzset()
-    yield
-    monkeypatch.undo()
-    time.tzset()
+pytestmark = pytest.mark.usefixtures("utc")
 
 
 def _drain(**changes):
