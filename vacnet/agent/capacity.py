@@ -20,6 +20,7 @@ from vacnet.decide import placement
 from vacnet.decide.placement import Allocation, Placement, Resources, Superslot
 from vacnet.decide.shares import Contender
 from vacnet.decide.target_status import TargetStatus
+from vacnet.decide.tickets import NO_CAP
 
 BORROW_LIVES = 1.5
 """Kept room is lent to a machine if it is not needed for so many of its usual lives (backfill)."""
@@ -38,6 +39,8 @@ class ScheduledTarget(msgspec.Struct):
     """Whether the settings offer it. If not, it stays only until its last machine has ended."""
     drawn_at: float = -math.inf
     """When this factory last decided at random whether to start a machine of it."""
+    machines_due: int = NO_CAP
+    """How many more machines it may start while other targets are growing."""
     is_candidate: bool = False
     """Whether this factory could start a machine of it now."""
     reason: Reason | None = None
@@ -63,6 +66,10 @@ class ScheduledTarget(msgspec.Struct):
     @property
     def has_share(self) -> bool:
         return self.offered and self.definition.target_share > 0
+
+    @property
+    def may_have_work(self) -> bool:
+        return self.has_share and not (self.local.hold.held or self.space.status.is_paused)
 
     @property
     def status(self) -> TargetStatus:

@@ -46,18 +46,13 @@ class KeepRoom(msgspec.Struct, frozen=True):
 
     def quota(self, target: ScheduledTarget) -> Quota:
         """Return how many machines of a target the whole space may keep room for."""
-        with_work = (
-            other
-            for other in self.capacity.targets.values()
-            if other is target or not (other.local.hold.held or other.space.status.is_paused)
-        )
         status, settings = target.space.status, self.capacity.host.settings
         quota = Quota(
             target=target.name,
             contenders=tuple(
                 one.contender(one.space.status.processors_awaited * settings.weight)
-                for one in with_work
-                if one.has_share
+                for one in self.capacity.targets.values()
+                if one.may_have_work or (one is target and one.has_share)
             ),
             capacity=self.space_capacity,
             size=target.definition.min_processors * settings.weight,

@@ -26,6 +26,7 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import AgentSettings, Effect
+from vacnet.agent.growth import machines_due
 from vacnet.agent.local_target import LocalTarget, new_local_target
 from vacnet.agent.members import CountedMembers, members_of, rule_version_of
 from vacnet.agent.readiness import Host
@@ -310,6 +311,7 @@ class Scheduler:
         unmet = StartCheck(target, self.capacity, now).first_unmet()
         target.is_candidate = unmet is None
         claim, status = target.claim, target.status
+        self._limit_growth(target, now)
         lacks_room = unmet in LACKS_ROOM
         unreachable = self.host.contact.met
         is_dealt = self.packs and status.state is WindowState.GROWING
@@ -324,6 +326,9 @@ class Scheduler:
         if unmet is not None:
             target.reason = Reason(target.name, unmet)
             return False
+        if not target.machines_due and claim.claimed_at is None:
+            target.reason = Reason(target.name, Rule.SHARE_GROWING)
+            return False
         if status.state is WindowState.OPEN and not claim.open:
             return self._has_turn(target, now)
         if claim.step is ClaimStep.READY_TO_START:
@@ -331,6 +336,15 @@ class Scheduler:
             return False
         target.reason = claim.reason(status, now)
         return claim.step is ClaimStep.READY_TO_CLAIM
+
+    def _limit_growth(self, target: ScheduledTarget, now: float) -> None:
+        before, target.machines_due = target.machines_due, tickets.NO_CAP
+        if target.is_candidate and self.knows_demand and target.name in self.large:
+            target.machines_due = machines_due(target, self.capacity, self.space_capacity, now)
+        if target.machines_due > before:  # tickets are dealt anew only when the status changes
+            self.target_changed(target.name, now)
+        elif not target.machines_due:
+            self.wake(now + KNOWN_SECONDS)
 
     def _has_turn(self, target: ScheduledTarget, now: float) -> bool:
         """Return whether the order of hosts lets this one start machines of an open target."""

@@ -32,6 +32,7 @@ from vacnet.decide.target_status import (
     TargetTotals,
     status_from_totals,
 )
+from vacnet.decide.tickets import Growth
 from vacnet.gossip.rows import BackoffWindow, TargetRow, merge_holds, merge_windows
 
 
@@ -56,6 +57,7 @@ class SpaceTarget(msgspec.Struct):
     changed: set[str] = msgspec.field(default_factory=set)
     """Factories whose rows have changed since they were read."""
     turnover: Turnover = msgspec.field(default_factory=Turnover)
+    growth: Growth = msgspec.field(default_factory=Growth)
     counted: CountedQueue | None = None
     """None unless its queue is asked under version 4 of the rules."""
     backlog: Backlog = msgspec.field(default_factory=Backlog)
@@ -132,6 +134,7 @@ class SpaceTarget(msgspec.Struct):
             status = replace(status, taken=self.totals.tickets_taken(except_factories=members.silent))
         self.status = status
         self.backlog.note(status)
+        self.growth.note(status, now)
         self.status_with_us = replace(status, candidates=(*status.candidates, settings.factory))
         if local.queue.should_ask(local.target, self.factory, self.totals.reports.values(), now):
             yield AskQueue(local.target)

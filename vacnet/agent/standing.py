@@ -87,7 +87,7 @@ def announce_possible(target: ScheduledTarget, capacity: Capacity, now: float) -
 def _more_machines(target: ScheduledTarget) -> float:
     """Return how many more machines a target has shown work for."""
     status = target.space.status
-    if not target.has_share or target.local.hold.held or status.is_paused:
+    if not target.may_have_work:
         return 0
     if status.state is WindowState.PROBING:
         return int((status.window.is_woken or bool(status.waiting)) and not status.taken)

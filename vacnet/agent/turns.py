@@ -64,7 +64,7 @@ class Turns(msgspec.Struct, frozen=True):
         """Do the same for an open target without a count. Any host may go unless room is to spare."""
         status, turn, factory = target.space.status, target.turn, target.claim.factory
         allowed = placement.startable(status, self.space_processors, factory)
-        wanted, places = min(allowed, tickets.machines_left(status)), self.places(target)
+        wanted, places = min(allowed, tickets.machines_left(status), target.machines_due), self.places(target)
         has_spare_room = 0 < wanted < sum(min(host_order.BATCH, place.room) for place in places.values())
         if not has_spare_room or target.local.open_vacancies(self.now) or target.processors_kept:
             turn.reset()
@@ -78,7 +78,7 @@ class Turns(msgspec.Struct, frozen=True):
     def for_tickets(self, target: ScheduledTarget) -> Turn | None:
         """Return the ticket of a growing target that this host should claim; None if none is free."""
         status, factory = target.space.status, target.claim.factory
-        if not (free := list(tickets.free_tickets(status, except_factory=factory))):
+        if not (free := list(tickets.free_tickets(status, except_factory=factory))[: target.machines_due]):
             return None
         places, busy = self.places(target), {claim.factory for claim in status.claims}
         line = host_order.line_of(places[factory], places.values(), len(free), TICKETS_PER_HOST)

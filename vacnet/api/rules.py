@@ -59,6 +59,7 @@ class Rule(enum.StrEnum):
     QUEUE_UNANSWERED = "queue.unanswered"
     QUEUE_EMPTY = "queue.empty"
     QUEUE_SERVED = "queue.served"
+    SHARE_GROWING = "share.growing"
     ORDER_OTHER_HOST = "order.other-host"
     CLAIM_OUTBID = "claim.outbid"
     CAP_CLAIMED = "cap.claimed"
@@ -204,6 +205,7 @@ ADVICE: Mapping[Rule, Advice] = {
     Rule.QUEUE_UNANSWERED: Advice(NO_START),
     Rule.QUEUE_EMPTY: Advice("a machine starts when a job is waiting"),
     Rule.QUEUE_SERVED: Advice("all waiting jobs have a machine"),
+    Rule.SHARE_GROWING: Advice("it has its share; more start when the other targets have theirs"),
     Rule.ORDER_OTHER_HOST: Advice("machines start on other hosts"),
     Rule.CLAIM_OUTBID: Advice(NO_START),
     Rule.CAP_CLAIMED: Advice(_ABOUT_TO),

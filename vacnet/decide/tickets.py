@@ -21,6 +21,7 @@ from functools import lru_cache
 import msgspec
 
 from vacnet.config.model import Target
+from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import Claim, TargetStatus
 from vacnet.gossip.rows import NO_CLAIM, BackoffWindow, initial_window
 
@@ -205,6 +206,29 @@ def allowance(status: TargetStatus, processors: int) -> float:
     if status.waiting is not None:
         return status.waiting
     return max(ALLOWANCE_MIN, ALLOWANCE_PART * processors, status.gain * proven(status))
+
+
+GROWTH_PROOFS, GROWTH_SECONDS_MAX = 1.5, 900.0
+"""The next round of proofs is expected for this multiple of the time that a proof takes, at most so long."""
+
+
+class Growth(msgspec.Struct):
+    """Whether a target without a count is still filling the space, one round of proofs after the other."""
+
+    _most: int = 0
+    """The most machines that had work at once since the probe."""
+    _until: float = -math.inf
+
+    def note(self, status: TargetStatus, now: float) -> None:
+        """Expect another round if more machines have work than at any time since the probe."""
+        if status.waiting is not None or status.state not in {WindowState.GROWING, WindowState.OPEN}:
+            self._most, self._until = status.proven_running, -math.inf
+        elif status.proven_running > self._most and status.proof_at and status.proof_started_at is not None:
+            seconds = GROWTH_PROOFS * (status.proof_at - status.proof_started_at) + 2 * RANK_SECONDS
+            self._most, self._until = status.proven_running, now + min(GROWTH_SECONDS_MAX, seconds)
+
+    def goes_on(self, now: float) -> bool:
+        return now < self._until
 
 
 def jobs_left(status: TargetStatus, claims: Iterable[Claim]) -> int:

@@ -301,6 +301,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.QUEUE_UNANSWERED: "waiting for the first answer of work_command",
     Rule.QUEUE_EMPTY: "work_command says that no job is waiting",
     Rule.QUEUE_SERVED: _served,
+    Rule.SHARE_GROWING: "the free processors are left to targets of smaller machines that are still growing",
     Rule.ORDER_OTHER_HOST: (
         "hosts that are fuller or less needed by other targets go first; this one takes what they leave"
     ),
