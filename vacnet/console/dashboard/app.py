@@ -6,9 +6,7 @@ opens when it arrives. Each `action_` method belongs to a key in `keys.KEYS`.
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Iterator
 from typing import ClassVar
 
 import msgspec
@@ -16,23 +14,21 @@ from textual import events
 from textual.binding import Binding, BindingType
 from textual.widgets import Input
 
-from vacnet.api.client import ClientError
 from vacnet.api.history import EventState
 from vacnet.api.space import FactoryState, MachineState, TargetState
 from vacnet.console import factories, model, targets, why, why_answer
 from vacnet.console.dashboard import keys, rows
-from vacnet.console.dashboard.data import MachinesAnswer, Scope, Source, SpaceSource
-from vacnet.console.dashboard.pane import OVERVIEW, LinePopup, Pane, TextPopup
-from vacnet.console.dashboard.screen import SpaceScreen
+from vacnet.console.dashboard.data import MachinesAnswer, Scope, SpaceSource
+from vacnet.console.dashboard.orders import OrderingScreen
+from vacnet.console.dashboard.pane import OVERVIEW, LinePopup, Pane
 from vacnet.console.needs import OF_TARGETS, SIGNS
 
 ENDED_SHOWN = 50
-LOG_LINES = 500
 PRIORITY_KEYS = ("tab", "shift+tab", "slash")
 """Textual would use Tab to move between its widgets, and pass on the keys after `/` before the line opens."""
 
 
-class Dashboard(SpaceScreen):
+class Dashboard(OrderingScreen):
     """The whole site in one terminal."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -54,6 +50,9 @@ class Dashboard(SpaceScreen):
         if action == "filter" and any(line.has_class("open") for line in self.query("#filter")):
             return False  # a `/` in the filter
         return any(key.name == action for key in keys.active(self.active, past=self._is_past()))
+
+    def action_leave(self) -> None:
+        self.exit()
 
     def _is_past(self) -> bool:
         return self.travel.snapshot is not None
@@ -150,7 +149,7 @@ class Dashboard(SpaceScreen):
         elif isinstance(item, MachineState):
             self.action_log()
         elif isinstance(item, EventState):
-            self._open_text(item.name, rows.event_text(item, self._popup_width()))
+            self.open_text(item.name, rows.event_text(item, self._popup_width()))
 
     def _show_machines(self, scope: Scope) -> None:
         shown = self.snapshot.machines.scope
@@ -254,10 +253,10 @@ class Dashboard(SpaceScreen):
             self.show_message("select a target or machine before pressing w")
         elif self._is_past():
             at = int(self.travel.made)
-            self._open(f"why {target}", lambda: why.past(self.source.decision(at), target, width))
+            self.open_answer(f"why {target}", lambda: why.past(self.source.decision(at), target, width))
         else:
             host = self._selected_host()
-            self._open(f"why {target}", lambda: self._why_text(target, host, width, full=full))
+            self.open_answer(f"why {target}", lambda: self._why_text(target, host, width, full=full))
 
     def _why_text(self, target: str, host: str, width: int, *, full: bool) -> str:
         source, state = self.source, self.snapshot.space
@@ -294,23 +293,6 @@ class Dashboard(SpaceScreen):
         selected = self.panes["targets"].listing.selected
         return selected.name if selected is not None else None
 
-    def action_log(self) -> None:
-        """Show the console log of the selected machine."""
-        machine = self.pane.listing.selected
-        if not isinstance(machine, MachineState) or self._is_simulated("its machines have no logs"):
-            return
-        if not self._can_reach(machine.factory):
-            command = shlex.join(("vacnet", "logs", machine.id, "--factory", machine.factory, "-f"))
-            self._open_text(f"log of {machine.name}", _run_hint(command))
-            return
-
-        def log() -> str:
-            with self._source_at(machine.factory, ("logs", machine.id)) as source:
-                data = source.log_tail(machine.id, LOG_LINES)
-            return data.decode("utf-8", "backslashreplace").strip("\n")
-
-        self._open(f"last lines of {machine.name}'s log", log, at_end=True)
-
     def action_raw(self) -> None:
         """Show everything about the selected item as JSON, as on the control socket."""
         item = self.pane.listing.selected
@@ -318,14 +300,14 @@ class Dashboard(SpaceScreen):
             item = next(one for one in self.snapshot.space.targets if one.name == item.name)
         if item is not None:
             text = msgspec.json.format(msgspec.json.encode(item), indent=2).decode()
-            self._open_text(self.pane.kind.name_of(item), text)
+            self.open_text(self.pane.kind.name_of(item), text)
 
     def action_warnings(self) -> None:
         """Show all needs in full, because the screen has room for only a few."""
         needs = self.needs(folded=False)
         text = "\n\n".join(model.clean(f"{SIGNS[one.urgency].text} {one.who}: {one.text}") for one in needs)
         text = model.ascii_only(text) if self.options.ascii_signs else text
-        self._open_text("What needs you", text or "Nothing needs you.")
+        self.open_text("What needs you", text or "Nothing needs you.")
 
     def action_copy(self) -> None:
         """Copy the name of the selected item."""
@@ -339,40 +321,7 @@ class Dashboard(SpaceScreen):
         """Show what each key does in this pane, and what the signs mean."""
         text = "\n".join((*keys.help_lines(self.active, past=self._is_past()), "", *_legend()))
         text = model.ascii_only(text) if self.options.ascii_signs else text
-        self._open_text("Keys in this pane", text)
-
-    def _is_simulated(self, consequence: str) -> bool:
-        """Return whether this is a simulation; if so, show the consequence."""
-        if self.options.simulated:
-            self.show_message(f"this space is simulated, so {consequence}")
-        return self.options.simulated
-
-    def _can_reach(self, factory: str) -> bool:
-        """Return whether a factory's logs can be read from this screen, and orders be given to it."""
-        is_here = factory in {"", self.snapshot.here}
-        return not self.options.observes and (is_here or self.options.reach is not None)
-
-    def _source_at(self, factory: str, arguments: Sequence[str]) -> AbstractContextManager[Source]:
-        """Connect to a factory; only a worker's thread may wait for that."""
-        if self.options.reach is None or factory in {"", self.snapshot.here}:
-            return nullcontext(self.source)
-        self.call_from_thread(self.notify, model.clean(f"asking {factory} by ssh"), timeout=2, markup=False)
-        return self.options.reach(factory, arguments)
-
-    def _open_text(self, title: str, text: str) -> None:
-        self.push_screen(TextPopup(title, text))
-
-    def _open(self, title: str, request: Callable[[], str], *, at_end: bool = False) -> None:
-        """Make a request in a thread, then open the answer or the error."""
-
-        def ask() -> None:
-            try:
-                text = request()
-            except ClientError as error:
-                text = str(error)
-            self.call_from_thread(self.push_screen, TextPopup(title, text or "(nothing)", at_end=at_end))
-
-        self.run_worker(ask, thread=True)
+        self.open_text("Keys in this pane", text)
 
     # --- time ---------------------------------------------------------------------------------------------
 
@@ -430,60 +379,6 @@ class Dashboard(SpaceScreen):
             LinePopup("Go to a time", "E.g. 03:10, 2026-11-24T03:10, or 2h for two hours ago", check), go
         )
 
-    # --- orders -------------------------------------------------------------------------------------------
-
-    def action_hold(self) -> None:
-        """Hold or release the selected target."""
-        item = self.pane.listing.selected
-        if isinstance(item, TargetState):
-            self._order(keys.hold(item, self.snapshot.here, self.options.who))
-
-    def action_drain(self) -> None:
-        """Drain the selected factory, or end its drain."""
-        item = self.pane.listing.selected
-        if isinstance(item, FactoryState):
-            self._order(keys.drain(item, self.options.who))
-
-    def action_stop(self) -> None:
-        item = self.pane.listing.selected
-        if isinstance(item, MachineState):
-            self._order(keys.stop(item, self.options.who))
-
-    def _order(self, order: keys.AdminOrder) -> None:
-        """Ask for a reason and give the order, or show the command to run."""
-        if self._is_simulated("you cannot hold, drain or stop anything"):
-            return
-        if not self._can_reach(order.where):
-            self._open_text(
-                order.title, _run_hint(order.command(""), "" if order.where else self.snapshot.here)
-            )
-            return
-        if not self.options.write:
-            writing = shlex.join(("vacnet", "space", "--write", *self.options.asked))
-            hint = f"This screen is read-only. Use `{writing}`, or run"
-            command = f"{order.command(self.snapshot.here)} {shlex.join(self.options.asked)}".rstrip()
-            self._open_text(order.title, f"{hint}\n\n    {command}")
-            return
-
-        def check(reason: str) -> str:
-            is_missing = order.needs_reason and not reason
-            return "Give a reason so that others know why this was done." if is_missing else ""
-
-        def send(reason: str) -> str:
-            arguments = (*order.arguments[1:], *([f"--reason={reason}"] if order.needs_reason else []))
-            with self._source_at(order.where, arguments) as source:
-                return order.give(source, reason)
-
-        def give(reason: str | None) -> None:
-            if reason is not None:
-                self._open(order.title, lambda: send(reason))
-
-        prompt = f"{order.consequence}{' Your reason:' if order.needs_reason else ''}"
-        self.push_screen(LinePopup(order.title, prompt, check, shows_line=order.needs_reason), give)
-
-    def action_leave(self) -> None:
-        self.exit()
-
 
 def _legend() -> Iterator[str]:
     """Yield the meaning of each symbol in the panes."""
@@ -491,7 +386,3 @@ def _legend() -> Iterator[str]:
     yield f"{'targets':<12}{'   '.join(cell.text for cell in targets.target_legend())}"
     yield f"{'hosts':<12}{model.NEUTRAL} idle   {model.HATCHED} drained or blocked   {model.CROSSED} silent"
     yield f"{'':<12}after a number: {factories.HIGH} high load   ? last known value, out of date"
-
-
-def _run_hint(command: str, host: str = "") -> str:
-    return f"This screen cannot do that. In a terminal{f' on {host}' if host else ''}, run\n\n    {command}"

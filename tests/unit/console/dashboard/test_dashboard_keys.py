@@ -14,6 +14,7 @@ from tests.unit.console.dashboard.screens import LARGE, opened
 from tests.unit.console.dashboard.sources import HERE, SNAPSHOTS, FakeSource
 from vacnet.console.dashboard import keys as dashboard_keys
 from vacnet.console.dashboard.app import Dashboard
+from vacnet.console.dashboard.orders import OrderingScreen
 from vacnet.console.dashboard.pane import LinePopup, TextPopup
 from vacnet.console.dashboard.rows import KINDS
 
@@ -21,7 +22,7 @@ PLACES = list(itertools.product(KINDS, (False, True)))
 
 
 def test_keys_and_actions_match():
-    names = vars(Dashboard)
+    names = vars(Dashboard) | vars(OrderingScreen)
     own = {name.removeprefix("action_") for name in names if name.startswith("action_")}
     assert {key.name for key in dashboard_keys.KEYS} == own
 
