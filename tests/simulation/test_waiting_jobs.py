@@ -51,7 +51,9 @@ def test_machines_that_hang_are_reported_although_their_age_counts_as_proof():
 
 
 @pytest.mark.parametrize(
-    ("needs", "others"), [("min_processors = 8", ""), ("gpus = 1", "jobs = [[0, 0]]")], ids=["busy", "empty"]
+    ("needs", "others"),
+    [("min_processors = 8", ""), ("gpus = 1", ""), ("gpus = 1", "jobs = [[0, 0]]")],
+    ids=["busy", "busy without a GPU", "empty"],
 )
 def test_jobs_that_are_too_large_for_every_host_are_reported(needs, others):
     targets = {"t": (SHARE + ASKS + needs, jobs((30, 1))), "small": (SHARE + ASKS * bool(others), others)}

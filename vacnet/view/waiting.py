@@ -85,19 +85,22 @@ def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
         return False
     if target.reason.rule in NEVER_FITS:
         others = (one for one in agent.gossip.table.counted(now) if not one.itself)
-        return not any(_may_fit(member, target) for member in others)
+        is_announced = bool(agent.scheduler.large and target.space.counted)
+        return not any(_may_fit(member, target, is_announced=is_announced) for member in others)
     if target.reason.rule in INTENDED | REPORTED | NO_ROOM:
         return False
     has_room = StartCheck(target, agent.scheduler.capacity, now).fits
     return has_room and not fails_everywhere(target, agent.activity.ends.get(target.name, ()))
 
 
-def _may_fit(member: Member, target: ScheduledTarget) -> bool:
-    """Return whether another host may ever run a target. Only an empty one shows that it cannot."""
+def _may_fit(member: Member, target: ScheduledTarget, *, is_announced: bool) -> bool:
+    """Return whether another host may ever run a target. Unless it says so, only an empty one tells."""
     host, row = member.row, member.targets.get(target.name)
     if row is None or host.processors_total < target.definition.min_processors:
         return False
-    return bool(row.can_start or host.flags or host.note or host.processors_free < host.processors_total)
+    if row.can_start or row.processors_running or row.processors_possible or host.flags or host.note:
+        return True
+    return not is_announced and host.processors_free < host.processors_total
 
 
 def _job_started_at(agent: Agent, target: ScheduledTarget) -> float:
