@@ -27,7 +27,6 @@ class Positions:
             in_use = {position for other, position in self._known.items() if other in names}
             never_used = (one for one in range(1, COLOURED + 1) if one not in self._known.values())
             position = next(chain(never_used, (one for one in count(1) if one not in in_use)))
-            self._known = {other: one for other, one in self._known.items() if one != position} | {
-                name: position
-            }
+            self._known = {other: one for other, one in self._known.items() if one != position}
+            self._known[name] = position
         return tuple(replace(one, position=self._known[one.name]) for one in targets)

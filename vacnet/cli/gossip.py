@@ -147,7 +147,7 @@ def replay(
         f"{plural(counts['datagrams'], 'received datagram')} and {plural(counts['events'], 'other event')}; "
         f"the replay produced the same {plural(counts['sent'], 'datagram')} that the factory sent"
     )
-    output.print_view(space_view(state, state.time), options)
+    output.print_view(space_view(state, state.time, output.inks_for(state, options)), options)
 
 
 def _replay(file: Path, key: Path | None, until: float) -> Replay:

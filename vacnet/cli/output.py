@@ -143,7 +143,7 @@ def print_view(view: View, options: FactoryOptions | OutputOptions) -> None:
     table.print_view(view, table.console_for(), ascii_signs=options.ascii)
 
 
-def inks_for(state: SpaceState, options: FactoryOptions) -> Inks:
+def inks_for(state: SpaceState, options: FactoryOptions | OutputOptions) -> Inks:
     """Return what the processors of each target are drawn with on stdout."""
     from vacnet.console import table  # late: JSON needs no rich
     from vacnet.console.plot.colours import depth_of, palette_of

@@ -101,7 +101,7 @@ PEER_COLUMNS = (
 STATES: Mapping[str, tuple[str, str, Tone]] = {
     Liveness.LIVE: (model.LIVE, "live", Tone.GOOD),
     Liveness.SILENT: (model.SILENT, "silent", Tone.BAD),
-    Liveness.DEPARTED: (model.SILENT, "departed", Tone.FAINT),
+    Liveness.DEPARTED: (model.SILENT, "stopped", Tone.FAINT),
     Liveness.UNKNOWN: (model.SILENT, "never heard from", Tone.WARN),
 }
 """The sign, name and tone of each state; the names are the same as in `vacnet factories`."""

@@ -109,10 +109,8 @@ def _check_limits(host: InspectedHost) -> Iterator[Finding]:
 
 def _may_use_engines(host: InspectedHost) -> bool:
     """Return whether anything but processes may run here. A pipe may bring any kind of machine."""
-    settings = host.settings
-    has_only_processes = {one.machine_model for one in settings.targets} == {
-        Model.PROCESS
-    } and not settings.pipes
+    settings, models = host.settings, {one.machine_model for one in host.settings.targets}
+    has_only_processes = models == {Model.PROCESS} and not settings.pipes
     return not (settings.openstack.cloud or has_only_processes)
 
 
