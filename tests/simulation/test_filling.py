@@ -5,21 +5,28 @@ import pytest
 from tests.simulation.workers import QUICK, Run
 
 LONG = "work_seconds = 14400\njob_started_seconds = 20"
-LARGE = (f"target_share = 25\nmin_processors = 8\n{QUICK}", LONG)
+SLOW = "work_seconds = 14400\njob_started_seconds = 100"
+EIGHT = "min_processors = 8"
 
 
-def processors(small_options="", small_payload=LONG, seed=0):
-    """Return what both targets have after five minutes on 192 processors."""
-    small = (f"target_share = 75\n{QUICK}{small_options}", small_payload)
-    found = (
-        Run(3, 64, {"small": small, "large": LARGE}, seed, writes_job_started=False).until(300).processors()
-    )
+def processors(small_options="", small_payload=LONG, size=EIGHT, seconds=300):
+    """Return what a target with three quarters of the shares, and one of larger machines, have of 192."""
+    targets = {
+        "small": (f"target_share = 75\n{QUICK}{small_options}", small_payload),
+        "large": (f"target_share = 25\n{QUICK}{size}", LONG),
+    }
+    found = Run(3, 64, targets, writes_job_started=False).until(seconds).processors()
     return found["small"], found["large"]
 
 
-@pytest.mark.parametrize("seed", range(2))
-def test_large_machines_get_no_more_than_their_share_of_a_space_that_fills_up(seed):
-    assert processors(seed=seed) in {(144, 48), (136, 56)}
+@pytest.mark.parametrize(
+    ("payload", "size"),
+    [(LONG, EIGHT), (SLOW, EIGHT), (LONG, "max_processors = 8")],
+    ids=["alike", "slower proofs", "a range of sizes"],
+)
+def test_large_machines_get_about_their_share_of_a_space_that_fills_up(payload, size):
+    small, large = processors("", payload, size, seconds=1000)
+    assert (small + large, 48 <= large <= 64) == (192, True)
 
 
 @pytest.mark.parametrize(
@@ -28,3 +35,9 @@ def test_large_machines_get_no_more_than_their_share_of_a_space_that_fills_up(se
 def test_large_machines_take_the_rest_when_the_other_target_ceases_to_grow(options, payload):
     small, large = processors(options, payload)
     assert (small, large >= 160) == (16, True)
+
+
+@pytest.mark.parametrize("cap", ["max_machines_running = 30", "max_machines_per_factory = 10"])
+def test_no_room_is_left_for_what_a_cap_forbids(cap):
+    small, large = processors(cap, SLOW, seconds=200)
+    assert (small < 30, large >= 152) == (True, True)

@@ -7,31 +7,52 @@ processors faster than the others, and would keep them for as long as its machin
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
+
+import msgspec
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
-from vacnet.decide.shares import deficit
-from vacnet.decide.tickets import NO_CAP
+from vacnet.decide.shares import Contender, deficit
+from vacnet.decide.tickets import NO_CAP, machines_left
 
 
-def machines_due(target: ScheduledTarget, capacity: Capacity, space_capacity: float, now: float) -> int:
-    """Return how many more machines a target may start, so that growing targets still get their shares.
+class RoomToGrow(msgspec.Struct, frozen=True):
+    """One look at the targets that are growing."""
 
-    There is no limit for counted jobs, nor where room is kept for the target. `space_capacity` is the
-    processors x weight of the live factories.
-    """
-    size = target.definition.min_processors
-    growing = [
-        other.name
-        for other in capacity.targets.values()
-        if other.definition.min_processors < size
-        and other.space.growth.goes_on(now)
-        and StartCheck(other, capacity, now).first_unmet() is None
-    ]
-    if not growing or target.processors_kept or target.space.status.waiting is not None:
-        return NO_CAP
-    contenders = [one.contender() for one in capacity.targets.values() if one.may_have_work]
-    own, *others = (deficit(name, contenders, space_capacity) for name in (target.name, *growing))
-    spare = space_capacity - sum(one.space.status.work for one in capacity.targets.values()) - sum(others)
-    work = size * capacity.host.settings.weight
-    return max(math.ceil(own / work), math.floor(spare / work))
+    capacity: Capacity
+    growing: Sequence[ScheduledTarget]
+    space_capacity: float
+    """Processors x weight of live factories."""
+    now: float
+
+    def machines_due(self, target: ScheduledTarget) -> int:
+        """Return how many more machines a target may start, so that growing ones still get their shares.
+
+        There is no limit for counted jobs, nor where room is kept for the target.
+        """
+        if not target.is_candidate or target.processors_kept or target.space.status.waiting is not None:
+            return NO_CAP
+        smaller = [
+            other
+            for other in self.growing
+            if other.definition.max_processors < target.definition.max_processors
+            and StartCheck(other, self.capacity, self.now).first_unmet() is None
+        ]
+        if not smaller:
+            return NO_CAP
+        targets = self.capacity.targets.values()
+        contenders = [one.contender() for one in targets if one.may_have_work]
+        free = self.space_capacity - sum(one.space.status.work for one in targets)
+        spare = free - sum(self._lack(other, contenders) for other in smaller)
+        own = deficit(target.name, contenders, self.space_capacity)
+        return max(math.ceil(own / self._work(target)), math.floor(spare / self._work(target)))
+
+    def _lack(self, target: ScheduledTarget, contenders: Sequence[Contender]) -> float:
+        """Return how far a target is below its share, as far as its caps let it grow."""
+        status, each = target.space.status_with_us, target.definition.max_machines_per_factory
+        machines = min(machines_left(status), each * len(status.candidates) or NO_CAP)
+        return min(deficit(target.name, contenders, self.space_capacity), machines * self._work(target))
+
+    def _work(self, target: ScheduledTarget) -> float:
+        return target.definition.max_processors * self.capacity.host.settings.weight

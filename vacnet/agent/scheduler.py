@@ -26,7 +26,7 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.events import AgentSettings, Effect
-from vacnet.agent.growth import machines_due
+from vacnet.agent.growth import RoomToGrow
 from vacnet.agent.local_target import LocalTarget, new_local_target
 from vacnet.agent.members import CountedMembers, members_of, rule_version_of
 from vacnet.agent.readiness import Host
@@ -217,7 +217,11 @@ class Scheduler:
         for name in self.large:
             self.keep_room(now).review(self.targets[name])
             self.wake(self.targets[name].reservation.next_change(now))
-        ready = [target for target in self.targets.values() if self._advance_claim(target, now)]
+        growing = [
+            one for one in self.targets.values() if self.knows_demand and one.space.growth.goes_on(now)
+        ]
+        growth = RoomToGrow(self.capacity, growing, self.space_capacity, now)
+        ready = [target for target in self.targets.values() if self._advance_claim(target, growth, now)]
         choice = self._choose(ready, members, now) if ready else None
         vetoes = (Reason("", veto) for veto in self.host.vetoes)
         reasons = (target.reason for target in self.targets.values() if target.reason)
@@ -306,12 +310,12 @@ class Scheduler:
             self.capacity, self.large, self.space_processors, self.space_capacity, factories, self.rng, now
         )
 
-    def _advance_claim(self, target: ScheduledTarget, now: float) -> bool:
+    def _advance_claim(self, target: ScheduledTarget, growth: RoomToGrow, now: float) -> bool:
         """Update a target's claim; return whether a machine could be claimed or started now."""
         unmet = StartCheck(target, self.capacity, now).first_unmet()
         target.is_candidate = unmet is None
         claim, status = target.claim, target.status
-        self._limit_growth(target, now)
+        self._limit_growth(target, growth, now)
         lacks_room = unmet in LACKS_ROOM
         unreachable = self.host.contact.met
         is_dealt = self.packs and status.state is WindowState.GROWING
@@ -337,10 +341,8 @@ class Scheduler:
         target.reason = claim.reason(status, now)
         return claim.step is ClaimStep.READY_TO_CLAIM
 
-    def _limit_growth(self, target: ScheduledTarget, now: float) -> None:
-        before, target.machines_due = target.machines_due, tickets.NO_CAP
-        if target.is_candidate and self.knows_demand and target.name in self.large:
-            target.machines_due = machines_due(target, self.capacity, self.space_capacity, now)
+    def _limit_growth(self, target: ScheduledTarget, growth: RoomToGrow, now: float) -> None:
+        before, target.machines_due = target.machines_due, growth.machines_due(target)
         if target.machines_due > before:  # tickets are dealt anew only when the status changes
             self.target_changed(target.name, now)
         elif not target.machines_due:

@@ -215,17 +215,22 @@ GROWTH_PROOFS, GROWTH_SECONDS_MAX = 1.5, 900.0
 class Growth(msgspec.Struct):
     """Whether a target without a count is still filling the space, one round of proofs after the other."""
 
-    _most: int = 0
-    """The most machines that had work at once since the probe."""
+    _most: int | None = None
+    """The most machines that had work at once since the probe; None until a probe is under way."""
     _until: float = -math.inf
 
     def note(self, status: TargetStatus, now: float) -> None:
-        """Expect another round if more machines have work than at any time since the probe."""
-        if status.waiting is not None or status.state not in {WindowState.GROWING, WindowState.OPEN}:
-            self._most, self._until = status.proven_running, -math.inf
-        elif status.proven_running > self._most and status.proof_at and status.proof_started_at is not None:
-            seconds = GROWTH_PROOFS * (status.proof_at - status.proof_started_at) + 2 * RANK_SECONDS
-            self._most, self._until = status.proven_running, now + min(GROWTH_SECONDS_MAX, seconds)
+        """Expect another round after the first probe, and whenever more machines have work than before."""
+        size = max(status.proofs, proven(status))
+        if status.waiting is not None or status.is_paused or status.needs_probe:
+            self._most, self._until = None, -math.inf
+        elif status.state is WindowState.PROBING:
+            if self._most is None and status.unproven:
+                self._most, self._until = 0, now + GROWTH_SECONDS_MAX
+        elif size > (self._most or 0) and status.proof_at and status.proof_started_at is not None:
+            seconds = status.proof_at - status.proof_started_at
+            wait = min(GROWTH_SECONDS_MAX, GROWTH_PROOFS * seconds + 2 * RANK_SECONDS)
+            self._most, self._until = size, now + wait * (seconds < GROWTH_SECONDS_MAX)
 
     def goes_on(self, now: float) -> bool:
         return now < self._until
