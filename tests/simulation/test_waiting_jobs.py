@@ -1,22 +1,25 @@
 """Jobs that do not start, and machines that keep failing, are noticed; ordinary waits are not."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests import wording
 from tests.simulation.test_demand import ONLY_THE_COMMAND, SHARE
 from tests.simulation.test_queues import jobs
 from tests.simulation.workers import ASKS, QUICK, Run
+from vacnet.agent.events import HostChanged
 from vacnet.agent.turns import Turns
 from vacnet.api.rules import Reason, Rule
+from vacnet.gossip.rows import RowCondition
 from vacnet.view.space import view_of
 from vacnet.view.waiting import WaitingJobs
 from vacnet.view.work import failing_targets
 
 
-def warnings_of(run, seconds):
+def warnings_of(run, seconds, since=5):
     """Look at each host every five seconds; return when each code was first seen, and one of its problems."""
     watches, found = [WaitingJobs() for _ in run.nodes], {}
-    for now in range(5, seconds, 5):
+    for now in range(since, seconds, 5):
         run.until(now)
         for node, watch in zip(run.nodes, watches, strict=True):
             agent = node.agent
@@ -92,3 +95,35 @@ def test_a_few_failures_beside_long_jobs_are_no_warning():
     run = Run(4, 64, {"t": (SHARE + QUICK, "work_seconds = 86400\nerror_part = 0.05\nerror_code = 600")})
     for now in range(20, 200, 10):
         assert [found for node in run.until(now).nodes for found in failing_targets(node.agent, now)] == []
+
+
+def end_machines(run, messages):
+    """End one machine of the first host with each message; yield whether its target is failing."""
+    node = run.nodes[0]
+    for message in messages:
+        node.end_machine(next(iter(node.workers)), message, 60)
+        yield bool(list(failing_targets(node.agent, run.until(run.clock.now + 30).clock.now)))
+
+
+def test_failures_between_pilots_that_end_with_300_do_not_add_up():
+    run = Run(1, 4, {"t": (SHARE + QUICK, "work_seconds = 50000")}).until(100)
+    assert not any(end_machines(run, ["600 bad job", "300 done"] * 8))
+
+
+def test_a_target_ceases_to_be_failing_when_no_machine_has_failed_for_a_while():
+    run = Run(1, 8, {"t": (SHARE + QUICK, "work_seconds = 50000\njobs = [[0, 6]]")}).until(300)
+    for uuid in [uuid for uuid, machine in run.nodes[0].machines.items() if machine.proved_at]:
+        run.nodes[0].end_machine(uuid, "600 bad job", 60)
+    failing = [bool(list(failing_targets(run.until(now).nodes[0].agent, now))) for now in (310, 1000)]
+    assert failing == [True, False]
+
+
+@pytest.mark.parametrize("has_engine", [True, False])
+def test_jobs_that_fit_on_a_busy_host_or_one_without_its_engine_are_not_called_too_large(has_engine):
+    gpu = (SHARE + ASKS + "gpus = 1", jobs((30, 2), seconds=3000))
+    run = Run(1, 4, {"t": gpu, "small": (SHARE, "")}, more_hosts="processors = 4\ngpus = 1").until(20)
+    host = run.nodes[1]
+    if not has_engine:
+        away = {"engines_away": {"process": "x"}, "conditions": (RowCondition("engine", "", 2, 20.0),)}
+        host.tell(HostChanged(replace(host.agent.host.facts, **away)))
+    assert warnings_of(run, 420, since=25) == {}

@@ -17,9 +17,10 @@ ASKS = QUICK + 'work_command = "/bin/count"\n'
 class Run:
     """A simulated site, with a log of machines, of questions to queues, and of requests to leave."""
 
-    def __init__(self, hosts, processors, targets, seed=0, *, writes_job_started=True):
+    def __init__(self, hosts, processors, targets, seed=0, *, writes_job_started=True, more_hosts=""):
         """`targets` maps each name to the TOML of its options and that of its payload."""
         text = f"[factories.host]\ncount = {hosts}\nprocessors = {processors}\n"
+        text += f"[factories.more]\n{more_hosts}\n" * bool(more_hosts)
         for name, (options, payload) in targets.items():
             text += f"[targets.{name}]\n{options}\n[payloads.{name}]\n"
             text += "job_started_seconds = 1\n" * writes_job_started + f"empty_seconds = 1\n{payload}\n"

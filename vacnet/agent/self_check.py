@@ -31,7 +31,7 @@ class FailureRun(msgspec.Struct):
         if kind is Kind.ERROR:
             self.count, self.last_at = self.count + 1, now
             self.longest_seconds = max(self.longest_seconds, lived_seconds)
-        elif kind is Kind.OK:
+        elif kind in {Kind.OK, Kind.NOWORK}:  # a pilot says 300 after its last job
             self.count, self.longest_seconds = 0, 0.0
 
 

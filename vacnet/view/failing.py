@@ -11,8 +11,8 @@ from vacnet.decide.backoff import WindowState
 from vacnet.gossip.activity import End
 from vacnet.outcomes import Kind, means
 
-OUTLIVE_FACTOR, OUTLIVE_SECONDS = 2.0, 60.0
-"""A machine that has run so much longer than any that failed shows that the fault is gone."""
+QUIET_FACTOR, QUIET_SECONDS = 2.0, 60.0
+"""Failures are over once there was none for so much longer than any of those machines lived."""
 _VERDICTS = (Kind.OK, Kind.NOWORK, Kind.ERROR)
 
 
@@ -39,5 +39,4 @@ def fails_after_work_here(target: ScheduledTarget, now: float) -> bool:
     run, machines = target.local.self_check.failures_after_work, target.local.unfinished()
     if run.count < max(FAILURES_IN_A_ROW, len(machines)) or (not machines and target.status.waiting == 0):
         return False
-    old_enough = now - OUTLIVE_FACTOR * run.longest_seconds - OUTLIVE_SECONDS
-    return not any(run.last_at - run.longest_seconds <= one.created_at < old_enough for one in machines)
+    return now < run.last_at + QUIET_FACTOR * run.longest_seconds + QUIET_SECONDS

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import StartCheck
-from vacnet.api.conditions import UNTAKEN_SECONDS, WAITING_SECONDS, TargetProblem
+from vacnet.api.conditions import UNTAKEN_SECONDS, WAITING_SECONDS, HostCondition, TargetProblem, Topic
 from vacnet.api.rules import LACKS_ROOM, Rule, advice_for
 from vacnet.config.model import Proof
 from vacnet.gossip.table import Member
@@ -24,6 +24,8 @@ REPORTED = frozenset(
 )
 """These have conditions of their own."""
 NO_ROOM = LACKS_ROOM | {Rule.TIME_SHORT}
+AWAY = (HostCondition.ENGINE, Topic.CVMFS, Topic.CREDENTIALS)
+"""A host with one of these offers a target nothing for now, whatever its size."""
 NEVER_FITS = (Rule.FIT_NEVER, Rule.CLOUD_UNFIT)
 
 
@@ -85,22 +87,24 @@ def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
         return False
     if target.reason.rule in NEVER_FITS:
         others = (one for one in agent.gossip.table.counted(now) if not one.itself)
-        is_announced = bool(agent.scheduler.large and target.space.counted)
-        return not any(_may_fit(member, target, is_announced=is_announced) for member in others)
+        return not any(_may_fit(member, target) for member in others)
     if target.reason.rule in INTENDED | REPORTED | NO_ROOM:
         return False
     has_room = StartCheck(target, agent.scheduler.capacity, now).fits
     return has_room and not fails_everywhere(target, agent.activity.ends.get(target.name, ()))
 
 
-def _may_fit(member: Member, target: ScheduledTarget, *, is_announced: bool) -> bool:
+def _may_fit(member: Member, target: ScheduledTarget) -> bool:
     """Return whether another host may ever run a target. Unless it says so, only an empty one tells."""
     host, row = member.row, member.targets.get(target.name)
     if row is None or host.processors_total < target.definition.min_processors:
         return False
     if row.can_start or row.processors_running or row.processors_possible or host.flags or host.note:
         return True
-    return not is_announced and host.processors_free < host.processors_total
+    if any(one.name in AWAY for one in host.conditions or ()):
+        return True
+    announces = any(one.processors_possible for one in member.targets.values())
+    return not announces and host.processors_free < host.processors_total
 
 
 def _job_started_at(agent: Agent, target: ScheduledTarget) -> float:
