@@ -159,8 +159,8 @@ ADVICE: Mapping[Rule, Advice] = {
     ),
     Rule.HOST_DISK: Advice(
         NO_START,
-        "if the state directory's disk is nearly full, enlarge it, delete files on it that are not vacnet's, "
-        "or stop a machine that fills it; disk_free_min in [factory] sets how much must stay free",
+        "on the disk of state_directory (usually /var/lib/vacnet), delete files that are not vacnet's or "
+        "stop a machine that fills it; or enlarge the disk, or lower disk_free_min",
     ),
     Rule.HOST_ISOLATED: Advice(_SOON),
     Rule.SHARE_NONE: Advice(NO_START),

@@ -218,6 +218,10 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     grace_seconds: float = 30.0
     """Time between the request to stop and the kill."""
 
+    def is_called(self, text: str) -> bool:
+        """Return whether a text is its id, its uuid, or its name with or without the domain."""
+        return text in {self.id, self.uuid, self.name} or self.name.startswith(f"{text}.")
+
 
 class SpaceView(msgspec.Struct, frozen=True, kw_only=True):
     """The whole space at one moment, as one factory sees it."""

@@ -205,7 +205,7 @@ def describe_queue(queue: QueueFacts) -> str:
         jobs = plural(queue.waiting, "job") if queue.waiting else "no jobs"
         words = f"{jobs} waiting ({queue.asked_by} asked {ago} ago)"
         if queue.set_aside:
-            words += f"; {queue.set_aside} set aside, because machines found nothing to take"
+            words += f"; machines could not take {queue.set_aside} of them"
     elif queue.is_held:
         words = "work_command is not run while the target is held"
     elif queue.is_expected:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from vacnet.api.answers import SpaceState
-from vacnet.api.conditions import Measure, SpaceCondition, Status
+from vacnet.api.conditions import HostCondition, Measure, SpaceCondition, Status
 from vacnet.api.processors import processors_of
 from vacnet.api.space import Trouble
 from vacnet.console import model
@@ -49,7 +49,9 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
 
 def _finding(trouble: Trouble, now: float, domain: str, thresholds: Thresholds) -> Finding:
     default = Status.CRITICAL if trouble.status == Status.CRITICAL.name else Status.WARNING
-    where = f"{_hosts(trouble.factories, domain)} {model.since(now - trouble.seconds, now)}"
+    where = _hosts(trouble.factories, domain)
+    if trouble.name != HostCondition.DRAINING:  # its own words say since when
+        where += f" {model.since(now - trouble.seconds, now)}"
     status = thresholds.severities.get(trouble.name, default)
     return Finding(status, trouble.name, trouble.problems[0].about(where), trouble.factories)
 

@@ -119,10 +119,12 @@ def _mending(target: TargetState, last: MachineState | None) -> list[str]:
         look = f"`vacnet logs {last.id} --factory {last.factory}` shows that machine's output"
     then = [f"once that is mended, `vacnet target wake {target.name}` tries again at once"]
     if hindrance(target) != FAILS:
-        check = "check that machines may take these jobs, and that work_command counts only those"
+        check = (
+            "check that machines may take these jobs (user, mounts, token) and work_command counts no others"
+        )
         then = [
             f"{check}; {then[0]}",
-            *(["further jobs still get machines at once"] if target.set_aside else []),
+            *(["jobs that are added meanwhile get machines at once"] if target.set_aside else []),
         ]
     return [look if last or target.last_factory else "", *then]
 

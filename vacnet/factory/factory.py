@@ -44,6 +44,7 @@ from vacnet.factory.drivers import Drivers
 from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers, restore
 from vacnet.factory.health.conditions import ConditionWatch, conditions
 from vacnet.factory.health.crashes import CrashWatch
+from vacnet.factory.health.user_data import watch_user_data
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity
@@ -309,6 +310,7 @@ class Factory:
                 lambda: self._agent, self._manager.live, self._record, self._warnings, self._host.set_trouble
             ).run(),
             self._conditions.run(),
+            watch_user_data(self._agent, self._sources, self._orders.tell_agent),
             self._host.follow_clock(self._deadline_at, self._apply_orders),
             feed_watchdog(self._status),
         )

@@ -126,10 +126,12 @@ def select(connection: sqlite3.Connection, *, unfinished: bool) -> list[MachineR
 
 
 def find(connection: sqlite3.Connection, id_or_name_or_uuid: str) -> MachineRecord | None:
-    """Return the machine with this id or uuid, or the latest one with this name."""
+    """Return the machine with this id or uuid, or the latest one of this name, with or without domain."""
     key = id_or_name_or_uuid
     found = _select(connection, "WHERE id = ? OR uuid = ?", key, key)
     found = found or _select(connection, "WHERE name = ? ORDER BY serial DESC LIMIT 1", key)
+    with_domain = "WHERE name > ? AND name < ? ORDER BY serial DESC LIMIT 1"  # "/" follows "."
+    found = found or _select(connection, with_domain, f"{key}.", f"{key}/")
     return found[0] if found else None
 
 

@@ -138,7 +138,9 @@ def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition,
             yield HostCondition.BLACK_HOLE, TargetProblem("host.black-hole", text, remedy, target=name)
         if keeps_failing_to_start(target.local, now):
             text = f"{name} machines cannot start here: {target.local.not_made}"
-            remedy = "mend that on the host; it tries again by itself"
+            remedy = (
+                f"mend that on the host; it tries again by itself, or after `vacnet target wake {name}` there"
+            )
             yield HostCondition.NOT_MADE, TargetProblem("host.cannot-start", text, remedy, target=name)
 
 

@@ -74,7 +74,7 @@ def on_a_terminal(host, *words):
 def test_the_log_of_another_host_comes_with_factory_and_on_a_terminal_by_itself(site):
     first, machine = site.hosts[0], running(site)["wn03.example.org"]
     assert machine["uuid"] in first.run("vacnet", "logs", machine["name"], "--factory", "wn03").stdout
-    assert machine["uuid"] in on_a_terminal(first, "vacnet", "logs", machine["name"])
+    assert machine["uuid"] in on_a_terminal(first, "vacnet", "logs", machine["name"].partition(".")[0])
     assert first.run("vacnet", "logs", machine["name"]).returncode == 66
 
 
@@ -87,7 +87,8 @@ def test_a_followed_log_leaves_nothing_behind_on_the_other_host(site):
 
 def test_a_machine_of_another_host_is_stopped_and_its_events_say_so(site):
     first, machine = site.hosts[0], running(site)["wn02.example.org"]
-    assert first.json("stop", machine["id"], "--factory", "wn02", "--reason", "x")["id"] == machine["id"]
+    as_shown = machine["name"].removesuffix(".example.org")
+    assert first.json("stop", as_shown, "--factory", "wn02", "--reason", "x")["id"] == machine["id"]
     events = ("vacnet", "events", "machine.ended", "--machine", machine["id"], "--factory", "wn02")
     until(lambda: machine["id"] in first.run(*events).stdout, SECONDS, "it has ended")
 
@@ -141,3 +142,5 @@ def test_the_first_host_shows_what_is_wrong_on_the_others(site):
     assert all(found[key]["problems"][0]["text"][:20] in screen for key in expected)
     assert "token expired" in first.run("vacnet", "why", "ci").stdout
     assert first.run("vacnet", "health", "--space").returncode in {1, 2}
+    add_target([second], "batch", WORKS)
+    until(lambda: ("not-made", "batch") not in troubles(), 30, "the warning ends with the repair")

@@ -186,8 +186,9 @@ async def test_a_name_means_the_latest_machine_and_id_and_uuid_mean_theirs(recor
     await record.create_machine(machine(1, name=name))
     await record.finish_machine(machine(1).id, finish=finish())
     await record.create_machine(machine(2, name=name))
-    found = [await record.machine(key) for key in (name, machine(1).id, machine(1).uuid, "nobody")]
-    assert [row.number if row else None for row in found] == [2, 1, 1, None]
+    keys = (name, "node1-01", machine(1).id, machine(1).uuid, "node1-0", "nobody")
+    found = [await record.machine(key) for key in keys]
+    assert [row.number if row else None for row in found] == [2, 2, 1, 1, None, None]
 
 
 async def test_the_machines_that_ended_last_come_newest_first(record):

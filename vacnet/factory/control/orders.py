@@ -240,7 +240,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     async def stop(self, machine: str, order: StopOrder, who: str) -> Stopped:
         """Stop one machine, given by id, uuid or name. If several had that name, the newest is stopped."""
         reason = _checked_reason(order.reason)
-        matching = [live for live in self.manager.live() if machine in {live.id, live.uuid, live.name}]
+        matching = [live for live in self.manager.live() if live.is_called(machine)]
         found = max(matching, key=lambda live: live.created, default=None)
         if found is None:
             if row := await self.record.machine(machine):
@@ -333,6 +333,7 @@ def owning_factory(machine: str, agent: Agent, settings: Settings) -> str:
     for factory in (member.name for member in agent.gossip.table.others()):
         host, dot, domain = factory.partition(".")
         with suppress(ValueError):
-            if machine in {machine_name(pattern, host, dot + domain, number) for number in numbers}:
+            names = (machine_name(pattern, host, dot + domain, number) for number in numbers)
+            if any(f"{name}.".startswith(f"{machine}.") for name in names):
                 return factory
     return ""

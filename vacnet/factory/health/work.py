@@ -141,7 +141,7 @@ class WorkWatch:
             if last := next((one for one in ended if one.target == target), None):
                 message = f"{last.message_code} {last.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
                 logs = f"vacnet logs {last.id} --factory {self._agent().settings.factory}"
-                text += f", one with `{message}` (`{logs}` shows its output)"
+                text += f": `{message}` (`{logs}` shows one's output)"
         remedy = (
             f"if the fault is not this site's, tell those who run {target}; `vacnet target hold {target} "
             "--space --reason ...` stops the attempts"

@@ -291,7 +291,7 @@ class RemoteFactories(QuerySender):
         (live, silent), machines, began = self._others(), list(own.machines), boot_seconds()
 
         def take(_name: str, answer: Machines) -> bool:
-            found = [one for one in answer.machines if named in {"", one.name, one.id}]
+            found = [one for one in answer.machines if not named or one.is_called(named)]
             has_room = len(machines) + len(found) <= SPACE_MACHINES_MAX
             machines.extend(found if has_room else ())
             return has_room
