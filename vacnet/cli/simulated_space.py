@@ -10,6 +10,8 @@ from collections import deque
 from itertools import count
 from typing import NoReturn, Self
 
+from msgspec.structs import replace
+
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import Decided, MachineEnded, Notify, RestoredMachine, StartMachine
 from vacnet.api import answers
@@ -115,12 +117,18 @@ class SimulatedSource:
         with self._lock:
             found = [one for node in self._nodes if node.name == factory for one in node.machines.values()]
             states = [self._machine(factory, machine) for machine in found]
-            agent = next((node.agent for node in self._nodes if node.name == factory), None)
-            states = with_proofs(states, agent) if agent else states
+            states = with_proofs(states, agent) if (agent := self._agent_of(factory)) else states
         live = [state for state in states if state.ended is None]
         past = sorted((state for state in states if state.ended), key=lambda state: state.ended or 0.0)
         chosen = (*live, *past[max(0, len(past) - ended) :])
         return answers.Machines(factory=factory, time=self.clock(), machines=chosen)
+
+    def space_machines(self, ended: int = 0) -> answers.SpaceMachines:
+        up = [node.name for node in self._nodes if node.agent]
+        machines = tuple(one for name in up for one in self.machines_of(name, ended).machines)
+        return answers.SpaceMachines(
+            factory=self._here, time=self.clock(), machines=machines, counted=len(up), missing={}
+        )
 
     def peers(self) -> answers.Peers:
         """Return no peers, because the scenario sets the network delays."""
@@ -132,13 +140,18 @@ class SimulatedSource:
         return answers.Events(factory=self._here, time=self.clock(), events=found)
 
     def why(self, target: str) -> answers.WhyState:
+        return self.why_of(self._here, target)
+
+    def why_of(self, factory: str, target: str) -> answers.WhyState:
         with self._lock:
-            why = why_of(self._agent, target, self._clock.now)
+            if (agent := self._agent_of(factory)) is None:
+                raise ClientError("simulation.host-down", f"{factory} is down", exit_code=Exit.NO_DAEMON)
+            why = why_of(agent, target, self._clock.now)
         if why is None:
             raise ClientError(
                 "target.unknown", f"the scenario has no target {target}", exit_code=Exit.NO_INPUT
             )
-        return answers.WhyState(factory=self._here, time=self.clock(), why=why)
+        return answers.WhyState(factory=factory, time=self.clock(), why=why)
 
     def decision(self, at: int) -> answers.DecisionState:  # noqa: ARG002 (only the last is kept)
         made, decision = self._decision
@@ -191,6 +204,9 @@ class SimulatedSource:
                 self._speed = (self._clock.now - measured) / (now - measured_at)
                 measured_at, measured = now, self._clock.now
 
+    def _agent_of(self, factory: str) -> Agent | None:
+        return next((node.agent for node in self._nodes if node.name == factory), None)
+
     def _watch(self, factory: str, what: object, now: float) -> None:
         """Keep the events and the last decision of the watched factory."""
         if factory != self._here:
@@ -216,7 +232,8 @@ class SimulatedSource:
 
     def _space(self) -> answers.SpaceState:
         view, warnings = view_of(self._agent, self._clock.now), tuple(map(str, self.warnings()))
-        return space_state(view, self._site.name, self._here, self.clock(), warnings)
+        state = space_state(view, self._site.name, self._here, self.clock(), warnings)
+        return replace(state, troubles=(), notices=warnings)
 
     def _machine(self, factory: str, machine: RestoredMachine) -> MachineState:
         began, outcome = self._began_wall, machine.outcome

@@ -12,6 +12,7 @@ from vacnet.cli import simulated_space
 from vacnet.cli.errors import CommandError
 from vacnet.cli.simulated_space import SNAPSHOT_SECONDS, SimulatedSource
 from vacnet.config.model import Target
+from vacnet.console.needs import host_urgencies, needs_of
 from vacnet.simulate.scenario import FACTORIES_MAX
 from vacnet.simulate.site import Hosts, Payload, Periods, Site
 
@@ -43,6 +44,19 @@ def test_the_space_is_shown_by_a_factory_that_is_never_down():
     with pytest.raises(CommandError) as refused:
         SimulatedSource(replace(SITE, hosts=(failing,)), pace=1.0)
     wording.check(refused.value)
+
+
+def test_machines_and_decisions_of_every_host_can_be_seen():
+    source = after(300.0)
+    names = {one.name for one in source.space().factories}
+    assert {one.factory for one in source.space_machines().machines} == names
+    assert {source.why_of(name, BUSY).why.factory for name in names} == names
+
+
+def test_the_end_of_a_simulation_is_no_trouble_of_a_host():
+    source = SimulatedSource(replace(SITE, seconds=20.0), pace=1.0)
+    source.pass_time(20.0, SNAPSHOT_SECONDS)
+    assert (len(needs_of(source.space(), "")), host_urgencies(source.space())) == (1, {})
 
 
 def wait_for_warning(source):
