@@ -324,7 +324,7 @@ def _convert(sources: tuple[SourceFile, ...], space: str) -> ConvertedSettings:
     if not spaces and not space:
         return convert.convert(sources, os.uname().nodename)
     if space.lower() in spaces or (len(spaces) == 1 and not space):
-        from vacnet.cli.flavor_sizes import ask_flavor_sizes  # late: it imports the drivers
+        from vacnet.cli.cloud import ask_flavor_sizes  # late: it imports the drivers
 
         name = space.lower() or spaces[0]
         sizes = ask_flavor_sizes(name) if vcycle.is_openstack(sources, name) else {}

@@ -15,6 +15,7 @@ import pytest
 
 from tests.support.canned_factory import answering, answers
 from vacnet.cli import run
+from vacnet.cli.cloud import shared_login
 
 ROOT = Path(__file__).parents[3]
 PROGRAM = "import sys; sys.argv[0] = 'vacnet'; from vacnet.cli import main; main()"
@@ -56,6 +57,7 @@ def vacnet(
         for name, value in _environment(tmp_path, socket, more).items():
             monkeypatch.setenv(name, value)
         time.tzset()
+        shared_login.cache_clear()  # as in a new process
         capfd.readouterr()
         code = run([str(word) for word in words])
         return Done(code, *capfd.readouterr())

@@ -200,10 +200,8 @@ def test_a_target_has_the_size_of_the_first_flavor_in_its_range(run_import, line
 
 
 @pytest.mark.parametrize("flavor", ["m1.small", "m1.large", "odd"])
-def test_an_imported_target_fits_its_only_flavor(run_import, cloud, vacnet, tmp_path, flavor):
+def test_an_imported_target_fits_its_only_flavor(run_import, vacnet, tmp_path, flavor):
     run_import(PROJECT.replace("m1.large m1.small", flavor), targets=SIM)
-    own_login = f'[runtimes.openstack]\nclouds_file = "{cloud.clouds_file}"\n'  # a process keeps one per file
-    (tmp_path / "etc/conf.d/login.toml").write_text(own_login)
     found = codes(vacnet("config", "check", "--config", tmp_path / "etc", "--json"))
     assert "metadata.no-listen" in found  # so the project was checked
     assert not [code for code in found if code.startswith("openstack.")]

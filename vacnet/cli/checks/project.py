@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
 import shlex
 import time
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Sequence
-from contextlib import closing
-from functools import cache
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
 from pathlib import Path
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
 from vacnet.api.conditions import Status
 from vacnet.cli.checks.project_names import NAME_CHECKS
+from vacnet.cli.cloud import ask_cloud, problem_of
 from vacnet.config.model import FileProblem, Network, Settings, Target
 from vacnet.config.sections import MIB
 from vacnet.config.text import is_loopback, parse_ip
@@ -34,7 +31,7 @@ from vacnet.drivers.openstack.images import (
     find_named,
     why_unsafe,
 )
-from vacnet.drivers.openstack.login import SECTION, Login
+from vacnet.drivers.openstack.login import SECTION
 from vacnet.drivers.openstack.offer import Chooser
 from vacnet.drivers.openstack.quota import Quota, read_quota
 from vacnet.drivers.openstack.request import is_container
@@ -46,37 +43,9 @@ from vacnet.machines.spec import LABEL_PREFIX
 from vacnet.problems import Problem
 from vacnet.quantities import plural, size
 
-ANSWER_SECONDS = 15.0
-"""Time limit of a request: somebody is waiting for the result."""
 OVERDUE_SECONDS = 3600.0
 """A factory that runs has deleted a server this long after its deadline or its end."""
 KEY = "runtimes.openstack"
-
-T = TypeVar("T")
-_login = cache(Login)
-"""One for all checks, so that a wrong password is tried only once."""
-
-
-def _ask(settings: Settings, question: Callable[[Cloud], Awaitable[T]]) -> T:
-    """Ask the project, or raise `UnavailableError`."""
-    given = settings.openstack
-
-    async def ask() -> T:
-        with closing(Cloud(given, login=_login(given.cloud, given.clouds_file))) as cloud:
-            cloud.seconds = ANSWER_SECONDS
-            return await question(cloud)
-
-    try:
-        return asyncio.run(ask())
-    except RefusalError as refusal:
-        raise UnavailableError(_problem(refusal)) from None
-
-
-def _problem(error: RefusalError | UnavailableError) -> Problem:
-    if isinstance(error, UnavailableError):
-        return error.problem
-    remedy = "ask the cloud's admins for the role member in the project"
-    return Problem("openstack.refused", f"the cloud refuses to answer: {error.message}", remedy)
 
 
 # --- the settings -----------------------------------------------------------------------------------
@@ -102,7 +71,7 @@ def project_problems(
     if problem := _check_way_back(settings):
         yield at("metadata.listen", problem)
     try:
-        yield from _ask(settings, check)
+        yield from ask_cloud(settings.openstack, check)
     except UnavailableError as error:
         yield at(f"{KEY}.cloud", error.problem)
 
@@ -152,7 +121,7 @@ async def _check_names(
             if getattr(given, key):
                 await check(cloud, given)
         except (RefusalError, UnavailableError) as error:
-            yield key, _problem(error)
+            yield key, problem_of(error)
 
 
 async def _check_target(
@@ -170,7 +139,7 @@ async def _check_target(
             check_unpinned(booted)
             image = choose_image(booted, await find_named(cloud, name), project, settings.pipes)
         except (RefusalError, UnavailableError) as error:
-            return ("root_image", _problem(error)) if is_vm else None  # reported with container_image
+            return ("root_image", problem_of(error)) if is_vm else None  # reported with container_image
         memory_bytes = max(needs.memory_bytes, image.min_ram * MIB)
         needs = replace(needs, memory_bytes=memory_bytes, root_bytes=image.root_bytes)
         doubt = why_unsafe(name, image, project) if is_vm else None
@@ -203,7 +172,7 @@ def check_project(settings: Settings, factories: Collection[str] | None) -> Iter
         return await read_quota(cloud), await list_servers(cloud)
 
     try:
-        quota, servers = _ask(settings, ask)
+        quota, servers = ask_cloud(settings.openstack, ask)
     except UnavailableError as error:
         yield Finding(Status.CRITICAL, "project", error.problem)
         return
