@@ -147,7 +147,7 @@ def _watch(cloud: BusyCloud, seconds: float) -> list[int]:
     working, until = [], time.monotonic() + seconds
     while time.monotonic() < until:
         working.append(cloud.advance())
-        time.sleep(1 / SPEED)
+        time.sleep(1 / SPEED)  # a second on the fast clock
     return working
 
 

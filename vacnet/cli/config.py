@@ -17,8 +17,9 @@ from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.key import new_key_line
 from vacnet.cli.load_config import PEERS_NAME, LoadedConfig, load_config, or_sudo, read_key_file, shell_path
 from vacnet.cli.output import WaitingLine, client_for, print_json, print_message, print_view
+from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.key_file import read_keys
-from vacnet.config.model import FileProblem, Place, Settings
+from vacnet.config.model import Settings
 from vacnet.config.patterns import SPACE_NAME
 from vacnet.config.reader import show_value
 from vacnet.config.settings import read_settings

@@ -21,8 +21,8 @@ from vacnet.cli.edit_file import MODE_SECRET, edit, write_new
 from vacnet.cli.errors import CommandError
 from vacnet.cli.load_config import join_problems, key_file, read_key_file, shell_path
 from vacnet.cli.output import ask_if_running, print_json, print_message, print_result, print_table
+from vacnet.config.file_problems import EditError, FileProblem
 from vacnet.config.key_file import FILE_BYTES_MAX, Key, add_key, drop_key, format_key, read_keys, use_key
-from vacnet.config.model import EditError, FileProblem
 from vacnet.config.toml import SourceFile
 from vacnet.console.peers import KeyList, ListedKey, keys_view, missing_key_warning
 from vacnet.exits import Exit

@@ -14,8 +14,9 @@ from pathlib import Path
 import msgspec
 
 from vacnet.cli.errors import CommandError, list_names
+from vacnet.config.file_problems import FileProblem
 from vacnet.config.key_file import Key, read_keys
-from vacnet.config.model import FileProblem, Settings
+from vacnet.config.model import Settings
 from vacnet.config.peers_file import Peer, read_peers
 from vacnet.config.settings import read_settings
 from vacnet.config.toml import SourceFile

@@ -38,7 +38,7 @@ from vacnet.cli.edit_file import edit
 from vacnet.cli.errors import CommandError, UsageError, suggest
 from vacnet.cli.load_config import load_config, peers_file, read_peers_file
 from vacnet.cli.remote import DATAGRAM_BYTES_MAX, access_for, address_family, resolve_peer
-from vacnet.config.model import EditError
+from vacnet.config.file_problems import EditError
 from vacnet.config.show import example_peers
 from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
 from vacnet.console.model import age

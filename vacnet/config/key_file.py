@@ -22,7 +22,7 @@ import re
 from dataclasses import dataclass, field
 from shlex import quote
 
-from vacnet.config.model import EditError, FileProblem, Place
+from vacnet.config.file_problems import EditError, FileProblem, Place
 from vacnet.config.text import decode_text
 from vacnet.config.toml import SourceFile
 from vacnet.problems import Problem

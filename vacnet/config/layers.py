@@ -16,17 +16,8 @@ from types import MappingProxyType
 
 import msgspec
 
-from vacnet.config.model import (
-    KIND_OF_MODEL,
-    FileProblem,
-    Metadata,
-    Model,
-    Network,
-    Place,
-    Proof,
-    Settings,
-    Target,
-)
+from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.model import KIND_OF_MODEL, Metadata, Model, Network, Proof, Settings, Target
 from vacnet.config.options import OPTIONS
 from vacnet.config.reader import Values, merge_value, show_value
 from vacnet.problems import Problem

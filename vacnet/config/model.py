@@ -7,13 +7,13 @@ Vac's configuration. Sizes such as ``"2 GiB"`` are stored as numbers, in fields 
 import enum
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Annotated, Self
+from typing import Annotated
 
 import msgspec
 
-from vacnet import problems
 from vacnet.config import patterns, values
 from vacnet.config.digest import changed_fields, content_digest
+from vacnet.config.file_problems import Place
 from vacnet.config.patterns import OPTIONAL_PATH
 from vacnet.config.sections import (
     DISK_GB,
@@ -38,7 +38,6 @@ from vacnet.config.sections import (
     SpaceSettings,
     VacQuerySettings,
 )
-from vacnet.config.text import clean
 from vacnet.config.values import (
     Setting,
     at_least,
@@ -105,45 +104,6 @@ class Network(enum.StrEnum):
 
     NAT = "nat"
     NONE = "none"
-
-
-class Place(msgspec.Struct, frozen=True):
-    """Where a value comes from: a file or a pipe's URL, and the line, or 0 if it is unknown."""
-
-    file: str
-    line: int = 0
-
-    def __str__(self) -> str:
-        """Format as ``file:line``, like compilers do."""
-        return f"{self.file}:{self.line}" if self.line else self.file
-
-
-class FileProblem(problems.Problem, frozen=True, kw_only=True):
-    """An error or a warning about a file."""
-
-    place: Place
-    key: str = ""
-    message: str = ""
-    """Text and remedy in one line. It is filled in automatically, for `--json`."""
-    fatal: bool = True
-    """False if only this entry is ignored and everything else is used."""
-
-    def __post_init__(self) -> None:
-        """Fill in `message`."""
-        msgspec.structs.force_setattr(self, "message", problems.Problem.__str__(self))
-
-    def __str__(self) -> str:
-        """Format as one line for a terminal or a log."""
-        return clean(f"{self.place}: {self.key + ': ' if self.key else ''}{self.message}")
-
-    @classmethod
-    def at(cls, place: Place, key: str, problem: problems.Problem, *, fatal: bool = True) -> Self:
-        """Attach a place and a key to a problem."""
-        return cls(problem.code, problem.text, problem.remedy, place=place, key=key, fatal=fatal)
-
-
-class EditError(problems.ProblemError, ValueError):
-    """The key file or the peers file cannot be changed in this way."""
 
 
 DAY_SECONDS = 86400

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from vacnet.config.model import EditError, FileProblem, Place
+from vacnet.config.file_problems import EditError, FileProblem, Place
 from vacnet.config.reader import show_value, unknown_name
 from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
 from vacnet.config.toml import SourceFile, read_toml

@@ -21,8 +21,9 @@ from fnmatch import fnmatchcase
 
 import msgspec
 
+from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.layers import Layer, base_layers, build_target, layer_at, stack
-from vacnet.config.model import FileProblem, Model, PipeSource, Place, Settings, Target
+from vacnet.config.model import Model, PipeSource, Settings, Target
 from vacnet.config.options import ENTRY_PREFIXES, OPTIONS, PIPE_CHECKS
 from vacnet.config.patterns import TARGET_NAME
 from vacnet.config.reader import UNKNOWN_KEY, ParsedTable, canonical, read_section, show_value, unknown_name

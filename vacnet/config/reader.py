@@ -15,7 +15,7 @@ from types import MappingProxyType
 
 import msgspec
 
-from vacnet.config.model import FileProblem, Place
+from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.options import (
     ALIASES,
     ENTRY_PREFIXES,

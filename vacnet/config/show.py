@@ -14,7 +14,8 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.config.model import Place, Settings, Target
+from vacnet.config.file_problems import Place
+from vacnet.config.model import Settings, Target
 from vacnet.config.options import FILE_SECTIONS, HOST_SETTINGS, OPTIONS, PIPE_SETTINGS, SIZES, dotted_key
 from vacnet.config.reader import SECRET_FORMS
 from vacnet.config.settings import HostDefaults

@@ -18,7 +18,7 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from vacnet.config.model import FileProblem, Place
+from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.text import WHITESPACE, decode_text, explain_decode_error
 from vacnet.problems import Problem
 

@@ -26,7 +26,8 @@ from typing import Any
 import msgspec
 
 from vacnet.agent.events import KeysChanged
-from vacnet.config.model import FileProblem, Place, Settings
+from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.model import Settings
 from vacnet.config.peers_file import Peer
 from vacnet.factory import logs
 from vacnet.factory import settings as files

@@ -32,7 +32,8 @@ from vacnet.agent.events import (
     Stopping,
 )
 from vacnet.api.conditions import Topic
-from vacnet.config.model import FileProblem, Settings
+from vacnet.config.file_problems import FileProblem
+from vacnet.config.model import Settings
 from vacnet.config.peers_file import Peer
 from vacnet.config.show import until_restart
 from vacnet.factory.accounting_export import AccountingExport

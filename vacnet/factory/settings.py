@@ -30,8 +30,9 @@ from msgspec.structs import replace
 
 from vacnet import __version__
 from vacnet.agent.events import AgentSettings
+from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.key_file import Key, read_keys
-from vacnet.config.model import FileProblem, Place, Settings, Target
+from vacnet.config.model import Settings, Target
 from vacnet.config.peers_file import Peer, read_peers
 from vacnet.config.sections import FactorySettings
 from vacnet.config.settings import HostDefaults, ParsedSettings, read_settings

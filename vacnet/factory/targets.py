@@ -13,7 +13,8 @@ from msgspec.structs import replace
 
 from vacnet.api.answers import Flaw
 from vacnet.api.conditions import Topic
-from vacnet.config.model import FileProblem, Model, Settings, Target
+from vacnet.config.file_problems import FileProblem
+from vacnet.config.model import Model, Settings, Target
 from vacnet.config.pipe import ParsedPipe
 from vacnet.drivers.openstack.offer import Offer
 from vacnet.factory.health.warnings import Warnings, flatten

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from vacnet.config.model import FileProblem, Place
+from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.reader import show_value
 from vacnet.quantities import plural
 from vacnet.simulate.site import HOUR_SECONDS, Arrival, Site

@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests import wording
+from vacnet.config.file_problems import EditError
 from vacnet.config.key_file import KEYS_MAX, Key, add_key, drop_key, format_key, read_keys, use_key
-from vacnet.config.model import EditError
 from vacnet.config.peers_file import add_peer, remove_peer
 from vacnet.config.toml import SourceFile
 

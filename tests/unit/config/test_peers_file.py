@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests import wording
-from vacnet.config.model import EditError
+from vacnet.config.file_problems import EditError
 from vacnet.config.peers_file import Peer, add_peer, read_peers, remove_peer
 from vacnet.config.text import PORT_DEFAULT, format_address, parse_address
 from vacnet.config.toml import SourceFile

@@ -10,7 +10,8 @@ from tests import wording
 from tests.builders import HOST, make_settings
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, KeysChanged, Restored, SettingsChanged
-from vacnet.config.model import FileProblem, Place, Target
+from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.model import Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.settings import read_settings
 from vacnet.config.toml import SourceFile

@@ -2,7 +2,7 @@
 
 import pytest
 
-from vacnet.config.model import FileProblem, Place
+from vacnet.config.file_problems import FileProblem, Place
 from vacnet.factory.health.warnings import WARNINGS_MAX, Warnings
 from vacnet.problems import Problem
 

@@ -19,7 +19,8 @@ from vacnet.accounting.spool import check_benchmark
 from vacnet.cli.checks.project import project_problems
 from vacnet.cli.load_config import LoadedConfig
 from vacnet.cli.remote import resolve_peer
-from vacnet.config.model import FileProblem, Model, PipeSource, Place, Settings, Target
+from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.model import Model, PipeSource, Settings, Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.reader import SECRET_FORMS
 from vacnet.config.show import SECRET_NAME, effective

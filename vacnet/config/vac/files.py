@@ -13,7 +13,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from vacnet.config.model import FileProblem, Place
+from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.text import decode_text, strip_whitespace
 from vacnet.config.toml import FILE_BYTES_MAX, SourceFile
 from vacnet.problems import Problem

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from shlex import quote
 
-from vacnet.config.model import FileProblem, Place, Settings
+from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.model import Settings
 from vacnet.factory.control.server import SocketFileError, refuse_if_taken
 from vacnet.factory.settings import nearest_existing
 from vacnet.factory.udp import ListenError, bind

@@ -8,7 +8,7 @@ from types import MappingProxyType
 
 from vacnet.agent.events import Notify
 from vacnet.api.conditions import Topic
-from vacnet.config.model import FileProblem
+from vacnet.config.file_problems import FileProblem
 from vacnet.config.text import clean
 from vacnet.factory.host import boot_seconds
 from vacnet.problems import Problem
