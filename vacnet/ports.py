@@ -319,9 +319,11 @@ class Connection(asyncio.BufferedProtocol):
 
 
 def connection_of(request: web.BaseRequest) -> Connection | None:
-    """Return the connection of a request, or None if it is closed."""
-    transport = request.transport
-    protocol = transport.get_protocol() if transport and not transport.is_closing() else None
+    """Return the connection of a request, or None if it is closed.
+
+    One that is only closing counts: a client that sent a whole request need not wait for the answer.
+    """
+    protocol = request.transport.get_protocol() if request.transport else None
     return protocol if isinstance(protocol, Connection) else None
 
 

@@ -101,6 +101,22 @@ async def test_an_upload_may_last_as_long_as_it_keeps_its_pace(site, monkeypatch
     assert await is_answered(reader, writer, 100) == is_taken
 
 
+async def test_a_whole_request_is_admitted_although_its_client_has_left():
+    bodies = asyncio.Queue()
+
+    async def answer(request):
+        bodies.put_nowait(await request.read() if port.admit(request) else None)
+        return web.Response()
+
+    port = Port(answer)
+    listening = await port.listen(("127.0.0.1", 0))
+    with socket.create_connection(listening.sockets[0].getsockname()) as client:  # gone before it is accepted
+        client.sendall(b"PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 8\r\n\r\n200 done")
+    assert await bodies.get() == b"200 done"
+    listening.close()
+    await port.close()
+
+
 async def test_a_crowd_behind_one_address_is_answered_with_few_files(monkeypatch):
     monkeypatch.setattr(resource, "getrlimit", lambda _kind: (128, 128))
 
