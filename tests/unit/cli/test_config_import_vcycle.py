@@ -230,6 +230,15 @@ def test_an_entry_of_a_pipe_chooses_among_the_flavors_of_that_pipe(run_import):
     assert size(settings["targets"]["vo-wide"]) == (3, 3, "1365 MiB", None)
 
 
+@pytest.mark.parametrize("flavors", ["odd", "odd m1.small"])
+def test_an_entry_with_flavors_of_its_own_has_nothing_of_the_size_of_its_pipe(run_import, cloud, flavors):
+    cloud.flavors["m1.large"]["extra_specs"] = {"resources:VGPU": "1"}
+    entry = f"[machinetype cloud.example.org vo-small]\nflavor_names = {flavors}\n"
+    done, settings = run_import(PROJECT, "--json", targets=f"{entry}{PIPE}flavor_names = m1.large")
+    target = settings["pipes"]["vo"] | settings["targets"]["vo-small"]
+    assert (size(target), target["gpus"], codes(done)) == ((3, 3, "1365 MiB", 0), 0, [])
+
+
 def test_a_target_that_no_flavor_suits_is_named_and_keeps_its_share(run_import):
     done, settings = run_import(PROJECT, targets=f"{SIM}min_processors = 16\n{PIPE}flavor_names = odd")
     assert done.returncode == 0

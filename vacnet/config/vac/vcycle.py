@@ -150,6 +150,8 @@ class _VcycleConverter(Converter):
         self.own = [title for title in vac.sections if title.split()[1:2] == [space]]
         """The titles of this space's sections."""
         self.pipes = [title.split()[-1] for title in self.own if title.startswith("vacuum_pipe ")]
+        self.inherited: dict[str, VacSection] = {}
+        """These sections with what they inherit, before their sizes are set."""
 
     def convert(self) -> ConvertedSettings:
         for title in self.own:
@@ -160,19 +162,19 @@ class _VcycleConverter(Converter):
             )
             self.report(self.title, "api" if "api" in space_section else "", problem, fatal=True)
             return ConvertedSettings("", "", is_empty=True, problems=tuple(self.problems))
+        self.inherited = {title: self.with_inherited(title) for title in self.own}
         parts = list(self.fixed_sections())
         if isinstance(self.sizes, Problem):
             text = f"machines may be far smaller than their flavors, which are unknown: {self.sizes.text}"
             first = self.sizes.remedy or "wait"
             remedy = f"{first}, then import again with --force; or, for each target and pipe, {_SIZE_BY_HAND}"
             self.report(self.title, "", Problem("vcycle.sizes-unknown", text, remedy))
-        inherited = {title: self.with_inherited(title) for title in self.own}  # before `sized` changes them
         for title in self.vac.sections:
             match title.split(maxsplit=2):
                 case ["machinetype", self.space, name]:
-                    parts.append(self.sized(title, f"targets.{name}", inherited[title], SITE_CHECKS))
+                    parts.append(self.sized(title, f"targets.{name}", SITE_CHECKS))
                 case ["vacuum_pipe", self.space, name]:
-                    parts.append(self.sized(title, f"pipes.{name}", inherited[title], PIPE_SECTION))
+                    parts.append(self.sized(title, f"pipes.{name}", PIPE_SECTION))
                 case ["machinetype" | "vacuum_pipe", space, _] if f"space {space}" in self.vac.sections:
                     pass  # reported with its space
                 case ["space", self.space]:
@@ -244,12 +246,14 @@ class _VcycleConverter(Converter):
             section |= {name: of_space[name] for name in FLAVOR_OPTIONS if name in of_space}
         return section
 
-    def sized(self, title: str, section_name: str, inherited: VacSection, checks: Mapping[str, Check]) -> str:
+    def sized(self, title: str, section_name: str, checks: Mapping[str, Check]) -> str:
         """Return the section for a pipe or a target, with the size that its flavors gave it."""
-        section = self.vac.sections[title]
+        section, inherited, pipe = self.vac.sections[title], self.inherited[title], self.pipe_of(title)
         sizes = {} if isinstance(self.sizes, Problem) else self.sizes
-        if names := usable_flavors(inherited, sizes, of_pipe=bool(self.pipe_of(title))):
-            self.set_size(title, [sizes[name] for name in names])
+        of_pipe = [sizes[name] for name in usable_flavors(self.inherited.get(pipe, {}), sizes, of_pipe=True)]
+        # If a pipe's section has one size, that hides what its entries ask for.
+        if names := usable_flavors(inherited, sizes, of_pipe=bool(pipe) and len(of_pipe) != 1):
+            self.set_size(title, [sizes[name] for name in names], of_pipe)
             comment = f"# The size is that of the flavors {toml_text('', names)}."
         else:
             comment = self.without_size(title, listed_flavors(inherited))
@@ -257,9 +261,10 @@ class _VcycleConverter(Converter):
         text = self.named(title, section_name, name, _without(section, *FLAVOR_OPTIONS), checks)
         return text and f"{text}\n{comment}"
 
-    def set_size(self, title: str, flavors: Sequence[FlavorSize]) -> None:
-        """Replace a section's options of size by those of its flavors."""
-        section, options = self.vac.sections[title], size_options(flavors)
+    def set_size(self, title: str, flavors: Sequence[FlavorSize], of_pipe: Sequence[FlavorSize]) -> None:
+        """Replace a section's options of size by those of its flavors; 0 for what only its pipe's have."""
+        section = self.vac.sections[title]
+        options = dict.fromkeys(size_options(of_pipe) if of_pipe else (), 0) | size_options(flavors)
         if "volume_gb_per_processor" in self.vac.sections[self.title]:
             options.pop("disk_gb_per_processor", None)  # each volume would be as large as the flavor's disk
         for name, value in options.items():
