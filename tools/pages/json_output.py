@@ -20,7 +20,7 @@ from vacnet.cli import health as cli_health
 from vacnet.cli import peers as cli_peers
 from vacnet.cli.checks import support
 from vacnet.cli.hosts import drain
-from vacnet.config import model, show
+from vacnet.config import file_problems, show
 from vacnet.console import doctor, peers
 from vacnet.decide import placement, shares
 from vacnet.simulate import result
@@ -46,7 +46,7 @@ SOURCES = (
     peers,
     placement,
     shares,
-    model,
+    file_problems,
     show,
     result,
     problems,
