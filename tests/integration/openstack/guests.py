@@ -3,6 +3,8 @@
 What they did is the truth against which the factory's record is held.
 """
 
+import base64
+import re
 import threading
 import urllib.request
 from collections import defaultdict
@@ -11,12 +13,6 @@ from contextlib import suppress
 DONE = "200 done"
 LOOK_SECONDS = 1.0
 _DIRECT = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-
-def put(server, name, text=""):
-    """Write a file to a server's joboutputs, as its guest would; raise `OSError` if that fails."""
-    url = f"{server['metadata']['joboutputs']}/{name}"
-    _DIRECT.open(urllib.request.Request(url, text.encode(), method="PUT"), timeout=60).close()  # noqa: S310
 
 
 def uuid_of(server):
@@ -45,12 +41,26 @@ class Guests:
         self._thread = threading.Thread(target=self._follow)
         self._thread.start()
 
+    def put(self, server, name, text=""):
+        """Write a file to a server's joboutputs, as its guest would; raise `OSError` if that fails."""
+        url = f"{self._joboutputs(server)}/{name}"
+        request = urllib.request.Request(url, text.encode(), method="PUT")  # noqa: S310
+        _DIRECT.open(request, timeout=60).close()
+
     def power_off(self, server):
         self.project.member.ask("POST", f"compute/servers/{server['id']}/action", {"os-stop": None})
 
     def close(self):
         self._closed.set()
         self._thread.join()
+
+    def _joboutputs(self, server):
+        """A container's server has the URL only in its user_data, which Nova shows to the admin."""
+        if "joboutputs" in server["metadata"]:
+            return server["metadata"]["joboutputs"]
+        shown = self.project.admin.ask("GET", f"compute/servers/{server['id']}")["server"]
+        script = base64.b64decode(shown["OS-EXT-SRV-ATTR:user_data"]).decode()
+        return re.search(r"^base=(.*)$", script, re.MULTILINE)[1] + "/joboutputs"
 
     def _follow(self):
         while not self._closed.wait(LOOK_SECONDS):
@@ -67,9 +77,9 @@ class Guests:
             return
         with suppress(OSError):  # the factory is away, or has just ended the machine
             if target in self.working and uuid not in self._proved:
-                put(server, "job_started")
+                self.put(server, "job_started")
                 self._proved.add(uuid)
             if message := self.last_words.get(uuid) or self.last_words.get(target):
-                put(server, "shutdown_message", message)
+                self.put(server, "shutdown_message", message)
                 self.said[uuid] = message
                 self.power_off(server)

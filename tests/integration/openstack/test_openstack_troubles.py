@@ -9,7 +9,7 @@ from tests.engines.openstack.configuration import BRIEF_IDENTITY, PAGE
 from tests.integration.faults.dying import lose_record
 from tests.integration.faults.fate import STAR
 from tests.integration.openstack.front import Response
-from tests.integration.openstack.guests import DONE, put, uuid_of
+from tests.integration.openstack.guests import DONE, uuid_of
 from tests.integration.openstack.server_space import server_space, wait_for
 
 pytestmark = [pytest.mark.engine("openstack"), pytest.mark.slow, pytest.mark.timeout(1200)]
@@ -125,7 +125,7 @@ def test_a_server_that_is_deleted_or_off_ends_as_it_last_said(project, stage, ho
     stage.make_nothing_new()
     stage.wait_until_all_drain()
     if said:
-        put(server, "shutdown_message", said)
+        stage.guests.put(server, "shutdown_message", said)
     if how == "off":
         stage.guests.power_off(server)
     else:
