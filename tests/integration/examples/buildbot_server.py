@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import secrets
 import subprocess
-from http.client import HTTPConnection
+from contextlib import suppress
+from http.client import HTTPConnection, IncompleteRead
 from typing import Any
 
 from tests.engines.workers import WORKERS
@@ -72,10 +73,14 @@ class Buildbot:
 
     def builds(self, job: str) -> list[dict[str, Any]]:
         """Return the builds of a request, oldest first."""
-        return list(self._ask(f"buildrequests/{job}/builds?order=buildid")["builds"])
+        path = f"buildrequests/{job}/builds?order=buildid"
+        # Buildbot writes such an answer from a thread, and now and then loses its end.
+        with suppress(IncompleteRead, TimeoutError):
+            return list(self._ask(path, seconds=10)["builds"])
+        return list(self._ask(path)["builds"])
 
-    def _ask(self, path: str, body: str | None = None) -> Any:
-        connection = HTTPConnection("127.0.0.1", self._web, timeout=60)
+    def _ask(self, path: str, body: str | None = None, seconds: float = 60) -> Any:
+        connection = HTTPConnection("127.0.0.1", self._web, timeout=seconds)
         try:
             headers = {"Content-Type": "application/json"}
             connection.request("POST" if body else "GET", f"/api/v2/{path}", body, headers)
