@@ -26,8 +26,8 @@ from tools.space.space import Member, Space, until
 pytestmark = pytest.mark.engine("promtool")
 
 PATIENCE_SECONDS = 120.0
-OF_FURTHER_TARGETS = re.compile(r"vacnet_space_target_position\{[^}]*\} (== [2-9]|<= \d)")
-"""A panel has a query for each colour, and this space has only one target."""
+OF_FURTHER_TARGETS = re.compile(r"vacnet_space_target_position\{[^}]*\} (== [3-9]|<= \d)")
+"""A panel has a query for each colour, and this space has only two targets."""
 CONFIG = """\
 global: {{scrape_interval: 1s, evaluation_interval: 1s}}
 rule_files: [{rules}]
@@ -147,9 +147,9 @@ def test_each_panel_shows_something_or_says_that_there_is_nothing(
 def test_the_state_of_a_target_is_one_that_the_board_has_a_word_for(prometheus: _Prometheus) -> None:
     (panel,) = (one for one in BOARD["panels"] if one["type"] == "state-timeline")
     (mapping,) = panel["fieldConfig"]["defaults"]["mappings"]
-    (found,) = prometheus.query(_chosen(panel["targets"][0]["expr"]))
-    assert found["metric"] == {"target": "worker"}
-    assert found["value"][1] in mapping["options"]
+    found = prometheus.query(_chosen(panel["targets"][0]["expr"]))
+    assert sorted(one["metric"]["target"] for one in found) == ["queue", "worker"]
+    assert all(one["value"][1] in mapping["options"] for one in found)
 
 
 @pytest.mark.slow
