@@ -218,10 +218,10 @@ async def test_a_container_command_is_one_program_and_never_a_shells_business(si
 
 async def test_usage_grows_while_it_runs_and_counts_children_that_have_ended(site):
     driver = site.driver()
-    burn = "i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done"
-    begin = "echo begun; while ! [ -e $HOME/go ]; do sleep 0.02; done"
+    burn = "sh -c 'ulimit -t 1; while :; do :; done'"  # a second of processor time, however busy the host
+    wait_for = "wait_for() { while ! [ -e $HOME/$1 ]; do sleep 0.02; done; }"
     spec = site.spec(
-        f"{begin}; sh -c '{burn}'; echo burnt; sh -c '{burn}' & wait; sleep 0.2; exit 0",
+        f"{wait_for}; echo begun; wait_for go; {burn}; echo burnt; wait_for again; {burn} & wait; sleep 0.2",
         memory_bytes=64 * MIB,
     )
     await driver.start(spec)
@@ -230,10 +230,11 @@ async def test_usage_grows_while_it_runs_and_counts_children_that_have_ended(sit
     (spec.directory / "scratch" / "go").touch()
     await until(lambda: "burnt" in site.console(spec), "a child has used some time and ended")
     during = await driver.usage(spec.id)
+    (spec.directory / "scratch" / "again").touch()
     after = (await site.ended(driver, spec.id)).usage
     first, second = during.cpu_seconds - before.cpu_seconds, after.cpu_seconds - during.cpu_seconds
-    assert first > 0.05
-    assert second > 0.5 * first
+    assert first > 0.5
+    assert second > 0.5
     assert 0 < during.memory_bytes < 64 * MIB
     assert (await driver.usage(spec.id)) == after
     assert (await driver.usage("nobody-knows")).cpu_seconds == 0
