@@ -298,6 +298,9 @@ class EngineDriver(ABC, Generic[Obj]):
             log.warning(event, machine=spec.name, id=spec.id, why=str(error))
         await self._drop(spec.id)
 
+    def cancel_start(self, _machine_id: str, /) -> None:
+        """Do nothing: an engine on this host starts a machine in seconds."""
+
     async def stop(self, machine_id: str, grace_seconds: float) -> None:
         """End a machine and everything that runs in it; see `Driver.stop`.
 

@@ -117,6 +117,9 @@ class Driver(Protocol):
             UnavailableError: engine or image is unavailable; nothing of the machine is left.
         """
 
+    def cancel_start(self, machine_id: str) -> None:
+        """Give up a machine that has not begun to run, if the engine may take minutes to start it."""
+
     async def stop(self, machine_id: str, grace_seconds: float) -> None:
         """Ask the machine to shut down, kill it after the grace period, and return when it has ended.
 
@@ -162,6 +165,9 @@ class NoDriver:
     async def start(self, spec: Spec) -> str:
         remedy = "choose another machine_model, or leave the target to other hosts"
         raise UnavailableError(_unsupported(f"machine_model {spec.target.machine_model}", remedy))
+
+    def cancel_start(self, _machine_id: str) -> None:
+        """Do nothing, as no start can have begun."""
 
     async def stop(self, machine_id: str, _grace_seconds: float) -> None:
         raise UnavailableError(_unsupported("this machine_model").about(f"{machine_id} cannot be ended"))

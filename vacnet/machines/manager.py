@@ -270,8 +270,10 @@ class MachineManager:
     # --- repeated by `run` --------------------------------------------------------------------
 
     async def check(self) -> None:
-        """Check every running machine once, and trim console logs that are too long."""
+        """Check every machine once, and trim console logs that are too long."""
         for number, worker in enumerate(self._workers, start=1):
+            if self._context.stop_all_reason and worker.machine.state in {State.CREATED, State.STARTING}:
+                worker.steps.driver.cancel_start(worker.machine.spec.id)
             if worker.machine.state in {State.RUNNING, State.STOPPING}:
                 worker.check()
                 log = worker.machine.spec.directory / CONSOLE

@@ -127,6 +127,9 @@ class ToyRuntime:
             if not self.engine.keeps_ended:
                 self.engine.vanish(machine_id)
 
+    def cancel_start(self, machine_id):
+        pass
+
     async def cancel_stop(self, machine_id):
         await asyncio.sleep(0)
         self._answer()

@@ -58,6 +58,7 @@ from vacnet.throttle import Throttle
 BUILD_POLL_SECONDS_MAX = 10.0
 PROBE_SECONDS = 6.0
 """The factory waits little longer for a probe."""
+CANCELLED = "the factory was drained before the cloud had started it"
 
 log = structlog.get_logger(__name__)
 
@@ -118,6 +119,7 @@ class OpenStackDriver(EngineDriver[Server]):
         self._listed_at = -math.inf
         self._since: Mapping[tuple[str, str], float] = {}
         """When each server was first seen with its status."""
+        self._cancelled: set[str] = set()
         self._warnings = Throttle()
 
     def use(self, settings: Settings) -> None:
@@ -183,12 +185,14 @@ class OpenStackDriver(EngineDriver[Server]):
         return {key: self._judge(one) for key, one in servers.items() if not self._ledger.is_discarded(key)}
 
     def _judge(self, server: Server) -> Server:
-        """Mark a server that has been building or paused for too long."""
+        """Mark a server that has been building or paused for too long, or whose start was cancelled."""
         seconds, build_seconds = (
             self._listed_at - self._since[server.id, server.status],
             self.project.settings.build_seconds,
         )
         is_building = server.status == BUILD or (server.status == UNKNOWN and not server.began)
+        if is_building and server.machine_id in self._cancelled:
+            return dataclasses.replace(server, overdue=CANCELLED)
         if is_building and seconds > build_seconds:
             return dataclasses.replace(server, overdue=f"the cloud did not start it within {build_seconds} s")
         if server.status in PAUSED_STATES and seconds > self.pause_seconds:
@@ -242,6 +246,10 @@ class OpenStackDriver(EngineDriver[Server]):
             raise
         self.project.note_built(choice)
         return server_id
+
+    def cancel_start(self, machine_id: str) -> None:
+        if machine_id in self._ledger.entries and not self._ledger.is_discarded(machine_id):
+            self._cancelled.add(machine_id)
 
     async def _reserve(self, machine_id: str, needs: Needs) -> Choice:
         """Reserve quota. A machine's successor is often ordered before its server has been deleted."""
@@ -325,6 +333,8 @@ class OpenStackDriver(EngineDriver[Server]):
             self.project.doubt()
             text = f"cloud {self.cloud.name} could not build {server}, and gives no reason"
             raise UnavailableError("openstack.build-failed", text, "if this goes on, ask the cloud's admins")
+        if server and spec.id in self._cancelled:
+            raise UnavailableError("openstack.build-cancelled", f"{server} is deleted: {CANCELLED}")
         if server and server.overdue:
             remedy = f"ask the cloud's admins, or raise build_seconds in {SECTION}"
             raise UnavailableError("openstack.build-slow", f"{server} is deleted: {server.overdue}", remedy)
@@ -363,6 +373,7 @@ class OpenStackDriver(EngineDriver[Server]):
 
     async def _clean_up(self, machine_id: str) -> None:
         await self._ledger.discard(machine_id)
+        self._cancelled.discard(machine_id)
         self.project.release(machine_id)
         self._poll_soon(machine_id)
         await self._metadata.remove_client(machine_id)

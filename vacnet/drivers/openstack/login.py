@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import threading
 import time
@@ -189,24 +190,27 @@ def _find_address(config: Any, service: str, region: str) -> str:
 def _read_cloud(name: str, file: str, seconds: float) -> Any:
     """Return what `clouds.yaml` says about a cloud, or raise `UnavailableError`."""
     try:
-        from openstack.config.loader import OpenStackConfig  # an extra, and slow to import
+        import yaml
+        from openstack.config.loader import CONFIG_FILES, OpenStackConfig  # an extra, and slow to import
     except ImportError:
         text = f"cloud is set in {SECTION}, but the Python package openstacksdk is not installed"
         remedy = "install vacnet with the extra openstack: `pip install 'vacnet[openstack]'`"
         raise UnavailableError("openstack.no-library", text, remedy) from None
-    where = file or "clouds.yaml"
+    where = file or next((one for one in CONFIG_FILES if os.access(one, os.R_OK)), "")
+    remedy = "correct the file"
     try:
-        if file:
-            Path(file).open("rb").close()  # the library ignores a file that it cannot read
         config = OpenStackConfig(config_files=[file] if file else None, load_envvars=not file)
         if name in config.get_cloud_names():
+            remedy = "check its auth_type, and that the keys under auth are those of that type"
             return config.get_one(name, api_timeout=seconds)
+        if where and where != config.config_filename:  # the library skips a file that it cannot read or parse
+            yaml.safe_load(Path(where).read_text(encoding="utf-8"))
     except Exception as error:  # noqa: BLE001 (of YAML, the SDK or a plugin; their texts quote secrets)
         mark = getattr(error, "problem_mark", None)
         why = f"line {mark.line + 1} is not valid" if mark else getattr(error, "strerror", None)
-        text = f"cloud {name} cannot be read from {where} ({why or type(error).__name__})"
-        raise UnavailableError("openstack.bad-clouds-file", text, "correct the file") from None
-    text = f"there is no cloud {name} in {config.config_filename or where}"
+        text = f"cloud {name} cannot be read from {where or 'clouds.yaml'} ({why or type(error).__name__})"
+        raise UnavailableError("openstack.bad-clouds-file", text, remedy) from None
+    text = f"there is no cloud {name} in {config.config_filename or where or 'clouds.yaml'}"
     raise UnavailableError("openstack.no-such-cloud", text, f"correct cloud or clouds_file in {SECTION}")
 
 

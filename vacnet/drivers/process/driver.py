@@ -188,6 +188,9 @@ class ProcessDriver:
 
     # --- stop and remove ----------------------------------------------------------------------
 
+    def cancel_start(self, _machine_id: str) -> None:
+        """Do nothing: a process starts at once."""
+
     async def stop(self, machine_id: str, grace_seconds: float) -> None:
         """End a machine and all processes that it started.
 

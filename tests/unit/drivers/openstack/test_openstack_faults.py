@@ -226,6 +226,26 @@ async def test_a_server_that_stays_in_build_after_a_restart_is_deleted(site):
     assert (end.outcome.kind, end.outcome.blame) == (Kind.NEUTRAL, Blame.NOBODY)
 
 
+async def test_ending_all_machines_deletes_a_server_in_build(site):
+    site.cloud.new_status = "BUILD"
+    async with site.factory():
+        site.order()
+        await until(lambda: site.cloud.ports)
+        site.manager.end_all("removed")
+        await site.not_made()
+
+
+async def test_ending_all_machines_deletes_a_server_in_build_after_a_restart(site):
+    site.cloud.new_status = "BUILD"
+    async with site.factory():
+        site.order()
+        await until(lambda: site.cloud.ports)
+    async with site.factory():
+        site.manager.end_all("removed")
+        (end,) = await site.settle()
+    assert (end.outcome.kind, end.outcome.blame) == (Kind.NEUTRAL, Blame.NOBODY)
+
+
 async def test_a_server_whose_answer_is_lost_is_found(site):
     site.cloud.fail(CREATE, LOST)
     async with site.factory():

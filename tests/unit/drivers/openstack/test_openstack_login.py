@@ -113,3 +113,23 @@ async def test_refused_credentials_are_tried_again_after_waits_that_grow(cloud, 
     for _ in range(10):
         await why_not_listed(driver)
     assert cloud.count(LOGIN) == 3
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        "clouds:\n  toy:\n\tpassword: hunter2\n",
+        "clouds:\n  toy:\n    auth: {application_credential_secret: hunter2}\n",
+        None,
+    ],
+    ids=["tab", "no auth_type", "missing"],
+)
+def test_a_mistake_in_the_clouds_file_is_blamed_on_that_file_without_its_secret(tmp_path, content):
+    path = tmp_path / "clouds.yaml"
+    if content:
+        path.write_text(content)
+    with pytest.raises(UnavailableError) as raised:
+        login.Login("toy", str(path)).enter(login.COMPUTE, login.Scope(), 1.0)
+    assert raised.value.problem.code == "openstack.bad-clouds-file"
+    assert "hunter2" not in str(raised.value.problem)
+    wording.check(raised.value.problem)
