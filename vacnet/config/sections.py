@@ -225,13 +225,22 @@ class LibvirtSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`own`: a network of the factory; `user`: user-mode networking; `auto`: `own` where it works."""
 
 
-_NAMES = list_of(line(255), 64)
-_PROPERTIES = values.table(
-    r"(?!vacnet[._])[\w:.-]{1,255}",
-    "1 to 255 letters, digits or _:.- that do not begin with vacnet. or vacnet_",
-    values.as_word(line(255)),
-    64,
+_NAMES = msgspec.structs.replace(
+    list_of(line(255), 64), expected="a list of at most 64 names, or one line that is split at its spaces"
 )
+
+
+def _properties(reserved: str) -> values.Check:
+    """Check for a table of text without the `reserved` names, which vacnet or the cloud sets."""
+    names = rf"(?!vacnet[._]|(?:{reserved.replace(', ', '|')})$)[\w:.-]{{1,255}}"
+    expected = f"a free name of 1 to 255 letters, digits or _:.- (taken: `vacnet.*`, `vacnet_*`, {reserved})"
+    return values.table(names, expected, values.as_word(line(255)), 64)
+
+
+_IMAGE_PROPERTIES = _properties(
+    "id, name, tags, visibility, protected, os_hidden, disk_format, container_format, min_disk, min_ram"
+)
+_SERVER_METADATA = _properties("machinetype, machinefeatures, jobfeatures, joboutputs")
 
 
 class OpenStackSettings(RuntimeSettings, frozen=True, kw_only=True):
@@ -258,16 +267,16 @@ class OpenStackSettings(RuntimeSettings, frozen=True, kw_only=True):
     container_image: Annotated[str, Setting(or_empty(patterns.SITE_IMAGE))] = ""
     """Cloud image with cloud-init for the servers that run containers: `image:NAME`, `image:ID`, a URL or a
     path."""
-    image_properties: Annotated[Mapping[str, str], Setting(_PROPERTIES)] = EMPTY
+    image_properties: Annotated[Mapping[str, str], Setting(_IMAGE_PROPERTIES)] = EMPTY
     """Properties of the images that vacnet uploads, such as `{ hw_firmware_type = "uefi" }`."""
-    server_metadata: Annotated[Mapping[str, str], Setting(_PROPERTIES)] = EMPTY
+    server_metadata: Annotated[Mapping[str, str], Setting(_SERVER_METADATA)] = EMPTY
     """Metadata that each server gets at its creation, such as `{ cern-waitdns = "false" }`."""
     urls_in_metadata: Annotated[bool, Setting(boolean())] = True
     """Put a virtual machine's URLs into its server's metadata, as Vcycle did. They contain its secret, and
     all members of the project can read them there."""
     volume_gb: Annotated[int, Setting(DISK_GB)] = 0
-    """Servers boot from a volume of at least this size, which is deleted with them; 0: from the flavor's
-    disk."""
+    """Servers boot from a volume of at least so many GB (the cloud shows GiB: 19 for 20), which is deleted
+    with them; 0: from the flavor's disk."""
     volume_type: Annotated[str, Setting(line(255))] = ""
     """Name or id of the type of these volumes; empty: the cloud's default."""
     build_seconds: Annotated[int, Setting(integer(1, 86400))] = 900

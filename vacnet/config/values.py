@@ -403,6 +403,8 @@ def as_word(check: Check) -> Check:
     """Also accept booleans and whole numbers, as the text that they are written with."""
 
     def convert(value: object) -> object:
+        if isinstance(value, float | Mapping):  # TOML reads 22.10 as 22.1, and `a.b = 1` as a table
+            raise RefusedError(" (a name or value with a dot needs quotes)")
         return check(str(value).lower() if isinstance(value, int) else value)
 
     return replace(check, convert=convert, form={**check.form, "type": ["string", "boolean", "integer"]})

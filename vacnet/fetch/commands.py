@@ -24,7 +24,7 @@ import msgspec
 
 from vacnet.config.text import clean
 from vacnet.config.values import HIDDEN
-from vacnet.fetch.writers import check_program
+from vacnet.fetch.writers import check_program, first_line
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks, in_own_thread
@@ -45,7 +45,11 @@ QUOTE_CHARACTERS_MAX = 200
 SECRET_CHARACTERS_MIN = 4
 """Shorter parts of arguments are not hidden, or `-n 1` would hide the digits of a message."""
 BY_HAND = "run it by hand as the factory's user to see why"
+NO_SHELL = "command.no-shell"
 
+_FROM_WINDOWS = re.compile(rb"\xef\xbb\xbf|\xff\xfe|#! *(\S+|\S*/env +\S+|\S*sh .*)\r\n")
+"""First lines with which no script runs. Others do, such as `#!/usr/bin/perl -w` with a carriage return."""
+_SHELL_OPERATORS = frozenset({"&&", "||", "|", "<", ">", ">>", "2>&1", ">/dev/null", "2>/dev/null"})
 _STDOUT = 1
 _TOO_MANY_TASKS = "end some processes, or raise the limit on those of the factory's user"
 _RUN_REMEDIES = {
@@ -208,8 +212,8 @@ class CommandRunner:
         return child, run
 
     async def _check_program(self, path: Path) -> None:
-        """Refuse a program that others can change. On a file system that hangs, only one thread waits."""
-        check = partial(in_own_thread, partial(check_program, path), self._subject)
+        """Raise what `_why_refused` finds. On a file system that hangs, only one thread waits."""
+        check = partial(in_own_thread, partial(_why_refused, path), self._subject)
         try:
             problem = await self._checks.run(path, check, CHECK_SECONDS)
         except StillRunningError:
@@ -228,11 +232,30 @@ def program_of(line: str) -> str:
 
 
 def why_not_runnable(line: str) -> Problem | None:
-    """Return why the factory could not or would not run a command, without running it. May block."""
+    """Return why the factory could not or would not run a command as meant, without running it. May block."""
     path = Path(program_of(line))
-    if not (path.is_file() and os.access(path, os.X_OK)):
+    if not (os.access(path, os.X_OK) and path.is_file()):
         text = f"{path} is missing or not executable"
         return Problem("command.cannot-run", text, "correct its path or permissions")
+    try:
+        if problem := _why_refused(path):
+            return problem
+        if (first := first_line(path)) and not first.startswith((b"#!", b"\x7fELF")):
+            return Problem("command.cannot-run", f"{path} names no interpreter", _RUN_REMEDIES[errno.ENOEXEC])
+    except OSError as error:
+        text = f"{path} needs {error.filename or 'an interpreter'}, which cannot be used ({error.strerror})"
+        return Problem("command.cannot-run", text, "install its interpreter, or correct its first line")
+    if operators := _SHELL_OPERATORS.intersection(shlex.split(line)):
+        text = f"commands run without a shell, so {path} gets `{min(operators)}` as an argument"
+        return Problem(NO_SHELL, text, "put the line into a script")
+    return None
+
+
+def _why_refused(path: Path) -> Problem | None:
+    """Return a problem if others can change a program, or it was saved for Windows; raises `OSError`."""
+    if _FROM_WINDOWS.match(first_line(path)):
+        text = f"{path} has Windows line ends (CRLF) or a byte-order mark, so it cannot be run"
+        return Problem("program.from-windows", text, f"run `dos2unix {shlex.quote(str(path))}`")
     return check_program(path)
 
 

@@ -130,12 +130,17 @@ def _is_private(gid: int, trusted: Collection[int]) -> bool:
     return all(user.pw_uid in trusted for user in pwd.getpwall() if user.pw_gid == gid)
 
 
+def first_line(path: Path) -> bytes:
+    """Return as much of a program's first line as Linux reads; empty if it may not be read."""
+    if not (path.is_file() and os.access(path, os.R_OK)):
+        return b""
+    with path.open("rb") as file:
+        return file.readline(FIRST_LINE_BYTES).partition(b"\0")[0]
+
+
 def _interpreters(path: Path) -> list[Path]:
     """Return the program that a script's first line names and, if that is `env`, the one that it finds."""
-    if not (path.is_file() and os.access(path, os.R_OK)):
-        return []
-    with path.open("rb") as file:
-        line = file.readline(FIRST_LINE_BYTES).partition(b"\0")[0]
+    line = first_line(path)
     words = os.fsdecode(line[2:]).split() if line.startswith(b"#!") else []
     found = words[:1]
     if found and Path(found[0]).name == "env":

@@ -423,6 +423,46 @@ def test_the_sites_commands_are_looked_at_but_never_run(check, script, tmp_path,
     assert not (tmp_path / "ran").exists()
 
 
+@pytest.mark.parametrize(
+    ("content", "arguments", "code"),
+    [
+        (b"#!/no-such-shell\n", "", "command.cannot-run"),
+        (b"echo token\n", "", "command.cannot-run"),
+        (b"#!/bin/sh\r\n", "", "program.from-windows"),
+        (b"#!/bin/sh\n", " && /bin/false", "command.no-shell"),
+    ],
+    ids=["interpreter", "no first line", "crlf", "operator"],
+)
+def test_a_mistake_in_a_sites_command_is_reported_at_its_setting(check, tmp_path, content, arguments, code):
+    program = tmp_path / "program"
+    program.write_bytes(content)
+    program.chmod(0o755)
+    problems = check(f'[factory]\nhealth_command = "{program}{arguments}"\n')
+    (found,) = (one for one in problems if one["key"] == "factory.health_command")
+    assert found["code"] == code
+    wording.check([found["text"], found["remedy"]])
+
+
+def test_a_line_that_is_given_to_a_shell_may_have_operators(check):
+    problems = check("[factory]\nhealth_command = \"/bin/sh -c 'true && true'\"\n")
+    assert "factory.health_command" not in {one["key"] for one in problems}
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        'image_properties = { visibility = "public" }',
+        'server_metadata = { machinetype = "x" }',
+        "image_properties = { os_version = 22.10 }",
+        'server_metadata = { landb.owner = "x" }',
+    ],
+)
+def test_a_property_that_would_not_reach_the_cloud_as_written_is_refused(check, line):
+    (found,) = check(f"[runtimes.openstack]\n{line}\n", Exit.BAD_SETTINGS)
+    assert found["key"] == f"runtimes.openstack.{line.split()[0]}"
+    wording.check(found["text"])
+
+
 def test_a_missing_health_command_of_the_host_is_reported(check):
     found = where(check('[factory]\nhealth_command = "/no/such"\n'))
     assert (2, "factory.health_command", "command.cannot-run") in found

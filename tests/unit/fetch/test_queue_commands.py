@@ -93,6 +93,23 @@ async def test_a_program_that_others_can_change_is_not_run(tmp_path):
     assert not (tmp_path / "ran").exists()
 
 
+@pytest.mark.parametrize(
+    "first", ["#!/bin/sh\r", "#!/bin/sh -e\r", "#!/usr/bin/env sh\r", "\ufeff#!/bin/sh"], ids=range(4)
+)
+async def test_a_script_that_was_saved_for_windows_is_named_as_such(tmp_path, first):
+    line = command(tmp_path, "")
+    (tmp_path / "count").write_bytes(f"{first}\necho 1\n".encode())
+    with pytest.raises(UnavailableError) as raised:
+        await JobCounter().count(line)
+    assert raised.value.problem.code == "program.from-windows"
+
+
+async def test_a_script_that_works_with_windows_line_ends_is_run(tmp_path):
+    line = command(tmp_path, "")
+    (tmp_path / "count").write_bytes(b"#!/usr/bin/env -S sh\r\necho 1\r\n")
+    assert await JobCounter().count(line) == 1
+
+
 async def test_without_a_thread_the_command_fails_and_later_runs_again(tmp_path, monkeypatch):
     line, counter = command(tmp_path, "echo 1"), JobCounter()
     with monkeypatch.context() as patch:

@@ -40,7 +40,7 @@ from vacnet.drivers.process.sandbox import check_mounts
 from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles
 from vacnet.factory.settings import MORE_FILES, factory_resources
 from vacnet.fetch import http, image_checks, x509_proxy
-from vacnet.fetch.commands import why_not_runnable
+from vacnet.fetch.commands import NO_SHELL, why_not_runnable
 from vacnet.fetch.credentials import CredentialSource
 from vacnet.fetch.http import read_file
 from vacnet.fetch.image_checks import inspect_image
@@ -259,13 +259,18 @@ def _check_commands(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
     effects = {"prolog_command": _NO_START, "epilog_command": "epilogs fail", "health_command": _NO_START}
     for target in targets:
         for option, effect in effects.items():
-            if (line := getattr(target, option)) and (problem := why_not_runnable(line)):
-                yield _at_target(target, option, _with_effect(problem, effect))
+            if problem := _check_command(getattr(target, option), effect):
+                yield _at_target(target, option, problem)
 
 
 def _check_health_command(settings: Settings) -> Iterator[FileProblem]:
-    if (line := settings.factory.health_command) and (problem := why_not_runnable(line)):
-        yield at_setting(settings, "factory.health_command", _with_effect(problem, "nothing starts"))
+    if problem := _check_command(settings.factory.health_command, "nothing starts"):
+        yield at_setting(settings, "factory.health_command", problem)
+
+
+def _check_command(line: str, effect: str) -> Problem | None:
+    problem = why_not_runnable(line) if line else None
+    return _with_effect(problem, effect) if problem and problem.code != NO_SHELL else problem
 
 
 def _check_queues(targets: list[Target]) -> Iterator[FileProblem]:
