@@ -238,7 +238,8 @@ def test_a_kill_between_any_two_steps_leaves_no_prolog_without_its_epilog(row):
     points = [point for point in fault_points() if point.startswith(f"{row}.")]
     with ThreadPoolExecutor(3) as pool:
         prologs = list(pool.map(_kill_at, points))
-    assert prologs[-1] == (row != "absent-wanted")
+    # The end of a machine is told before its last step, so the next one's prolog may have begun too.
+    assert prologs[-1] in ({0} if row == "absent-wanted" else {1, 2} if row.endswith("-over") else {1})
 
 
 @pytest.mark.slow
