@@ -107,7 +107,7 @@ ENGINES: Mapping[str, Engine] = {
         Engine(
             name="slurm",
             probe=probe_slurm,
-            packages=("slurmctld", "slurmd", "slurm-client", "munge"),
+            packages=("slurmctld", "slurmd", "slurm-client", "munge", "iproute2"),
             on_demand=True,
         ),
         Engine(
@@ -121,7 +121,7 @@ ENGINES: Mapping[str, Engine] = {
         Engine(
             name="workers",
             probe=probe_workers,
-            packages=("python3-venv", "curl"),
+            packages=("python3-venv", "curl", "iproute2"),
             start=installed_workers,
             on_demand=True,
         ),

@@ -6,6 +6,7 @@ So the environment is in /opt, and made of the host's own Python. It stays, as a
 
 from __future__ import annotations
 
+import os
 import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -22,6 +23,8 @@ _COMPLETE = WORKERS / "complete"
 
 def probe_workers() -> str:
     """Return why the environment cannot be used; empty when it can."""
+    if os.geteuid() != 0:
+        return "only root makes the network name space that these workers run in"
     return "" if _COMPLETE.exists() else f"{LOCK.name} is not installed in {WORKERS}: ENGINES=install does it"
 
 

@@ -13,7 +13,7 @@ from types import MappingProxyType
 from typing import Protocol
 from unittest.mock import patch
 
-from tests.engines.network_of import network_of
+from tests.engines.loopback import only_loopback
 from tests.integration.examples.site import Changes, Site
 from tools.space import settings
 
@@ -76,14 +76,11 @@ def private_site() -> Iterator[Site]:
 
     Jobs can list its folders, and it is not in /tmp, which a sandbox would hide from them.
     """
-    words = ["unshare", "--net", "sh", "-ec", "ip link set lo up; echo ready; exec cat"]
-    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
-        assert holder.stdout.readline(), "no network name space: unshare or ip failed"
-        with patch.object(tempfile, "tempdir", "/var/lib"):
-            site = Site()
-        site.directory.chmod(0o755)
-        with network_of(holder.pid), patch.object(settings, "DIRECTORY_MODE", 0o755), site:
-            yield site
+    with patch.object(tempfile, "tempdir", "/var/lib"):
+        site = Site()
+    site.directory.chmod(0o755)
+    with only_loopback(), patch.object(settings, "DIRECTORY_MODE", 0o755), site:
+        yield site
 
 
 def with_spares(number: int) -> dict[str, str]:

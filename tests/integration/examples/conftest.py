@@ -8,16 +8,20 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol, Self
 
 import pytest
 
+from tests.engines.loopback import only_loopback
 from tests.integration.examples.site import EXAMPLES, Changes, Site
 from tools.space.space import Member, Space
 
 ELSEWHERE = "https://experiment.example.org"
+IN_OWN_NETWORK = {"htcondor", "slurm", "workers"}
+"""Other people's programs, whose defaults may use well-known ports and addresses."""
 
 
 class StartExample(Protocol):
@@ -78,8 +82,9 @@ def directory() -> Iterator[Path]:
 
 
 @pytest.fixture
-def site() -> Iterator[Site]:
-    with Site() as made:
+def site(request: pytest.FixtureRequest) -> Iterator[Site]:
+    engines = {marker.args[0] for marker in request.node.iter_markers("engine")}
+    with only_loopback() if engines & IN_OWN_NETWORK else nullcontext(), Site() as made:
         yield made
 
 

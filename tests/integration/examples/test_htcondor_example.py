@@ -9,19 +9,11 @@ import time
 
 import pytest
 
-from tests.engines.loopback import only_loopback
 from tests.integration.examples.htcondor_pool import HTCondor
 from tests.integration.examples.jobs import Jobs
-from tests.integration.examples.site import Site
 from vacnet.api.answers import DrainOrder
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("htcondor")]
-
-
-@pytest.fixture
-def site():
-    with only_loopback(), Site() as made:
-        yield made
 
 
 @pytest.fixture
