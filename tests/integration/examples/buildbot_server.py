@@ -55,7 +55,8 @@ class Buildbot:
         (home / "master.cfg").write_text(master)
         subprocess.run([WORKERS / "bin/buildbot", "create-master", "--quiet", home], check=True)
         site.serve(WORKERS / "bin/twistd", "--nodaemon", "--python=buildbot.tac", port=self._web, cwd=home)
-        site.wait(lambda: "BuildMaster is running" in (home / "twistd.log").read_text(), "the master runs")
+        log = home / "twistd.log"
+        site.wait(lambda: log.exists() and "BuildMaster is running" in log.read_text(), "the master runs")
 
     def submit(self, command: str) -> str:
         """Request a build that runs a shell line, and return the request's number."""

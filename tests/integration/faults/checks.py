@@ -77,7 +77,7 @@ def _wrong_with_the_rows(member: Member, record: Record, book: Path) -> Iterator
 
 def _expected(member: Member, row: Row, *, begun: bool, ended: bool) -> str:
     """Return how the message of a machine has to begin, by what really happened to it."""
-    if said := own_words(member, row):
+    if not unseen(row) and (said := own_words(member, row)):
         return (
             f"{STOPPED}{row.stop_reason}; it wrote {said}"
             if row.stop_reason and said[0] not in "12"
