@@ -7,6 +7,7 @@ the others' peers files, and its own file is empty: one line on one side is enou
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import secrets
 import shutil
@@ -15,7 +16,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
 from signal import SIGKILL, SIGTERM, Signals, pidfd_send_signal
@@ -37,6 +38,8 @@ COMMAND = (sys.executable, "-c", "from vacnet.cli import main; main()", "run", "
 POLL_SECONDS = 0.05
 STOP_SECONDS = 15.0
 """A factory that is asked to stop finishes its writes and says goodbye: a second at most."""
+PORTS = range(10_000, 32_768)
+"""Linux gives higher ones to outgoing connections, which could take a port before its server binds it."""
 READY_SECONDS = 60.0
 """A factory answers within a second or two; sixty of them on two cores take longer."""
 
@@ -60,16 +63,15 @@ def free_ports(count: int) -> list[int]:
     ports: list[int] = []
     with ExitStack() as sockets:  # all are held until the end, so that none comes twice
         while len(ports) < count:
-            port = _bind(sockets, socket.SOCK_DGRAM, 0)
-            with suppress(OSError):  # another program has the TCP port
-                ports.append(_bind(sockets, socket.SOCK_STREAM, port))
+            port = secrets.choice(PORTS)
+            try:
+                for kind in (socket.SOCK_DGRAM, socket.SOCK_STREAM):
+                    sockets.enter_context(socket.socket(socket.AF_INET, kind)).bind(("127.0.0.1", port))
+                ports.append(port)
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
     return ports
-
-
-def _bind(sockets: ExitStack, kind: socket.SocketKind, port: int) -> int:
-    bound = sockets.enter_context(socket.socket(socket.AF_INET, kind))
-    bound.bind(("127.0.0.1", port))
-    return int(bound.getsockname()[1])
 
 
 class SpaceError(Exception):
