@@ -27,8 +27,8 @@ def test_three_factories_become_nodes_of_their_machines_size_until_the_jobs_are_
 
 def test_jobs_that_fit_into_one_node_get_one_machine(site: Site) -> None:
     slurm = Slurm(site, factories=3)
+    site.start(slurm.settings, factories=3)  # first: factories that have not met may both serve a job
     jobs = [slurm.submit("sleep 5") for _ in range(2)]
-    site.start(slurm.settings, factories=3)
     site.wait(lambda: all(slurm.done(job) for job in jobs), "the jobs are done")
     assert [one.processors for one in site.machines()] == [2]
 

@@ -97,7 +97,7 @@ def test_every_command_does_what_it_says(name: str, do: Do) -> None:
     assert re.search(r"node3 .* ended", do("status"))
     for _ in ("after it was killed", "while it runs"):
         do("restart", "3")
-        assert third.factory in do("exec", "3", "vacnet", "space", "--once")
+        assert f"seen by {third.name}" in do("exec", "3", "vacnet", "space", "--once")
     pid = first.client().health().pid
     do("kill", "1", "--what", "factory")
     until(lambda: first.live() > 0 and first.client().health().pid != pid, PATIENCE_SECONDS, "it is back")

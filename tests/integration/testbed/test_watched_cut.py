@@ -17,11 +17,11 @@ def test_a_cut_and_its_end_are_seen_on_an_open_screen(stage: Stage) -> None:
     with terminal(one.socket, patience_seconds=PATIENCE_SECONDS) as shown:
         shown.wait_for("q quit")
         shown.type("2")
-        shown.wait_for("5 live")
+        shown.wait_for(f"{one.factory}: live")
         stage.bed.partition([[one, two], others])
-        shown.wait_for("3 silent")
+        shown.wait_for("12 silent")  # processors
         stage.bed.heal()
-        shown.wait_for("5 live")
+        shown.wait_for("100% of 20 processors in use")
         shown.type("2\r")
         shown.wait_for("3 Machines")
         shown.type("q")
