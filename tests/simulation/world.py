@@ -24,10 +24,10 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, KeysChanged, PeersChanged
 from vacnet.config.model import Target
 from vacnet.gossip.constants import BUCKETS
-from vacnet.simulate.agents import SECRET, SPACE, address_of
+from vacnet.simulate.agents import SECRET, address_of
 from vacnet.simulate.clock import Clock
 from vacnet.simulate.node import Disk, Network, Node
-from vacnet.simulate.site import NetworkConditions
+from vacnet.simulate.site import SPACE, NetworkConditions
 
 KEYS = KeysChanged((("member", SECRET), ("observe", bytes(range(32, 64)))))
 BASE_SECONDS_MAX = 1e6

@@ -17,7 +17,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from random import Random
-from typing import assert_never
+from typing import ClassVar, assert_never
 
 from vacnet.agent import events
 from vacnet.agent.capacity import ScheduledTarget
@@ -42,6 +42,9 @@ from vacnet.gossip.security import KeyRing
 class Agent:
     """The decisions of one factory."""
 
+    gossip_type: ClassVar[type[Gossip]] = Gossip
+    """Quick simulations have another."""
+
     def __init__(
         self, settings: AgentSettings, restored: Restored, keys: events.KeysChanged, rng: Random, now: float
     ) -> None:
@@ -49,7 +52,7 @@ class Agent:
         self.host = Host(settings, listening_since=now)
         self._instance = restored.instance
         row = self.host.row(restored.instance, settings.processors)
-        self.gossip = Gossip(
+        self.gossip = self.gossip_type(
             _gossip_config(settings), restored.epoch, KeyRing(keys.keys, settings.space), row, rng, now
         )
         self.scheduler = Scheduler(self.host, self.gossip.table, rng)

@@ -40,7 +40,7 @@ from vacnet.outcomes import Kind
 from vacnet.quantities import duration, plural
 from vacnet.simulate.result import RunLog, build_result, timeline_of_run
 from vacnet.simulate.rules import RULES
-from vacnet.simulate.scenario import FACTORIES_MAX, read_site
+from vacnet.simulate.scenario import FACTORIES_MAX, HOURS_MAX, read_site
 from vacnet.simulate.site import HOUR_SECONDS, Site
 
 
@@ -53,6 +53,7 @@ def simulate(
     add_factories: int = 0,
     compare: bool = False,
     rule: Literal["vacnet", "vac3", "central"] = "vacnet",
+    quick: bool = False,
     seed: int = 0,
     svg: Path | None = None,
     dark: bool = False,
@@ -75,6 +76,7 @@ def simulate(
         add_factories: Add this many factories, of the most common kind.
         compare: Also simulate the site without the changes, and show what each target got before.
         rule: Decide by the rules of vacnet, of Vac 3, or of a central scheduler that knows everything.
+        quick: Leave out the gossip, as runs of over 14 days always do. Good for shares, less so for waits.
         seed: Seed of the random numbers; the same seed gives the same result.
         svg: Also save the plot in this file, as SVG.
         dark: Give the SVG a dark background.
@@ -97,6 +99,8 @@ def simulate(
     if compare:  # both run for the same time, because a different length is not a change to the site
         hours = SourceFile("--set", f"hours = {site.seconds / HOUR_SECONDS}".encode())
         runs.append((build_site([file, hours]), ()))
+    if quick:
+        runs = [(replace(one, is_quick=True), made) for one, made in runs]
     with SimulationProgress(len(runs)) as progress:
         logs = [RULES[rule](one, seed, progress) for one, _ in runs]
     result, *before = (
@@ -290,7 +294,7 @@ def _payload(target: TargetState, machines: Sequence[MachineState]) -> tuple[dic
     empty = _lifetimes(machines, lambda machine: machine.outcome == Kind.NOWORK)
     found_none = bool(target.window_number) and target.state in {WindowState.BACK_OFF, WindowState.PROBING}
     is_empty = found_none or target.waiting == 0
-    payload: dict[str, object] = {"empty_hours": [[0, 1000]]} if is_empty else {}
+    payload: dict[str, object] = {"empty_hours": [[0, HOURS_MAX]]} if is_empty else {}
     assumed = ["its queue stays empty" if is_empty else "it always has work"]
     if worked:
         payload["work_seconds"] = max(1, round(fmean(worked)))

@@ -18,6 +18,7 @@ COLUMNS = (
     Column(key="before", title="before", right=True, drop=2),
     Column(key="got", title="got", right=True),
     Column(key="bar", width=8, width_max=16),
+    Column(key="in_all", title="in all", right=True, drop=1),
     Column(key="jobs", title="jobs", right=True, drop=5),
     Column(key="wait_before", title="waited", right=True, drop=2),
     Column(key="wait", title="wait", right=True, drop=1),
@@ -36,6 +37,7 @@ OVER_TIME_WIDTH = 30
 LEGEND = {
     "asked": "asked: the share set by target_share",
     "got": "got, procs: share and processors used in the second half of the run",
+    "in_all": "in all: its part of all that was used in the whole run",
     "wait": "wait, p95: how long jobs waited on average, and 19 of 20 at most",
     "wait_before": "waited: the average wait before the changes",
     "reached": "reached: when the target first had its share",
@@ -114,6 +116,7 @@ def _row(target: TargetResult, before: TargetResult | None, longest: float, high
             "before": cell(_percent(before.got)) if before else EMPTY,
             "got": cell(_percent(target.got), Tone.STRONG),
             "bar": Cell(bar=Bar(target.got / longest, target.asked / longest)),
+            "in_all": cell(_percent(target.got_in_all)),
             "jobs": _jobs(target),
             "wait_before": _wait(before.wait_mean_seconds if before else None),
             "wait": _wait(target.wait_mean_seconds, Tone.STRONG),

@@ -57,23 +57,22 @@ class Allocation(msgspec.Struct, frozen=True):
 
 def without(free: Resources, taken: Iterable[Allocation]) -> Resources:
     """Return `free` minus `taken`; below zero if more is taken than there is."""
-    return _changed(free, tuple(taken), -1)
+    return _changed(free, taken, -1)
 
 
 def freed(free: Resources, ended: Iterable[Allocation]) -> Resources:
-    return _changed(free, tuple(ended), 1)
+    return _changed(free, ended, 1)
 
 
-def _changed(free: Resources, allocations: Sequence[Allocation], sign: int) -> Resources:
-    memory = sum(a.target.memory_bytes_per_processor * a.processors for a in allocations)
-    disk = sum(a.target.disk_gb_per_processor * GB * a.processors for a in allocations)
-    return replace(
-        free,
-        processors=free.processors + sign * sum(a.processors for a in allocations),
-        memory_bytes=free.memory_bytes + sign * memory,
-        disk_bytes=free.disk_bytes + sign * disk,
-        gpus=free.gpus + sign * sum(a.target.gpus * a.machines for a in allocations),
-    )
+def _changed(free: Resources, allocations: Iterable[Allocation], sign: int) -> Resources:
+    processors, memory, disk, gpus = free.processors, free.memory_bytes, free.disk_bytes, free.gpus
+    for one in allocations:
+        target, change = one.target, sign * one.processors
+        processors += change
+        memory += change * target.memory_bytes_per_processor
+        disk += change * target.disk_gb_per_processor * GB
+        gpus += sign * one.machines * target.gpus
+    return Resources(processors, memory, disk, gpus, free.until)
 
 
 def room_at(target: Target, whole: Resources, taken: Iterable[Allocation], now: float) -> float | None:

@@ -17,9 +17,8 @@ from vacnet.simulate.clock import Clock, OnProgress, pass_time
 from vacnet.simulate.node import Network, Node
 from vacnet.simulate.payloads import workloads
 from vacnet.simulate.result import RunLog
-from vacnet.simulate.site import Hosts, Site
+from vacnet.simulate.site import SPACE, Hosts, Site, factory_name
 
-SPACE = "sim.example.org"
 PORT = 8884
 SECRET = bytes(range(32))
 BOOT_SECONDS = 1.0
@@ -52,7 +51,7 @@ class AgentSpace:
             Node(
                 settings=AgentSettings(
                     space=SPACE,
-                    factory=f"factory{number}.{SPACE}",
+                    factory=factory_name(number),
                     targets=site.targets,
                     processors=kind.processors,
                     memory_bytes=kind.resources.memory_bytes,
@@ -76,7 +75,7 @@ class AgentSpace:
             delay = rng.uniform(0.0, BOOT_SECONDS)
             for at in {0.0, *kind.down_hours.edges()}:
                 if kind.down_hours.contains(at):
-                    self.clock.at(at, node.power_off)
+                    self.clock.at(at, self._power_off, node)
                 else:
                     self.clock.at(at + delay, self._boot, node, kind)
         for at in site.share_changes:
@@ -86,7 +85,18 @@ class AgentSpace:
 
     def _boot(self, node: Node, kind: Hosts) -> None:
         if node.agent is None and not kind.down_hours.contains(self.clock.now):
-            node.boot()
+            self._start(node)
+            self._reach_changed()
+
+    def _start(self, node: Node) -> None:
+        node.boot()
+
+    def _power_off(self, node: Node) -> None:
+        node.power_off()
+        self._reach_changed()
+
+    def _reach_changed(self) -> None:
+        """Do nothing: with real gossip, factories find out by themselves whom they can hear."""
 
     def _split(self) -> None:
         """Give each kind of host that is cut off now its own side of the network."""
@@ -95,6 +105,7 @@ class AgentSpace:
             for node, kind in zip(self.nodes, self.site.each(), strict=True)
             if kind.cut_off_hours.contains(self.clock.now)
         }
+        self._reach_changed()
 
     def _change_shares(self) -> None:
         """Give all factories the targets with their current shares."""

@@ -200,7 +200,10 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             else:
                 self.watch(self.name, effect, self.clock.now)
                 self.do(effect)
-        if self.timer.move(due := agent.next_timer()):
+        self.set_timer()
+
+    def set_timer(self) -> None:
+        if (agent := self.agent) and self.timer.move(due := agent.next_timer()):
             self.clock.at(self.run_time(due), self.wake, agent, due)
 
     def run_time(self, timer: float) -> float:

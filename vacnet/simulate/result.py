@@ -11,13 +11,14 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.events import AskToLeave, MachineEnded, PersistWindow, StartMachine
 from vacnet.api.timeline import Point, Timeline
 from vacnet.config.model import Target
 from vacnet.outcomes import Kind
 from vacnet.simulate.payloads import Workload
-from vacnet.simulate.site import HOUR_SECONDS, Site
+from vacnet.simulate.site import HOUR_SECONDS, Site, factory_name
 from vacnet.simulate.waits import Change, idle_while_jobs_wait, waits_of
 
 NO_WINDOW = -1
@@ -34,6 +35,7 @@ class Span(msgspec.Struct):
     ended: float | None = None
     kind: Kind | None = None
     was_asked_to_leave: bool = False
+    factory: str = ""
 
 
 class RunLog(msgspec.Struct):
@@ -48,12 +50,12 @@ class RunLog(msgspec.Struct):
     assumed: tuple[str, ...] = ()
     """What the site has that this rule cannot simulate."""
 
-    def see(self, _factory: str, what: object, now: float) -> None:
+    def see(self, factory: str, what: object, now: float) -> None:
         """Log an effect of an agent or the end of a machine."""
         if isinstance(what, StartMachine):
             ticket = what.ticket
             probe_of = NO_WINDOW if ticket.number else ticket.window_number
-            self.spans[what.uuid] = Span(what.target.name, what.processors, now, probe_of)
+            self.spans[what.uuid] = Span(what.target.name, what.processors, now, probe_of, factory=factory)
         elif isinstance(what, MachineEnded):
             self.end(what.uuid, what.outcome.kind, now)
         elif isinstance(what, AskToLeave):
@@ -118,6 +120,8 @@ class TargetResult(msgspec.Struct, frozen=True, kw_only=True):
     """From a job's arrival to its start, or else to the end of the run; None: no jobs, or endless work."""
     wait_p95_seconds: float | None = None
     """19 of 20 jobs waited no longer; None as for the mean."""
+    got_in_all: float = 0.0
+    """Its fraction of all that was used in the whole run, 0 to 1; weighted by benchmark, as shares are."""
 
 
 class Result(msgspec.Struct, frozen=True, kw_only=True):
@@ -163,6 +167,8 @@ def build_result(
         )
         for target in ordered
     )
+    in_all = parts_in_all(site, log)
+    targets = tuple(replace(target, got_in_all=in_all[target.name]) for target in targets)
     machine_changes = {target.name: _changes(log.machines(target.name)) for target in defined}
     return Result(
         scenario=site.name,
@@ -182,6 +188,17 @@ def build_result(
         targets=targets,
         processors_idle_while_jobs_wait=round(idle_while_jobs_wait(site, log.workloads, machine_changes), 3),
     )
+
+
+def parts_in_all(site: Site, log: RunLog) -> dict[str, float]:
+    """Return each target's fraction of the processor time x weight that was used in the whole run."""
+    weights = {factory_name(number): kind.benchmark_per_processor for number, kind in enumerate(site.each())}
+    used = {target.name: 0.0 for target in site.targets}
+    for span in log.spans.values():
+        seconds = (site.seconds if span.ended is None else span.ended) - span.began
+        used[span.target] += seconds * span.processors * weights.get(span.factory, 1.0)
+    total = sum(used.values()) or 1.0
+    return {name: part / total for name, part in used.items()}
 
 
 def _target_result(

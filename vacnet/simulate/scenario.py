@@ -19,10 +19,19 @@ from vacnet.config.options import SECTIONS, SITE_CHECKS, field_for_key
 from vacnet.config.reader import Reader, unknown_name
 from vacnet.config.toml import SourceFile, merge_files
 from vacnet.config.values import Check, RefusedError, boolean, integer, line, number
-from vacnet.simulate.site import DAY_SECONDS, HOUR_SECONDS, Hosts, NetworkConditions, Payload, Periods, Site
+from vacnet.simulate.site import (
+    DAY_SECONDS,
+    FULL_SECONDS_MAX,
+    HOUR_SECONDS,
+    Hosts,
+    NetworkConditions,
+    Payload,
+    Periods,
+    Site,
+)
 from vacnet.simulate.trace import JOBS_MAX, TraceError, TraceSource, with_traces
 
-HOURS_MAX = 14 * 24.0
+HOURS_MAX = 366 * 24.0
 FACTORIES_MAX = 2000
 DELAY_SECONDS_MAX = 10.0
 _AMOUNT, _PART, _LIFE = number(0, 1e9), number(0, 1), number(1, 366 * DAY_SECONDS)
@@ -147,7 +156,7 @@ def read_site(files: Sequence[SourceFile]) -> Reading:
         seconds=HOUR_SECONDS * float(str(top.get("hours", 6))),
     )
     _check_site(reader, site)
-    site = _with_slots_of_targets(site, reader)
+    site = replace(_with_slots_of_targets(site, reader), is_quick=site.seconds > FULL_SECONDS_MAX)
     if not reader.problems:
         try:
             site = with_traces(site, traces, float(str(top.get("trace_from_hour", 0))))

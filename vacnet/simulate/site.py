@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from itertools import pairwise
+from statistics import fmean
 from typing import NamedTuple
 
 import msgspec
@@ -16,6 +17,16 @@ from vacnet.decide.placement import GB, Resources
 HOUR_SECONDS = 3600.0
 DAY_SECONDS = 24 * HOUR_SECONDS
 UNLIMITED = 1 << 62
+FULL_SECONDS_MAX = 14 * DAY_SECONDS
+"""Longer runs are always quick."""
+SLACK_PART, SLACK_SECONDS_MAX = 0.02, 300.0
+"""A quick run accepts delays of this part of a job, up to a limit."""
+SPACE = "sim.example.org"
+
+
+def factory_name(number: int) -> str:
+    """Return the name of a simulated factory, by its place in `Site.each`."""
+    return f"factory{number}.{SPACE}"
 
 
 class Periods(msgspec.Struct, frozen=True):
@@ -115,6 +126,16 @@ class Payload(msgspec.Struct, frozen=True, kw_only=True):
         """Return whether there is work for any number of machines, because no jobs are given."""
         return not self.jobs and not self.jobs_per_hour and self.traced is None
 
+    @property
+    def mean_seconds(self) -> float:
+        """Return how long a job runs on average, also if the jobs come from a trace."""
+        return fmean(one.seconds or 0.0 for one in self.traced) if self.traced else self.work_seconds
+
+    @property
+    def slack_seconds(self) -> float:
+        """Return the delay that a quick run accepts for these jobs."""
+        return min(SLACK_SECONDS_MAX, SLACK_PART * self.mean_seconds)
+
     def slots(self, processors: int) -> int:
         """Return how many jobs a machine of this size runs at once."""
         return jobs_at_once(self.jobs_per_processor, processors)
@@ -143,6 +164,13 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     seconds: float = 6 * HOUR_SECONDS
     assumed: tuple[str, ...] = ()
     """What a trace has that this site cannot simulate."""
+    is_quick: bool = False
+    """Whether the run leaves out what hardly changes shares and idle processors."""
+
+    @property
+    def slack_seconds(self) -> float:
+        """Return the delay that the run accepts for all jobs; 0 unless it is quick."""
+        return min(self.payload(one.name).slack_seconds for one in self.targets) if self.is_quick else 0.0
 
     def payload(self, target: str) -> Payload:
         return self.payloads.get(target, Payload())

@@ -39,7 +39,7 @@ from vacnet.simulate.clock import Clock, OnProgress, pass_time
 from vacnet.simulate.node import outcome_of
 from vacnet.simulate.payloads import START_SECONDS, Worker, workloads
 from vacnet.simulate.result import NO_WINDOW, RunLog, Span
-from vacnet.simulate.site import Hosts, Site
+from vacnet.simulate.site import Hosts, Site, factory_name
 
 ABORTS_FROM = 300
 """All codes from here on are aborts."""
@@ -213,7 +213,7 @@ class Vac3Space:
         self.races = {target.name: Race() for target in site.targets}
         least = max(target.min_processors for target in site.targets)
         self.factories = [
-            Vac3Factory(f"factory{number}", kind, max(kind.processors_per_superslot, least))
+            Vac3Factory(factory_name(number), kind, max(kind.processors_per_superslot, least))
             for number, kind in enumerate(site.each())
         ]
         for factory in self.factories:
@@ -292,7 +292,8 @@ class Vac3Space:
         )
         factory.machines.append(machine)
         self.reports[name].add(machine)
-        self.log.spans[uuid] = Span(name, placed.processors, now, self._probe_window(placed.target, now))
+        window = self._probe_window(placed.target, now)
+        self.log.spans[uuid] = Span(name, placed.processors, now, window, factory=factory.name)
         self.log.workloads[name].start(worker)
 
     def _end(self, machine: Vac3Machine, code: int) -> None:

@@ -16,7 +16,8 @@ from vacnet.console.why import proof
 from vacnet.console.why_answer import answer
 from vacnet.gossip.observer import Observer
 from vacnet.gossip.security import KeyRing
-from vacnet.simulate.agents import SECRET, SPACE, address_of
+from vacnet.simulate.agents import SECRET, address_of
+from vacnet.simulate.site import SPACE
 from vacnet.view.space import ObserverView, view_of
 from vacnet.view.why import why_of
 

@@ -16,7 +16,7 @@ from vacnet.decide.shares import Contender, fair_shares
 from vacnet.simulate.clock import Clock
 from vacnet.simulate.payloads import Worker, workloads
 from vacnet.simulate.result import RunLog
-from vacnet.simulate.site import UNLIMITED, Hosts, Payload, Site
+from vacnet.simulate.site import UNLIMITED, Hosts, Payload, Site, factory_name
 
 FAILURES_MAX = 8
 """After so many machines in a row took no job although some wait, a target boots one machine at a time."""
@@ -91,8 +91,7 @@ class Usage(msgspec.Struct):
 
 
 def _usual_seconds(payload: Payload) -> float:
-    lengths = [one.seconds or 0.0 for one in payload.traced or ()]
-    return fmean(payload.boot_seconds) + (fmean(lengths) if lengths else payload.work_seconds)
+    return fmean(payload.boot_seconds) + payload.mean_seconds
 
 
 class Ledger:
@@ -106,7 +105,7 @@ class Ledger:
         self.usage = {name: Usage(_usual_seconds(site.payload(name))) for name in self.targets}
         self.up = list(site.hosts)
         """The kinds of hosts that are not down."""
-        self.hosts = [Host(f"factory{n}", kind, kind.resources) for n, kind in enumerate(site.each())]
+        self.hosts = [Host(factory_name(n), kind, kind.resources) for n, kind in enumerate(site.each())]
         self.fitting = {
             target.name: {
                 kind.name: placement.machines_that_fit(target, kind.resources) for kind in site.hosts

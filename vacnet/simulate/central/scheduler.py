@@ -37,7 +37,8 @@ class CentralSpace:
         outages = (at for kind in site.hosts for at in kind.down_hours.edges())
         for at in {0.0, *site.share_changes, *outages}:
             self.clock.at(at, self._site_changed)
-        self.clock.after(room.REVIEW_SECONDS, self._review)
+        self._review_seconds = max(room.REVIEW_SECONDS, site.slack_seconds)
+        self.clock.after(self._review_seconds, self._review)
 
     def _site_changed(self) -> None:
         ledger, now = self.ledger, self.clock.now
@@ -74,7 +75,7 @@ class CentralSpace:
     def _review(self) -> None:
         room.review(self.ledger)
         self._decide_soon()
-        self.clock.after(room.REVIEW_SECONDS, self._review)
+        self.clock.after(self._review_seconds, self._review)
 
     def _need(self, target: Target) -> tuple[float, int]:
         """Order targets by what they have for their share; of equals, large ones go first."""
@@ -122,7 +123,7 @@ class CentralSpace:
         )
         host.machines[uuid] = Machine(uuid, Allocation(target, processors), worker, now)
         self.ledger.count(host, host.machines[uuid].uses, 1)
-        self.log.spans[uuid] = Span(target.name, processors, now)
+        self.log.spans[uuid] = Span(target.name, processors, now, factory=host.name)
         workload.start(worker)
 
     def _end(self, host: Host, machine: Machine, code: int) -> None:
