@@ -68,6 +68,13 @@ local SHAPES = {
         { "held", "bool" },
         { "reason", "str" },
     },
+    Use = {
+        { "had_millionths", "int" },
+        { "correction_millionths", "signed" },
+        { "age", "int" },
+        { "half_life", "int" },
+        { "has_factor", "bool" },
+    },
     TargetRow = {
         { "target", "str" },
         { "version", "int" },
@@ -116,6 +123,7 @@ local SHAPES = {
         { "jobs_set_aside", "int" },
         { "unneeded", "int" },
         { "marks", "int" },
+        { "use", "shape", "Use" },
     },
     Announce = {
         { "start", "int" },

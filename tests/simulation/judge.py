@@ -60,6 +60,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """Seconds, for the counted target whose wait is furthest from its goal; see `yardstick.Wait`."""
     vain: float | None = None
     """Useless machines in % of the jobs; see `yardstick.in_vain`."""
+    apart: float | None = None
+    """Only where shares have a memory, in place of `shares`; see `MonthJudge`."""
 
 
 class Needs(msgspec.Struct, frozen=True):
@@ -123,9 +125,11 @@ class Host:
 class Judge:
     """Watches one run of a site."""
 
+    space_type = AgentSpace
+
     def __init__(self, site, seed=0):
         self.site, self.seed, self.log = site, seed, RunLog()
-        self.space = AgentSpace(site, seed, self.see)
+        self.space = self.space_type(site, seed, self.see)
         self.clock, self.workloads = self.space.clock, self.space.workloads
         self.log.workloads = self.workloads
         self.hosts = {node.name: Host(node) for node in self.space.nodes}

@@ -40,6 +40,10 @@ class JudgedSite(msgspec.Struct, frozen=True):
             raise ValueError("\n".join(map(str, reading.problems)))
         return reading.site
 
+    @property
+    def has_memory(self):
+        return "share_half_life_days" in self.scenario
+
     def missed(self, verdict):
         """Return the figures of a verdict that miss their goal."""
         found = {figure: getattr(verdict, figure) for figure in self.goals}
@@ -90,7 +94,7 @@ LARGE = "room for large machines comes free bit by bit, and each is a large part
 def drawn(seed):
     """Return sites drawn from a seed by name."""
     general = general_goals()
-    kinds = {"drawn": _draw_site, "drawn-queues": _draw_site_with_queues}
+    kinds = {"drawn": _draw_site, "drawn-queues": _draw_site_with_queues, "drawn-weeks": _draw_weeks}
     names = {f"{kind}-{number}": draw for kind, draw in kinds.items() for number in range(1, DRAWN + 1)}
     return {name: judged_site(name, draw(Random(f"{seed} {name}")), general) for name, draw in names.items()}
 
@@ -204,3 +208,33 @@ def _draw_arrivals(rng, payload, machines, size, hours):
     bursts = rng.randint(2, 8)
     at = sorted(round(rng.uniform(0.01, 0.8 * hours), 3) for _ in range(bursts))
     return {"jobs": [[hour, math.ceil(rate * hours / bursts)] for hour in at]}
+
+
+WEEKS_LIVES = (7200, 115200)
+WEEKS_STARTS_MAX = 2000
+
+
+def _draw_weeks(rng):
+    """Draw a full site whose shares have a memory. All targets but the first come and go."""
+    hours, life = 24 * rng.randint(7, 30), _between(rng, *WEEKS_LIVES)
+    count = _between(rng, 1, 6)
+    processors = 8 * _between(rng, 2, min(32, WEEKS_STARTS_MAX * life / (3600 * hours) / count / 4))
+    targets, payloads = {}, {}
+    for number in range(1, rng.randint(2, 5) + 1):
+        name, size = f"target{number}", rng.choice((1, 1, 4, 8))
+        targets[name] = {"target_share": rng.randint(1, 10), "min_processors": size, "max_processors": size}
+        payloads[name] = {"work_seconds": min(WEEKS_LIVES[1], life * rng.choice((1, 1, 3)))}
+        if number > 1:
+            gaps = [rng.randrange(hours) for _ in range(rng.randint(1, 3))]
+            payloads[name]["empty_hours"] = [[at, at + _between(rng, 2, hours / 3)] for at in gaps]
+    defaults = {"max_wallclock_seconds": 172800, "backoff_seconds": rng.choice((300, 600))}
+    table = {
+        "hours": hours,
+        "factories": {"host": {"count": count, "processors": processors}},
+        "defaults": defaults | {"share_half_life_days": rng.choice((2, 7, 7, 14))},
+        "targets": targets,
+        "payloads": payloads,
+    }
+    if any(target["min_processors"] > 1 for target in targets.values()):
+        table["goals"] = {name: {"most": most, "because": LARGE} for name, most in WIDER.items()}
+    return table

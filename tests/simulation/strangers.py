@@ -3,18 +3,8 @@
 from __future__ import annotations
 
 from tests.simulation.checkers import BrokenPromiseError
-from vacnet.gossip.messages import (
-    Address,
-    Announce,
-    Digest,
-    Evidence,
-    Origin,
-    Rows,
-    Type,
-    Welcome,
-    encode,
-    pack,
-)
+from vacnet.gossip.messages import Address, Announce, Digest, Origin, Rows, Type, Welcome, encode
+from vacnet.gossip.packed import Evidence, pack
 from vacnet.gossip.security import Header, KeyRing, factory_id, seal
 
 NAME = "intruder.example.org"

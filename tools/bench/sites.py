@@ -1,15 +1,14 @@
 """How well the rules use a site: all of `tests/simulation/sites.toml`, and others drawn from a seed.
 
 `python -m tools.bench.sites [NAME ...] [--seed N] [--base COMMIT]` runs only these, or all; `--scenario`
-prints them for `vacnet simulate` instead. An older commit is judged by the sites, judge and simulation of
-this checkout: only its rules are its own.
+prints them for `vacnet simulate` instead. An older commit is judged by the sites and the judge of this
+checkout, in its own simulation.
 """
 
 from __future__ import annotations
 
 import argparse
 import os
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -27,9 +26,10 @@ from tools.bench.figure import Figure
 from tools.space.space import CHECKOUT
 
 Verdicts = Mapping[str, Verdict]
-OLD_TIMER = Path(__file__).with_name("timer_of_old_agents.py")
+MEMORY = "vacnet/agent/share_memory.py"
+"""A commit without this file is not judged on sites whose shares have a memory."""
 COLUMNS = (
-    *("idle", "kept", "full", "shares", "probes", "wasted"),
+    *("idle", "kept", "full", "shares", "apart", "probes", "wasted"),
     *("unused", "wait", "central", "vain", "useless", "machines"),
 )
 """Figures of a verdict."""
@@ -70,7 +70,7 @@ def judge(sites: Sequence[JudgedSite], seed: int, before: Verdicts | None = None
     verdicts: dict[str, Verdict] = {}
     with ProcessPoolExecutor() as pool:
         for site, now in zip(sites, pool.map(_judge, sites, repeat(seed)), strict=True):
-            then = before[site.name] if before else now
+            then = before.get(site.name, now) if before else now
             cells = [_cell(getattr(then, name), getattr(now, name)) for name in COLUMNS]
             missed = [f"{name} (at most {site.goals[name].most:g})" for name in site.missed(now)]
             print(_row(site.name, cells, ", ".join(missed)), flush=True)
@@ -88,34 +88,31 @@ def _cell(then: float | None, now: float | None) -> str:
 
 
 def _judge(site: JudgedSite, seed: int) -> Verdict:
-    return Judge(site.site(), seed).run()
+    if not site.has_memory:
+        return Judge(site.site(), seed).run()
+    from tests.simulation.month_judge import MonthJudge
+
+    return MonthJudge(site.site(), seed).run()
 
 
 def judge_commit(commit: str, names: Sequence[str], seed: int) -> Verdicts:
     """Run sites by the rules of another commit.
 
     Raises:
-        CalledProcessError: there is no such commit, or its rules do not fit into this checkout's simulation.
+        CalledProcessError: there is no such commit, or it has no `vacnet simulate --rule central`.
     """
     with tempfile.TemporaryDirectory(prefix="vn") as directory:
         tree, file = Path(directory), Path(directory) / "verdicts.json"
         archive = ("git", "-C", str(CHECKOUT), "archive", commit, "vacnet")
         packed = subprocess.run(archive, check=True, stdout=subprocess.PIPE).stdout
         subprocess.run(("tar", "--extract", "--directory", directory), input=packed, check=True)
-        _copy_if_missing(str(OLD_TIMER), str(tree / "vacnet" / "agent" / "timer.py"))
-        ours, theirs = CHECKOUT / "vacnet" / "simulate", tree / "vacnet" / "simulate"
-        shutil.copytree(ours, theirs, ignore=shutil.ignore_patterns("__pycache__"), dirs_exist_ok=True)
-        shutil.copytree(ours.parent, theirs.parent, copy_function=_copy_if_missing, dirs_exist_ok=True)
+        names = [site.name for site in chosen(names, seed) if not site.has_memory or (tree / MEMORY).exists()]
+        if not names:
+            return {}
         command = (sys.executable, "-m", __spec__.name, *names, "--seed", str(seed), "--json", str(file))
         environment = {**os.environ, "PYTHONPATH": str(CHECKOUT)}  # after the directory that it runs in
         subprocess.run(command, cwd=tree, env=environment, stdout=subprocess.DEVNULL, check=True)
         return msgspec.json.decode(file.read_bytes(), type=dict[str, Verdict])
-
-
-def _copy_if_missing(source: str, destination: str) -> None:
-    """Add a module that our simulation may import. The rules of a commit import none that it lacks."""
-    if source.endswith(".py") and not Path(destination).exists():
-        shutil.copy(source, destination)
 
 
 def compare(commit: str, names: Sequence[str], seed: int) -> None:

@@ -109,6 +109,17 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             "",
             "bit 0: the host is draining, and asks last; bit 1: a machine lately failed here or was late",
         ),
+        "use": ("", "what the target has had on this factory; left out while shares have no memory"),
+    },
+    "Use": {
+        "had_millionths": ("millionths", "processors x weight, as an average in which the past fades"),
+        "correction_millionths": (
+            "millionths",
+            "what the target was promised here beyond its present share of what all targets had",
+        ),
+        "age": (_AGO, "time since these two held; the row's processors have been the same since"),
+        "half_life": (_AGO, "the age at which use counts half"),
+        "has_factor": ("", "whether the target's own share depends on its use"),
     },
     "FactoryRow": {
         "version": ("version", "version of the factory at which it wrote this row"),

@@ -156,6 +156,7 @@ class Agent:
             case events.QuestionAnswered():
                 self.gossip.answer(event.question, event.items, now)
             case events.Stopping():
+                self._effects += self.scheduler.memory.save(now)
                 self.gossip.goodbye(now)
             case events.Woke():
                 if self.host.stalled(event.stalled_seconds, now):
@@ -290,6 +291,7 @@ _PastEvent = tuple[float, Callable[[float], object]]
 
 def restore(scheduler: Scheduler, restored: Restored, now: float) -> None:
     """Restore the state of a factory, as if it had never stopped."""
+    scheduler.memory.ledger = restored.use
     last = {end.target: end for end in restored.ends}
     for name in {*restored.windows, *restored.suspicions, *restored.holds, *last}:
         saved = SavedTarget(

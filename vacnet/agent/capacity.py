@@ -18,6 +18,7 @@ from vacnet.api.rules import Reason
 from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.placement import Allocation, Placement, Resources, Superslot
+from vacnet.decide.share_factors import BEHIND_FACTOR
 from vacnet.decide.shares import Contender
 from vacnet.decide.target_status import TargetStatus
 from vacnet.decide.tickets import NO_CAP
@@ -41,6 +42,8 @@ class ScheduledTarget(msgspec.Struct):
     """When this factory last decided at random whether to start a machine of it."""
     machines_due: int = NO_CAP
     """How many more machines it may start while other targets are growing."""
+    share_factor: float = 1.0
+    """What its share is multiplied by, because of what it has had lately."""
     has_spares: bool = False
     """Whether it has or had `spare_machines`, so that machines of it may be idle."""
     is_at_share: bool = False
@@ -74,6 +77,16 @@ class ScheduledTarget(msgspec.Struct):
         return self.offered and self.definition.target_share > 0
 
     @property
+    def share(self) -> float:
+        """Return the weight that it has among the targets now."""
+        return self.definition.target_share * self.share_factor
+
+    @property
+    def is_behind(self) -> bool:
+        """Return whether it has had clearly less than its share lately."""
+        return self.share_factor >= BEHIND_FACTOR
+
+    @property
     def may_have_work(self) -> bool:
         status = self.space.status
         return self.has_share and not (self.local.hold.held or status.is_paused or status.is_for_spares)
@@ -98,7 +111,7 @@ class ScheduledTarget(msgspec.Struct):
     def contender(self, extra: float = 0.0) -> Contender:
         """Return it with its share, and its use plus `extra`. Room that is kept does not count as used."""
         work = self.status.work - sum(kept.processors * kept.weight for kept in self.status.reservations)
-        return Contender(self.name, self.group, self.definition.target_share, work + extra)
+        return Contender(self.name, self.group, self.share, work + extra)
 
 
 class Capacity(msgspec.Struct):
@@ -135,6 +148,8 @@ class Capacity(msgspec.Struct):
                 max(1, target.claim.machines),
                 target.awaited,
             )
+            if target.is_behind and target.claim.processors:  # its reservation outlasts this claim
+                processors = target.claim.processors + target.reservation.processors
             if room.processors > processors and (own_at is None or (room.asked_at or math.inf) <= own_at):
                 processors, machines = room.processors, room.processors // target.definition.min_processors
             if processors:

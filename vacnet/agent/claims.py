@@ -257,6 +257,11 @@ class OwnReservation(msgspec.Struct):
         self.starved_since = None
         self._release()
 
+    def renew(self, now: float) -> None:
+        """Go on to keep room for the next machine, after one has started."""
+        if self.kept_at is not None:
+            self.kept_at, self.until, self.likely_at = now, now + self.until - self.kept_at, math.inf
+
     def _release(self) -> None:
         self.due = self.until = self.likely_at = math.inf
         self.kept_at, self.processors, self.has_idled = None, 0, False

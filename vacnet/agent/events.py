@@ -16,6 +16,7 @@ import msgspec
 from vacnet.api.rules import Decision, Rule
 from vacnet.config.model import Model, Target
 from vacnet.decide.host_failures import Suspicion
+from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult, RowCondition
@@ -97,6 +98,12 @@ class PersistHold(msgspec.Struct, frozen=True):
     hold: Hold
 
 
+class PersistUse(msgspec.Struct, frozen=True):
+    """Save what each target has had on this host."""
+
+    ledger: UseLedger
+
+
 class PersistMembers(msgspec.Struct, frozen=True):
     """Save the known factories, to contact them after a restart."""
 
@@ -133,6 +140,7 @@ Effect = (
     | PersistWindow
     | PersistSuspicion
     | PersistHold
+    | PersistUse
     | PersistMembers
     | Notify
     | Decided
@@ -186,6 +194,7 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
     suspicions: Mapping[str, Suspicion] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     holds: Mapping[str, Hold] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     members: tuple[MetMember, ...] = ()
+    use: UseLedger | None = None
 
 
 class DatagramReceived(msgspec.Struct, frozen=True, gc=False):

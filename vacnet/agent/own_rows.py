@@ -24,6 +24,7 @@ def row_of(scheduler: Scheduler, target: ScheduledTarget, now: float) -> TargetR
         claim_at=reservation.kept_at if claim.claimed_at is None else claim.claimed_at,
         processors_claimed=target.processors_claimed,
         processors_awaited=target.awaited.processors,
+        use=scheduler.memory.use_of(target.name),
     )
 
 

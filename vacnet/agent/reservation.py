@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from functools import partial
 from random import Random
@@ -18,8 +19,12 @@ from vacnet.agent.constraints import StartCheck
 from vacnet.agent.standing import standings
 from vacnet.api.rules import LACKS_ROOM
 from vacnet.decide import placement
-from vacnet.decide.backoff import WindowState
+from vacnet.decide.backoff import PROBES_PART, WindowState
+from vacnet.decide.share_factors import rounds_down
 from vacnet.decide.shares import Quota
+
+GAP_SECONDS_MAX = 4 * 3600.0
+"""A target that has found no work for so long is no longer expected back soon."""
 
 
 class KeepRoom(msgspec.Struct, frozen=True):
@@ -47,6 +52,7 @@ class KeepRoom(msgspec.Struct, frozen=True):
     def quota(self, target: ScheduledTarget) -> Quota:
         """Return how many machines of a target the whole space may keep room for."""
         status, settings = target.space.status, self.capacity.host.settings
+        startable = placement.startable(status, self.space_processors, settings.factory)
         quota = Quota(
             target=target.name,
             contenders=tuple(
@@ -56,14 +62,27 @@ class KeepRoom(msgspec.Struct, frozen=True):
             ),
             capacity=self.space_capacity,
             size=target.definition.min_processors * settings.weight,
-            startable=placement.startable(status, self.space_processors, settings.factory),
+            startable=startable or int(self._keeps_place(target)),
             left=placement.allowed_by_limits(status),
+            rounds_down=rounds_down(target.share_factor, self.now - (status.proof_started_at or -math.inf)),
         )
         if not status.has_known_jobs:
             return quota
         standing = standings(self.capacity.targets, self.space_capacity, settings.weight)[target.name]
         lack = -standing.surplus - status.processors_awaited * settings.weight
         return replace(quota, unused=max(0.0, round(lack - quota.deficit, 6)))
+
+    def _keeps_place(self, target: ScheduledTarget) -> bool:
+        """Return whether a target keeps the room for its probe through back-offs, if that is small enough."""
+        if not self._is_expected_back(target):
+            return False
+        expected = filter(self._is_expected_back, (self.capacity.targets[name] for name in self.large))
+        return sum(one.definition.min_processors for one in expected) <= PROBES_PART * self.space_processors
+
+    def _is_expected_back(self, target: ScheduledTarget) -> bool:
+        status = target.space.status
+        had_work = status.proof_at is not None and self.now < status.proof_at + GAP_SECONDS_MAX
+        return target.is_behind and status.waiting is None and had_work
 
     def _room_in(self, target: ScheduledTarget) -> float | None:
         """Return the seconds until there is room if this factory keeps it; None if keeping it is no use."""

@@ -3,7 +3,7 @@
 `schedule` makes one decision. It runs when something has changed or a timer is due, never on a fixed cycle:
 
     status of each target in the space (`space_target`)
-        -> spare machines (`spares`)
+        -> shares with memory (`share_memory`), spare machines (`spares`)
         -> room for targets below their share (`take_back`, `reservation`)
         -> per target: what keeps it from starting here (`constraints`), its ticket (`claims`) or turn
         -> pick one of the targets that could start now, at random by share -> claim or start (`starts`)
@@ -33,6 +33,7 @@ from vacnet.agent.members import CountedMembers, members_of, rule_version_of
 from vacnet.agent.readiness import Host
 from vacnet.agent.reservation import KeepRoom
 from vacnet.agent.saved_target import SavedTarget
+from vacnet.agent.share_memory import ShareMemory
 from vacnet.agent.space_target import new_space_target
 from vacnet.agent.spares import Spares, replace_machine
 from vacnet.agent.standing import announce_possible, standings
@@ -61,6 +62,7 @@ class Scheduler:
     rng: Random
     targets: dict[str, ScheduledTarget] = field(default_factory=dict)
     capacity: Capacity = field(init=False)
+    memory: ShareMemory = field(init=False)
     large: tuple[str, ...] = ()
     """Targets that smaller machines could starve: this factory may keep room for them."""
     saved_targets: dict[str, SavedTarget] = field(default_factory=dict)
@@ -94,6 +96,7 @@ class Scheduler:
     def __post_init__(self) -> None:
         """Let the capacity count the machines of the same targets."""
         self.capacity = Capacity(self.host, self.targets)
+        self.memory = ShareMemory(self.capacity)
 
     @property
     def settings(self) -> AgentSettings:
@@ -121,6 +124,7 @@ class Scheduler:
             self.targets[name].offered = False
             self.targets[name].local.define(replace(self.targets[name].definition, target_share=0.0))
         self._forget_ended(now)
+        self.memory.settings_changed(now)
         self.large = tuple(one.name for one in settings.targets if placement.is_large(one, settings.targets))
         for name in self.targets.keys() - {*self.large}:
             self.targets[name].reservation.withdraw()
@@ -212,6 +216,7 @@ class Scheduler:
             if switched or now >= min(target.space.next_update(now), target.local.queue.due):
                 self.effects += target.space.update(self.settings, members, self._scale(target), now)
         self._plan_asking()
+        self.memory.review(members, self.space_capacity, now)
         self._review_spares(members, now)
         self._take_back(members, now)
         updates = (target.space.next_update(now) for target in self.targets.values())
@@ -225,6 +230,8 @@ class Scheduler:
         growth = RoomToGrow(self.capacity, growing, self.space_capacity, now)
         ready = [target for target in self.targets.values() if self._advance_claim(target, growth, now)]
         choice = self._choose(ready, members, now) if ready else None
+        self.effects += self.memory.record(now)
+        self.wake(self.memory.save_at)
         vetoes = (Reason("", veto) for veto in self.host.vetoes)
         reasons = (target.reason for target in self.targets.values() if target.reason)
         return Decision(now, choice.chosen if choice else "", (*vetoes, *reasons), choice)

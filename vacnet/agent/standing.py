@@ -9,6 +9,7 @@ import math
 from collections.abc import Mapping
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
@@ -29,7 +30,9 @@ class Standing(msgspec.Struct):
     fair: float
     """Its fair share: no more than it has work for, and with a part of what others leave."""
     own: float
-    """Its part by `target_share` alone, among the targets that have work."""
+    """Its part by shares alone, among the targets that have work."""
+    plain: float = math.inf
+    """Its fair share if shares had no memory. No machine is asked to leave to give it more than that."""
 
     @property
     def surplus(self) -> float:
@@ -37,7 +40,7 @@ class Standing(msgspec.Struct):
 
     def machines_short(self, size: float) -> int:
         """Return how many whole machines of a size it lacks."""
-        return int(-self.surplus / size + ROUNDING)
+        return int((min(self.fair, self.plain) - self.has) / size + ROUNDING)
 
     def can_spare(self, work: float) -> bool:
         """Return whether it keeps its whole fair share without so much."""
@@ -68,9 +71,11 @@ def standings(targets: Mapping[str, ScheduledTarget], capacity: float, weight: f
         wanted = running + _more_machines(target) * target.definition.min_processors * weight
         demands[name] = max(running, min(wanted, status.work_possible))
     fair = fair_shares(contenders, demands, capacity)
+    as_set = [replace(one, share=targets[one.target].definition.target_share) for one in contenders]
+    plain = fair if as_set == contenders else fair_shares(as_set, demands, capacity)
     shares = sum(one.share for one in contenders if demands[one.target]) or 1.0
     return {
-        one.target: Standing(one.running, fair[one.target], capacity * one.share / shares)
+        one.target: Standing(one.running, fair[one.target], capacity * one.share / shares, plain[one.target])
         for one in contenders
     }
 

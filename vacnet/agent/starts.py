@@ -115,7 +115,10 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         """Start a machine, and release the room that was claimed or kept for it."""
         local, status, now = target.local, target.status, self.now
         target.claim.withdraw()
-        target.reservation.withdraw()
+        if target.is_behind:
+            target.reservation.renew(now)
+        else:
+            target.reservation.withdraw()
         target.turn.reset()
         target.awaited.use(processors, now)
         uuid = str(UUID(int=self.rng.getrandbits(128), version=4))

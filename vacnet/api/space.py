@@ -10,6 +10,7 @@ import enum
 
 import msgspec
 
+from vacnet.api.past_share import PastShare
 from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem
 
@@ -92,7 +93,8 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     waiting: int | None = None
     """How many jobs wait, as `work_command` says; null: no command, or no recent answer."""
     due: int | None = None
-    """Its share of the processors that machines have or could have on live hosts; null: older releases."""
+    """Its share of the processors that machines have or could have on live hosts, by `past.factor` while it
+    has work; null: older releases."""
     waiting_seconds: float | None = None
     """How long its queue has not been empty, as far as this factory has seen; null: empty, or not known."""
     set_aside: int = 0
@@ -101,6 +103,8 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     """Machines that wait ready for a job, or boot to do so, because of `spare_machines`."""
     position: int = 0
     """From 1; it gives the target its colour, and stays when other targets come or go. 0: not known."""
+    past: PastShare | None = None
+    """What it has had lately; null without `share_half_life_days`."""
 
     @property
     def is_held_in_space(self) -> bool:

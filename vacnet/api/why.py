@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import msgspec
 
+from vacnet.api.past_share import PastShare
 from vacnet.api.rules import Reason
 from vacnet.decide.shares import Choice, Quota
 from vacnet.quantities import duration, plural
@@ -200,6 +201,8 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """Only for targets with a `work_command`."""
     host_order: tuple[str, ...] = ()
     """The factories that could start a machine, if they go in this order; `candidates` is then empty."""
+    past: PastShare | None = None
+    """What it has had lately; null without `share_half_life_days`."""
 
 
 def describe_queue(queue: QueueFacts) -> str:

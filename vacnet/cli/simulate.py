@@ -185,6 +185,7 @@ SIMULATED_OPTIONS = (
     "work_seconds",
     "yield_seconds",
     "spare_machines",
+    "share_half_life_days",
 )
 """The options of a target that affect a simulation."""
 DOUBLINGS_MAX = 3

@@ -132,6 +132,10 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     target_share: Annotated[float, Setting(number(0, 1e6), pipe=True, vital=True, in_digest=False)] = 0.0
     """Share of the processors, as a weight relative to the other targets."""
+    share_half_life_days: Annotated[float, Setting(number(0, 366))] = 0.0
+    """Makes up for the past: a target that has had less than its share is due more, and the other way round.
+    Use that is so many days old counts half; 0: only the present counts. If targets differ, the longest
+    holds for all that have one."""
     group: Annotated[
         str,
         Setting(

@@ -8,6 +8,7 @@ from itertools import groupby
 import msgspec
 
 from vacnet.api.answers import SpaceState
+from vacnet.api.past_share import PLAIN_SHARES
 from vacnet.api.processors import of_whole_space
 from vacnet.api.rules import NO_JOB_KNOWN, Rule
 from vacnet.api.space import TargetState, Unscheduled
@@ -50,10 +51,11 @@ NAME = Column(key="name", title="  target")
 HAS, DUE = Column(key="processors", title="has", right=True), Column(key="due", title="due", right=True)
 WAITING = Column(key="waiting", title="jobs waiting", short="waiting", drop=1)
 NOW = Column(key="now", title="now")
+PAST = Column(key="past", title="had/promised", right=True, drop=2)
 TARGET_COLUMNS = (
     *(NAME, HAS, DUE),
     Column(key="bar", width=8, width_max=24, drop=2),
-    WAITING,
+    *(PAST, WAITING),
     Column(key="outcomes", title="last ends", keep_end=True, width=9, width_max=OUTCOMES_SHOWN, drop=3),
     NOW,
 )
@@ -64,7 +66,7 @@ TARGET_LIST_COLUMNS = (
     NAME,
     Column(key="model", title="model", drop=3),
     Column(key="share", title="share", right=True),
-    *(HAS, DUE, WAITING, NOW),
+    *(HAS, DUE, PAST, WAITING, NOW),
     Column(key="last", title="last end", drop=8),
     *(DETAIL, HERE),
 )
@@ -107,10 +109,11 @@ def target_row(target: TargetState, scale: int, late_seconds: float, inks: Inks)
         "processors": cell(target.processors),
         "due": cell(model.UNKNOWN if target.due is None else target.due, Tone.FAINT),
         "bar": Cell(bar=target_bar(target.processors, target.due or 0, scale, ink or IN_USE)),
+        "past": past(target),
         "waiting": waiting(target),
         "outcomes": strip(target),
         "now": now_cell(target),
-        "detail": cell(model.clean(target.words), Tone.FAINT),
+        "detail": cell(model.clean(detail(target)), Tone.FAINT),
         "model": cell(model.clean(target.model)),
         "last": last,
         "here": cell(model.clean(target.here)),
@@ -130,6 +133,22 @@ def _numbers(target: TargetState) -> dict[str, Cell]:
         "proofs": cell(target.proofs),
         "noworks": cell(target.noworks),
     }
+
+
+def past(target: TargetState) -> Cell:
+    """Return its part of what all have had lately, and the part that it was promised."""
+    if target.past is None:
+        return EMPTY
+    if target.past.had is None or target.past.promised is None:
+        return cell(model.UNKNOWN if target.past.is_used else "plain shares", Tone.FAINT)
+    return Cell((Span(f"{target.past.had:.0%}"), Span(f" /{target.past.promised:4.0%}", Tone.FAINT)))
+
+
+def detail(target: TargetState) -> str:
+    """Return its state in words, and whether it is due more or less than its share."""
+    if target.past is None or target.past.is_even:
+        return target.words
+    return f"{target.words}; its share counts {target.past.factor:g} times, to make up for the past"
 
 
 def waiting(target: TargetState) -> Cell:
@@ -218,6 +237,7 @@ def targets_view(state: SpaceState, now: float, inks: Inks = NO_INKS, *, full: b
         *(pipe.words for pipe in state.bad_pipes),
         *(f"{target.name} cannot be used: {target.words}" for target in state.refused),
         *(target.words for target in state.flawed),
+        *{PLAIN_SHARES for target in state.targets if target.past and not target.past.is_used},
     )
     return View(
         facts=(model.title("targets of", state.space), model.seen_by(state.factory, state.time)),

@@ -9,8 +9,10 @@ from collections.abc import Callable, Sequence
 from textwrap import wrap
 
 from vacnet.api.answers import DecisionState
+from vacnet.api.past_share import describe_past
 from vacnet.api.rules import LACKS_ROOM, Reason, Rule
 from vacnet.api.why import FactoryCounts, HoldFacts, Why, describe_queue
+from vacnet.config.model import DAY_SECONDS
 from vacnet.console import model
 from vacnet.console.why_room import room_lines
 from vacnet.decide.backoff import (
@@ -72,6 +74,7 @@ def proof_steps(why: Why, width: int) -> list[tuple[str, Sequence[str]]]:
         ("Growth", _growth(why)),
         ("Room", room_lines(why)),
         ("Runs", _runs(why, width - INDENT)),
+        ("Past", _past_share(why)),
         ("Share", _share(why)),
     ]
 
@@ -299,11 +302,20 @@ def _table(shown: Sequence[FactoryCounts], room: int) -> list[str]:
     return [GAP.join(row).rstrip() for row in zip(*columns.values(), strict=True)]
 
 
+def _past_share(why: Why) -> list[str]:
+    if why.past is None:
+        return []
+    half_life = duration(why.past.half_life_days * DAY_SECONDS)
+    return [describe_past(why.past), f"use that is {half_life} old counts half" * why.past.is_used]
+
+
 def _share(why: Why) -> list[str]:
+    factor = f" x {why.past.factor:g}" if why.past and why.past.is_used and why.past.factor else ""
+    share = f"target_share {why.share:g}{factor}"
     if why.choice is None or why.choice_ago is None:
-        return [f"target_share {why.share:g}; this factory has not chosen a target yet"]
+        return [f"{share}; this factory has not chosen a target yet"]
     ago = duration(why.choice_ago)
-    return [f"target_share {why.share:g}; this factory's last choice, {ago} ago:", *_choice_lines(why.choice)]
+    return [f"{share}; this factory's last choice, {ago} ago:", *_choice_lines(why.choice)]
 
 
 def _choice_lines(choice: Choice) -> list[str]:

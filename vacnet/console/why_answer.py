@@ -77,6 +77,7 @@ def answer(
         remedies = [f"on {why.factory}:", *remedies] if remedies and there else remedies
     steps = [
         *facts,
+        ("Past", proof["Past"][:1]),
         ("Queue", proof["Queue"]),
         ("Space", [f"{_machines(why.has)}{_able_factories(why.has)}"]),
         ("Hosts", _on_some_hosts(why.target, space)),

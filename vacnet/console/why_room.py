@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-
 from vacnet.api.why import RoomFacts, Why
 from vacnet.console import model
 from vacnet.decide.backoff import WindowState
@@ -73,8 +71,9 @@ def _room_kept(why: Why) -> list[str]:
         return [f"the target is not below its share (processors x weight): {due}", _reservation(kept)]
     group = ", capped at its group's shortfall" if kept.lack < wanted - has else ""
     more = f", and the target's own limits allow {quota.left}" if quota.left < NO_CAP else ""
-    short = f"short of {plural(math.ceil(kept.lack / quota.size), 'machine')}"
-    how = f"{kept.lack:g} / {quota.size:g} per machine, rounded up"
+    short = f"short of {plural(quota.machines_short, 'machine')}"
+    rounded = "down, because it is ahead" if quota.rounds_down else "up"
+    how = f"{kept.lack:g} / {quota.size:g} per machine, rounded {rounded}"
     allowed = f"so {plural(kept.allowed, 'factory')} may keep room"
     return [
         f"the target is below its share by {kept.lack:g} (processors x weight{group}): {due}",

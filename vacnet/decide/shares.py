@@ -223,6 +223,8 @@ class Quota(msgspec.Struct, frozen=True, kw_only=True):
     """Machines still allowed by the target's limits."""
     unused: float = 0.0
     """What counted jobs may have beyond the target's share, because other targets have no work for it."""
+    rounds_down: bool = False
+    """Whether only whole machines count, because the target has lately had more than its share."""
 
     @property
     def deficit(self) -> float:
@@ -230,6 +232,10 @@ class Quota(msgspec.Struct, frozen=True, kw_only=True):
         return deficit(self.target, self.contenders, self.capacity) + self.unused
 
     @property
+    def machines_short(self) -> int:
+        return (math.floor if self.rounds_down else math.ceil)(self.deficit / self.size)
+
+    @property
     def allowed(self) -> int:
-        """Return the deficit in machines, rounded up, but no more than could start."""
-        return max(0, min(math.ceil(self.deficit / self.size), self.startable, self.left))
+        """Return the deficit in machines, but no more than could start."""
+        return max(0, min(self.machines_short, self.startable, self.left))

@@ -210,6 +210,7 @@ async def restore(
         suspicions=await record.suspicions(now),
         holds=holds.for_gossip(time.time(), now),
         members=await record.members(),
+        use=await record.use(now),
     )
 
 
@@ -232,6 +233,7 @@ def handlers(
         events.PersistEpoch: lambda effect: record.save_epoch(effect.epoch),
         events.PersistWindow: lambda effect: record.save_window(effect.target, effect.window),
         events.PersistSuspicion: lambda effect: record.save_suspicion(effect.target, effect.suspicion),
+        events.PersistUse: lambda effect: record.save_use(effect.ledger),
         events.PersistHold: save_hold,
         events.PersistMembers: lambda effect: record.save_members(effect.members),
         events.Notify: notify,

@@ -108,6 +108,14 @@ def _attribute_metric(name: str, description: str, attribute: str) -> MetricSpec
     return MetricSpec(name, description, lambda scrape: [((), float(value(scrape)))])
 
 
+def _of_past(name: str, text: str, field: str) -> MetricSpec:
+    def read(scrape: Scrape) -> list[tuple[tuple[str], float]]:
+        values = ((one.name, getattr(one.past, field, None)) for one in scrape.space.targets)
+        return [((target,), value) for target, value in values if value is not None]
+
+    return MetricSpec(name, f"{text}; only with share_half_life_days.", read, ("target",))
+
+
 def _per_target(name: str, description: str, attribute: str) -> MetricSpec:
     """Return a metric that is one attribute of each `TargetState`."""
     value = attrgetter(attribute)
@@ -357,6 +365,9 @@ METRICS: tuple[MetricSpec, ...] = (
         "share",
     ),
     _per_target("vacnet_space_got_ratio", "The target's fraction of the processors in use, 0 to 1.", "got"),
+    _of_past("vacnet_space_had_ratio", "The target's fraction of what all have had lately", "had"),
+    _of_past("vacnet_space_promised_ratio", "The fraction that it was promised in that time", "promised"),
+    _of_past("vacnet_space_share_factor", "What its target_share is multiplied by", "factor"),
     MetricSpec(
         "vacnet_space_target_state",
         "1 for the target's current state, 0 for all others.",

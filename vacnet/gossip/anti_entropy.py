@@ -35,19 +35,8 @@ from vacnet.gossip.core import Core, addresses_of
 from vacnet.gossip.datagram_checks import ReceivedDatagram
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.membership import Membership
-from vacnet.gossip.messages import (
-    Address,
-    Digest,
-    Entry,
-    Evidence,
-    Origin,
-    Pull,
-    Rows,
-    Sync,
-    Type,
-    pack,
-    unpack,
-)
+from vacnet.gossip.messages import Address, Digest, Origin, Pull, Rows, Sync, Type
+from vacnet.gossip.packed import Entry, Evidence, pack, unpack
 from vacnet.gossip.security import Reject, Rejected, factory_id
 from vacnet.gossip.table import Member, Table
 

@@ -13,7 +13,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from vacnet.gossip import constants
-from vacnet.gossip.messages import WireCondition, WireFactory, WireHold, WireTarget, WireWindow
+from vacnet.gossip.messages import WireCondition, WireFactory, WireHold, WireTarget, WireUse, WireWindow
 from vacnet.gossip.rows import (
     CAN_START_MAX,
     NO_HOLD,
@@ -22,6 +22,7 @@ from vacnet.gossip.rows import (
     FactoryRow,
     Flags,
     Hold,
+    PastUse,
     RowCondition,
     TargetRow,
 )
@@ -39,7 +40,7 @@ AGES = (
     "verdict_age",
     "waiting_age",
 )
-"""The ages in a row, in addition to those in its window and its hold."""
+"""The ages in a row, in addition to those in its window, hold and use."""
 
 
 def clamp(value: float, most: int = constants.U32_MAX) -> int:
@@ -83,7 +84,8 @@ def change_ages(wire: WireTarget, change: Callable[[int], int]) -> WireTarget:
     ages = {name: change(age) for name in AGES if (age := getattr(wire, name)) is not None}
     window = replace(wire.window, age=change(wire.window.age))
     hold = None if wire.hold is None else replace(wire.hold, age=change(wire.hold.age))
-    return replace(wire, window=window, hold=hold, **ages)
+    use = None if wire.use is None else replace(wire.use, age=change(wire.use.age))
+    return replace(wire, window=window, hold=hold, use=use, **ages)
 
 
 def without_ages(wire: WireTarget) -> WireTarget:
@@ -114,6 +116,18 @@ def _hold_from_wire(wire: WireHold | None, now: float) -> Hold:
     if wire is None or not wire.number:
         return NO_HOLD
     return Hold(wire.number, wire.author, from_age(wire.age, now), wire.held, wire.reason)
+
+
+def _use_to_wire(use: PastUse, now: float) -> WireUse:
+    most = constants.USE_MAX
+    had, correction = clamp(round(use.had * 1e6), most), max(-most, min(most, round(use.correction * 1e6)))
+    half_life = max(1, clamp(round(use.half_life_seconds * 10)))
+    return WireUse(had, correction, to_age(use.at, now), half_life, use.has_factor)
+
+
+def _use_from_wire(wire: WireUse, now: float) -> PastUse:
+    had, correction = wire.had_millionths / 1e6, wire.correction_millionths / 1e6
+    return PastUse(had, correction, from_age(wire.age, now), wire.half_life / 10, wire.has_factor)
 
 
 def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
@@ -166,6 +180,7 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         jobs_set_aside=clamp(row.jobs_set_aside),
         unneeded=clamp(row.unneeded, constants.U7_MAX),
         marks=ASKS_LAST * row.asks_last + DOUBTED * row.doubted,
+        use=None if row.use is None else _use_to_wire(row.use, now),
     )
 
 
@@ -219,6 +234,7 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         jobs_set_aside=wire.jobs_set_aside,
         unneeded=wire.unneeded,
         doubted=bool(wire.marks & DOUBTED),
+        use=None if wire.use is None else _use_from_wire(wire.use, now),
     )
 
 

@@ -166,6 +166,8 @@ U7_MAX: Final = 127
 """The largest number that takes one byte."""
 CODE_MAX: Final = 65_535
 """The largest 2-byte integer of MessagePack, for codes, flags and rule versions."""
+USE_MAX: Final = 1 << 50
+"""Past use in millionths: a million processors of weight 1,000. A double holds it exactly."""
 ASK_AFTER_BEATS: Final = 1.5
 """Others are asked about a factory that was silent for so many heartbeats: half of LIVE_BEATS."""
 RELAYS: Final = 2

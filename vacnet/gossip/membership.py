@@ -33,7 +33,8 @@ from vacnet.gossip.core import (
     RowsChanged,
 )
 from vacnet.gossip.liveness import Liveness
-from vacnet.gossip.messages import Address, Announce, Evidence, Origin
+from vacnet.gossip.messages import Address, Announce, Origin
+from vacnet.gossip.packed import Evidence, unpack
 from vacnet.gossip.security import Header, Reject
 from vacnet.gossip.table import Link, Member
 
@@ -71,7 +72,7 @@ class Membership:
 
     def apply_all_evidence(self, packed: bytes) -> None:
         """Apply the evidence in a DIGEST: when its sender last heard the factories it was asked about."""
-        for evidence in messages.unpack(Evidence, packed):
+        for evidence in unpack(Evidence, packed):
             member = self._core.table.by_id(evidence.factory_id)
             if member is not None and not member.itself:
                 self.apply_evidence(member, evidence)

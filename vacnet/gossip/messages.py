@@ -9,7 +9,6 @@ change a message, note:
 - Ages and durations are in deciseconds, rounded down, so an age is never more than the true one. There is no
   wall-clock time on the wire.
 - Fractions are sent as multiples of a fixed unit, so that every factory holds the same value.
-- Entries and evidence are packed as bytes, which takes a third of the space of arrays.
 - A request is padded to the length of its answer, so that nobody can use a factory to amplify traffic
   (RFC 9000 section 8.1).
 """
@@ -18,10 +17,9 @@ from __future__ import annotations
 
 import enum
 import ipaddress
-import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import lru_cache
-from typing import Annotated, Final, NamedTuple, TypeVar
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import Meta, Struct
@@ -102,6 +100,16 @@ class WireHold(Struct, array_like=True, frozen=True, gc=False):
     reason: Text
 
 
+class WireUse(Struct, array_like=True, frozen=True, gc=False):
+    """A `PastUse` on the wire."""
+
+    had_millionths: Annotated[int, Meta(ge=0, le=constants.USE_MAX)]
+    correction_millionths: Annotated[int, Meta(ge=-constants.USE_MAX, le=constants.USE_MAX)]
+    age: Age
+    half_life: Annotated[int, Meta(ge=1, le=constants.U32_MAX)]
+    has_factor: bool
+
+
 class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     """A `TargetRow` on the wire, with the version at which its factory wrote it."""
 
@@ -152,6 +160,7 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     jobs_set_aside: U32 = 0
     unneeded: U7 = 0
     marks: U7 = 0
+    use: WireUse | None = None
 
 
 class WireCondition(Struct, array_like=True, frozen=True):
@@ -376,8 +385,24 @@ SHAPES: Final[dict[int, type[Message]]] = {
     Type.QUERY: Query,
     Type.ANSWER: Answer,
 }
-encode = msgspec.msgpack.Encoder().encode
+_encode = msgspec.msgpack.Encoder().encode
 _decoders = {kind: msgspec.msgpack.Decoder(shape) for kind, shape in SHAPES.items()}
+
+
+def encode(value: object) -> bytes:
+    """Encode a message or a part of one. A row without `use` ends before it, so most spaces pay nothing."""
+    return _encode(_shortened(value))
+
+
+def _shortened(value: object) -> object:
+    match value:
+        case WireTarget(use=None):
+            return msgspec.structs.astuple(value)[:-1]
+        case Announce() | Origin() if value.rows:
+            return msgspec.structs.replace(value, rows=[*map(_shortened, value.rows)])
+        case Rows():
+            return msgspec.structs.replace(value, origins=[*map(_shortened, value.origins)])
+    return value
 
 
 def decode(kind: int, body: bytes) -> Message:
@@ -414,39 +439,6 @@ def count_fitting(items: Sequence[Struct], room: int) -> int:
 def is_printable(text: str, max_bytes: int) -> bool:
     """Return whether a received text is short enough and safe to show on a terminal."""
     return len(text.encode()) <= max_bytes and text.isprintable()
-
-
-class Entry(NamedTuple):
-    """A factory's id and epoch, and a version of its rows; 16 bytes."""
-
-    factory_id: bytes
-    epoch: int
-    version: int
-
-
-class Evidence(NamedTuple):
-    """The highest sequence number received from a factory, and how many deciseconds ago; 24 bytes."""
-
-    factory_id: bytes
-    epoch: int
-    counter: int
-    age: int
-
-
-_PACKED: Final = {Entry: struct.Struct(">8sII"), Evidence: struct.Struct(">8sIQI")}
-_Packed = TypeVar("_Packed", Entry, Evidence)
-
-
-def pack(items: Iterable[Entry | Evidence]) -> bytes:
-    """Concatenate entries or evidence as bytes of fixed size."""
-    return b"".join([_PACKED[type(item)].pack(*item) for item in items])
-
-
-def unpack(kind: type[_Packed], data: bytes) -> list[_Packed]:
-    """Return the entries or evidence in these bytes, ignoring an incomplete last one."""
-    packed = _PACKED[kind]
-    whole = len(data) - len(data) % packed.size
-    return [kind(*fields) for fields in packed.iter_unpack(data[:whole])]
 
 
 Address = tuple[str, int]

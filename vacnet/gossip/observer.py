@@ -18,7 +18,8 @@ from vacnet.gossip import anti_entropy, constants, messages, queries, replicatio
 from vacnet.gossip.core import Core, Datagram, GossipConfig, GossipEvent, TokenBucket
 from vacnet.gossip.discovery import AddressValidation
 from vacnet.gossip.membership import Membership
-from vacnet.gossip.messages import Address, Digest, Entry, Hello, Message, Pull, Query, Rows, Sync, Type
+from vacnet.gossip.messages import Address, Digest, Hello, Message, Pull, Query, Rows, Sync, Type
+from vacnet.gossip.packed import Entry
 from vacnet.gossip.rows import Detail, FactoryRow, MachineItem
 from vacnet.gossip.security import Header, Key, KeyRing, Reject, Rejected, ReplayWindow, factory_id
 from vacnet.gossip.table import Table

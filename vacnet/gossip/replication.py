@@ -230,9 +230,17 @@ def origins(member: Member, start: int, counter: int, now: float) -> Iterator[Or
         origin = msgspec.structs.replace(
             empty, start=page.start, end=page.end, factory=page.factory, rows=page.rows
         )
-        # A single row with the longest names leaves no room for the address, which is only a hint.
-        is_too_long = len(page.rows) == 1 and len(encode(origin)) > PAGE_BYTES
-        yield msgspec.structs.replace(origin, ip="", port=0) if is_too_long else origin
+        yield _fitted(origin) if len(page.rows) == 1 else origin
+
+
+def _fitted(origin: Origin) -> Origin:
+    """Cut a single row with the longest names to size: first the address, only a hint, then its past use."""
+    if len(encode(origin)) <= PAGE_BYTES:
+        return origin
+    origin = msgspec.structs.replace(origin, ip="", port=0)
+    if len(encode(origin)) <= PAGE_BYTES:
+        return origin
+    return msgspec.structs.replace(origin, rows=[msgspec.structs.replace(origin.rows[0], use=None)])
 
 
 def batches(origins: Iterable[Origin]) -> Iterator[list[Origin]]:

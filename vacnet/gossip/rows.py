@@ -212,6 +212,19 @@ class Asking(enum.IntEnum):
     FAILED = 2
 
 
+class PastUse(msgspec.Struct, frozen=True, gc=False):
+    """What a target has had on one host, as of the last change of its processors there."""
+
+    had: float
+    """Processors x weight, as an average in which the past fades."""
+    correction: float
+    """What it was promised there beyond its present share of what all had; 0 unless shares have changed."""
+    at: float
+    half_life_seconds: float
+    has_factor: bool
+    """Whether its own share depends on this, and not only those of other targets."""
+
+
 class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """What a factory says about one target.
 
@@ -295,6 +308,8 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """How little other targets need this host: the tenths of it that each cannot use, added up; 0 to 127."""
     doubted: bool = False
     """Whether a machine has lately failed here, missed jobs or been late."""
+    use: PastUse | None = None
+    """None while shares have no memory."""
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):

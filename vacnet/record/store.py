@@ -26,11 +26,12 @@ import structlog
 from vacnet.api.history import TallyState
 from vacnet.api.rules import Decision
 from vacnet.decide.host_failures import Suspicion
+from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.rows import BackoffWindow
 from vacnet.problems import Problem
 from vacnet.record import machines as machine_rows
-from vacnet.record import state
+from vacnet.record import state, use
 from vacnet.record.accounting import accounted_after
 from vacnet.record.database_file import STATE_DIRECTORY_MODE, open_database
 from vacnet.record.disk_full import ReserveFile, file_remedy
@@ -226,6 +227,14 @@ class Record:
     async def suspicions(self, now: float) -> dict[str, Suspicion]:
         """Return the saved suspicions. `now` and their times are on this boot's clock."""
         return await self.run(partial(state.suspicions, clocks=self._clocks(now)), WritePriority.READ)
+
+    def save_use(self, ledger: UseLedger) -> None:
+        """Save what each target has had until now."""
+        self._replace("use", partial(use.save_use, ledger=ledger, clocks=self._clocks(ledger.at)))
+
+    async def use(self, now: float) -> UseLedger | None:
+        """Return what each target has had. `now` and its time are on this boot's clock."""
+        return await self.run(partial(use.use, clocks=self._clocks(now)), WritePriority.READ)
 
     def forget_targets(self, offered: Collection[str]) -> None:
         """Delete the windows, suspicions and counts of targets that have long been gone."""

@@ -32,6 +32,7 @@ from vacnet.agent.events import (
     PersistHold,
     PersistMembers,
     PersistSuspicion,
+    PersistUse,
     PersistWindow,
     QuestionAnswered,
     QueueAnswered,
@@ -44,6 +45,7 @@ from vacnet.agent.events import (
 from vacnet.agent.timer import Timer
 from vacnet.config.model import Proof
 from vacnet.decide.host_failures import Suspicion
+from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.core import Datagram
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Address
@@ -103,11 +105,13 @@ class Disk(msgspec.Struct):
     suspicions: dict[str, Suspicion] = msgspec.field(default_factory=dict)
     holds: dict[str, Hold] = msgspec.field(default_factory=dict)
     members: tuple[MetMember, ...] = ()
+    use: UseLedger | None = None
 
 
 PERSISTED: Mapping[type, Callable[[Disk, Any], None]] = {
     PersistEpoch: lambda disk, effect: setattr(disk, "epoch", effect.epoch),
     PersistMembers: lambda disk, effect: setattr(disk, "members", effect.members),
+    PersistUse: lambda disk, effect: setattr(disk, "use", effect.ledger),
     PersistWindow: lambda disk, effect: disk.windows.update({effect.target: effect.window}),
     PersistSuspicion: lambda disk, effect: disk.suspicions.update({effect.target: effect.suspicion}),
     PersistHold: lambda disk, effect: disk.holds.update({effect.target: effect.hold}),
@@ -161,6 +165,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             suspicions=dict(disk.suspicions),
             holds=dict(disk.holds),
             members=disk.members,
+            use=disk.use,
         )
 
     def crash(self) -> None:

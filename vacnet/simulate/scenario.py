@@ -144,7 +144,9 @@ def read_site(files: Sequence[SourceFile]) -> Reading:
     reader = Reader(merge_files(files), main_file=files[0].name)
     if reader.merged.problems:
         return Reading(None, tuple(reader.merged.problems))
-    top = reader.section((), TOP, ("factories", "targets", "payloads", "target_shares", "network"))
+    top = reader.section(
+        (), TOP, ("factories", "defaults", "targets", "payloads", "target_shares", "network")
+    )
     traces: dict[str, TraceSource] = {}
     site = Site(
         name=files[0].name,
@@ -182,14 +184,15 @@ def _hosts(reader: Reader) -> Iterator[Hosts]:
 
 
 def _targets(reader: Reader) -> Iterator[Target]:
+    defaults = layer_at(reader.places, "defaults", reader.section(("defaults",), SITE_CHECKS))
     for name in reader.names(("targets",), "a target's name"):
         before = len(reader.problems)
         values = reader.section(("targets", name), SITE_CHECKS)
         layer = layer_at(reader.places, f"targets.{name}", values)
         place = reader.place(("targets", name))
-        target, broken = build_target(
-            name, {**PLACEHOLDERS, **layer.values}, layer.places, place, may_run_processes=True
-        )
+        options = {**PLACEHOLDERS, **defaults.values, **layer.values}
+        places = {**defaults.places, **layer.places}
+        target, broken = build_target(name, options, places, place, may_run_processes=True)
         if len(reader.problems) == before:  # do not also report what follows from a bad value
             reader.problems += [replace(rule.problem, key=f"targets.{rule.problem.key}") for rule in broken]
         yield target

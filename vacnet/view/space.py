@@ -36,7 +36,7 @@ from vacnet.api.space import (
     Unscheduled,
 )
 from vacnet.api.why import describe_queue
-from vacnet.config.model import Target
+from vacnet.config.model import DAY_SECONDS, Target
 from vacnet.config.text import format_address
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import TargetReport, TargetTotals, status_of
@@ -50,6 +50,7 @@ from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration, plural
 from vacnet.view.failing import fails_everywhere
 from vacnet.view.notices import differences, name_conflict
+from vacnet.view.past_shares import factor_for_due, past_share_of
 from vacnet.view.queues import as_observed, queue_of, waiting_seconds
 from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
@@ -190,7 +191,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             model=definition.machine_model.value,
             origin=definition.origin,
             share=share,
-            due=round(share * usable),
+            due=round(_fraction(self._shares_now[name], self._shares_now.values()) * usable),
             got=_fraction(self._processors[name], self._processors.values()),
             machines_running=status.machines_running,
             machines_starting=status.machines_starting,
@@ -219,6 +220,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             waiting_seconds=waiting_seconds(target, self.now),
             set_aside=min(status.jobs_set_aside, status.waiting or 0),
             spare=status.spare,
+            past=past_share_of(self.scheduler, target),
         )
 
     def _is_failing(self, target: ScheduledTarget, last: OutcomeState | None) -> bool:
@@ -261,6 +263,10 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
                 if name in processors:
                     processors[name] += row.processors_running + row.processors_starting
         return processors
+
+    @cached_property
+    def _shares_now(self) -> dict[str, float]:
+        return {name: self._share(one) * factor_for_due(one) for name, one in self.scheduler.targets.items()}
 
     def _share(self, target: ScheduledTarget) -> float:
         """Return a target's `target_share`, or 0 while it is held or no factory can run its machines."""
@@ -406,6 +412,7 @@ class ObserverView(msgspec.Struct):
             status = status_of(target.definition, window, reports, now)
             target.space.totals = TargetTotals(window.identity, reports)
             target.space.status = as_observed(status, reports, scheduler.members(now).rule_version)
+        scheduler.memory.review(scheduler.members(now), scheduler.members(now).capacity(), now)
         view = ViewBuilder(scheduler, self.activity, now).view()
         factories = tuple(factory for factory in view.factories if not factory.itself)
         targets = tuple(
@@ -428,11 +435,17 @@ class ObserverView(msgspec.Struct):
         return self.observer.responder.name if self.observer.responder else ""
 
     def _definition(self, name: str, reports: list[TargetReport]) -> Target:
-        """Return what rows say about a target's options. They only say whether it has a command."""
+        """Return what rows say about a target's options. Of a command, they only say whether it has one."""
         asked = [report.row.share for report in reports if report.factory == self._asked()]
         has_command = any(one.live and one.row.asking is not Asking.NO_COMMAND for one in reports)
         share = max(asked or [report.row.share for report in reports])
-        return Target(name=name, target_share=share, work_command="unknown" if has_command else "")
+        half_lives = [use.half_life_seconds for one in reports if (use := one.row.use) and use.has_factor]
+        return Target(
+            name=name,
+            target_share=share,
+            share_half_life_days=max(half_lives, default=0.0) / DAY_SECONDS,
+            work_command="unknown" if has_command else "",
+        )
 
 
 @functools.lru_cache  # thousands of factories have the same few flags, and enums are slow

@@ -27,6 +27,7 @@ from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import TargetReport, TargetStatus
 from vacnet.decide.tickets import allowance, chance, free_tickets, looking, priority, proven
 from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TICKETS, Hold
+from vacnet.view.past_shares import past_share_of
 from vacnet.view.queues import queue_of
 from vacnet.view.reasons import explain_target, explain_vetoes
 
@@ -69,6 +70,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         room_in=scheduler.capacity.room_in(target, now) if lacks_room else None,
         room_likely_in=likely if math.isfinite(likely) else None,
         queue=queue_of(target, scheduler.members(now).rule_version, now),
+        past=past_share_of(scheduler, target),
     )
 
 

@@ -9,8 +9,18 @@ from msgspec import structs
 
 from vacnet.gossip import codec, constants, messages
 from vacnet.gossip.broadcast import ChangeSize, compare_factory_rows, compare_target_rows
+from vacnet.gossip.packed import Entry, Evidence, pack, unpack
 from vacnet.gossip.replication import batches, origins, pages
-from vacnet.gossip.rows import Asking, BackoffWindow, FactoryRow, Flags, Hold, RowCondition, TargetRow
+from vacnet.gossip.rows import (
+    Asking,
+    BackoffWindow,
+    FactoryRow,
+    Flags,
+    Hold,
+    PastUse,
+    RowCondition,
+    TargetRow,
+)
 from vacnet.gossip.security import Reject, Rejected
 from vacnet.gossip.table import Table, TargetRows
 
@@ -46,6 +56,8 @@ ROWS = st.builds(
     noworks=COUNTS,
     claim=st.integers(-2, 63),
     hold=HOLDS,
+    use=st.none()
+    | st.builds(PastUse, STEPS, STEPS.map(lambda step: -step), st.floats(0.0, NOW), st.integers(1, 10**7)),
     claim_at=TIMES,
     message_code=st.integers(0, 999),
     message_at=TIMES,
@@ -110,6 +122,7 @@ LONGEST = TargetRow(
     processors_leaving=1 << 31, processors_possible=1 << 31, asking_seconds=12.7, asks_last=True,
     jobs_served=1 << 31, jobs_unproven=65535, jobs_set_aside=1 << 31, unneeded=127, doubted=True,
     hold=Hold((1 << 32) - 1, "a" * 253, 0.0, held=True, reason="r" * 64),
+    use=PastUse(1e12, -1e12, 0.0, 4e8, has_factor=True),
 )  # fmt: skip
 
 
@@ -120,7 +133,7 @@ def _is_time(name):
 def _assert_travelled(before, after):
     for field in _fields(before):
         one, other = getattr(before, field), getattr(after, field)
-        if field in {"window", "hold"}:
+        if field in {"window", "hold", "use"} and one is not None:
             _assert_travelled(one, other)
         elif _is_time(field) and one is not None:
             assert one - 1e-6 <= other <= one + 0.1 + 1e-6, field
@@ -262,10 +275,10 @@ def test_a_greeting_is_cut_from_its_end_down_to_the_bare_nonce():
 
 
 def test_entries_and_evidence_are_packed_and_a_torn_rest_is_none():
-    entries = [messages.Entry(b"a" * 8, 1, 2), messages.Entry(b"b" * 8, 3, 4)]
-    evidence = [messages.Evidence(b"a" * 8, 1, 1 << 40, 7)]
-    assert messages.unpack(messages.Entry, messages.pack(entries) + b"torn") == entries
-    assert messages.unpack(messages.Evidence, messages.pack(evidence) + b"torn") == evidence
+    entries = [Entry(b"a" * 8, 1, 2), Entry(b"b" * 8, 3, 4)]
+    evidence = [Evidence(b"a" * 8, 1, 1 << 40, 7)]
+    assert unpack(Entry, pack(entries) + b"torn") == entries
+    assert unpack(Evidence, pack(evidence) + b"torn") == evidence
 
 
 def _table_of_longest(count):
@@ -291,6 +304,14 @@ def test_the_longest_rows_of_the_longest_names_fit_into_datagrams():
         assert len(messages.encode(body)) <= constants.BODY_BYTES_MAX
     for group in batches(origins(me, 0, (1 << 64) - 1, 1e9)):
         assert len(messages.encode(messages.Rows(group))) <= constants.BODY_BYTES_MAX
+
+
+def test_a_row_without_use_is_sent_without_its_field():
+    wire = codec.target_to_wire(structs.replace(LONGEST, use=None), 1, NOW)
+    message = messages.Announce(0, 1, 1, urgent=False, factory=None, rows=[wire])
+    (sent,) = msgspec.msgpack.decode(messages.encode(message))[5]
+    assert len(sent) == len(wire.__struct_fields__) - 1
+    assert messages.decode(messages.Type.ANN, messages.encode(message)) == message
 
 
 def test_who_takes_one_page_of_many_pays_for_one(monkeypatch):

@@ -6,7 +6,7 @@ from tests.unit.gossip.net import Faults, Net, row_of, space
 from vacnet.gossip.constants import FORGET_SECONDS
 from vacnet.gossip.core import FactoryDeparted, FactoryLive, FactorySilent
 from vacnet.gossip.liveness import Liveness
-from vacnet.gossip.messages import Evidence
+from vacnet.gossip.packed import Evidence
 
 
 def test_a_killed_factory_is_silent_everywhere_after_three_beats():

@@ -12,7 +12,6 @@ from vacnet.gossip.messages import (
     Announce,
     Answer,
     Digest,
-    Entry,
     Hello,
     Pull,
     Query,
@@ -23,9 +22,8 @@ from vacnet.gossip.messages import (
     Welcome,
     decode,
     encode,
-    pack,
-    unpack,
 )
+from vacnet.gossip.packed import Entry, pack, unpack
 from vacnet.gossip.rows import Detail, MachineItem, PendingQuery, QueryResult
 from vacnet.gossip.security import (
     NOBODY,

@@ -70,7 +70,7 @@ _BY_NAME: SortOrder[Any] = SortOrder("name", lambda item: space.name_key(item.na
 def _summarize_target(target: TargetState) -> str:
     target = targets.without_repeats(target)
     here = f"; here: {target.here}" if target.here else ""
-    return f"{target.name}: {target.words}{here}"
+    return f"{target.name}: {targets.detail(target)}{here}"
 
 
 def _last_ago(target: TargetState) -> float:

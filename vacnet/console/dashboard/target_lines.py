@@ -50,6 +50,8 @@ def _layout(shown: Sequence[TargetState], most: int, width: int) -> table.Column
     counted = [len(targets.waiting(one).text) for one in shown if one.waiting is not None]
     waiting = max(WAITING_WIDTH, *counted) if counted else 0
     room = width - name - 2 * number - waiting - NOW_WIDTH - len(table.GAP) * (5 + bool(waiting))
+    past = len(targets.PAST.title) if any(one.past for one in shown) else 0
+    room -= past and past + len(table.GAP)
     strip = min(targets.OUTCOMES_SHOWN, room * 2 // 5) if room * 2 // 5 >= STRIP_WIDTH_MIN else 0
     bar = max(0, min(BAR_WIDTH_MAX, room - strip + len(table.GAP) * (not strip)))
     columns = (
@@ -57,6 +59,7 @@ def _layout(shown: Sequence[TargetState], most: int, width: int) -> table.Column
         (targets.HAS, number),
         (targets.DUE, number),
         (Column(key="bar", title=_fitting(BAR_TITLES, bar)), bar),
+        (targets.PAST, past),
         (targets.WAITING, waiting),
         (Column(key="outcomes", title=_fitting(STRIP_TITLES, strip), keep_end=True), strip),
         (targets.NOW, 2 * NOW_WIDTH),

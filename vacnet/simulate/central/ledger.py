@@ -8,11 +8,14 @@ from collections.abc import Iterator
 from statistics import fmean
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.placement import Allocation, Resources
+from vacnet.decide.share_factors import rounds_down
 from vacnet.decide.shares import Contender, fair_shares
+from vacnet.simulate.central.memory import Memory
 from vacnet.simulate.clock import Clock
 from vacnet.simulate.payloads import Worker, workloads
 from vacnet.simulate.result import RunLog
@@ -79,6 +82,14 @@ class Usage(msgspec.Struct):
     """Its part of the site by the shares of the targets that have work, in the same unit."""
     due: float = 0.0
     """The same, but no more than it can use, and with its part of what the others cannot use."""
+    share: float = 0.0
+    """Its `target_share`, times the factor for what it has had lately."""
+    margin: float = 0.0
+    """How far below its due it must be for another machine: a whole one if it is ahead, otherwise 0."""
+    started_at: float = -math.inf
+    """Of its last machine."""
+    plain_due: float = math.inf
+    """What it would be due without that factor, if that is less. Nobody is asked to leave for more."""
     kept: list[Room] = msgspec.field(default_factory=list)
     """Oldest first."""
     failures: int = 0
@@ -115,6 +126,7 @@ class Ledger:
         """By target and kind: how many machines fit on an empty host."""
         self.leaving: dict[Machine, Host] = {}
         """Machines that were asked to leave, and are not overdue."""
+        self.memory = Memory()
         self._empty = {kind.name: [host for host in self.hosts if host.kind is kind] for kind in site.hosts}
         self._partly_used: dict[Host, None] = {}
 
@@ -174,16 +186,24 @@ class Ledger:
 
     def divide(self) -> None:
         """Work out what is due to each target. As for vacnet, a group has the shares of its busy members."""
+        capacity = sum(kind.count * kind.processors * kind.benchmark_per_processor for kind in self.up)
+        factors = self.memory.factors(capacity, self.clock.now)
         contenders, demands = [], {}
         for name, target in self.targets.items():
             usage = self.usage[name]
             fitting = [(kind.count * self.fitting[name][kind.name], kind) for kind in self.up]
             most = target.min_processors * sum(n * kind.benchmark_per_processor for n, kind in fitting)
             more = (self.wanted(target) - len(usage.kept)) * most / (sum(n for n, _ in fitting) or 1)
-            contenders.append(Contender(name, name, target.target_share, usage.work))
+            factor, size = factors.get(name, 1.0), most / (sum(n for n, _ in fitting) or 1)
+            usage.share = target.target_share * factor
+            usage.margin = size * rounds_down(factor, self.clock.now - usage.started_at)
+            contenders.append(Contender(name, name, usage.share, usage.work))
             demands[name] = min(usage.work + more, max(most, usage.work))
-        capacity = sum(kind.count * kind.processors * kind.benchmark_per_processor for kind in self.up)
         shares = sum(one.share for one in contenders if round(demands[one.target], 6) > 0)
         for name, due in fair_shares(contenders, demands, capacity).items():
             self.usage[name].due = due
-            self.usage[name].own = capacity * self.targets[name].target_share / (shares or 1)
+            self.usage[name].own = capacity * self.usage[name].share / (shares or 1)
+        if factors:
+            plain = [replace(one, share=self.targets[one.target].target_share) for one in contenders]
+            for name, due in fair_shares(plain, demands, capacity).items():
+                self.usage[name].plain_due = due if due < self.usage[name].due else math.inf

@@ -25,7 +25,7 @@ AGE_PART = 0.25
 def keep_room(ledger: Ledger, target: Target) -> bool:
     """Keep room for one more machine, if the target is due it and would not get it otherwise."""
     usage = ledger.usage[target.name]
-    if len(usage.kept) >= ledger.wanted(target) or usage.surplus >= 0:
+    if len(usage.kept) >= ledger.wanted(target) or usage.surplus >= -usage.margin:
         return False
     room = min(_possible_rooms(ledger, target), key=lambda room: room.expected_at, default=None)
     if room is None:
@@ -150,4 +150,5 @@ def _may_ask(ledger: Ledger, host: Host, target: Target, leavers: list[Machine])
     keeps_its_due = left >= round(giver.due, 6)
     both_in_their_own = left >= round(giver.own, 6) and has <= round(taker.own, 6)
     is_the_first = not taker.machines and giver.surplus > 0 and left > 0
-    return name != target.name and (keeps_its_due or both_in_their_own or is_the_first)
+    may_take = name != target.name and round(taker.work, 6) < round(taker.plain_due, 6)
+    return may_take and (keeps_its_due or both_in_their_own or is_the_first)

@@ -43,6 +43,7 @@ class CentralSpace:
     def _site_changed(self) -> None:
         ledger, now = self.ledger, self.clock.now
         ledger.targets = {target.name: target for target in self.site.targets_at(now)}
+        ledger.memory.set_targets(ledger.targets.values(), now)
         ledger.up = self.site.up(now)
         for host in (host for host in ledger.hosts if host.kind not in ledger.up):
             while host.kept:
@@ -79,7 +80,8 @@ class CentralSpace:
 
     def _need(self, target: Target) -> tuple[float, int]:
         """Order targets by what they have for their share; of equals, large ones go first."""
-        return self.ledger.usage[target.name].work / target.target_share, -target.min_processors
+        usage = self.ledger.usage[target.name]
+        return (usage.work + usage.margin) / usage.share, -target.min_processors
 
     def _start_anywhere(self, target: Target) -> bool:
         """Start a machine on the host that others need least and that is fullest, if it fits on any."""
@@ -123,6 +125,8 @@ class CentralSpace:
         )
         host.machines[uuid] = Machine(uuid, Allocation(target, processors), worker, now)
         self.ledger.count(host, host.machines[uuid].uses, 1)
+        self.ledger.memory.add(target.name, host.work(processors), now)
+        self.ledger.usage[target.name].started_at = now
         self.log.spans[uuid] = Span(target.name, processors, now, factory=host.name)
         workload.start(worker)
 
@@ -138,6 +142,7 @@ class CentralSpace:
         del host.machines[machine.uuid]
         self.ledger.count_as_staying(host, machine)
         self.ledger.count(host, machine.uses, -1)
+        self.ledger.memory.add(machine.uses.target.name, -host.work(machine.uses.processors), self.clock.now)
         self.log.end(machine.uuid, kind, self.clock.now)
 
 

@@ -27,7 +27,7 @@ class DirectGossip(Gossip):
         """Called when another factory has made `next_timer` earlier."""
         self.rests_until = -math.inf
         """Until when only urgent news wakes this factory. Such news ends the rest."""
-        self._name = row.name
+        self.name = row.name
         self._peers: dict[str, DirectGossip] = {}
         self._events: list[core.GossipEvent] = []
         self._unread: dict[str, dict[str, TargetRow]] = {}
@@ -37,7 +37,7 @@ class DirectGossip(Gossip):
 
     def connect(self, reachable: Collection[DirectGossip], now: float) -> None:
         """Hear these factories from now on. All others are silent at once."""
-        before, self._peers = self._peers, {one._name: one for one in reachable if one is not self}
+        before, self._peers = self._peers, {one.name: one for one in reachable if one is not self}
         for name in (name for name in before if name not in self._peers):
             silence = constants.LIVE_BEATS * self.table.heartbeat.seconds
             self.table.factories[name].heard_at = now - silence
@@ -56,7 +56,7 @@ class DirectGossip(Gossip):
             self._read_at = at
             self.on_news()
 
-    def _hear(self, factory: str, row: TargetRow, now: float, *, urgent: bool) -> None:
+    def hear(self, factory: str, row: TargetRow, now: float, *, urgent: bool) -> None:
         self._unread.setdefault(factory, {})[row.target] = row
         if urgent:
             self._is_urgent, self.rests_until = True, now
@@ -75,14 +75,14 @@ class DirectGossip(Gossip):
         if row != self.table.me.row:
             self.table.me.row = row
             for peer in self._peers.values():
-                peer.table.factories[self._name].row = row
+                peer.table.factories[self.name].row = row
 
     def set_target_row(self, row: TargetRow, now: float, *, at_once: bool = False) -> None:
         if row != (before := self.table.announced.get(row.target)):
             self.table.me.targets[row.target] = self.table.announced[row.target] = row
-            urgent = at_once or is_urgent(before, row, self._name)
+            urgent = at_once or is_urgent(before, row, self.name)
             for peer in self._peers.values():
-                peer._hear(self._name, row, now, urgent=urgent)
+                peer.hear(self.name, row, now, urgent=urgent)
 
     def events(self) -> list[core.GossipEvent]:
         events, self._events = self._events, []

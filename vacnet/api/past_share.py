@@ -1,0 +1,43 @@
+"""What a target has had lately, where shares have a memory."""
+
+from __future__ import annotations
+
+import msgspec
+
+EVEN = 0.1
+"""A factor that is nearer to 1 than this is not worth mentioning."""
+PLAIN_SHARES = "plain shares: share_half_life_days is not used until all live factories are updated"
+
+
+class PastShare(msgspec.Struct, frozen=True, kw_only=True):
+    """A target's use across the space, weighted by benchmark; use that is one half-life old counts half."""
+
+    half_life_days: float
+    is_used: bool
+    """False while a live factory is too old for it. All then use plain shares."""
+    had: float | None
+    """Its fraction of what all targets have had, 0 to 1; null: nothing is known yet."""
+    promised: float | None
+    """The fraction that its `target_share` promised in the same time; null as for `had`."""
+    factor: float | None
+    """What its `target_share` is multiplied by now; null: only other targets have `share_half_life_days`."""
+
+    @property
+    def is_even(self) -> bool:
+        return self.factor is None or abs(self.factor - 1) < EVEN
+
+
+def describe_past(past: PastShare) -> str:
+    """Return whether a target is due more or less than its share, and why."""
+    if not past.is_used:
+        return PLAIN_SHARES
+    if past.had is None or past.promised is None:
+        return "due its share: no use has been counted yet"
+    figures = f"had {past.had:.0%}, promised {past.promised:.0%}"
+    if past.factor is None:
+        return f"due its plain share, because it has no share_half_life_days ({figures})"
+    if past.is_even:
+        return f"due about its share, because little is left to make up for ({figures})"
+    due, had = ("more", "less") if past.factor > 1 else ("less", "more")
+    because = f"because it has lately had {had} for its share than others"
+    return f"due {due}, {because} ({figures}): share x {past.factor:g}"

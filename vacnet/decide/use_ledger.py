@@ -1,0 +1,47 @@
+"""What each target has had on one host, and what it was promised there.
+
+At each moment, a target is promised its share of what all targets have. So a target is owed nothing for the
+time before it was added, a new share counts only from then on, and nobody is owed what stood idle.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from vacnet.decide.share_factors import Balance, Terms
+
+FADED = 1e-3
+"""A target without a share is forgotten once its balance is below this part of what all have had."""
+
+
+class UseLedger(msgspec.Struct, frozen=True):
+    """The balances of one host at one moment."""
+
+    at: float
+    balances: Mapping[str, Balance] = msgspec.field(default_factory=dict)
+
+    def advanced(self, has: Mapping[str, float], terms: Terms, now: float) -> UseLedger:
+        """Return the ledger now, if targets have had these processors x weight since `at`."""
+        parts, half_lives = terms.parts, max(0.0, now - self.at) / terms.half_life_seconds
+        busy = sum(has.get(name, 0.0) for name in parts)
+        least = FADED * sum(one.had for one in self.balances.values())
+        balances = {
+            name: one.after(half_lives, has.get(name, 0.0) * (name in parts), busy * parts.get(name, 0.0))
+            for name, one in {**dict.fromkeys(parts, Balance()), **self.balances}.items()
+            if name in parts or max(one.had, one.promised) > least
+        }
+        return UseLedger(now, balances)
+
+    def resumed(self, machines: Iterable[tuple[float, str, float]], terms: Terms, now: float) -> UseLedger:
+        """Return the ledger after a time in which nobody kept it.
+
+        Only `machines` that still run count for it; each is a start, target and processors x weight.
+        """
+        ledger, has = self, dict[str, float]()
+        for began, name, work in sorted(machines):
+            if began > ledger.at:
+                ledger = ledger.advanced(has, terms, began)
+            has[name] = has.get(name, 0.0) + work
+        return ledger.advanced(has, terms, now)
