@@ -337,6 +337,10 @@ class QueryClient:
         out, self._out = self._out, []
         return out
 
+    def is_echoed_in(self, data: bytes) -> bool:
+        """Return whether a datagram has the nonce of the last request. This is much faster than `receive`."""
+        return self._nonce.to_bytes(8).lstrip(b"\0") in data
+
     def receive(self, data: bytes, now: float) -> None:
         """Add the items in an answer.
 

@@ -149,6 +149,8 @@ class QuerySender:
         if not self._open or frame_error(data) is not None or unpack_header(data).type != Type.ANSWER:
             return False
         for query, progress in self._open.items():
+            if not query.is_echoed_in(data):
+                continue
             with suppress(Rejected):
                 query.receive(data, boot_seconds())
                 progress.set()
