@@ -12,10 +12,10 @@ from types import ModuleType
 
 from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet import problems
-from vacnet.accounting import sums
+from vacnet.accounting import report, sums
 from vacnet.api import answers, rules, space, why
 from vacnet.api import history as api_history
-from vacnet.cli import config, gossip, history, key, logs, pipe
+from vacnet.cli import accounting, config, gossip, key, logs, pipe
 from vacnet.cli import health as cli_health
 from vacnet.cli import peers as cli_peers
 from vacnet.cli.checks import support
@@ -31,7 +31,8 @@ SOURCES = (
     api_history,
     why,
     rules,
-    history,
+    accounting,
+    report,
     sums,
     cli_health,
     drain,
@@ -65,6 +66,7 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("history", "History"),
     ("history --space", "SpaceHistory"),
     ("accounting", "Accounted"),
+    ("accounting --space", "SpaceAccounted"),
     ("drain", "DrainState"),
     ("undrain", "DrainState"),
     ("drain --factory A,B", "HostResults"),

@@ -9,7 +9,7 @@ could happen if the clock was fast.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from vacnet.accounting.sums import benchmarks
 from vacnet.api.history import AccountedMachine, AccountingOwner
@@ -26,6 +26,11 @@ def job_records(machines: Iterable[AccountedMachine], owner: AccountingOwner, ve
     """Return one message with a record for each machine."""
     records = ({**_fields(machine, owner), **_service_level(machine, owner, version)} for machine in machines)
     return _message(f"APEL-individual-job-message: {version}", records)
+
+
+def join(messages: Sequence[str]) -> str:
+    """Return one message with the records of one or more messages of the same version."""
+    return messages[0] + "".join(message.partition("\n")[2] for message in messages[1:])
 
 
 def sync_record(owner: AccountingOwner, year: int, month: int, jobs: int) -> str:

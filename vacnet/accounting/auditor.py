@@ -18,6 +18,12 @@ def records(machines: Iterable[AccountedMachine], owner: AccountingOwner) -> str
     return msgspec.json.encode([_record(machine, owner) for machine in machines]).decode() + "\n"
 
 
+def join(lists: Iterable[str]) -> str:
+    """Return one list with the records of several."""
+    joined = [one for text in lists for one in msgspec.json.decode(text, type=list[msgspec.Raw])]
+    return msgspec.json.encode(joined).decode() + "\n"
+
+
 def _record(machine: AccountedMachine, owner: AccountingOwner) -> dict[str, object]:
     seconds, end = round(machine.wall_seconds), round(machine.ended)
     meta = {

@@ -11,7 +11,7 @@ from __future__ import annotations
 import os
 import secrets
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -34,6 +34,8 @@ class FileFormat(NamedTuple):
     service: str
     """The recipient. All format versions of a service share this name, so switching resends no records."""
     encode: Callable[[Iterable[AccountedMachine], AccountingOwner], str]
+    join: Callable[[Sequence[str]], str]
+    """Returns one file with the records of several."""
     path: Callable[[str], str]
     """Returns the path in the spool directory for a file's name."""
     sync: bool = False
@@ -45,11 +47,11 @@ def _dirq(name: str) -> str:
 
 
 FILE_FORMATS: Mapping[AccountingFormat, FileFormat] = {
-    AccountingFormat.APEL: FileFormat("apel", apel.job_records, _dirq, sync=True),
+    AccountingFormat.APEL: FileFormat("apel", apel.job_records, apel.join, _dirq, sync=True),
     AccountingFormat.APEL_04: FileFormat(
-        "apel", partial(apel.job_records, version=apel.V04), _dirq, sync=True
+        "apel", partial(apel.job_records, version=apel.V04), apel.join, _dirq, sync=True
     ),
-    AccountingFormat.AUDITOR: FileFormat("auditor", auditor.records, "vacnet-{}.json".format),
+    AccountingFormat.AUDITOR: FileFormat("auditor", auditor.records, auditor.join, "vacnet-{}.json".format),
 }
 
 

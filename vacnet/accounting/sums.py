@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
+from vacnet.api.accounting import Batch, Usage
 from vacnet.api.history import AccountedMachine, AccountingOwner
 
 
@@ -25,13 +26,16 @@ KEYS: Mapping[str, Callable[[AccountedMachine], str]] = {
 }
 """What machines can be grouped by. Months are in UTC, like in accounting services."""
 
+ALL = "all"
+"""The name of the total of all rows."""
+
 FORMULA_PREFIXES = ("=", "+", "-", "@", "\t", "\r")
 """Spreadsheets treat text that starts with one of these as a formula."""
 
 DEFAULT_SCORES: Mapping[str, float] = {"HEPscore23": 1.0}
 
 
-def benchmarks(machine: AccountedMachine, owner: AccountingOwner) -> Mapping[str, float]:
+def benchmarks(machine: AccountedMachine | Batch, owner: AccountingOwner) -> Mapping[str, float]:
     """Return the scores of one processor by benchmark: the machine's own, then the factory's current one.
 
     Every record needs a score: APEL rejects a whole file if a record has none, and AUDITOR's plugin for APEL
@@ -55,19 +59,24 @@ class Sum(msgspec.Struct, kw_only=True):
     """Wall time times processors."""
     cpu_seconds: float = 0.0
     score_seconds: float = 0.0
-    """Processor time times the benchmark score of a processor; 0 if `benchmark` is not set."""
+    """Processor time times the benchmark score of a processor; without `benchmark` or `--space`, 0."""
 
-    def add(self, machine: AccountedMachine) -> None:
-        processor_seconds = machine.wall_seconds * machine.processors
-        self.machines += 1
-        self.wall_seconds += machine.wall_seconds
-        self.processor_seconds += processor_seconds
-        self.cpu_seconds += machine.cpu_seconds
-        self.score_seconds += processor_seconds * machine.benchmark_per_processor
 
-    def join(self, other: Sum) -> None:
-        for field in self.__struct_fields__[1:]:
-            setattr(self, field, getattr(self, field) + getattr(other, field))
+def add_machine(total: Sum | Usage, machine: AccountedMachine | Batch) -> None:
+    processor_seconds = machine.wall_seconds * machine.processors
+    total.machines += machine.machines if isinstance(machine, Batch) else 1
+    total.wall_seconds += machine.wall_seconds
+    total.processor_seconds += processor_seconds
+    total.cpu_seconds += machine.cpu_seconds
+    total.score_seconds += processor_seconds * machine.benchmark_per_processor
+
+
+def add_figures(total: Sum | Usage, other: Sum | Usage) -> None:
+    total.machines += other.machines
+    total.wall_seconds += other.wall_seconds
+    total.processor_seconds += other.processor_seconds
+    total.cpu_seconds += other.cpu_seconds
+    total.score_seconds += other.score_seconds
 
 
 def sums(machines: Iterable[AccountedMachine], by: str) -> list[Sum]:
@@ -77,16 +86,19 @@ def sums(machines: Iterable[AccountedMachine], by: str) -> list[Sum]:
         name = key(machine)
         if name not in found:
             found[name] = Sum(name=name)
-        found[name].add(machine)
+        add_machine(found[name], machine)
     return [found[name] for name in sorted(found)]
 
 
-def as_csv(rows: Sequence[msgspec.Struct], kind: type[msgspec.Struct]) -> str:
-    """Return rows as CSV, with the names of the fields as a header. No text can act as a formula."""
+def as_csv(rows: Sequence[msgspec.Struct], kind: type[msgspec.Struct], **same: object) -> str:
+    """Return rows as CSV, with the names of the fields as a header. No text can act as a formula.
+
+    `same` gives further columns, which have one value in all rows.
+    """
     file = io.StringIO()
     writer = csv.writer(file, lineterminator="\n")
-    writer.writerow(kind.__struct_fields__)
-    writer.writerows([_escape_formula(getattr(row, name)) for name in kind.__struct_fields__] for row in rows)
+    writer.writerow((*kind.__struct_fields__, *same))
+    writer.writerows(map(_escape_formula, (*msgspec.structs.astuple(row), *same.values())) for row in rows)
     return file.getvalue()
 
 

@@ -21,6 +21,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
+from vacnet.api.accounting import ASKING_SECONDS, SpaceAccounting
 from vacnet.api.answers import (
     SCHEMA,
     Accounting,
@@ -146,11 +147,19 @@ class Client:
         apart = {"hours": int(hours), "factories": int(factories)}
         return self._get("/v1/space/history", SpaceHistory, since=since, until=until, **apart)
 
-    def accounting(self, since: int, until: int) -> Iterator[Accounting]:
+    def space_accounting(self, since: int, until: int, *, months: bool) -> SpaceAccounting:
+        """Return what the machines of all factories used, with `months` kept apart or added up."""
+        path = _with_query("/v1/space/accounting", {"since": since, "until": until, "months": int(months)})
+        return Client(self.socket_path, self.timeout_seconds + ASKING_SECONDS).ask(
+            path, None, SpaceAccounting
+        )
+
+    def accounting(self, since: int, until: int, factory: str = "") -> Iterator[Accounting]:
         """Yield the machines that ended between two times (Unix seconds), in several answers if necessary."""
+        path = f"/v1/factories/{quote(factory, safe='')}/accounting" if factory else "/v1/accounting"
         after, more = 0, True
         while more:
-            answer = self._get("/v1/accounting", Accounting, after=after, since=since, until=until)
+            answer = self._get(path, Accounting, after=after, since=since, until=until)
             yield answer
             more = bool(answer.machines)
             after = answer.machines[-1].serial if more else after

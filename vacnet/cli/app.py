@@ -122,7 +122,7 @@ COMMANDS = {
     ),
     "history": ("history:history", "Summarise how this factory's machines ended, and how long they ran."),
     "accounting": (
-        "history:accounting",
+        "accounting:accounting",
         "Show machine resource usage, or export it for spreadsheets, APEL and AUDITOR.",
     ),
     "why": ("why:why", "Explain why a factory is or is not starting machines, and what would help."),

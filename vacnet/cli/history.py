@@ -1,30 +1,23 @@
-"""Commands about ended machines: `vacnet history` counts them, `vacnet accounting` adds up their usage."""
+"""`vacnet history`: counts ended machines, or draws processors over time."""
 
 from __future__ import annotations
 
 import math
-import os
 import time
 from pathlib import Path
 from typing import Annotated, Literal
 
 import msgspec
 
-from vacnet.accounting.spool import FILE_FORMATS, FILE_MACHINES_MAX, new_name, publish, write
-from vacnet.accounting.sums import Sum, as_csv, sums
-from vacnet.api.answers import HISTORY_SECONDS_MAX, SCHEMA, TimelineState
+from vacnet.api.answers import HISTORY_SECONDS_MAX, TimelineState
 from vacnet.api.client import Client, ClientError
-from vacnet.api.history import AccountedMachine, AccountingOwner
 from vacnet.api.timeline import OTHERS, Point, Timeline
 from vacnet.cli import output
 from vacnet.cli.app import LOCAL, TARGET, FactoryOptions
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.lists import space_history, unknown_target
-from vacnet.config.sections import AccountingFormat
-from vacnet.console.accounting import accounting_view
 from vacnet.console.history import HOUR, history_view
 from vacnet.exits import Exit
-from vacnet.quantities import plural
 
 By = Literal["target", "hour", "day", "outcome", "code", "kind", "factory"]
 
@@ -95,13 +88,13 @@ def _count(
             counted = space_history(client, begin, end, by, json=options.json)
         else:
             counted = client.history(int(begin))
-    _check_targets(target, {tally.target for tally in counted.tallies}, client)
+    check_targets(target, {tally.target for tally in counted.tallies}, client)
     chosen = (one for one in counted.tallies if one.hour < end and (not target or one.target in target))
     answer = msgspec.structs.replace(counted, tallies=tuple(chosen))
     output.print_table(answer, lambda state: history_view(state, time.time(), by, begin, end), options)
 
 
-def _check_targets(names: tuple[str, ...], recorded: set[str], client: Client) -> None:
+def check_targets(names: tuple[str, ...], recorded: set[str], client: Client) -> None:
     """Raise CommandError for a target that is neither among the recorded ones nor known to the factory."""
     if recorded.issuperset(names):
         return
@@ -161,7 +154,7 @@ def _plot(
         space, timeline = client.space(), _timeline(client, period, points)
     palette = colours.palette_of(space.targets, timeline, colours.depth_of(console))
     if targets:
-        _check_targets(targets, {name for one in timeline.points if one for name in one.by_target}, client)
+        check_targets(targets, {name for one in timeline.points if one for name in one.by_target}, client)
         timeline = msgspec.structs.replace(
             timeline, points=tuple(point and _with_only(targets, point) for point in timeline.points)
         )
@@ -190,108 +183,3 @@ def _with_only(targets: tuple[str, ...], point: Point) -> Point:
     named = {name: used for name, used in point.by_target.items() if name in targets}
     others = sum(used for name, used in point.by_target.items() if name not in targets)
     return msgspec.structs.replace(point, by_target=named | {OTHERS: round(others, 3)})
-
-
-# --- accounting ---------------------------------------------------------------------------------------
-
-SumBy = Literal["target", "group", "month", "machine"]
-Format = Literal["table", "csv", "json", "apel", "apel-0.4", "auditor"]
-RECORD_FORMATS = frozenset(AccountingFormat)
-
-
-class Accounted(msgspec.Struct, frozen=True, kw_only=True):
-    """Usage by machines that ran and ended between two times."""
-
-    schema: int = SCHEMA
-    owner: AccountingOwner
-    since: float
-    """Unix time, like `until`."""
-    until: float
-    sums: tuple[Sum, ...]
-    """Per target, group, month or machine, depending on `--by`."""
-    machines: tuple[AccountedMachine, ...] = ()
-    """With `--by machine`: each of them."""
-
-
-def accounting(
-    *target: Annotated[str, TARGET],
-    since: str = "30d",
-    until: str = "",
-    by: SumBy = "target",
-    format: Format = "table",  # noqa: A002 (the name of the option)
-    spool: Path | None = None,
-    options: FactoryOptions = LOCAL,
-) -> None:
-    """Show machine resource usage, or export it for spreadsheets, APEL and AUDITOR.
-
-    It counts machines that ended between --since and --until, each with everything
-    that it used. A factory with a `spool` in [accounting] writes files for APEL or
-    AUDITOR by itself every hour; this command can write them again.
-
-    Example: vacnet accounting --since 2026-11-01 --until 2026-12-01 --by group
-
-    Example: vacnet accounting --by machine --format csv > machines.csv
-
-    Args:
-        target: Count only these targets.
-        since: Count from this time: yesterday, 2026-11-01, or 30d for thirty days ago [default: 30d].
-        until: Count up to this time; default: now.
-        by: What each row stands for. `group` is the VOMS group of the target, months are in UTC.
-        format: `csv` for spreadsheets; `apel` (job records 0.3), `apel-0.4` and `auditor` list each machine.
-        spool: Write the records for APEL or AUDITOR into this directory, instead of printing them.
-        options: Whom to ask and how to print.
-    """
-    begin = output.time_option("--since", since)
-    end = output.time_option("--until", until) if until else time.time()
-    client = output.client_for(options, ANSWER_SECONDS)
-    with output.WaitingLine("adding up resource usage"):
-        owner, machines = _machines(client, begin, end, target)
-    if format in RECORD_FORMATS:
-        _write_records(machines, owner, AccountingFormat(format), spool)
-        return
-    if spool is not None:
-        raise UsageError("usage.needs-option", "--spool needs --format apel, apel-0.4 or auditor")
-    each, totals = (machines if by == "machine" else []), sums(machines, by)
-    if format == "csv":
-        print(as_csv(each, AccountedMachine) if by == "machine" else as_csv(totals, Sum), end="")
-    elif format == "json" or options.json:
-        answer = Accounted(owner=owner, since=begin, until=end, sums=tuple(totals), machines=tuple(each))
-        output.print_json(answer)
-    else:
-        output.print_view(accounting_view(owner.factory, begin, end, totals, by), options)
-
-
-def _machines(
-    client: Client, begin: float, end: float, targets: tuple[str, ...]
-) -> tuple[AccountingOwner, list[AccountedMachine]]:
-    """Return the owner of the accounts, and the machines of these targets, or of all if none is named."""
-    # Round up, to include machines that ended within the current second.
-    answers = list(client.accounting(int(begin), math.ceil(end)))
-    machines = [machine for answer in answers for machine in answer.machines]
-    _check_targets(targets, {machine.target for machine in machines}, client)
-    return answers[0].owner, [one for one in machines if not targets or one.target in targets]
-
-
-def _write_records(
-    machines: list[AccountedMachine], owner: AccountingOwner, format_: AccountingFormat, spool: Path | None
-) -> None:
-    """Print all records or, with a spool directory, write them to as many files as the service needs."""
-    file_format = FILE_FORMATS[format_]
-    if spool is None:
-        print(file_format.encode(machines, owner), end="")
-        return
-    if not machines:
-        print("no machines ended in this period, so no file was written")
-        return
-    waiting = spool / f".vacnet-{os.getpid()}"
-    starts = range(0, len(machines), FILE_MACHINES_MAX)
-    try:
-        for start in starts:
-            name = new_name()
-            write(waiting, name, file_format.encode(machines[start : start + FILE_MACHINES_MAX], owner))
-            publish(waiting / name, spool / file_format.path(name))
-        waiting.rmdir()
-    except OSError as error:
-        text = f"--spool {spool}: {error.strerror}"
-        raise CommandError("spool.unwritable", text, "choose another directory") from error
-    print(f"wrote records for {plural(len(machines), 'machine')} to {plural(len(starts), 'file')} in {spool}")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -34,9 +34,12 @@ NOTHING_ENDED = (
 NOT_COUNTED: Mapping[str, str] = {
     "remote.too-old": "too old to say",
     "remote.silent": "silent",
+    "remote.departed": "departed",
+    "remote.unheard": "in the peers file, but not heard from",
+    "remote.invalid": "impossible values",
     "remote.too-much": "too many counts; ask for a shorter time",
 }
-"""Why a factory's machines are missing from the history of a space, by the code of the problem."""
+"""Why a factory's machines are missing from the figures of a space, by the code of the problem."""
 NAMED_MAX = 10
 
 
@@ -114,13 +117,14 @@ def history_view(state: History, now: float, by: str, asked: float, until: float
     begins = ", when the record begins" if state.since > asked + LATE_START_SECONDS else ""
     end = min(state.time, until)
     ends = f", until {model.date_time(end)}" if end < state.time else ""
+    missing = not_counted(state.missing) if isinstance(state, SpaceHistory) else ()
     return View(
         facts=(
             model.title("history of", _whose(state)),
             cell(f"since {model.date_time(state.since)}{begins}{ends}"),
             model.machine_count(ended, " ended"),
         ),
-        warnings=(*model.staleness(state.factory, state.time, now), *_not_counted(state)),
+        warnings=(*model.staleness(state.factory, state.time, now), *map(model.warning, missing)),
         tables=(
             Table(
                 columns=(Column(key="name", title=dimension.title), *dimension.columns),
@@ -132,21 +136,30 @@ def history_view(state: History, now: float, by: str, asked: float, until: float
 
 
 def _whose(state: History) -> str:
-    if not isinstance(state, SpaceHistory):
-        return state.factory
-    of = f"{state.counted} of " if state.missing else ""
-    return of + quantities.plural(state.counted + len(state.missing), "factory")
+    return (
+        factories_counted(state.counted, state.missing) if isinstance(state, SpaceHistory) else state.factory
+    )
 
 
-def _not_counted(state: History) -> Iterator[Cell]:
-    """Yield which factories are missing from the history of a space, with a line for each reason."""
+def factories_counted(counted: int, missing: Mapping[str, str]) -> str:
+    """Return `3 factories`, or `2 of 3 factories`."""
+    of = f"{counted} of " if missing else ""
+    return of + quantities.plural(counted + len(missing), "factory")
+
+
+def not_counted(missing: Mapping[str, str]) -> Iterator[str]:
+    """Yield which factories are missing from the figures of a space, with a line for each reason."""
     names: dict[str, list[str]] = {}
-    for name, code in state.missing.items() if isinstance(state, SpaceHistory) else ():
+    for name, code in missing.items():
         names.setdefault(NOT_COUNTED.get(code, "no answer"), []).append(name)
     for reason, some in sorted(names.items()):
-        more = f" and {len(some) - NAMED_MAX} more (see --json)" if len(some) > NAMED_MAX else ""
-        named = ", ".join(sorted(some, key=natural_key)[:NAMED_MAX])
-        yield model.warning(f"not counted ({reason}): {named}{more}")
+        yield f"not counted ({reason}): {first_names(some)}"
+
+
+def first_names(names: Collection[str]) -> str:
+    """Return the first few names, and how many more there are."""
+    more = f" and {len(names) - NAMED_MAX} more (see --json)" if len(names) > NAMED_MAX else ""
+    return ", ".join(sorted(names, key=natural_key)[:NAMED_MAX]) + more
 
 
 def _rows(state: History, dimension: Dimension, now: float, end: float) -> Iterator[Row]:

@@ -30,6 +30,7 @@ from vacnet.accounting.spool import (
     publish,
     write,
 )
+from vacnet.accounting.usage import ROUNDING_SECONDS
 from vacnet.api.history import AccountedMachine, AccountingOwner
 from vacnet.config.model import Settings
 from vacnet.problems import Problem
@@ -149,10 +150,8 @@ class _Export:
     async def _write_sync_records(self, last: int) -> None:
         """Write how many records there should be for yesterday's month and the month before."""
         for begin, end in _months(datetime.now(UTC) - timedelta(days=1)):
-            # Ends are rounded to seconds, so half a second before midnight belongs to the next month.
-            count = partial(
-                count_accounted, last=last, since=begin.timestamp() - 0.5, until=end.timestamp() - 0.5
-            )
+            since, until = begin.timestamp() - ROUNDING_SECONDS, end.timestamp() - ROUNDING_SECONDS
+            count = partial(count_accounted, last=last, since=since, until=until)
             if jobs := await self._read(count):
                 name = await self._write(apel.sync_record(self._owner, begin.year, begin.month, jobs))
                 await self._publish(self._spool, name)

@@ -56,6 +56,7 @@ from vacnet.factory.metrics_server import MetricsServer
 from vacnet.factory.past.recorder import Recorder
 from vacnet.factory.past.snapshots import Snapshots
 from vacnet.factory.peers import OwnAddresses, Resolver
+from vacnet.factory.queries.own_accounting import OwnAccounting
 from vacnet.factory.queries.remote import CONFIG, SOCKET, QueryResponder, RemoteFactories
 from vacnet.factory.queries.space_troubles import SpaceTroubles
 from vacnet.factory.queues import QueueAsker
@@ -218,17 +219,7 @@ class Factory:
         self._conditions = ConditionWatch(
             self._agent, self._warnings, self._record, state, report, self._notify
         )
-        responder = QueryResponder(
-            agent=lambda: self._agent,
-            manager=self._manager,
-            record=self._record,
-            warnings=self._all_warnings,
-            conditions=self._conditions.check,
-            paths={CONFIG: str(config), SOCKET: self.settings.control.socket},
-            counters=self._counters,
-            feed=self._feed,
-            started_at=self._started_at,
-        )
+        responder = self._responder(config)
         self._loop = EventLoop(
             ObservedAgent(self._agent, self._counts.decisions.observe),
             boot_seconds,
@@ -380,6 +371,20 @@ class Factory:
         self._targets_changed()
         self._apply_orders()
         self._warnings.replace(Topic.OVERRIDE, overrides_in_force(self.settings))
+
+    def _responder(self, config: Path) -> QueryResponder:
+        return QueryResponder(
+            agent=lambda: self._agent,
+            manager=self._manager,
+            record=self._record,
+            accounting=OwnAccounting(self._record, lambda: self.settings, self._targets.all),
+            warnings=self._all_warnings,
+            conditions=self._conditions.check,
+            paths={CONFIG: str(config), SOCKET: self.settings.control.socket},
+            counters=self._counters,
+            feed=self._feed,
+            started_at=self._started_at,
+        )
 
     def _use_settings_problems(self, problems: tuple[FileProblem, ...]) -> None:
         self._targets.bad_settings = problems

@@ -77,6 +77,8 @@ class Topic(enum.IntEnum):
     """A document: how the factory's machines have ended."""
     CONDITIONS = 6
     """A document: the words for the conditions in its row."""
+    ACCOUNTING = 7
+    """A document, only under a member key: what the factory's machines have used."""
 
 
 class WireWindow(Struct, array_like=True, frozen=True, gc=False):

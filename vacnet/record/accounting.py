@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 import msgspec
 
+from vacnet.api.accounting import Batch
 from vacnet.api.history import AccountedMachine
 from vacnet.record.rows import Column, rows_as
 from vacnet.record.state import save_text, text
@@ -33,6 +34,18 @@ _SELECT = """
     FROM accounting
 """
 _WHERE = "WHERE rowid > :after AND ended_wall >= :since AND ended_wall < :until ORDER BY rowid LIMIT :limit"
+
+# Floats from 2**52 on are whole, so this rounds halves to even, like Python and unlike SQLite's round().
+_WHOLE = "({} + 4503599627370496.0 - 4503599627370496.0)".format
+_BATCHES = f"""
+    SELECT target, accounting_fqan, benchmark_name, benchmark_per_processor, processors,
+        CASE WHEN :months THEN strftime('%Y-%m', {_WHOLE("ended_wall")}, 'unixepoch') ELSE '' END AS month,
+        count(*) AS machines, sum({_WHOLE("wall_seconds")}) AS wall_seconds,
+        sum({_WHOLE("cpu_seconds")}) AS cpu_seconds
+    FROM accounting NOT INDEXED
+    WHERE rowid >= :start AND rowid < :stop AND ended_wall >= :since AND ended_wall < :until
+    GROUP BY 1, 2, 3, 4, 5, 6
+"""  # noqa: S608
 
 FAR_FUTURE = float(1 << 40)
 """A time (Unix seconds) after the end of any machine."""
@@ -68,6 +81,23 @@ def accounted_after(
     """Return machines with a serial above `after` that ended from `since` until `until` (Unix seconds)."""
     bounds = {"after": after, "since": since, "until": until, "limit": limit}
     return rows_as(AccountedMachine, connection.execute(f"{_SELECT} {_WHERE}", bounds))
+
+
+def serials_between(connection: sqlite3.Connection, since: float, until: float) -> range:
+    """Return serials that include all machines that ended from `since` until `until` (Unix seconds)."""
+    first, last = connection.execute(
+        "SELECT min(rowid), max(rowid) FROM accounting WHERE ended_wall >= ? AND ended_wall < ?",
+        (since, until),
+    ).fetchone()
+    return range(0) if first is None else range(first, last + 1)
+
+
+def batches(
+    connection: sqlite3.Connection, serials: range, since: float, until: float, *, months: bool
+) -> list[Batch]:
+    """Add up the machines with these serials that ended from `since` until `until` (Unix seconds)."""
+    bounds = {"start": serials.start, "stop": serials.stop, "since": since, "until": until, "months": months}
+    return rows_as(Batch, connection.execute(_BATCHES, bounds))
 
 
 def count_accounted(connection: sqlite3.Connection, last: int, since: float, until: float) -> int:

@@ -60,7 +60,7 @@ ASKED = {
 }
 """What is typed behind the words of a command."""
 ELSEWHERE = {"accounting", "history --space", "simulate", "gossip record", "gossip replay"}
-ELSEWHERE |= {"machines --space", "drain --factory A,B", "undrain --factory A,B"}
+ELSEWHERE |= {"accounting --space", "machines --space", "drain --factory A,B", "undrain --factory A,B"}
 """Which take long, or a whole factory: tests/unit/cli/test_simulate.py, tests/integration."""
 
 

@@ -19,6 +19,7 @@ import msgspec
 
 from vacnet import __version__
 from vacnet.agent.agent import Agent
+from vacnet.api.accounting import SpaceAccounting
 from vacnet.api.answers import (
     HISTORY_SECONDS_MAX,
     REMOTE_ENDED_MAX,
@@ -56,7 +57,9 @@ from vacnet.factory.host import boot_seconds
 from vacnet.factory.past.recorder import Recorder
 from vacnet.factory.past.snapshots import Snapshots
 from vacnet.factory.peers import OwnAddresses, Resolver
+from vacnet.factory.queries.own_accounting import OwnAccounting
 from vacnet.factory.queries.remote import RemoteFactories
+from vacnet.factory.queries.space_accounting import accounting_of, space_accounting
 from vacnet.factory.queries.space_history import Period
 from vacnet.factory.queries.space_troubles import SpaceTroubles
 from vacnet.factory.targets import TargetCatalog
@@ -246,6 +249,16 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             owner=accounting_owner(settings),
             machines=tuple(machines),
         )
+
+    async def accounting_of(self, factory: str, period: tuple[int, int], after: int) -> Accounting:
+        return await accounting_of(self._own_accounting(), self.remote, factory, period, after)
+
+    async def space_accounting(self, period: tuple[int, int], *, months: bool) -> SpaceAccounting:
+        factories = (await self.space()).factories
+        return await space_accounting(self._own_accounting(), self.remote, factories, period, months=months)
+
+    def _own_accounting(self) -> OwnAccounting:
+        return OwnAccounting(self.record, self.settings, self.targets.all)
 
     async def health(self) -> Health:
         settings, now = self.settings(), boot_seconds()

@@ -211,9 +211,7 @@ class ControlServer:
             ),
             "/v1/history": lambda request: answers.history(_number(request, "since", 0, 1 << 40)),
             "/v1/accounting": lambda request: answers.accounting(
-                _number(request, "after", 0, 1 << 62),
-                _number(request, "since", 0, 1 << 40),
-                _number(request, "until", 1 << 40, 1 << 40),
+                _number(request, "after", 0, 1 << 62), *_period(request)
             ),
             "/v1/health": lambda _request: answers.health(),
             "/v1/targets/{target}/why": lambda request: answers.why(request.match_info["target"]),
@@ -249,12 +247,14 @@ class ControlServer:
             "/v1/space/machines": lambda request: answers.space_machines(
                 _number(request, "ended", 0, ENDED_MAX)
             ),
+            "/v1/factories/{factory}/accounting": lambda request: answers.accounting_of(
+                request.match_info["factory"], _period(request), _number(request, "after", 0, 1 << 62)
+            ),
+            "/v1/space/accounting": lambda request: answers.space_accounting(
+                _period(request), months=bool(_number(request, "months", 0, 1))
+            ),
             "/v1/space/history": lambda request: answers.space_history(
-                Period(
-                    _number(request, "since", 0, 1 << 40),
-                    _number(request, "until", 1 << 40, 1 << 40),
-                    hours=bool(_number(request, "hours", 0, 1)),
-                ),
+                Period(*_period(request), hours=bool(_number(request, "hours", 0, 1))),
                 by_factory=bool(_number(request, "factories", 0, 1)),
             ),
         }
@@ -389,6 +389,10 @@ def _client_user(request: web.Request, named: str) -> str:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
         return f"uid {uid}"
+
+
+def _period(request: web.Request) -> tuple[int, int]:
+    return _number(request, "since", 0, 1 << 40), _number(request, "until", 1 << 40, 1 << 40)
 
 
 def _number(request: web.Request, name: str, default: int, most: int) -> int:

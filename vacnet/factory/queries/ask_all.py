@@ -19,7 +19,10 @@ _Answer = TypeVar("_Answer")
 
 
 async def ask_all(
-    names: Iterable[str], ask: Callable[[str], Awaitable[_Answer]], take: Callable[[str, _Answer], bool]
+    names: Iterable[str],
+    ask: Callable[[str], Awaitable[_Answer]],
+    take: Callable[[str, _Answer], bool],
+    seconds: float | None = None,
 ) -> dict[str, str]:
     """Pass each answer to `take`, which returns False if it has no room; return why others are missing."""
     missing = dict.fromkeys(names, NO_ANSWER)
@@ -38,6 +41,6 @@ async def ask_all(
                 missing[name] = TOO_MUCH
 
     with suppress(TimeoutError):
-        async with asyncio.timeout(LIMIT_SECONDS):
+        async with asyncio.timeout(seconds or LIMIT_SECONDS):
             await asyncio.gather(*(ask_in_turn() for _ in range(ASKED_AT_ONCE)))
     return missing

@@ -1,4 +1,4 @@
-"""Answers to other factories that are too long for a datagram: `why` and `history`.
+"""Answers to other factories that are too long for a datagram, such as `why` and `history`.
 
 Such a document is JSON, compressed and cut into details (`protocol/SPEC.md`). It is made once and kept,
 so that all its pieces are of the same moment.

@@ -39,6 +39,7 @@ from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
 from vacnet.factory.queries.ask_all import NO_ANSWER, ask_all
 from vacnet.factory.queries.documents import PIECES_MAX, SUBJECT, Documents, unpack
+from vacnet.factory.queries.own_accounting import OwnAccounting
 from vacnet.factory.queries.space_history import Period, own_history, parse_period, space_history
 from vacnet.gossip.constants import ROWS_MAX, TARGET_NAME_BYTES_MAX
 from vacnet.gossip.liveness import Liveness
@@ -46,7 +47,7 @@ from vacnet.gossip.messages import Address, Topic, Type
 from vacnet.gossip.observer import QueryClient
 from vacnet.gossip.protocol import Gossip
 from vacnet.gossip.rows import Detail, MachineItem, PendingQuery, QueryResult
-from vacnet.gossip.security import Key, Rejected, frame_error, unpack_header
+from vacnet.gossip.security import Key, Rejected, Role, frame_error, unpack_header
 from vacnet.gossip.table import Member
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
@@ -191,15 +192,17 @@ class QuerySender:
         await self._run(query, len((SOCKET, CONFIG)), PATIENCE_SECONDS)
         return {detail.name: detail.value for detail in query.details}
 
-    async def read_document(self, key: Key, address: Address, topic: Topic, subject: str) -> list[Detail]:
+    async def read_document(
+        self, key: Key, address: Address, topic: Topic, subject: str, patience_seconds: float
+    ) -> list[Detail]:
         """Return the pieces of a document; none if the factory does not know the topic.
 
         Raises:
-            TimeoutError: the factory sent nothing new for `PATIENCE_SECONDS`.
+            TimeoutError: the factory sent nothing new for `patience_seconds`.
         """
         query = QueryClient(key, topic, address, SystemRandom(), boot_seconds())
         query.after = SUBJECT + subject
-        await self._run(query, PIECES_MAX, PATIENCE_SECONDS)
+        await self._run(query, PIECES_MAX, patience_seconds)
         return query.details
 
     async def _run(self, query: QueryClient, most: int, patience_seconds: float) -> None:
@@ -255,13 +258,14 @@ class RemoteFactories(QuerySender):
         return await self._ask(
             member,
             lambda key, address: self.read_machines(key, address, ended, PATIENCE_SECONDS, member.name),
+            PATIENCE_SECONDS,
         )
 
     async def why(self, member: Member, target: str) -> WhyState:
         """Return what a factory's decision on a target is based on; raise RefusedError if it does not say."""
         why = None
         if len(target.encode(errors="replace")) <= TARGET_NAME_BYTES_MAX and target.isprintable():
-            why = await self._document(member, Topic.WHY, target, Why | None)
+            why = await self.document(member, Topic.WHY, target, Why | None)
         if why is None:
             text = f"{member.name} has no target {target!r}"
             remedy = "`vacnet targets` on its host lists its targets, and those that cannot be used"
@@ -270,19 +274,19 @@ class RemoteFactories(QuerySender):
 
     async def conditions(self, member: Member) -> Sequence[ReportedCondition]:
         """Return what is wrong with a factory; raise RefusedError if it does not say."""
-        found: list[ReportedCondition] = await self._document(
+        found: list[ReportedCondition] = await self.document(
             member, Topic.CONDITIONS, "", list[ReportedCondition]
         )
         return found[:CONDITIONS_MAX]
 
     async def history(self, record: Record, period: Period, *, by_factory: bool) -> SpaceHistory:
         """Return how machines ended here, according to `record`, and on all other live factories."""
-        live, silent = self._others()
+        live, silent = self.others()
         own = await own_history(record, self._gossip().table.me.name, period, time.time())
         history = await space_history(
             own,
             live,
-            lambda name: self._document(live[name], Topic.HISTORY, str(period), History),
+            lambda name: self.document(live[name], Topic.HISTORY, str(period), History),
             period,
             by_factory=by_factory,
         )
@@ -290,7 +294,7 @@ class RemoteFactories(QuerySender):
 
     async def space_machines(self, own: Machines, ended: int, named: str = "") -> SpaceMachines:
         """Return our machines and those of all other live factories; with `named`, only that name or id."""
-        (live, silent), machines, began = self._others(), list(own.machines), boot_seconds()
+        (live, silent), machines, began = self.others(), list(own.machines), boot_seconds()
 
         def take(_name: str, answer: Machines) -> bool:
             found = [one for one in answer.machines if not named or one.is_called(named)]
@@ -316,7 +320,7 @@ class RemoteFactories(QuerySender):
         address, details = member.address[0], {}
         with suppress(RefusedError):  # its host may still be reached, and have it in a usual place
             if member.liveness(boot_seconds()) is Liveness.LIVE:
-                details = await self._ask(member, self.read_paths)
+                details = await self._ask(member, self.read_paths, PATIENCE_SECONDS)
         beside = (one.name for one in table.others() if one.address and one.address[0] == address)
         return Route(
             factory=member.name,
@@ -326,15 +330,25 @@ class RemoteFactories(QuerySender):
             config=details.get(CONFIG, ""),
         )
 
-    def _others(self) -> tuple[dict[str, Member], dict[str, str]]:
+    def others(self) -> tuple[dict[str, Member], dict[str, str]]:
         """Return the live factories, and the silent ones with the code that says why they are not asked."""
         others, now = self._gossip().table.others(), boot_seconds()
         live = {one.name: one for one in others if one.liveness(now) is Liveness.LIVE}
         return live, {one.name: "remote.silent" for one in others if one.liveness(now) is Liveness.SILENT}
 
-    async def _document(self, member: Member, topic: Topic, subject: str, kind: Any) -> Any:
+    async def document(
+        self,
+        member: Member,
+        topic: Topic,
+        subject: str,
+        kind: Any,
+        patience_seconds: float = PATIENCE_SECONDS,
+    ) -> Any:
+        """Return a factory's document as a value of type `kind`; raise RefusedError if it gives none."""
         pieces = await self._ask(
-            member, lambda key, address: self.read_document(key, address, topic, subject)
+            member,
+            lambda key, address: self.read_document(key, address, topic, subject, patience_seconds),
+            patience_seconds,
         )
         if not pieces:
             text = f"{member.name} is too old to say: it runs vacnet {member.row.software_version}"
@@ -346,7 +360,9 @@ class RemoteFactories(QuerySender):
             text = f"the answer of {member.name} is incomplete or cannot be read"
             raise RefusedError(HTTPStatus.GATEWAY_TIMEOUT, "remote.incomplete", text, "try again") from None
 
-    async def _ask(self, member: Member, read: Callable[[Key, Address], Awaitable[_Answer]]) -> _Answer:
+    async def _ask(
+        self, member: Member, read: Callable[[Key, Address], Awaitable[_Answer]], patience_seconds: float
+    ) -> _Answer:
         key = self._gossip().keys.sealing
         if key is None:
             text = "this factory has no member key, so it cannot query other factories"
@@ -358,7 +374,7 @@ class RemoteFactories(QuerySender):
             return await read(key, member.address)
         except TimeoutError:
             now = boot_seconds()
-            text = f"{member.name} did not answer within {PATIENCE_SECONDS:g} s"
+            text = f"{member.name} did not answer within {patience_seconds:g} s"
             advice = _ADVICE[member.liveness(now)].format(ago=duration(member.silence(now)))
             raise RefusedError(HTTPStatus.GATEWAY_TIMEOUT, NO_ANSWER, text, advice) from None
 
@@ -372,6 +388,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
     agent: Callable[[], Agent]
     manager: MachineManager
     record: Record
+    accounting: OwnAccounting
     warnings: Callable[[], Iterable[str]]
     conditions: Callable[[float], Sequence[ReportedCondition]]
     counters: Callable[[], dict[str, int]]
@@ -386,6 +403,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
             Topic.WHY: Documents(self._why),
             Topic.HISTORY: Documents(self._history),
             Topic.CONDITIONS: Documents(self._conditions),
+            Topic.ACCOUNTING: Documents(self.accounting.document),
         }
 
     def gather(self, effect: GatherAnswer) -> None:
@@ -407,6 +425,9 @@ class QueryResponder(msgspec.Struct, kw_only=True):
             Topic.DETAILS: self._details,
             **{topic: documents.page for topic, documents in self._documents.items()},
         }
+        key = self.agent().gossip.keys.find(query.key_id)
+        if key is None or key.role is not Role.MEMBER:
+            del topics[Topic.ACCOUNTING]  # it has every machine that ever ran, and is costly to read
         gather = topics.get(query.topic)
         self.feed(QuestionAnswered(query, await gather(query.after) if gather else QueryResult()))
 
