@@ -69,8 +69,8 @@ def simulate(
     Example: vacnet simulate --from-live --set targets.X.target_share=30
 
     Args:
-        scenario: A TOML file, or a scenario that comes with vacnet: `jobs`, `queue-empties`, `rough`,
-            `shares` or `workers`.
+        scenario: A TOML file, or a scenario that comes with vacnet: `jobs`, `month`, `queue-empties`,
+            `rough`, `shares` or `workers`.
         from_live: Use the factories, targets and shares of the running space instead of a scenario.
         changes: Change a setting of the site, as in targets.lhcb.target_share=30; may be repeated.
         add_factories: Add this many factories, of the most common kind.

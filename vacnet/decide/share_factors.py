@@ -89,7 +89,7 @@ def factors(balances: Mapping[str, Balance], terms: Terms, capacity: float) -> d
     total = sum(balances[name].had for name in parts)
     if total <= 0:
         return {}
-    units = [(balances[name], FULL_LAG * part * max(capacity, total)) for name, part in parts.items()]
+    units = [(balances[name], FULL_LAG * part * max(capacity, total) or 1.0) for name, part in parts.items()]
 
     def lags(scale: float) -> list[float]:
         return [max(-1.0, min(1.0, (one.promised - scale * one.had) / unit)) for one, unit in units]

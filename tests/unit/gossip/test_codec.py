@@ -57,7 +57,14 @@ ROWS = st.builds(
     claim=st.integers(-2, 63),
     hold=HOLDS,
     use=st.none()
-    | st.builds(PastUse, STEPS, STEPS.map(lambda step: -step), st.floats(0.0, NOW), st.integers(1, 10**7)),
+    | st.builds(
+        PastUse,
+        STEPS,
+        STEPS.map(lambda step: -step),
+        st.floats(0.0, NOW),
+        st.integers(1, 10**7),
+        st.booleans(),
+    ),
     claim_at=TIMES,
     message_code=st.integers(0, 999),
     message_at=TIMES,

@@ -1,0 +1,38 @@
+"""What factories and observers show of shares with memory."""
+
+import pytest
+
+from tests import wording
+from tests.simulation.test_share_memory import make_old, one_is_late
+from tests.support.answer_builders import NOW, drawn, make_view
+from tests.unit.console.test_console_queues import observed, targets, why
+from vacnet.console.targets import targets_view
+from vacnet.console.why import proof
+from vacnet.console.why_answer import answer
+from vacnet.view.space import view_of
+
+
+def table(run):
+    view = view_of(run.nodes[0].agent, run.clock.now)
+    return drawn(targets_view(make_view(view.factories, view.targets, processors=view.processors), NOW), 120)
+
+
+def test_what_a_target_has_had_is_shown_beside_what_it_was_promised():
+    run = one_is_late().until(600)
+    seen, late = observed(run)["late"], targets(run)["late"]
+    assert late.past.had < 0.4 < late.past.promised == pytest.approx(0.5)
+    assert (seen.past.had, seen.past.factor) == (pytest.approx(late.past.had, abs=0.01), 3)
+    assert late.due == seen.due > 18
+    wording.check([table(run), answer(why(run, "late"), 100), proof(why(run, "steady"), 100)])
+
+
+def test_a_target_without_work_takes_nothing_more_from_what_others_are_due():
+    found = targets(one_is_late().until(300))
+    assert (found["late"].past.factor, found["steady"].due) == (3, 12)
+
+
+def test_plain_shares_are_announced_while_a_factory_is_too_old(monkeypatch):
+    run = one_is_late()
+    make_old(run, monkeypatch)
+    assert not why(run.until(100), "late").past.is_used
+    wording.check([table(run), answer(why(run, "late"), 100)])
