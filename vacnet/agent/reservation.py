@@ -58,7 +58,7 @@ class KeepRoom(msgspec.Struct, frozen=True):
             contenders=tuple(
                 one.contender(one.space.status.processors_awaited * settings.weight)
                 for one in self.capacity.targets.values()
-                if one.may_have_work or (one is target and one.has_share)
+                if _counts_as_rival(one) or (one is target and one.has_share)
             ),
             capacity=self.space_capacity,
             size=target.definition.min_processors * settings.weight,
@@ -114,3 +114,8 @@ class KeepRoom(msgspec.Struct, frozen=True):
             others_first=others_first,
             factories=self.factories,
         )
+
+
+def _counts_as_rival(target: ScheduledTarget) -> bool:
+    """Return whether a target lessens what others are due. One that fell behind for lack of work does not."""
+    return target.may_have_work and not (target.is_behind and target.space.status.needs_probe)
