@@ -67,7 +67,8 @@ class ShareMemory(msgspec.Struct):
         if self.half_life_seconds and members.rule_version >= MEMORY_VERSION:
             self._count_machines(now)
             self.balances = add_up({name: self._uses_in_space(targets[name]) for name in parts}, parts, now)
-            found = factors(self.balances, self._terms, space_capacity)
+            has = {name: targets[name].contender().running for name in parts}
+            found = factors(self.balances, has, self._terms, space_capacity)
         if self.capacity.host.is_settling:  # more rows are on their way
             self._review_at = now
         for name, target in targets.items():

@@ -27,8 +27,8 @@ class PastShare(msgspec.Struct, frozen=True, kw_only=True):
         return self.factor is None or abs(self.factor - 1) < EVEN
 
 
-def describe_past(past: PastShare) -> str:
-    """Return whether a target is due more or less than its share, and why."""
+def describe_past(past: PastShare, who: str) -> str:
+    """Return whether a target is due more or less than its share, and why; `who` may name its group."""
     if not past.is_used:
         return PLAIN_SHARES
     if past.had is None or past.promised is None:
@@ -39,5 +39,5 @@ def describe_past(past: PastShare) -> str:
     if past.is_even:
         return f"due about its share, because little is left to make up for ({figures})"
     due, had = ("more", "less") if past.factor > 1 else ("less", "more")
-    because = f"because it has lately had {had} for its share than others"
+    because = f"because {who} has lately had {had} for its share than others"
     return f"due {due}, {because} ({figures}): share x {past.factor:g}"

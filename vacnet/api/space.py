@@ -94,7 +94,7 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     """How many jobs wait, as `work_command` says; null: no command, or no recent answer."""
     due: int | None = None
     """Its share of the processors that machines have or could have on live hosts, by `past.factor` while it
-    has work; null: older releases."""
+    can take more; null: older releases."""
     waiting_seconds: float | None = None
     """How long its queue has not been empty, as far as this factory has seen; null: empty, or not known."""
     set_aside: int = 0

@@ -163,7 +163,7 @@ def space_period(since: str, until: str) -> tuple[int, int]:
     """Return the period in Unix seconds. By default it begins with the month (UTC) in which it ends."""
     end = math.ceil(_utc_option("--until", until)) if until else round(time.time()) + 1
     month = datetime.fromtimestamp(end - 1, UTC).replace(day=1, hour=0, minute=0, second=0)
-    begin = int(_utc_option("--since", since) if since else month.timestamp())
+    begin = int(_utc_option("--since", since) if since else max(0.0, month.timestamp()))
     if end <= begin:
         raise UsageError("time.empty-period", "--until must be later than --since")
     return begin, end

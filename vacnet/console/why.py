@@ -306,7 +306,8 @@ def _past_share(why: Why) -> list[str]:
     if why.past is None:
         return []
     half_life = duration(why.past.half_life_days * DAY_SECONDS)
-    return [describe_past(why.past), f"use that is {half_life} old counts half" * why.past.is_used]
+    who = "it" if why.group == why.target else f"it or its group {why.group}"
+    return [describe_past(why.past, who), f"use that is {half_life} old counts half" * why.past.is_used]
 
 
 def _share(why: Why) -> list[str]:

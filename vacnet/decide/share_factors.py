@@ -9,7 +9,9 @@ between them. So what they had is first scaled, until those that have used the s
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -22,6 +24,9 @@ FULL_LAG = 0.05
 """The lag at which a factor reaches its bound."""
 AHEAD_FACTOR, BEHIND_FACTOR = 0.8, 1.25
 """Beyond these, a target has had clearly more or less than its share."""
+TAKES_PART = 0.95
+"""A target that is behind, and yet has less than this part of its plain share, cannot take more. It may be at
+a limit or short of jobs, so it does not make others look ahead."""
 SCALE_MAX, SCALE_STEPS = 4.0, 24
 """The range in which the scale is searched, and how often that range is halved."""
 
@@ -52,14 +57,19 @@ class Terms(msgspec.Struct, frozen=True):
     parts: Mapping[str, float] = msgspec.field(default_factory=dict)
     """The fraction of the space that each target with a share is promised."""
     with_factor: frozenset[str] = frozenset()
+    groups: tuple[tuple[str, ...], ...] = ()
 
 
 def terms_of(targets: Collection[Target]) -> Terms:
     days = {one.name: one.share_half_life_days for one in targets if one.target_share}
+    groups: dict[str, list[str]] = {}
+    for one in (one for one in targets if one.target_share):
+        groups.setdefault(one.group or one.name, []).append(one.name)
     return Terms(
         half_life_seconds=DAY_SECONDS * max(days.values(), default=0.0),
         parts=parts_of({one.name: one.target_share for one in targets}),
         with_factor=frozenset(name for name in days if days[name]),
+        groups=tuple(map(tuple, groups.values())),
     )
 
 
@@ -83,27 +93,58 @@ def add_up(
     return {name: Balance(had[name], max(0.0, parts[name] * total + corrections[name])) for name in parts}
 
 
-def factors(balances: Mapping[str, Balance], terms: Terms, capacity: float) -> dict[str, float]:
-    """Return the factors of targets that have one; `capacity` is the space's, in processors x weight."""
-    parts = terms.parts
-    total = sum(balances[name].had for name in parts)
-    if total <= 0:
-        return {}
-    units = [(balances[name], FULL_LAG * part * max(capacity, total) or 1.0) for name, part in parts.items()]
+class _Party(NamedTuple):
+    """A target or a group, with its balance, its part of the space, and what it has now."""
 
-    def lags(scale: float) -> list[float]:
-        return [max(-1.0, min(1.0, (one.promised - scale * one.had) / unit)) for one, unit in units]
+    had: float
+    promised: float
+    part: float
+    has: float
+
+
+def factors(
+    balances: Mapping[str, Balance], has: Mapping[str, float], terms: Terms, capacity: float
+) -> dict[str, float]:
+    """Return the factors of targets that have one: by the lag of their group, and their own within it.
+
+    `has` is what targets have now and `capacity` what the space has, in processors x weight.
+    """
+    targets = {
+        name: _Party(balances[name].had, balances[name].promised, part, has.get(name, 0.0))
+        for name, part in terms.parts.items()
+    }
+    capacity = max(capacity, sum(one.had for one in targets.values()))
+    members = [[targets[name] for name in group] for group in terms.groups]
+    groups = [_Party(*map(sum, zip(*parties, strict=True))) for parties in members]
+    return {
+        name: _factor(group_lag + lag)
+        for names, parties, group_lag in zip(terms.groups, members, _lags(groups, capacity), strict=True)
+        for name, lag in zip(names, _lags(parties, capacity), strict=True)
+        if name in terms.with_factor
+    }
+
+
+def _factor(lag: float) -> float:
+    return round(math.pow(FACTOR_MAX if lag > 0 else FACTOR_MIN, min(1.0, abs(lag))), 2)
+
+
+def _lags(parties: Sequence[_Party], capacity: float) -> list[float]:
+    """Return the lags, from -1 to 1 in units of `FULL_LAG`, at the scale at which they are even."""
+    if len(parties) == 1 or not any(one.had for one in parties):
+        return [0.0] * len(parties)
+    per_part = sum(one.has for one in parties) / (sum(one.part for one in parties if one.has) or 1.0)
+    most = [float(one.has >= TAKES_PART * one.part * per_part) for one in parties]
+
+    def lag(one: _Party, scale: float, most: float = 1.0) -> float:
+        unit = FULL_LAG * one.part * capacity or 1.0
+        return max(-1.0, min(most, (one.promised - scale * one.had) / unit))
 
     low, high = 0.0, SCALE_MAX
     for _ in range(SCALE_STEPS):
         scale = (low + high) / 2
-        are_behind = sum(lag * one.had for lag, (one, _) in zip(lags(scale), units, strict=True)) > 0
-        low, high = (scale, high) if are_behind else (low, scale)
-    return {
-        name: round(FACTOR_MAX**lag if lag > 0 else FACTOR_MIN**-lag, 2)
-        for name, lag in zip(parts, lags(high), strict=True)
-        if name in terms.with_factor
-    }
+        total = sum(one.had * lag(one, scale, top) for one, top in zip(parties, most, strict=True))
+        low, high = (scale, high) if total >= 0 else (low, scale)
+    return [lag(one, high) for one in parties]
 
 
 def rounds_down(factor: float, seconds_since_start: float) -> bool:

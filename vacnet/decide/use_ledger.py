@@ -6,6 +6,7 @@ time before it was added, a new share counts only from then on, and nobody is ow
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 
 import msgspec
@@ -21,18 +22,23 @@ class UseLedger(msgspec.Struct, frozen=True):
 
     at: float
     balances: Mapping[str, Balance] = msgspec.field(default_factory=dict)
+    half_life_seconds: float = math.inf
+    """By which they were kept."""
 
     def advanced(self, has: Mapping[str, float], terms: Terms, now: float) -> UseLedger:
         """Return the ledger now, if targets have had these processors x weight since `at`."""
         parts, half_lives = terms.parts, max(0.0, now - self.at) / terms.half_life_seconds
         busy = sum(has.get(name, 0.0) for name in parts)
-        least = FADED * sum(one.had for one in self.balances.values())
+        # The same use is a smaller part of a longer time.
+        scale = min(1.0, self.half_life_seconds / terms.half_life_seconds)
+        before = {name: Balance(scale * one.had, scale * one.promised) for name, one in self.balances.items()}
+        least = FADED * sum(one.had for one in before.values())
         balances = {
             name: one.after(half_lives, has.get(name, 0.0) * (name in parts), busy * parts.get(name, 0.0))
-            for name, one in {**dict.fromkeys(parts, Balance()), **self.balances}.items()
+            for name, one in {**dict.fromkeys(parts, Balance()), **before}.items()
             if name in parts or max(one.had, one.promised) > least
         }
-        return UseLedger(now, balances)
+        return UseLedger(now, balances, terms.half_life_seconds)
 
     def resumed(self, machines: Iterable[tuple[float, str, float]], terms: Terms, now: float) -> UseLedger:
         """Return the ledger after a time in which nobody kept it.

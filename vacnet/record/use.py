@@ -16,11 +16,13 @@ KEY = "use"
 class _Saved(msgspec.Struct):
     clocks: Clocks
     balances: dict[str, Balance]
+    half_life_seconds: float
 
 
 def save_use(connection: sqlite3.Connection, ledger: UseLedger, clocks: Clocks) -> None:
     """Save the ledger in place of the previous one; `clocks` have its time."""
-    save_text(connection, KEY, msgspec.json.encode(_Saved(clocks, dict(ledger.balances))).decode())
+    saved = _Saved(clocks, dict(ledger.balances), ledger.half_life_seconds)
+    save_text(connection, KEY, msgspec.json.encode(saved).decode())
 
 
 def use(connection: sqlite3.Connection, clocks: Clocks) -> UseLedger | None:
@@ -31,4 +33,4 @@ def use(connection: sqlite3.Connection, clocks: Clocks) -> UseLedger | None:
         return None
     then = saved.clocks
     at = then.boot if then.boot_id == clocks.boot_id else clocks.boot - max(0.0, clocks.wall - then.wall)
-    return UseLedger(at, saved.balances)
+    return UseLedger(at, saved.balances, saved.half_life_seconds)

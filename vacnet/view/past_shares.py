@@ -7,6 +7,7 @@ from vacnet.agent.scheduler import Scheduler
 from vacnet.api.past_share import PastShare
 from vacnet.config.model import DAY_SECONDS
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.placement import allowed_by_limits
 
 
 def past_share_of(scheduler: Scheduler, target: ScheduledTarget) -> PastShare | None:
@@ -27,7 +28,9 @@ def past_share_of(scheduler: Scheduler, target: ScheduledTarget) -> PastShare | 
 
 
 def factor_for_due(target: ScheduledTarget) -> float:
-    """Return a target's factor while it has work. Without work, it takes nothing from the others' due."""
-    status = target.status
-    has_work = status.state in {WindowState.OPEN, WindowState.GROWING} or status.proven_running
-    return target.share_factor if has_work else 1.0
+    """Return a target's factor, but at most 1 while it can take no more: that costs the others nothing."""
+    status, each = target.status, target.definition.max_machines_per_factory
+    has_work = status.state in {WindowState.OPEN, WindowState.GROWING}
+    fills_hosts = 0 < each * len(target.space.totals.reports) <= status.machines_running
+    takes_more = has_work and allowed_by_limits(status) > 0 and not fills_hosts
+    return target.share_factor if takes_more else min(1.0, target.share_factor)

@@ -3,7 +3,8 @@
 import pytest
 
 from tests import wording
-from tests.simulation.test_share_memory import make_old, one_is_late
+from tests.simulation.test_share_memory import MEMORY, make_old, one_is_late
+from tests.simulation.workers import QUICK, Run
 from tests.support.answer_builders import NOW, drawn, make_view
 from tests.unit.console.test_console_queues import observed, targets, why
 from vacnet.console.targets import targets_view
@@ -36,3 +37,9 @@ def test_plain_shares_are_announced_while_a_factory_is_too_old(monkeypatch):
     make_old(run, monkeypatch)
     assert not why(run.until(100), "late").past.is_used
     wording.check([table(run), answer(why(run, "late"), 100)])
+
+
+@pytest.mark.parametrize("limit", ["max_machines_running = 3", "max_machines_per_factory = 1"])
+def test_a_target_at_its_limit_is_shown_as_due_its_plain_share(limit):
+    run = Run(3, 8, {"free": (MEMORY + QUICK, ""), "capped": (MEMORY + QUICK + limit, "")}).until(300)
+    assert (targets(run)["capped"].past.factor, targets(run)["capped"].due) == (3, 12)

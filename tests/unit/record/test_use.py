@@ -10,7 +10,7 @@ from vacnet.decide.use_ledger import UseLedger
 from vacnet.record.state import Clocks, save_text
 from vacnet.record.use import KEY, save_use, use
 
-LEDGER = UseLedger(100.0, {"a": Balance(3.5, 2.0)})
+LEDGER = UseLedger(100.0, {"a": Balance(3.5, 2.0)}, 600.0)
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def connection():
     ids=["same boot", "reboot", "reboot with the clock set back"],
 )
 def test_the_ledger_comes_back_with_its_age(connection, clocks, at):
-    assert use(connection, clocks) == UseLedger(at, LEDGER.balances)
+    assert use(connection, clocks) == UseLedger(at, LEDGER.balances, 600.0)
 
 
 @pytest.mark.parametrize("text", ["", "{", '{"balances": 1}'])

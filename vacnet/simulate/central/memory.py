@@ -28,8 +28,10 @@ class Memory(msgspec.Struct):
         self._has[target] = self._has.get(target, 0.0) + work
 
     def factors(self, capacity: float, now: float) -> Mapping[str, float]:
+        if not self._terms.half_life_seconds:
+            return {}
         self._advance(now)
-        return factors(self._ledger.balances, self._terms, capacity) if self._terms.half_life_seconds else {}
+        return factors(self._ledger.balances, self._has, self._terms, capacity)
 
     def _advance(self, now: float) -> None:
         if self._terms.half_life_seconds:

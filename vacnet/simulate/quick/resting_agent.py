@@ -11,6 +11,8 @@ from vacnet.api.rules import LACKS_ROOM, Rule
 from vacnet.decide.backoff import WindowState
 from vacnet.simulate.quick.direct_gossip import DirectGossip
 
+REST_SLACKS = 5
+"""A rest delays no start, so it may be longer than other delays."""
 _NOTHING_TO_DO = frozenset({
     *LACKS_ROOM, Rule.FIT_NEVER, Rule.SHARE_NONE, Rule.CAP_FACTORY, Rule.CAP_SPACE,
     Rule.WINDOW_BACK_OFF, Rule.QUEUE_EMPTY,
@@ -22,8 +24,8 @@ class RestingAgent(Agent):
 
     gossip_type = DirectGossip
     gossip: DirectGossip
-    rest_seconds = 0.0
-    """The longest rest."""
+    slack_seconds = 0.0
+    """The delay that the run accepts."""
 
     def handle(self, event: events.Event, now: float) -> None:
         if not isinstance(event, events.Woke | events.MachineStarted):
@@ -36,7 +38,7 @@ class RestingAgent(Agent):
     def _decide(self, now: float) -> None:
         super()._decide(now)
         needed = [self._needed_at(target, now) for target in self.scheduler.targets.values()]
-        self.gossip.rests_until = min([now + self.rest_seconds, *needed])
+        self.gossip.rests_until = min([now + REST_SLACKS * self.slack_seconds, *needed])
 
     def _needed_at(self, target: ScheduledTarget, now: float) -> float:
         """Return when a target next needs a decision of this factory."""
@@ -47,5 +49,7 @@ class RestingAgent(Agent):
         others_await_proofs = status.state is not WindowState.OPEN or bool(status.candidates)
         if not has_nothing_to_do or (row.unproven and others_await_proofs):
             return now
-        times = (target.reservation.next_change(now), target.awaited.due, status.window.ends_at())
+        room = target.awaited
+        take_back_at = room.due if room.processors or room.has_turn else room.due + self.slack_seconds
+        times = (target.reservation.next_change(now), take_back_at, status.window.ends_at())
         return min((at for at in times if at > now), default=math.inf)

@@ -15,9 +15,6 @@ from vacnet.simulate.quick.resting_agent import RestingAgent
 from vacnet.simulate.result import RunLog
 from vacnet.simulate.site import NetworkConditions, Site
 
-REST_SLACKS = 5
-"""A rest delays no start, so it may be longer than other delays."""
-
 
 class QuickSpace(AgentSpace):
     """A running quick simulation."""
@@ -25,7 +22,7 @@ class QuickSpace(AgentSpace):
     def _start(self, node: Node) -> None:
         restored, rng = node.restore(self.clock.now), Random(node.rng.random())
         agent = RestingAgent(node.settings, restored, node.keys, rng, node.now)
-        agent.rest_seconds = REST_SLACKS * self.site.slack_seconds
+        agent.slack_seconds = self.site.slack_seconds
         node.start(agent)
 
     def _reach_changed(self) -> None:
