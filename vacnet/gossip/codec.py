@@ -131,7 +131,6 @@ def _use_from_wire(wire: WireUse, now: float) -> PastUse:
 
 
 def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
-    """Convert a target's row for the wire."""
     return WireTarget(
         target=row.target,
         version=version,
@@ -185,7 +184,6 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
 
 
 def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
-    """Convert a target's received row; its times are then on this host's clock."""
     return TargetRow(
         target=wire.target,
         window=window_from_wire(wire.window, now),
