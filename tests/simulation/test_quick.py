@@ -60,6 +60,11 @@ def test_sites_of_the_table_come_out_alike(name):
     assert_alike(table()[name].scenario)
 
 
+def test_factories_that_start_together_do_not_each_probe():
+    found = simulated(SMALL, "factories.slow.count = 9\nhours = 0.05\ndefaults.fizzle_seconds = 600")
+    assert found["a"].machines_started <= 2
+
+
 def test_only_runs_of_over_two_weeks_are_quick_by_themselves():
     assert [site_of(SMALL, f"hours = {hours}").is_quick for hours in (336, 337)] == [False, True]
 

@@ -68,8 +68,9 @@ class DirectGossip(Gossip):
     def synced_at(self) -> float | None:
         return self._connected_at
 
-    def set_peers(self, peers: Sequence[Address], now: float) -> None:
-        """Greet nobody."""
+    def set_peers(self, peers: Sequence[Address], now: float) -> None:  # noqa: ARG002 (as in `Gossip`)
+        """Greet nobody, but expect them. Otherwise each factory would begin alone, and probe for itself."""
+        self.met.unresolved = len(peers)
 
     def set_factory_row(self, row: FactoryRow, now: float) -> None:  # noqa: ARG002 (as in `Gossip`)
         if row != self.table.me.row:
