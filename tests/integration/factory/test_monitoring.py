@@ -27,6 +27,7 @@ BOARD: dict[str, Any] = json.loads((ROOT / "conf/alerts/grafana.json").read_text
 TARGET = """
 [targets.worker]
 target_share = 1
+share_half_life_days = 0.001
 machine_model = "process"
 user_data = "{work}"
 proof = "job_started"
@@ -140,6 +141,7 @@ def test_what_was_counted_of_machines_outlives_a_kill(factory: Member) -> None:
 
 def test_the_page_lists_all_that_is_told_and_no_more(factory: Member) -> None:
     _wait_for_the_queue(factory)
+    until(lambda: "vacnet_space_had_ratio{" in _text(factory), 30, "use has been counted")
     families = {family.name: family for family in text_string_to_metric_families(_text(factory))}
     told = {f"{name}_total" if one.type == "counter" else name: one for name, one in families.items()}
     listed = set(re.findall(r"`((?:vacnet|process)_[a-z_]+)`", metrics_page())) - {"vacnet_space_"}

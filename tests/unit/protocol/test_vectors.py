@@ -12,7 +12,7 @@ from tests.vectors.files import FILES, FOLDER, named
 from tests.vectors.scene import SENDER
 from tools.pages.wire import messages
 from vacnet.gossip.core import GossipConfig
-from vacnet.gossip.messages import Type, decode, encode
+from vacnet.gossip.messages import Type, decode
 from vacnet.gossip.protocol import Gossip
 from vacnet.gossip.rows import FactoryRow
 from vacnet.gossip.security import KeyRing, Reject, derive_key, factory_id, key_id, open_body, read_header
@@ -78,7 +78,7 @@ def test_a_message_is_read_alike_by_the_codec_and_by_the_independent_reader(vect
     assert header.key_id.hex() == vector["key_id"]
     assert (header.type, header.factory_id.hex()) == (vector["type"], vector["sender"])
     assert (header.epoch, header.sequence) == (vector["epoch"], vector["sequence"])
-    decoded = msgspec.msgpack.decode(encode(decode(header.type, body)))
+    decoded = msgspec.msgpack.decode(msgspec.msgpack.encode(decode(header.type, body)))
     shape = messages()[Type(header.type)]
     sent = vector["fields"]
     assert {name: value for name, value in named(shape, decoded).items() if name in sent} == sent
