@@ -90,7 +90,7 @@ def _cell(then: float | None, now: float | None) -> str:
 def _judge(site: JudgedSite, seed: int) -> Verdict:
     if not site.has_memory:
         return Judge(site.site(), seed).run()
-    from tests.simulation.month_judge import MonthJudge
+    from tests.simulation.month_judge import MonthJudge  # late: an older commit lacks what it needs
 
     return MonthJudge(site.site(), seed).run()
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
+from typing import TypedDict
 
 from msgspec.structs import replace
 
@@ -131,9 +132,9 @@ def _use_from_wire(wire: WireUse, now: float) -> PastUse:
 
 
 def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
+    """Convert a target's row for the wire."""
     return WireTarget(
-        target=row.target,
-        version=version,
+        *(row.target, version),
         window=window_to_wire(row.window, now),
         gone=row.gone,
         machines_running=clamp(row.machines_running),
@@ -183,7 +184,17 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
     )
 
 
+class _Marks(TypedDict):
+    asks_last: bool
+    doubted: bool
+
+
+def _marks_from_wire(marks: int) -> _Marks:
+    return {"asks_last": bool(marks & ASKS_LAST), "doubted": bool(marks & DOUBTED)}
+
+
 def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
+    """Convert a target's received row; its times are then on this host's clock."""
     return TargetRow(
         target=wire.target,
         window=window_from_wire(wire.window, now),
@@ -226,12 +237,11 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         processors_leaving=wire.processors_leaving,
         processors_possible=wire.processors_possible,
         asking_seconds=wire.asking_time / 10,
-        asks_last=bool(wire.marks & ASKS_LAST),
         jobs_served=wire.jobs_served,
         jobs_unproven=wire.jobs_unproven,
         jobs_set_aside=wire.jobs_set_aside,
         unneeded=wire.unneeded,
-        doubted=bool(wire.marks & DOUBTED),
+        **_marks_from_wire(wire.marks),
         use=None if wire.use is None else _use_from_wire(wire.use, now),
     )
 
