@@ -65,6 +65,12 @@ def is_far_behind(target):
     return target.past.factor == 3 and target.past.had < 0.2
 
 
+def is_empty(member, seen_by):
+    """Return whether all know that a host has no machines. They would go on counting those of a lost one."""
+    hosts = (host for one in seen_by for host in one.space().factories if host.name == member.name)
+    return all(host.is_draining and not host.processors_by_target for host in hosts)
+
+
 def firewall(action, member):
     for side in ("--sport", "--dport"):
         rule = ["INPUT", "-p", "udp", side, str(member.port), "-j", "DROP"]
@@ -100,7 +106,7 @@ def test_a_target_gets_back_what_it_missed_through_restarts_a_split_and_a_lost_h
     print(run(second, "targets"))
 
     run(third, "drain", "--now", "--reason", "its machines are lost too")
-    until(lambda: not third.client().machines().machines, PATIENCE_SECONDS, "its machines are gone")
+    until(lambda: is_empty(third, seen_by=space.members), PATIENCE_SECONDS, "its machines are gone")
     os.kill(third.pid, signal.SIGKILL)
     until(lambda: first.live() == second.live() == 2, PATIENCE_SECONDS, "the host is lost")
     all_say([first, second], lambda one: one.past.had > 0.47, "it has caught up")
