@@ -61,14 +61,14 @@ class Terms(msgspec.Struct, frozen=True):
 
 
 def terms_of(targets: Collection[Target]) -> Terms:
-    days = {one.name: one.share_half_life_days for one in targets if one.target_share}
+    sharing = [one for one in targets if one.target_share]
     groups: dict[str, list[str]] = {}
-    for one in (one for one in targets if one.target_share):
+    for one in sharing:
         groups.setdefault(one.group or one.name, []).append(one.name)
     return Terms(
-        half_life_seconds=DAY_SECONDS * max(days.values(), default=0.0),
+        half_life_seconds=DAY_SECONDS * max((one.share_half_life_days for one in sharing), default=0.0),
         parts=parts_of({one.name: one.target_share for one in targets}),
-        with_factor=frozenset(name for name in days if days[name]),
+        with_factor=frozenset(one.name for one in sharing if one.share_half_life_days),
         groups=tuple(map(tuple, groups.values())),
     )
 

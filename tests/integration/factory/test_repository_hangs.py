@@ -100,7 +100,7 @@ def _replaced(member: Member, name: str) -> None:
 @pytest.mark.slow
 @pytest.mark.engine("apptainer")  # which brings squashfuse
 # Only root may mount what other users see. `unit/agent/test_constraints.py` holds the rule on any host.
-@pytest.mark.skipif(os.geteuid() != 0, reason="mounts for other users")
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a mount that other users see")
 def test_only_targets_that_need_it_are_out_and_they_come_back(
     make_space: MakeSpace, directory: Path, repository: Repository
 ) -> None:

@@ -117,7 +117,8 @@ def test_a_target_gets_back_what_it_missed_through_restarts_a_split_and_a_lost_h
 def test_shares_are_plain_until_the_last_factory_is_updated(make_space, tmp_path):
     archive = ["git", "archive", "--output", tmp_path / "old.tar", WITHOUT_MEMORY, "vacnet"]
     if subprocess.run(archive, cwd=CHECKOUT, check=False).returncode:
-        pytest.skip("this checkout has no history")
+        # tests/simulation/test_share_memory.py checks the same rule without the older release.
+        pytest.skip(f"the older factory is built from {WITHOUT_MEMORY}, which a shallow clone lacks")
     unpack(tmp_path / "old.tar", tmp_path)
     space = make_space(3)
     *new, old = space.members

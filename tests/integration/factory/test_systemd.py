@@ -84,7 +84,7 @@ def test_bad_settings_are_not_tried_again_and_a_crash_is_for_ever() -> None:
 
 # Only systemd's own program knows its grammar, and hosts without it run vacnet without the unit; what that
 # says is held by the tests around this one, which read it on any host.
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="only systemd-analyze can judge a unit")
 def test_systemd_finds_no_fault_in_it(tmp_path: Path) -> None:
     copy = tmp_path / "vacnet.service"
     copy.write_text(UNIT.read_text().replace("/usr/local/bin/vacnet", sys.executable))

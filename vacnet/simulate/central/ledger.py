@@ -89,7 +89,7 @@ class Usage(msgspec.Struct):
     started_at: float = -math.inf
     """Of its last machine."""
     plain_due: float = math.inf
-    """What it would be due without that factor, if that is less. Nobody is asked to leave for more."""
+    """What it would be due by its plain share, if that is less. Nobody is asked to leave for more."""
     kept: list[Room] = msgspec.field(default_factory=list)
     """Oldest first."""
     failures: int = 0
@@ -193,8 +193,9 @@ class Ledger:
             usage = self.usage[name]
             fitting = [(kind.count * self.fitting[name][kind.name], kind) for kind in self.up]
             most = target.min_processors * sum(n * kind.benchmark_per_processor for n, kind in fitting)
-            more = (self.wanted(target) - len(usage.kept)) * most / (sum(n for n, _ in fitting) or 1)
-            factor, size = factors.get(name, 1.0), most / (sum(n for n, _ in fitting) or 1)
+            places = sum(n for n, _ in fitting) or 1
+            more = (self.wanted(target) - len(usage.kept)) * most / places
+            factor, size = factors.get(name, 1.0), most / places
             usage.share = target.target_share * factor
             usage.margin = size * rounds_down(factor, self.clock.now - usage.started_at)
             contenders.append(Contender(name, name, usage.share, usage.work))

@@ -36,7 +36,7 @@ class QuickSpace(AgentSpace):
                 gossip.connect(side, self.clock.now)
 
 
-def with_fewer_asks(site: Site) -> Site:
+def _with_fewer_asks(site: Site) -> Site:
     """Return the site with queues of long jobs asked less often; each costs as much as a decision."""
     targets = []
     for target in site.targets:
@@ -56,7 +56,7 @@ def _assumptions(site: Site, simulated: Site) -> Iterator[str]:
 
 def run_quick(site: Site, seed: int, progress: OnProgress) -> RunLog:
     """Simulate the site and return the log of the run."""
-    simulated = with_fewer_asks(site)
+    simulated = _with_fewer_asks(site)
     log = RunLog(assumed=tuple(_assumptions(site, simulated)))
     space = QuickSpace(simulated, seed, log.see)
     log.workloads = space.workloads
