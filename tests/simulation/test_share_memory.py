@@ -96,6 +96,15 @@ def test_workers_are_asked_to_leave_only_for_a_plain_share():
     assert len(run.asked_to_leave) == 12
 
 
+def test_spare_machines_of_a_target_that_is_behind_stay_within_its_plain_share():
+    counted = MEMORY + 'proof = "job_started"\nwork_command = "/bin/count"\n'
+    busy = (counted, "work_seconds = 600\njobs = [[0, 16]]")
+    run = Run(4, 4, {"ci": (counted + "spare_machines = 16", "jobs = [[99, 1]]"), "busy": busy})
+    assert run.until(200).processors() == {"busy": 16}
+    assert run.until(1100).processors() == {"ci": 8}
+    assert past(run, "ci")[0].factor > 1
+
+
 # --- over days --------------------------------------------------------------------------------------------
 
 DAYS = """

@@ -122,6 +122,13 @@ def test_singularity_is_apptainer():
     assert one(machine_model="singularity").machine_model is Model.APPTAINER
 
 
+def test_only_the_site_sets_the_half_life_of_a_pipes_target():
+    site = settings("[defaults]\nshare_half_life_days = 7\n")
+    assert one(site).share_half_life_days == 7
+    (problem,) = read({**ENTRY, "share_half_life_days": 300}, site=site).quarantined
+    assert "only the site can set this" in str(problem)
+
+
 def test_the_site_overrides_the_pipe_and_the_pipe_overrides_the_defaults():
     site = settings(
         'fizzle_seconds = 2\nuser_data_option_b = "section"\nmemory_per_processor = "4 GiB"\n'
