@@ -125,8 +125,8 @@ def test_singularity_is_apptainer():
 def test_only_the_site_sets_the_half_life_of_a_pipes_target():
     site = settings("[defaults]\nshare_half_life_days = 7\n")
     assert one(site).share_half_life_days == 7
-    (problem,) = read({**ENTRY, "share_half_life_days": 300}, site=site).quarantined
-    assert "only the site can set this" in str(problem)
+    parsed = read({**ENTRY, "share_half_life_days": 300}, site=site)
+    assert (parsed.targets[0].share_half_life_days, len(parsed.quarantined)) == (7, 1)
 
 
 def test_the_site_overrides_the_pipe_and_the_pipe_overrides_the_defaults():
