@@ -102,7 +102,7 @@ def test_spare_machines_of_a_target_that_is_behind_stay_within_its_plain_share()
     run = Run(4, 4, {"ci": (counted + "spare_machines = 16", "jobs = [[99, 1]]"), "busy": busy})
     assert run.until(200).processors() == {"busy": 16}
     assert run.until(1100).processors() == {"ci": 8}
-    assert past(run, "ci")[0].factor > 1
+    assert past(run, "ci")[0].factor > 2
 
 
 # --- over days --------------------------------------------------------------------------------------------

@@ -70,8 +70,7 @@ def test_an_engine_killed_at_random_moments_costs_no_truth(root, engine, kills, 
         killed = 0
         while killed < kills or ENGINE_RESTARTED not in _messages(stage):  # a kill may miss all machines
             until(lambda: bool(stage.containers("running")), PATIENCE_SECONDS, "there is something to lose")
-            # waits for nothing: a kill at any moment is what is tested; a condition would choose the moment
-            time.sleep(lots.uniform(0, KILL_SECONDS_MAX))
+            time.sleep(lots.uniform(0, KILL_SECONDS_MAX))  # a kill at a random moment is what is tested
             engine.kill()
             engine.start()
             killed += 1

@@ -122,8 +122,7 @@ class Answer(BaseHTTPRequestHandler):
         for at in range(0, len(data), PIECE_BYTES):
             self.wfile.write(data[at : at + PIECE_BYTES])
             if is_layer and self.server.bytes_per_second:
-                # waits for nothing: a registry this slow is what a pull's progress is tested with
-                time.sleep(PIECE_BYTES / self.server.bytes_per_second)
+                time.sleep(PIECE_BYTES / self.server.bytes_per_second)  # slow, so that a pull shows progress
 
     def log_message(self, *words):
         """Say nothing."""
