@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import TypedDict
 
 from msgspec.structs import replace
 
@@ -133,8 +132,9 @@ def _use_from_wire(wire: WireUse, now: float) -> PastUse:
 
 def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
     """Convert a target's row for the wire."""
-    return WireTarget(
-        *(row.target, version),
+    wire = WireTarget(
+        target=row.target,
+        version=version,
         window=window_to_wire(row.window, now),
         gone=row.gone,
         machines_running=clamp(row.machines_running),
@@ -168,34 +168,33 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         starts=clamp(row.starts),
         found_hundredths=clamp(round(row.found * 100)),
         successors=clamp(row.successors),
-        asking=int(row.asking),
-        waiting=clamp(row.waiting),
-        waiting_age=to_optional_age(row.waiting_at, now),
         processors_awaited=clamp(row.processors_awaited),
         processors_leaving=clamp(row.processors_leaving),
         processors_possible=clamp(row.processors_possible),
+        use=None if row.use is None else _use_to_wire(row.use, now),
+    )
+    return _add_queue_to_wire(wire, row, now)
+
+
+def _add_queue_to_wire(wire: WireTarget, row: TargetRow, now: float) -> WireTarget:
+    """Return `wire` with what `row` says about the target's queue."""
+    return replace(
+        wire,
+        asking=int(row.asking),
+        waiting=clamp(row.waiting),
+        waiting_age=to_optional_age(row.waiting_at, now),
         asking_time=clamp(round(row.asking_seconds * 10), constants.U7_MAX),
         jobs_served=clamp(row.jobs_served),
         jobs_unproven=clamp(row.jobs_unproven, constants.CODE_MAX),
         jobs_set_aside=clamp(row.jobs_set_aside),
         unneeded=clamp(row.unneeded, constants.U7_MAX),
         marks=ASKS_LAST * row.asks_last + DOUBTED * row.doubted,
-        use=None if row.use is None else _use_to_wire(row.use, now),
     )
-
-
-class _Marks(TypedDict):
-    asks_last: bool
-    doubted: bool
-
-
-def _marks_from_wire(marks: int) -> _Marks:
-    return {"asks_last": bool(marks & ASKS_LAST), "doubted": bool(marks & DOUBTED)}
 
 
 def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
     """Convert a target's received row; its times are then on this host's clock."""
-    return TargetRow(
+    row = TargetRow(
         target=wire.target,
         window=window_from_wire(wire.window, now),
         gone=wire.gone,
@@ -230,19 +229,28 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         starts=wire.starts,
         found=wire.found_hundredths / 100,
         successors=wire.successors,
-        asking=_ASKING[min(wire.asking, Asking.FAILED)],
-        waiting=wire.waiting,
-        waiting_at=from_optional_age(wire.waiting_age, now),
         processors_awaited=wire.processors_awaited,
         processors_leaving=wire.processors_leaving,
         processors_possible=wire.processors_possible,
+        use=None if wire.use is None else _use_from_wire(wire.use, now),
+    )
+    return _add_queue_to_row(row, wire, now)
+
+
+def _add_queue_to_row(row: TargetRow, wire: WireTarget, now: float) -> TargetRow:
+    """Return `row` with what `wire` says about the target's queue."""
+    return replace(
+        row,
+        asking=_ASKING[min(wire.asking, Asking.FAILED)],
+        waiting=wire.waiting,
+        waiting_at=from_optional_age(wire.waiting_age, now),
         asking_seconds=wire.asking_time / 10,
         jobs_served=wire.jobs_served,
         jobs_unproven=wire.jobs_unproven,
         jobs_set_aside=wire.jobs_set_aside,
         unneeded=wire.unneeded,
-        **_marks_from_wire(wire.marks),
-        use=None if wire.use is None else _use_from_wire(wire.use, now),
+        asks_last=bool(wire.marks & ASKS_LAST),
+        doubted=bool(wire.marks & DOUBTED),
     )
 
 
