@@ -79,6 +79,11 @@ const window = shape([
   ["number", u32], ["opener", shown(0, 253)], ["age", u32], ["length", u32], ["streak", u32], ["open", flag],
 ]);
 
+const use = shape([
+  ["had_millionths", whole(0, 2 ** 50)], ["correction_millionths", whole(-(2 ** 50), 2 ** 50)], ["age", u32],
+  ["half_life", whole(1, 2 ** 32 - 1)], ["has_factor", flag],
+]);
+
 const hold = shape([
   ["number", u32], ["author", shown(0, 253)], ["age", u32], ["held", flag], ["reason", shown(0, 64)],
 ]);
@@ -98,6 +103,7 @@ const targetRow = shape([
   ["processors_awaited", u32, 0], ["processors_leaving", u32, 0], ["processors_possible", u32, 0],
   ["asking_time", whole(0, 127), 0], ["jobs_served", u32, 0],
   ["jobs_unproven", whole(0, 65535), 0], ["jobs_set_aside", u32, 0], ["unneeded", whole(0, 127), 0], ["marks", whole(0, 127), 0],
+  ["use", orNil(use), null],
 ]);
 
 const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);
