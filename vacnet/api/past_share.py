@@ -40,4 +40,6 @@ def describe_past(past: PastShare, who: str) -> str:
         return f"due about its share, because little is left to make up for ({figures})"
     due, had = ("more", "less") if past.factor > 1 else ("less", "more")
     because = f"because {who} has lately had {had} for its share than others"
+    if (past.had > past.promised) == (past.factor > 1):  # all can be ahead, while one has no work
+        because += " that have work"
     return f"due {due}, {because} ({figures}): share x {past.factor:g}"

@@ -75,7 +75,8 @@ def accounting(
 
     With --space it adds up all factories as APEL does, and shows each target's part
     beside what its share promises. Dates are then in UTC, and --since defaults to the
-    start of the month. Factories that are not counted are named; the exit code stays 0.
+    start of the month that --until ends. Factories that are not counted are named; the
+    exit code stays 0.
 
     Example: vacnet accounting --space
 

@@ -100,8 +100,10 @@ def test_what_was_got_before_the_changes_stands_beside_what_is_got_with_them(vac
     assert result["before"] == {**before, "changes": []}
     assert result["before"]["targets"][0]["got"] > 0.85
     assert result["targets"][0]["got"] == pytest.approx(0.5, abs=0.2)
-    shown = vacnet("simulate", scenario, *changes, *compared[:3]).stdout
+    shown = vacnet("simulate", scenario, *changes, "--set", "hours=1", *compared[:3]).stdout
     assert "asked  before    got" in shown
+    was, now = (run["targets"][0]["got_in_all"] for run in (before, result))
+    assert re.search(f"{was:.1%} +{now:.1%}", shown)
 
 
 def test_a_trace_beside_the_scenario_gives_waits_also_before_the_changes(vacnet, scenario):

@@ -7,6 +7,7 @@ from tests.simulation.test_share_memory import MEMORY, make_old, one_is_late
 from tests.simulation.workers import QUICK, Run
 from tests.support.answer_builders import NOW, drawn, make_view
 from tests.unit.console.test_console_queues import observed, targets, why
+from vacnet.api.past_share import PastShare, describe_past
 from vacnet.console.targets import targets_view
 from vacnet.console.why import proof
 from vacnet.console.why_answer import answer
@@ -30,6 +31,11 @@ def test_what_a_target_has_had_is_shown_beside_what_it_was_promised():
 def test_a_target_without_work_takes_nothing_more_from_what_others_are_due():
     found = targets(one_is_late().until(300))
     assert (found["late"].past.factor, found["steady"].due) == (3, 12)
+
+
+def test_a_target_above_its_promise_that_is_due_more_is_compared_with_those_that_have_work():
+    past = PastShare(half_life_days=7, is_used=True, had=0.63, promised=0.4, factor=1.27)
+    wording.check([describe_past(past, "it")])
 
 
 def test_plain_shares_are_announced_while_a_factory_is_too_old(monkeypatch):
