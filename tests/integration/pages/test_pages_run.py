@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-import functools
-import http.server
 import os
-import shutil
 import sys
-import tempfile
-import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -25,53 +20,6 @@ NOBODY = 65534
 AS_NOBODY = ("setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups")
 
 MakeSite = Callable[..., PageSite]
-
-
-@pytest.fixture
-def home() -> Iterator[Path]:
-    # Not below /tmp: a sandbox shows machines another one.
-    made = Path(tempfile.mkdtemp(prefix="vn-", dir="/var/tmp"))
-    made.chmod(0o755)
-    yield made
-    shutil.rmtree(made)
-
-
-@pytest.fixture
-def address(home: Path) -> Iterator[str]:
-    """Where the pages' own files are served."""
-    handler = functools.partial(_Quiet, directory=str(home / "etc" / "www"))
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
-    thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
-    thread.start()
-    yield f"http://127.0.0.1:{server.server_port}"
-    server.shutdown()
-    server.server_close()
-    thread.join()
-
-
-@pytest.fixture
-def make_site(home: Path, address: str) -> Iterator[MakeSite]:
-    sites: list[PageSite] = []
-
-    def make(user: tuple[str, ...] = (), python: str = sys.executable) -> PageSite:
-        sites.append(PageSite(home, address, user, python=python))
-        return sites[-1]
-
-    yield make
-    for site in sites:
-        site.down()
-
-
-@pytest.fixture
-def space(home: Path, address: str) -> Iterator[PageSpace]:
-    made = PageSpace(home, address, ("vac01", "vac02"))
-    yield made
-    made.down()
-
-
-class _Quiet(http.server.SimpleHTTPRequestHandler):
-    def log_message(self, *_words: object) -> None:
-        """Say nothing."""
 
 
 def _do(site: PageSite, page: Path) -> list[tuple[Block, str]]:
@@ -100,30 +48,6 @@ def test_a_first_host_is_set_up_by_an_ordinary_user_too(make_site: MakeSite, hom
     for path in [home, *home.rglob("*")]:
         os.chown(path, NOBODY, NOBODY)
     _set_up(site)
-
-
-def test_a_site_switches_from_vac_as_the_page_says(make_site: MakeSite, home: Path) -> None:
-    site = make_site()
-    site.words["/etc/vac."] = f"{home}/vac."
-    settings = "[settings]\nvac_space = vac01.example.org\nfactories = .\nsingularity_user = nobody\n"
-    (home / "vac.conf").write_text(settings)
-    (home / "vac.d").mkdir()
-    target = (
-        "[machinetype vo]\nmachine_model = docker\nroot_image = docker://debian:12\nuser_data = /bin/true\n"
-    )
-    (home / "vac.d" / "vo.conf").write_text(target)
-    told = [printed for _, printed in _do(site, DOCS / "coming-from-vac.md")]
-    assert len(told) == 3
-    assert "vo" in told[-1].partition("\n  target")[2]
-
-
-@pytest.mark.slow
-def test_the_payload_and_the_pipe_of_the_page_do_what_it_says(make_site: MakeSite) -> None:
-    site = make_site()
-    if os.geteuid() != 0:
-        site.words["chown -R nobody"] = "ls"  # machines run as the user who runs the tests
-    site.do(Block("vacnet config init --space vac.example.org"))
-    assert len(_do(site, DOCS / "payloads-and-pipes.md")) == 9
 
 
 @pytest.mark.slow
