@@ -1,0 +1,98 @@
+"""`vacnet config check`: names what is wrong in the settings, or missing on this host."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+
+from vacnet.api.client import ClientError
+from vacnet.cli.app import DEFAULT_OUTPUT, FactoryOptions, OutputOptions
+from vacnet.cli.errors import CommandError
+from vacnet.cli.load_config import LoadedConfig, load_config
+from vacnet.cli.output import WaitingLine, client_for, print_json, print_message
+from vacnet.config.file_problems import FileProblem, Place
+from vacnet.config.model import Settings
+from vacnet.config.show import restart_values
+from vacnet.exits import Exit
+from vacnet.factory.settings import needs_restart
+from vacnet.quantities import plural
+
+
+class SettingsChecked(msgspec.Struct, frozen=True, kw_only=True):
+    """What `vacnet config check` found."""
+
+    schema: int = 1
+    good: bool
+    """Whether a factory would accept the settings."""
+    problems: tuple[FileProblem, ...]
+    """Problems in the files, then what this host lacks."""
+    restart: tuple[str, ...] = ()
+    """Edited settings that take effect only when the factory is restarted."""
+
+
+def check(*, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT) -> int:
+    """Check the settings, and name each problem with its file and line.
+
+    It also warns about anything this host lacks (a user, files, engines, images), a
+    port in use, and edits that need a restart. Exit code 78 if a factory would
+    refuse the settings.
+
+    Example: vacnet config check && systemctl reload vacnet
+
+    Args:
+        config: Directory with vacnet.toml and conf.d/, or one file; default: /etc/vacnet.
+        options: How to print.
+    """
+    from vacnet.cli.checks.settings import host_problems  # late: it imports the drivers
+
+    loaded = load_config(config)
+    with WaitingLine("checking this host"):
+        waiting = tuple(_waiting_for_restart(loaded, config))
+        on_host = host_problems(loaded)
+    refused = {problem.key for problem in on_host if problem.fatal}
+    problems = (*loaded.problems, *(edit for edit in waiting if edit.key not in refused), *on_host)
+    good = not any(problem.fatal for problem in problems)
+    if options.json:
+        print_json(SettingsChecked(good=good, problems=problems, restart=tuple(edit.key for edit in waiting)))
+    else:
+        for problem in problems:
+            print_message(str(problem) if problem.fatal else f"warning: {problem}")
+        if good and loaded.settings:
+            print(_summary(loaded, loaded.settings, len(problems)))
+    return Exit.OK if good else Exit.BAD_SETTINGS
+
+
+def _waiting_for_restart(loaded: LoadedConfig, config: Path | None) -> Iterator[FileProblem]:
+    """Yield edits that the running factory, if there is one, will apply only when it is restarted."""
+    if loaded.settings is None:
+        return
+    try:
+        running = client_for(FactoryOptions(config=config)).health().held
+    except (ClientError, CommandError):
+        return
+    edited = restart_values(loaded.settings)
+    if running.get("state_directory") != edited["state_directory"]:
+        return  # another factory is running
+    for key, value in running.items():
+        if edited.get(key, value) != value:
+            place = loaded.settings.places.get(key) or Place(loaded.files[0])
+            yield FileProblem.at(place, key, needs_restart("the change"), fatal=False)
+
+
+def _summary(loaded: LoadedConfig, settings: Settings, warnings: int) -> str:
+    cloud = settings.openstack.cloud
+    counted = (
+        f"cloud {cloud}" if cloud else plural(settings.factory.processors, "processor"),
+        plural(len(settings.targets), "target"),
+        plural(len(settings.pipes), "pipe"),
+        plural(len(loaded.keys), "key"),
+        plural(len(loaded.peers), "peer"),
+    )
+    note = f" ({plural(warnings, 'warning')})" if warnings else ""
+    idle = "\nno targets are defined yet; add a [targets.NAME] or [pipes.PREFIX] section"
+    return (
+        f"good{note}: factory {settings.factory.name} in space {settings.space.name}, {', '.join(counted)}\n"
+        f"files read: {', '.join(loaded.files)}{'' if settings.targets or settings.pipes else idle}"
+    )

@@ -1,0 +1,202 @@
+"""`vacnet config init`: writes the first settings of a host."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+from cyclopts import Parameter
+
+from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, write_new
+from vacnet.cli.errors import CommandError, UsageError
+from vacnet.cli.key import new_key_line
+from vacnet.cli.load_config import PEERS_NAME, load_config, or_sudo, read_key_file, shell_path
+from vacnet.cli.output import print_json
+from vacnet.config.key_file import read_keys
+from vacnet.config.patterns import SPACE_NAME
+from vacnet.config.reader import show_value
+from vacnet.config.show import example_peers, example_settings
+from vacnet.config.text import decode_text
+from vacnet.config.toml import SourceFile
+from vacnet.config.values import RefusedError
+from vacnet.exits import Exit
+from vacnet.factory.settings import (
+    CONFIG_DIRECTORY,
+    MAIN_FILE,
+    RunOptions,
+    find,
+    host_defaults,
+    nearest_existing,
+)
+
+
+class SettingsMade(msgspec.Struct, frozen=True, kw_only=True):
+    """What `vacnet config init` did."""
+
+    schema: int = 1
+    directory: str
+    files: dict[str, str]
+    """`wrote` or `kept` for each file."""
+
+
+KEY_NAME = "space.key"
+FILES = {
+    MAIN_FILE: "the settings",
+    PEERS_NAME: "the list of other factories in the space",
+    KEY_NAME: "the space's secret key",
+}
+DIRECTORIES = ("conf.d", "files")
+"""Directories for more settings, and for the files of targets."""
+
+
+def init(
+    *,
+    config: Path = CONFIG_DIRECTORY,
+    key: Path | None = None,
+    space: str = "",
+    as_json: Annotated[bool, Parameter(name="--json")] = False,
+) -> None:
+    """Write commented settings, a peers file and a new key, and print the next steps.
+
+    Existing files are never overwritten. Before you run this on another host, copy
+    the key to it.
+
+    Example: vacnet config init --space vac.example.org
+
+    Args:
+        config: Directory for the files; default: /etc/vacnet.
+        key: Use the key in this file, copied from another host, instead of making a new one.
+        space: Name of the space, the same on all hosts; default: this host's domain, else its name.
+        as_json: Print the result as JSON with its `schema` number.
+    """
+    directory = config.absolute()  # printed in commands for other hosts and shells
+    done = _write_files(directory, key, space)
+    if as_json:
+        print_json(SettingsMade(directory=str(directory), files=done))
+        return
+    for name, what in done.items():
+        print(f"{what} {directory / name}: {FILES[name]}")
+    if not space and done[MAIN_FILE] == "wrote":
+        print(
+            f"--space was not given, so the space is named {_domain()}, after this host. All hosts must use "
+            f"the same space name; to change it, edit {directory / MAIN_FILE}"
+        )
+    joins = key is not None or (done[KEY_NAME], done[MAIN_FILE]) == ("kept", "wrote")
+    print(f"\n{_next_steps(directory, joins=joins)}")
+
+
+def _write_files(directory: Path, key: Path | None, space: str) -> dict[str, str]:
+    """Check everything, then write the files that are missing; return `wrote` or `kept` for each name."""
+    if space and (directory / MAIN_FILE).exists():
+        raise CommandError(
+            "init.space-not-set",
+            f"{directory / MAIN_FILE} already exists, so --space cannot set the space's name",
+            "edit `name` under [space] in that file, or leave out --space",
+        )
+    try:
+        name = str(SPACE_NAME(space)) if space else _domain()
+    except RefusedError as error:
+        text = f"--space {show_value(space)} is not {SPACE_NAME.expected}"
+        raise UsageError("init.bad-space", text, "choose another name") from error
+    key_text = (
+        _given_key(key, directory / KEY_NAME) if key else f"# made by vacnet config init\n{new_key_line()}\n"
+    )
+    host = host_defaults(find(RunOptions(config=directory / MAIN_FILE)))
+    settings_text = example_settings(host, name)
+    if not os.access(nearest := nearest_existing(directory), os.W_OK):
+        raise CommandError(
+            "file.no-permission",
+            f"you do not have permission to write to {nearest}",
+            or_sudo("choose another directory with --config DIRECTORY"),
+            exit_code=Exit.NO_PERMISSION,
+        )
+    texts = {MAIN_FILE: settings_text, PEERS_NAME: example_peers(), KEY_NAME: key_text}
+    done = {}
+    for file, text in texts.items():
+        try:
+            write_new(directory / file, text, MODE_SECRET if file == KEY_NAME else MODE_READABLE)
+            done[file] = "wrote"
+        except FileExistsError:
+            done[file] = "kept"
+    make_directories(directory)
+    return done
+
+
+def make_directories(directory: Path) -> None:
+    for name in DIRECTORIES:
+        (directory / name).mkdir(exist_ok=True)
+
+
+def _domain() -> str:
+    """Return the domain of this host or, if it has none, its name."""
+    node = os.uname().nodename
+    return node.partition(".")[2] or node
+
+
+def _given_key(given: Path, existing: Path) -> str:
+    """Return the text of the key file `given`.
+
+    Raise CommandError if it has errors, or if the file `existing` has different keys, because it would stay.
+    """
+    data = read_key_file(given)
+    keys, problems = read_keys(SourceFile(str(given), data))
+    if problems:
+        raise CommandError(problems[0], exit_code=Exit.BAD_SETTINGS)
+    if existing.exists() and read_keys(SourceFile(str(existing), existing.read_bytes()))[0] != keys:
+        raise CommandError(
+            "init.other-keys",
+            f"{existing} already exists with different keys",
+            f"to use those in {given} instead, move {existing} aside first",
+        )
+    return decode_text(data)
+
+
+UNIT = "vacnet.service"
+UNIT_DIRECTORIES = ("/etc/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system")
+
+
+def _unit_commands() -> str:
+    """Return the commands that install the systemd unit, as a package does; empty if it is installed."""
+    if any(Path(directory, UNIT).exists() for directory in UNIT_DIRECTORIES):
+        return ""
+    return (
+        "groupadd --system vacnet     # members can run vacnet without root\n"
+        f"  vacnet files {UNIT} >{UNIT_DIRECTORIES[0]}/{UNIT}\n"
+        "  systemctl daemon-reload\n  "
+    )
+
+
+def config_flag(directory: Path) -> str:
+    return "" if directory == CONFIG_DIRECTORY else f" --config {shell_path(directory)}"
+
+
+def _next_steps(directory: Path, *, joins: bool) -> str:
+    """Return the commands to run next on this host and, for a new space, on all other hosts."""
+    is_default = directory == CONFIG_DIRECTORY
+    place = shell_path(directory)
+    flag = config_flag(directory)
+    start = f"{_unit_commands()}systemctl enable --now vacnet" if is_default else f"vacnet run{flag}"
+    in_terminal = "     # or in a terminal: vacnet run" if is_default else ""
+    add_peer = f"\n  vacnet peers add HOST{flag}     # HOST: any host already in the space" if joins else ""
+    here = f"""\
+Next, on this host:
+  edit {directory / MAIN_FILE} as needed{add_peer}
+  vacnet config check{flag}
+  {start}{in_terminal}
+"""
+    if joins:
+        return here
+    settings = load_config(directory).settings
+    copied = " ".join((KEY_NAME, *DIRECTORIES))
+    return f"""\
+{here}
+Keep the key secret: anyone with it can join the space. On every other host, after installing vacnet:
+  mkdir -p {place}
+  ssh {os.uname().nodename} tar -c -C {shell_path(place)} {copied} | tar -x -C {place} &&
+    vacnet config init{flag} --space {settings.space.name if settings else "NAME"}
+  vacnet peers add {os.uname().nodename}{flag}
+  vacnet config check{flag}
+  {start}
+"""
