@@ -35,6 +35,15 @@ def write_new(path: Path, text: str, mode: int = MODE_READABLE) -> None:
         os.link(temporary, path)
 
 
+def write_or_keep(path: Path, text: str, mode: int) -> str:
+    """Write a file unless it exists; return `wrote` or `kept`."""
+    try:
+        write_new(path, text, mode)
+    except FileExistsError:
+        return "kept"
+    return "wrote"
+
+
 def edit(
     path: Path, change: Callable[[str], str], missing: Callable[[], str], mode: int = MODE_READABLE
 ) -> bool:

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 import vacnet
-from vacnet.cli.edit_file import MODE_READABLE, write_new
+from vacnet.cli.edit_file import MODE_READABLE, write_or_keep
 from vacnet.cli.errors import CommandError, suggest
 from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
@@ -23,7 +23,7 @@ PARTS = {
     "pipe.schema.json": "a JSON Schema for pipes",
     "ansible": "an Ansible playbook that sets up and upgrades all hosts",
     "alerts": "Prometheus alert rules and a Grafana dashboard",
-    "examples": "example targets with their payloads",
+    "examples": "example targets with their payloads; `vacnet config example` installs one",
     "scenarios": "example sites for `vacnet simulate`",
 }
 """The files and directories that come with vacnet, with a description of each."""
@@ -49,7 +49,7 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
     chosen = (folder or [_find(name, known)]) if name else known
     if directory is not None:
         for each in chosen:
-            print(f"{_write(each, directory)} {directory / each}")
+            print(write_or_keep(directory / each, _read(each), mode_of_copy(FOLDER / each)), directory / each)
     elif name:
         print(_read(chosen[0]), end="")
     else:
@@ -97,13 +97,8 @@ def _program_for_unit() -> str:
     return f'"{program}"' if " " in program else program
 
 
-def _write(name: str, directory: Path) -> str:
-    mode = MODE_READABLE | ((FOLDER / name).stat().st_mode & 0o111)
-    try:
-        write_new(directory / name, _read(name), mode)
-    except FileExistsError:
-        return "kept"
-    return "wrote"
+def mode_of_copy(path: Path) -> int:
+    return MODE_READABLE | (path.stat().st_mode & 0o111)
 
 
 def read_scenario_file(scenario: Path) -> SourceFile:

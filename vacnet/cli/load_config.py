@@ -99,7 +99,7 @@ def join_problems(problems: Sequence[FileProblem]) -> Problem:
     return Problem(problems[0].code, "; ".join(map(str, problems)))
 
 
-def _existing_config(config: Path | None) -> LoadedConfig:
+def existing_config(config: Path | None) -> LoadedConfig:
     """Read the settings, or raise CommandError if there are none."""
     loaded = load_config(config)
     if not loaded.files:
@@ -109,7 +109,7 @@ def _existing_config(config: Path | None) -> LoadedConfig:
 
 def peers_file(config: Path | None) -> Path:
     """Return the peers file that the settings name or, if they have errors, the default one next to them."""
-    loaded = _existing_config(config)
+    loaded = existing_config(config)
     if loaded.settings is not None:
         return Path(loaded.settings.space.peers_file)
     place = loaded.places.config
@@ -118,7 +118,7 @@ def peers_file(config: Path | None) -> Path:
 
 def key_file(config: Path | None) -> Path:
     """Return the key file that the settings name; raise CommandError if they have errors."""
-    loaded = _existing_config(config)
+    loaded = existing_config(config)
     if loaded.settings is None:
         raise CommandError(
             "keys.location-unknown",
@@ -136,7 +136,7 @@ def control_socket(config: Path | None) -> Path | None:
     Settings with errors are used as far as they can be read, because their factory
     may still be running with the old ones.
     """
-    loaded = _existing_config(config)
+    loaded = existing_config(config)
     if loaded.settings is not None and "control.socket" in loaded.settings.places:
         return Path(loaded.settings.control.socket)
     places = loaded.places

@@ -53,6 +53,7 @@ ASKED = {
     "key use": "ID --config HOME",
     "key drop": "ID --force --config HOME",
     "config init": "--config HOME/new",
+    "config example": "rq --to HOME/copy",
     "config import": "HOME/vac.conf --to HOME/new",
     "config check": "--config HOME",
     "config show": "--config HOME",

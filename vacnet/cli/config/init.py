@@ -9,7 +9,7 @@ from typing import Annotated
 import msgspec
 from cyclopts import Parameter
 
-from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, write_new
+from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, write_or_keep
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.key import new_key_line
 from vacnet.cli.load_config import PEERS_NAME, load_config, or_sudo, read_key_file, shell_path
@@ -113,13 +113,10 @@ def _write_files(directory: Path, key: Path | None, space: str) -> dict[str, str
             exit_code=Exit.NO_PERMISSION,
         )
     texts = {MAIN_FILE: settings_text, PEERS_NAME: example_peers(), KEY_NAME: key_text}
-    done = {}
-    for file, text in texts.items():
-        try:
-            write_new(directory / file, text, MODE_SECRET if file == KEY_NAME else MODE_READABLE)
-            done[file] = "wrote"
-        except FileExistsError:
-            done[file] = "kept"
+    done = {
+        file: write_or_keep(directory / file, text, MODE_SECRET if file == KEY_NAME else MODE_READABLE)
+        for file, text in texts.items()
+    }
     make_directories(directory)
     return done
 
@@ -179,10 +176,11 @@ def _next_steps(directory: Path, *, joins: bool) -> str:
     flag = config_flag(directory)
     start = f"{_unit_commands()}systemctl enable --now vacnet" if is_default else f"vacnet run{flag}"
     in_terminal = "     # or in a terminal: vacnet run" if is_default else ""
-    add_peer = f"\n  vacnet peers add HOST{flag}     # HOST: any host already in the space" if joins else ""
+    add_peer = f"\n  vacnet peers add HOST{flag}     # HOST: any host already in the space"
+    add_target = f"\n  vacnet config example{flag}     # lists targets that are ready to install"
     here = f"""\
 Next, on this host:
-  edit {directory / MAIN_FILE} as needed{add_peer}
+  edit {directory / MAIN_FILE} as needed{add_peer if joins else add_target}
   vacnet config check{flag}
   {start}{in_terminal}
 """

@@ -1,0 +1,122 @@
+"""`vacnet config example`: installs an example in `conf.d` and `files`, which sites copy to all hosts."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Annotated, NamedTuple
+
+import msgspec
+from cyclopts import Parameter
+
+from vacnet.cli.config.init import config_flag
+from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, write_or_keep
+from vacnet.cli.errors import CommandError, UsageError, suggest
+from vacnet.cli.files import FOLDER, mode_of_copy
+from vacnet.cli.load_config import existing_config
+from vacnet.cli.output import print_json
+from vacnet.exits import Exit
+from vacnet.factory.settings import CONFIG_DIRECTORY, MAIN_FILE
+
+EXAMPLES = FOLDER / "examples"
+_PLAIN_PATH = re.compile(r"[\w/.+@-]+")
+"""A path that needs no quotes in settings, commands, mounts and units."""
+_OWN_PATHS = re.compile(r"/etc/vacnet/(examples/)?")
+"""The examples name the place to which `vacnet files --directory /etc/vacnet` copies them."""
+_PROCESS_USER = """\
+# Machines that are processes run as this user. On each host: useradd --system --uid 900 vacpayload
+[runtimes.process]
+process_user = "vacpayload"
+"""
+
+
+class ExampleInstalled(msgspec.Struct, frozen=True, kw_only=True):
+    """What `vacnet config example` did."""
+
+    schema: int = 1
+    directory: str
+    files: dict[str, str]
+    """`wrote` or `kept` for each file."""
+
+
+class _File(NamedTuple):
+    name: str
+    text: str
+    mode: int
+
+
+def example(
+    name: str = "",
+    /,
+    *,
+    config: Path = CONFIG_DIRECTORY,
+    to: Path | None = None,
+    as_json: Annotated[bool, Parameter(name="--json")] = False,
+) -> None:
+    """Install an example target, such as workers for RQ or Slurm, or list the examples.
+
+    Its settings go to conf.d, and its programs to files. Existing files are never
+    overwritten. A running factory takes up the target at once.
+
+    Example: vacnet config example rq
+
+    Example: vacnet config example rq --to ~/ansible
+
+    Args:
+        name: The example; without it, all are listed.
+        config: Directory with the settings; default: /etc/vacnet.
+        to: Write conf.d and files here instead, for a tool such as Ansible that copies them to the hosts.
+        as_json: Print the result as JSON with its `schema` number.
+    """
+    known = examples()
+    if not name and not as_json:
+        print("\n".join(known))
+        return
+    if name not in known:
+        remedy = suggest(name, known) or "run `vacnet config example` for a list"
+        raise CommandError("example.unknown", f"no example {name!r}", remedy, exit_code=Exit.NO_INPUT)
+    config = config.absolute()
+    if not _PLAIN_PATH.fullmatch(str(config)):
+        remedy = "give a path without spaces or special characters, such as a link to it"
+        raise UsageError("example.bad-path", f"an example cannot name the directory {str(config)!r}", remedy)
+    files = [*_programs(known[name].parent, config), *(() if to else _process_user(config))]
+    # Last, because a running factory reads it at once; closed, because passwords get edited into it.
+    settings = _File(f"conf.d/{name.replace('/', '-')}.toml", _text(known[name], config), MODE_SECRET)
+    directory = to.absolute() if to else config
+    done = {one.name: write_or_keep(directory / one.name, one.text, one.mode) for one in (*files, settings)}
+    if as_json:
+        print_json(ExampleInstalled(directory=str(directory), files=done))
+        return
+    for file, what in done.items():
+        print(f"{what} {directory / file}")
+    print(f"\nNext:\n  edit {directory / settings.name}     # its comments say what to change and install")
+    if not to:
+        print(f"  vacnet config check{config_flag(config)}\n  copy conf.d and files to all other hosts")
+
+
+def examples() -> dict[str, Path]:
+    """Return the settings file of each example, by names such as `rq` and its variant `rq/burst`."""
+    found = {
+        path.parent.name + ("" if path.name == MAIN_FILE else f"/{path.stem}"): path
+        for path in EXAMPLES.glob("*/*.toml")
+    }
+    return dict(sorted(found.items()))
+
+
+def _programs(folder: Path, config: Path) -> Iterator[_File]:
+    for path in sorted(folder.iterdir()):
+        if path.is_file() and path.suffix not in {".toml", ".pyc"}:
+            yield _File(f"files/{folder.name}/{path.name}", _text(path, config), mode_of_copy(path))
+
+
+def _text(path: Path, config: Path) -> str:
+    text = path.read_text(encoding="utf-8")
+    return _OWN_PATHS.sub(lambda found: f"{config}/files/" if found[1] else f"{config}/", text)
+
+
+def _process_user(config: Path) -> Iterator[_File]:
+    """Yield settings that name a user for processes, if the factory would refuse the example without."""
+    settings = existing_config(config).draft
+    if settings and not settings.may_run_processes:
+        yield _File("conf.d/process-user.toml", _PROCESS_USER, MODE_READABLE)
