@@ -1,7 +1,7 @@
 """The tree of commands, and the options that they share.
 
 The module of a command is imported only when the command is used. `vacnet --help`
-needs none of them, because the help line of each command is in `COMMANDS`.
+needs none of them, because the help line of each command is in `SECTIONS`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
-from cyclopts import App, Parameter
+from cyclopts import App, Group, Parameter
 
 from vacnet import __version__
 from vacnet.exits import Exit
@@ -93,7 +93,7 @@ NO_PEERS = RemoteOptions()
 HELP = "vacnet runs virtual machines, containers and processes on a pool of hosts, without a head node."
 
 EPILOGUE = """\
-First steps: `vacnet config init`, `vacnet config check`, `vacnet run`; then `vacnet space`.
+First steps: `vacnet config init`, `vacnet config example`, `vacnet run`; then `vacnet space`.
 
 Exit codes (`vacnet health` has its own):
 
@@ -102,86 +102,93 @@ Exit codes (`vacnet health` has its own):
 COMMAND_EPILOGUE = "Exit codes: 0 done; `vacnet --help` lists the others."
 HEALTH_EPILOGUE = "Exit codes: 0 OK, 1 WARNING, 2 CRITICAL (also if no factory answers), 3 UNKNOWN."
 
-COMMANDS = {
-    "run": ("app:run", "Run the factory on this host; machines keep running when the factory stops."),
-    "space": (
-        "space:space",
-        "Show the whole space: how full it is, what needs you, its targets and its hosts.",
-    ),
-    "machines": (
-        "lists:machines",
-        "List the machines of this host, of another (--factory) or of all (--space).",
-    ),
-    "targets": (
-        "lists:targets",
-        "List the targets, their shares, and why their machines are or are not starting.",
-    ),
-    "factories": (
-        "lists:factories",
-        "List the factories in the space, with their load and what needs attention.",
-    ),
-    "history": ("history:history", "Summarise how this factory's machines ended, and how long they ran."),
-    "accounting": (
-        "accounting:accounting",
-        "Show machine resource usage, or export it for spreadsheets, APEL and AUDITOR.",
-    ),
-    "why": ("why:why", "Explain why a factory is or is not starting machines, and what would help."),
-    "simulate": (
-        "simulate:simulate",
-        "Simulate a site: target shares, how long jobs wait, and idle processors.",
-    ),
-    "logs": (
-        "logs:logs",
-        "Show a machine's console output or, if no machine is given, the factory's events.",
-    ),
-    "events": ("logs:events", "Show a factory's events: machines, peers, settings, drains, holds, warnings."),
-    "health": (
-        "health:health",
-        "Print the health of this host, or of all, on one line for Nagios and others.",
-    ),
-    "doctor": (
-        "checks.doctor:doctor",
-        (
-            "Check the host, settings, key, disk, clock, ports, factory and peers, and say how to fix each "
-            "problem."
+SECTIONS = {
+    "Every day": {
+        "space": (
+            "space:space",
+            "Show the whole space: how full it is, what needs you, its targets and its hosts.",
         ),
-    ),
-    "support": (
-        "checks.support:support",
-        (
-            "Write an archive for a bug report: settings, versions, status, events and what `vacnet doctor` "
-            "finds."
+        "why": ("why:why", "Explain why a factory is or is not starting machines, and what would help."),
+        "targets": (
+            "lists:targets",
+            "List the targets, their shares, and why their machines are or are not starting.",
         ),
-    ),
-    "stop": ("orders:stop", "Stop one machine; this does not count as a failure."),
-    "drain": (
-        "hosts.drain:drain",
-        "Start no new machines on a host; let running ones finish, or stop them now or at a deadline.",
-    ),
-    "undrain": (
-        "hosts.drain:undrain",
-        "End a drain: start machines again, and give running ones their original deadlines back.",
-    ),
-    "files": (
-        "files:files",
-        "List, print or copy the files that come with vacnet: systemd unit, alert rules, examples.",
-    ),
-    "completion": (
-        "completion:completion",
-        "Print a shell script that completes commands, options and names.",
-    ),
-    "man": ("completion:man", "Print a command's manual page, or write all manual pages to a directory."),
-    "target": ("orders:app", "Hold a target (start no new machines), release it, or end its back-off."),
-    "config": ("config:app", "Create, check and show the settings."),
-    "pipe": ("pipe:app", "Check a pipe you publish, or print the JSON Schema for pipes."),
-    "key": ("key:app", "Create and change a space's secret keys."),
-    "peers": ("peers:app", "List, check, add and remove peers."),
-    "gossip": ("gossip:app", "Record and replay gossip, the datagrams that factories exchange."),
+        "machines": (
+            "lists:machines",
+            "List the machines of this host, of another (--factory) or of all (--space).",
+        ),
+        "factories": (
+            "lists:factories",
+            "List the factories in the space, with their load and what needs attention.",
+        ),
+        "logs": (
+            "logs:logs",
+            "Show a machine's console output or, if no machine is given, the factory's events.",
+        ),
+    },
+    "Step in": {
+        "drain": (
+            "hosts.drain:drain",
+            "Start no new machines on a host; let running ones finish, or stop them now or at a deadline.",
+        ),
+        "undrain": (
+            "hosts.drain:undrain",
+            "End a drain: start machines again, and give running ones their original deadlines back.",
+        ),
+        "target": ("orders:app", "Hold a target (start no new machines), release it, or end its back-off."),
+        "stop": ("orders:stop", "Stop one machine; this does not count as a failure."),
+    },
+    "Set up": {
+        "config": ("config:app", "Create, check and show the settings."),
+        "run": ("app:run", "Run the factory on this host; machines keep running when the factory stops."),
+        "peers": ("peers:app", "List, check, add and remove peers."),
+        "key": ("key:app", "Create and change a space's secret keys."),
+        "files": (
+            "files:files",
+            "List, print or copy the files that come with vacnet: systemd unit, alert rules, examples.",
+        ),
+    },
+    "Check and plan": {
+        "health": (
+            "health:health",
+            "Print the health of this host, or of all, on one line for Nagios and others.",
+        ),
+        "doctor": (
+            "checks.doctor:doctor",
+            "Check this host, its factory and its peers, and say how to fix each problem.",
+        ),
+        "events": (
+            "logs:events",
+            "Show a factory's events: machines, peers, settings, drains, holds, warnings.",
+        ),
+        "history": ("history:history", "Summarise how this factory's machines ended, and how long they ran."),
+        "accounting": (
+            "accounting:accounting",
+            "Show machine resource usage, or export it for spreadsheets, APEL and AUDITOR.",
+        ),
+        "simulate": (
+            "simulate:simulate",
+            "Simulate a site: target shares, how long jobs wait, and idle processors.",
+        ),
+    },
+    "Now and then": {
+        "support": ("checks.support:support", "Write an archive for a bug report."),
+        "pipe": ("pipe:app", "Check a pipe you publish, or print the JSON Schema for pipes."),
+        "gossip": ("gossip:app", "Record and replay gossip, the datagrams that factories exchange."),
+        "completion": (
+            "completion:completion",
+            "Print a shell script that completes commands, options and names.",
+        ),
+        "man": ("completion:man", "Print a command's manual page, or write all manual pages to a directory."),
+    },
 }
-"""The `module:function` and help line of each command, in the order of `vacnet --help`.
+"""The sections of `vacnet --help`, with the `module:function` and help line of each command.
 
 A group of commands is the `app` of its module.
 """
+COMMANDS = {name: command for section in SECTIONS.values() for name, command in section.items()}
+_PANELS = [Group(title, sort_key=order) for order, title in enumerate(SECTIONS)]
+"""Made once, because the `app` of a module keeps the first one that it gets."""
 
 
 def build(*, overview: bool = False) -> App:
@@ -195,11 +202,13 @@ def build(*, overview: bool = False) -> App:
         result_action="return_value",
         default_parameter=Parameter(negative="", show_default=False),
     )
+    panel_of = {name: panel for panel in _PANELS for name in SECTIONS[panel.name]}
+    app["--help"].group = app["--version"].group = _PANELS[-1]
     for order, (name, (place, line)) in enumerate(COMMANDS.items()):
         options = {"help": line} if overview else {}
         if not place.endswith(":app"):  # a group has its own epilogue
             options["help_epilogue"] = HEALTH_EPILOGUE if name == "health" else COMMAND_EPILOGUE
-        app.command(f"vacnet.cli.{place}", name=name, sort_key=order, **options)
+        app.command(f"vacnet.cli.{place}", name=name, group=panel_of[name], sort_key=order, **options)
     return app
 
 

@@ -35,7 +35,9 @@ if TYPE_CHECKING:
 
 
 def doctor(*, factory: Annotated[str | None, FACTORY] = None, options: FactoryOptions = LOCAL) -> int:
-    """Check the host, settings, key, disk, clock, ports, factory and peers, and say how to fix each problem.
+    """Check this host, its factory and its peers, and say how to fix each problem.
+
+    That includes the settings, the key, the disk, the clock and the ports.
 
     It changes nothing and needs no running factory. Run it as root to check
     everything. Exit code 1 if something does not work; 0 if there are only

@@ -48,7 +48,9 @@ class ArchiveMade(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def support(file: Path | None = None, /, *, options: FactoryOptions = LOCAL) -> None:
-    """Write an archive for a bug report: settings, versions, status, events and what `vacnet doctor` finds.
+    """Write an archive for a bug report.
+
+    It has the settings, versions, status, events and what `vacnet doctor` finds.
 
     The archive has no keys, user_data, credentials or output of machines. Read it
     before you send it. No running factory is needed.
