@@ -95,6 +95,7 @@ class Playbook:
     def write(self, settings: Mapping[str, object] | None = None, **variables: object) -> None:
         """Write the variables of all hosts: the one file that an admin edits."""
         common = {"vacnet_peers": self._peers, "vacnet_files": "{{ playbook_dir }}/files"}
+        common["vacnet_conf_d"] = "{{ playbook_dir }}/conf.d"
         given = {"vacnet_settings": settings or {}, **common, **variables}
         (self.directory / "group_vars/vacnet/settings.yml").write_text(json.dumps(given, indent=4))
 

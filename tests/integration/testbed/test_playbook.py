@@ -10,6 +10,7 @@ import pytest
 from tests.integration.testbed.playbook import Playbook
 from tests.integration.testbed.stage import PATIENCE_SECONDS, Stage, works
 from tools.testbed import Node
+from vacnet.cli import run
 from vacnet.config.key_file import format_key
 
 pytestmark = [
@@ -78,6 +79,24 @@ def test_a_share_is_edited_in_one_place_and_each_host_has_it(own_stage: Stage, p
     stage.until(lambda: _shares(stage) == [0.75], PATIENCE_SECONDS, "the one that is up has it")
     told = playbook.run(f"--limit={first.name}")
     assert (told.code, told.changed) == (0, set()), told.text
+
+
+@pytest.mark.parametrize("own_stage", [2], indirect=True)
+def test_an_example_reaches_each_host_and_a_wrong_edit_of_it_none(
+    own_stage: Stage, playbook: Playbook
+) -> None:
+    playbook.write({"runtimes": {"process": {"process_user": "nobody"}}})
+    assert run(["config", "example", "batch", "--to", str(playbook.directory)]) == 0
+    for node in own_stage.nodes:
+        own_stage.bed.run(node, ["mkdir", "-p", "/srv/tasks/new"])
+    told = playbook.run()
+    assert told.code == 0, told.text
+    (playbook.directory / "conf.d/batch.toml").write_text("wrong")
+    assert playbook.run().failed == {own_stage.nodes[0].name}
+    for node in own_stage.nodes:
+        assert "batch" in {target.name for target in node.space().targets}
+        assert (node.config / "files/batch/worker").exists()
+        assert (node.config / "conf.d/batch.toml").read_text() != "wrong"
 
 
 @pytest.mark.parametrize("own_stage", [3], indirect=True)

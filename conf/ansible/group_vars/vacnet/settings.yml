@@ -5,6 +5,8 @@
 
 # The programs of targets, each in a folder with the target's name.
 vacnet_files: "{{ playbook_dir }}/files"
+# More settings, such as those that `vacnet config example NAME --to .` writes.
+vacnet_conf_d: "{{ playbook_dir }}/conf.d"
 
 vacnet_settings:
   space:

@@ -10,6 +10,9 @@ vacnet_host_settings: {}
 # A directory on the machine with the playbook; what is in it goes to /etc/vacnet/files. Empty: nothing does.
 vacnet_files: ""
 
+# The same for /etc/vacnet/conf.d: its *.toml files are checked and copied. Name none of them site.toml.
+vacnet_conf_d: ""
+
 # Hosts that each factory greets: a few are enough, for they tell it the others.
 vacnet_peers: "{{ groups['vacnet'][:3] }}"
 

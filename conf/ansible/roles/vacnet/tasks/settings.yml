@@ -31,7 +31,7 @@
 
 - name: Check the settings that would be written
   ansible.builtin.command:
-    cmd: "{{ vacnet_check }} /dev/stdin"
+    cmd: "{{ vacnet_check }} site.toml /dev/stdin"
     stdin: "{{ lookup('ansible.builtin.template', 'site.toml.j2') }}"
   changed_when: false
   check_mode: false
@@ -42,5 +42,14 @@
     src: site.toml.j2
     dest: /etc/vacnet/conf.d/site.toml
     mode: "0600"   # user_data options may be passwords
-    validate: "{{ vacnet_check }} %s"
+    validate: "{{ vacnet_check }} site.toml %s"
   register: vacnet_written
+
+- name: Copy further settings files
+  ansible.builtin.copy:
+    src: "{{ item }}"
+    dest: /etc/vacnet/conf.d/{{ item | basename }}
+    mode: "0600"
+    validate: "{{ vacnet_check }} {{ item | basename | quote }} %s"
+  loop: "{{ query('ansible.builtin.fileglob', vacnet_conf_d + '/*.toml') | sort if vacnet_conf_d is directory else [] }}"
+  register: vacnet_copied

@@ -30,7 +30,7 @@
 - name: Give the change time to show
   ansible.builtin.wait_for:
     timeout: "{{ vacnet_pause_seconds }}"
-  when: vacnet_written is changed
+  when: vacnet_written is changed or vacnet_copied is changed
 
 - name: Wait until the host is well
   ansible.builtin.command: "{{ vacnet_health }}"
