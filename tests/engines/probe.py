@@ -91,6 +91,13 @@ def probe_slurm() -> str:
     return _lacks({"slurmctld": "slurmctld", "slurmd": "slurmd", "sbatch": "slurm-client", "munged": "munge"})
 
 
+def probe_nspawn() -> str:
+    """Return why tests cannot boot a new Debian in a container; empty when they can."""
+    if os.geteuid() != 0:
+        return "booting a new Debian takes root"
+    return _lacks({"systemd-nspawn": "systemd-container", "mmdebstrap": "mmdebstrap", "ip": "iproute2"})
+
+
 def probe_lintian() -> str:
     """Return why Debian packages cannot be checked here; empty when they can."""
     return _runs("lintian", "lintian")

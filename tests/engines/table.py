@@ -25,6 +25,7 @@ from tests.engines.probe import (
     probe_libvirt,
     probe_lintian,
     probe_node,
+    probe_nspawn,
     probe_promtool,
     probe_redis,
     probe_rpm,
@@ -93,6 +94,12 @@ ENGINES: Mapping[str, Engine] = {
         Engine(name="node", probe=probe_node, packages=("nodejs", "npm")),
         Engine(
             name="nomad", probe=probe_nomad, packages=("iproute2",), start=installed_nomad, on_demand=True
+        ),
+        Engine(
+            name="nspawn",
+            probe=probe_nspawn,
+            packages=("systemd-container", "mmdebstrap", "iproute2"),
+            on_demand=True,
         ),
         Engine(
             name="openstack",

@@ -12,10 +12,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+EVERY_HOST = "every"
 _FENCE = re.compile(
     r"^```(\w+) +(tested|file=\S+)(?: +on=(\w+))?(?: +until=([^\n]*))?\n(.*?)^```$", re.MULTILINE | re.DOTALL
 )
 _ANY_BLOCK = re.compile(r"^```.*?^```$", re.MULTILINE | re.DOTALL)
+
+ROOT = Path(__file__).parents[3]
+GENERATED = ("settings", "events", "metrics", "json")
+MANUAL = sorted(page for page in ROOT.glob("docs/*.md") if page.stem not in GENERATED)
+"""The pages for users that are written by hand."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +34,12 @@ class Block:
     host: str = ""
     before: str = ""
     """The paragraph before it: what a reader of the rendered page sees."""
+    section: str = ""
+
+
+def prose_of(page: Path) -> str:
+    """Return a page without its fenced blocks."""
+    return _ANY_BLOCK.sub("", page.read_text())
 
 
 def blocks_of(page: Path) -> Iterator[Block]:
@@ -37,4 +49,5 @@ def blocks_of(page: Path) -> Iterator[Block]:
         _, what, host, until, text = found.groups(default="")
         prose = _ANY_BLOCK.sub("", whole[: found.start()]).strip()
         file = what.removeprefix("file=") if what != "tested" else ""
-        yield Block(text, file, until.strip(), host, prose.rpartition("\n\n")[2])
+        section = prose.rpartition("\n## ")[2].partition("\n")[0]
+        yield Block(text, file, until.strip(), host, prose.rpartition("\n\n")[2], section)

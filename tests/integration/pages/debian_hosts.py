@@ -1,0 +1,155 @@
+"""Two new Debian hosts, with systemd and ssh, on which a page's commands run as they are written. Needs root.
+
+The hosts reach only each other. Blocks that install packages use this machine's network instead; services
+that they install are started by the host's systemd, and so stay inside.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+
+import psutil
+
+from tests.engines.apptainer import mirror
+from tests.guest.debian import run
+from tests.integration.pages.blocks import EVERY_HOST, Block
+from tests.newcomer import NETWORK_FILES, NETWORK_VARIABLES, SUITE
+from tools.space.space import CHECKOUT, until
+
+ADDRESSES = {"vac01": "10.213.202.1", "vac02": "10.213.202.2"}
+PACKAGES = "systemd-sysv,dbus,openssh-server,iproute2,ca-certificates,curl"
+REPOSITORY = "/srv/vacnet.git"
+"""Has the last commit of the checkout."""
+SECONDS = 180.0
+_INSTALLS = re.compile(r"(apt-get|pip) install")
+_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_SHELL = """
+cd
+. ./.exported
+trap 'export -p >~/.exported' EXIT      # as if all blocks were pasted into one shell
+set -eu -o pipefail
+"""
+
+
+class DebianHost:
+    def __init__(self, name: str, root: Path) -> None:
+        self.name, self.root, self.pid = name, root, 0
+
+    def boot(self, stack: ExitStack) -> None:
+        (self.root / "etc/hostname").write_text(f"{self.name}.example.org\n")
+        groups = _make_cgroups(f"vacnet-page-{os.getpid()}-{self.name}", stack)
+        enter = "".join(f"echo $$ >{group}/cgroup.procs; " for group in groups)
+        command = [
+            *("sh", "-ec", f'{enter}exec "$@"', "sh", "setpriv", "--pdeathsig", "TERM", "systemd-nspawn"),
+            *("--boot", "--private-network", "--register=no", "--keep-unit", "--quiet", "--console=passive"),
+            *("--resolv-conf=off", "--link-journal=no", "--kill-signal=SIGKILL"),
+            *(f"--machine={groups[0].name}", f"--directory={self.root}"),
+        ]
+        process = stack.enter_context(
+            subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
+        )
+        stack.callback(process.terminate)
+
+        def is_up() -> bool:
+            assert process.poll() is None, f"{self.name} does not boot"
+            children = psutil.process_iter(["ppid", "name"])
+            self.pid = next(
+                (one.pid for one in children if one.info == {"ppid": process.pid, "name": "systemd"}), 0
+            )
+            return bool(self.pid) and self.run("systemctl is-active ssh").returncode == 0
+
+        until(is_up, SECONDS, f"{self.name} has booted")
+
+    def run(self, script: str) -> subprocess.CompletedProcess[str]:
+        spaces = ["--mount", "--uts", "--ipc", "--pid", *([] if _INSTALLS.search(script) else ["--net"])]
+        network = {name: value for name, value in os.environ.items() if NETWORK_VARIABLES.fullmatch(name)}
+        return subprocess.run(
+            ["nsenter", f"--target={self.pid}", *spaces, "bash", "-c", _SHELL + script],
+            env=network | {"PATH": _PATH, "HOME": "/root", "LANG": "C.UTF-8"},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            encoding="utf-8",
+            check=False,
+        )
+
+    def shell(self, script: str) -> str:
+        done = self.run(script)
+        assert done.returncode == 0, f"{self.name}: {script}\n{done.stdout[-4000:]}"
+        return done.stdout
+
+    def wait_for(self, script: str, pattern: str) -> str:
+        """Run a script until it succeeds and prints the pattern; return what it printed."""
+        runs = []
+
+        def is_printed() -> bool:
+            runs.append(self.run(script))
+            return runs[-1].returncode == 0 and bool(re.search(pattern, runs[-1].stdout, re.DOTALL))
+
+        try:
+            until(is_printed, SECONDS, f"{script!r} prints {pattern!r}")
+        except TimeoutError as error:
+            raise AssertionError(runs[-1].stdout + self.run("vacnet why").stdout) from error
+        return runs[-1].stdout
+
+    def do(self, block: Block) -> str:
+        """Write or run a block; return what it printed."""
+        text = block.text.replace("REPOSITORY", REPOSITORY)
+        if block.file:
+            return self.shell(f"install -D -m 644 <(cat <<'END'\n{text}END\n) {block.file}")
+        return self.wait_for(text, block.until) if block.until else self.shell(text)
+
+
+class DebianHosts(ExitStack):
+    """At the end of a `with`, all that runs on the hosts is gone."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__()
+        self.first, self.second = self.all = [DebianHost(name, directory / name) for name in ADDRESSES]
+
+    def boot(self) -> None:
+        _install_debian(self.first.root)
+        run("cp", "--archive", str(self.first.root), str(self.second.root))
+        for host in self.all:
+            host.boot(self)
+        cable = f"ip link add eth0 type veth peer name eth0 netns {self.second.pid}"
+        run("nsenter", f"--target={self.first.pid}", "--net", *cable.split())
+        for host in self.all:
+            host.shell(f"ip address add {ADDRESSES[host.name]}/24 dev eth0 && ip link set eth0 up")
+
+    def do(self, block: Block) -> str:
+        hosts = [host for host in self.all if block.host in {host.name, EVERY_HOST}]
+        assert hosts, block
+        return "".join(host.do(block) for host in hosts)
+
+
+def _install_debian(root: Path) -> None:
+    run("mmdebstrap", "--mode=root", "--variant=minbase", f"--include={PACKAGES}", SUITE, str(root), mirror())
+    for file in filter(os.path.exists, NETWORK_FILES):
+        shutil.copyfile(file, f"{root}{file}")
+    with (root / "etc/hosts").open("a") as hosts:
+        hosts.writelines(f"\n{address} {name}.example.org {name}\n" for name, address in ADDRESSES.items())
+    (root / "root/.exported").touch()
+    ssh = root / "root/.ssh"
+    ssh.mkdir(mode=0o700, exist_ok=True)
+    run("chroot", str(root), "ssh-keygen", "-t", "ed25519", "-N", "", "-f", "/root/.ssh/id_ed25519")
+    shutil.copy(ssh / "id_ed25519.pub", ssh / "authorized_keys")
+    (ssh / "known_hosts").write_text(f"* {(root / 'etc/ssh/ssh_host_ed25519_key.pub').read_text()}")
+    git = ("git", "-C", f"{root}{REPOSITORY}")
+    run("git", "init", "--bare", "--initial-branch=main", git[-1])
+    run(*git, "fetch", "--depth=1", str(CHECKOUT), "HEAD:main")
+
+
+def _make_cgroups(name: str, stack: ExitStack) -> list[Path]:
+    """Return new groups for a systemd; two hosts in one would end each other's units."""
+    tops = [Path("/sys/fs/cgroup", part) for part in ("", "systemd", "unified")]
+    groups = [top / name for top in tops if (top / "cgroup.procs").exists()]
+    for group in groups:
+        group.mkdir()
+        stack.callback(run, "find", str(group), "-depth", "-type", "d", "-delete")
+    return groups
