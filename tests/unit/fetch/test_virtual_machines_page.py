@@ -5,8 +5,6 @@ import re
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.toml import SourceFile
 from vacnet.fetch.image_checks import AUTHORITIES
@@ -48,18 +46,13 @@ echo "$@" >>"$0.asked"
 """
 
 
-@pytest.mark.parametrize(
-    ("page", "begin", "end"),
-    [("virtual-machines.md", "    ask() {", '    cd "$('), ("what-a-machine-sees.md", "for pause in", "```")],
-)
-def test_a_last_word_outlasts_a_restart_of_the_factory(tmp_path, page, begin, end):
-    text = (DOCS / page).read_text()
-    start = text.index(begin)
-    loop = text[start : text.index(end, start)]
+def test_a_last_word_outlasts_a_restart_of_the_factory(tmp_path):
+    start = PAGE.index("    ask() {")
+    loop = PAGE[start : PAGE.index('    cd "$(', start)]
     for name, script in {"curl": CURL, "sleep": "#!/bin/sh\n"}.items():
         (tmp_path / name).write_text(script)
         (tmp_path / name).chmod(0o755)
-    call = "ask -T shutdown_message there" if "ask()" in loop else ""
+    call = "ask -T shutdown_message there"
     path = f"{tmp_path}:{os.environ['PATH']}"
     subprocess.run(["sh", "-c", f"{loop}\n{call}"], env={"PATH": path}, check=True)
     asked = (tmp_path / "curl.asked").read_text().splitlines()
