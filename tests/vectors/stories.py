@@ -111,7 +111,7 @@ def _flipped(data: bytes, at: int) -> bytes:
 
 def _permissions() -> Iterator[Story]:
     other = Speaker(secret=scene.NEXT).says(Type.ANN, NEW, BEAT)
-    yield after_proof("sealed with the second member key: a rotation", Step(other, TAKEN))
+    yield after_proof("authenticated with the second member key: a rotation", Step(other, TAKEN))
     yield after_proof("a type of a later release", Step(PEER.says(77, NEW, b"\x90"), Reject.TYPE))
     looks = Speaker(secret=scene.OBSERVE).says(Type.ANN, NEW, BEAT)
     yield after_proof("an observer announces", Step(looks, Reject.ROLE))

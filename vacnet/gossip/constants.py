@@ -18,7 +18,7 @@ U64_MAX: Final = (1 << 64) - 1
 DATAGRAM_BYTES_MAX: Final = 1200
 """The UDP payload that any path must carry (RFC 9000 section 14). IPv6's smallest packet leaves 1,232."""
 HEADER_BYTES: Final = 28
-"""Two magic bytes, version, type, key id, sender, epoch, sequence number: `seal`."""
+"""Two magic bytes, version, type, key id, sender, epoch, sequence number."""
 TAG_BYTES: Final = 16
 """128 bits, like truncated HMACs (RFC 2104 section 5) and every AEAD of TLS 1.3."""
 DATAGRAM_BYTES_MIN: Final = HEADER_BYTES + TAG_BYTES
