@@ -74,6 +74,11 @@ def probe_redis() -> str:
     return _runs("redis-server", "redis-server") or _runs("redis-cli", "redis-tools")
 
 
+def probe_nftables() -> str:
+    """Return why tests cannot try firewall rules against servers of their own; empty when they can."""
+    return _lacks({"nft": "nftables", "dnsmasq": "dnsmasq-base", "busybox": "busybox-static"})
+
+
 def probe_sshd() -> str:
     """Return why tests cannot have hosts that log in to each other; empty when they can."""
     if os.geteuid() != 0:

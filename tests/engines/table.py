@@ -24,6 +24,7 @@ from tests.engines.probe import (
     probe_curl,
     probe_libvirt,
     probe_lintian,
+    probe_nftables,
     probe_node,
     probe_nspawn,
     probe_promtool,
@@ -91,6 +92,12 @@ ENGINES: Mapping[str, Engine] = {
         ),
         Engine(name="libvirt", probe=probe_libvirt, packages=LIBVIRT_PACKAGES, start=means_of_libvirt),
         Engine(name="lintian", probe=probe_lintian, packages=("lintian",)),
+        Engine(
+            name="nftables",
+            probe=probe_nftables,
+            packages=("nftables", "dnsmasq-base", "busybox-static"),
+            on_demand=True,
+        ),
         Engine(name="node", probe=probe_node, packages=("nodejs", "npm")),
         Engine(
             name="nomad", probe=probe_nomad, packages=("iproute2",), start=installed_nomad, on_demand=True

@@ -21,6 +21,7 @@ PARTS = {
     "vacnet.toml": "example settings, with each line explained",
     "peers.toml": "an example peer list",
     "pipe.schema.json": "a JSON Schema for pipes",
+    "machines.nft": "nftables rules that keep machines off the host and the site's network",
     "ansible": "an Ansible playbook that sets up and upgrades all hosts",
     "alerts": "Prometheus alert rules and a Grafana dashboard",
     "examples": "example targets with their payloads; `vacnet config example` installs one",
