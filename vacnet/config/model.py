@@ -113,6 +113,7 @@ USER_DATA_FILES = named_values(patterns.SITE_FILE)
 _MODEL = choice(Model, MODEL_ALIASES)
 _SECONDS = integer(0, DAY_SECONDS)
 _WALLCLOCK = at_least(60, 366 * DAY_SECONDS)
+_IMAGE_PATTERNS = list_of(line(1024), 256).called("a list of patterns")
 _LIMIT = integer(0, 1_000_000)
 
 
@@ -131,10 +132,10 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     target_share: Annotated[float, Setting(number(0, 1e6), pipe=True, vital=True, in_digest=False)] = 0.0
-    """Share of the processors, as a weight relative to the other targets."""
+    """Share of the processors, as a weight relative to the other targets; 0: no machine starts."""
     share_half_life_days: Annotated[float, Setting(number(0, 366))] = 0.0
     """Makes up for the past: a target that has had less than its share is due more, and the other way round.
-    Use that is so many days old counts half; 0: only the present counts. If targets differ, the longest
+    What it used this many days ago counts half; 0: only the present counts. If targets differ, the longest
     holds for all that have one."""
     group: Annotated[
         str,
@@ -150,7 +151,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     machine_model: Annotated[
         Model, Setting(_MODEL, pipe=True, vital=True, vac=("vm_model", "machine_model"))
     ] = Model.DOCKER
-    """Kind of machine: virtual machine, container or process."""
+    """Kind of machine. `docker` and `apptainer` (or `singularity`) are containers, `process` is a plain
+    program, and the others are virtual machines."""
     root_image: Annotated[
         str, Setting(or_empty(patterns.SITE_IMAGE), pipe=patterns.PIPE_IMAGE, vital=True, required=True)
     ] = ""
@@ -183,7 +185,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     min_processors: Annotated[int, Setting(PROCESSORS, pipe=True)] = 1
     """Minimum number of processors of a machine."""
     max_processors: Annotated[int, Setting(PROCESSORS, pipe=True, follows="min_processors")] = 1
-    """Maximum number of processors of a machine; it gets whatever is free between the two."""
+    """Maximum number of processors of a machine; it gets as many as are free, up to this."""
     memory_bytes_per_processor: Annotated[
         int, Setting(MEMORY, key="memory_per_processor", pipe=True, from_factory=True)
     ] = 2 * GIB
@@ -201,9 +203,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """User that processes and Apptainer containers run as; never root. Empty: that of
     `[runtimes.process]`."""
     sandbox: Annotated[str, Setting(or_empty(SANDBOX))] = ""
-    """Sandbox of processes: `auto`, `bwrap` or `none`. Empty: that of `[runtimes.process]`."""
+    """Sandbox of this target's processes. Empty: that of `[runtimes.process]`, which explains the values."""
     grace_seconds: Annotated[int, Setting(integer(0, 3600), pipe=integer(0, 300))] = 30
-    """Time between asking a machine to stop and killing it. A pipe can ask for at most 300."""
+    """Time between asking a machine to stop and killing it."""
     max_wallclock_seconds: Annotated[int, Setting(_WALLCLOCK, pipe=True, follows="min_wallclock_seconds")] = (
         86400
     )
@@ -211,39 +213,45 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     min_wallclock_seconds: Annotated[int, Setting(_WALLCLOCK, pipe=True, follows="max_wallclock_seconds")] = (
         86400
     )
-    """A machine is started only if this much time is left before the host's deadline."""
+    """If the host has a deadline, such as `shutdown_time`, a machine starts only if this much time is left
+    before it."""
     backoff_seconds: Annotated[int, Setting(at_least(1, DAY_SECONDS), pipe=True)] = 10
     """How long all factories pause the target when it has no work."""
     backoff_max_seconds: Annotated[
         int, Setting(integer(1, 8 * DAY_SECONDS), pipe=True, follows="backoff_seconds")
     ] = 80
-    """The back-off doubles each time there is still no work, up to this."""
+    """The pause doubles each time there is still no work, up to this. On a full site it can go on growing, up
+    to 15 minutes."""
     fizzle_seconds: Annotated[int, Setting(at_least(1, DAY_SECONDS), pipe=True)] = 600
-    """A machine that ends earlier without a message has failed; with `proof = "fizzle"`, one that runs longer
-    has found work."""
+    """A machine that ends sooner than this without a shutdown message has failed; with `proof = "fizzle"`,
+    one that runs longer has found work."""
     heartbeat_file: Annotated[str, Setting(or_empty(patterns.FILE_NAME), pipe=True)] = ""
-    """File in joboutputs that a machine has to touch regularly; empty: none."""
+    """File in `$JOBOUTPUTS` that a machine has to touch regularly; empty: none."""
     heartbeat_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """A machine whose heartbeat file is older is ended; 0: the file only has to exist."""
     proof: Annotated[Proof, Setting(choice(Proof), pipe=True)] = Proof.FIZZLE
-    """What shows that a machine found work, besides a `200` message."""
+    """What shows that a running machine has found work. The file `$JOBOUTPUTS/job_started` always does; with
+    `heartbeat`, so does `heartbeat_file`; with `fizzle`, so does outliving `fizzle_seconds`."""
     proof_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
-    """How long a machine may take to find work; 0: twice the longest run of one without work, at most 2 h."""
+    """How long to wait for a machine to find work before another may try. 0: twice the longest run of a
+    machine that found none, up to 2 hours, but at least `fizzle_seconds`."""
     find_work_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
-    """A machine that has written no proof file after this long is stopped, and counts as a `300`; it needs a
-    `proof` other than `fizzle`. 0: never."""
+    """A machine that has shown no `proof` after this long is stopped, and counts as having found no work; 0:
+    never. It needs a `proof` other than `fizzle`."""
     gain: Annotated[int, Setting(integer(1, 16), pipe=True)] = 1
-    """How many more machines each one that found work lets start; more in a large space if it takes long."""
+    """How fast a target grows after a pause: each machine that finds work lets this many start, and one more.
+    vacnet raises it in a large space if finding work takes long."""
     claim_wait_seconds: Annotated[float, Setting(number(0.1, 60))] = 1.0
-    """How long a factory waits for competing claims before it uses a ticket."""
+    """While a target may start only a few machines, a factory announces each start and waits this long, in
+    case another factory has announced the same one."""
     work_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
     """Program that prints how many jobs wait, such as `/usr/bin/redis-cli llen default`; it runs without a
     shell. Empty: machines are started to find out."""
     work_seconds: Annotated[int, Setting(integer(2, 3600))] = 5
     """How often one factory of the space runs `work_command`."""
     jobs_per_processor: Annotated[float, Setting(number(0, 1000))] = 0.0
-    """How many of the counted jobs a machine takes at once, for each of its processors. A machine with a
-    range of sizes is then no larger than what waits. 0: one job for each machine."""
+    """How many jobs a machine takes at once, for each of its processors. A machine with a range of sizes is
+    then no larger than the waiting jobs need. 0: one job for each machine."""
     spare_machines: Annotated[int, Setting(integer(0, 10_000))] = 0
     """Machines that wait ready for a job, across the space. They give way to any other work. Needs
     `work_command` and `proof = "job_started"`."""
@@ -251,8 +259,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """How long a machine gets to leave when its target is above its share and another one waits; it is told
     by an earlier `shutdowntime`, and never killed for it. 0: machines are never asked to leave."""
     exit_codes: Annotated[Mapping[int, int], Setting(values.exit_codes(), pipe=True)] = MappingProxyType({})
-    """What exit codes mean if the payload writes no message: `{ "0" = 200, "3" = 300 }`. Use 390 for a
-    worker that exits when its queue is empty, whether it did work or not."""
+    """The shutdown code for each exit code, if a machine writes no shutdown message. Use 390 for a worker
+    that exits when its queue is empty, whether it did work or not."""
     max_machines_running: Annotated[int, Setting(_LIMIT)] = 0
     """Maximum number of machines across the space; 0: no limit."""
     max_processors_running: Annotated[int, Setting(_LIMIT)] = 0
@@ -266,9 +274,9 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     accounting_fqan: Annotated[str, Setting(or_empty(patterns.FQAN), pipe=True)] = ""
     """VOMS group that the work is accounted to."""
     image_sha256: Annotated[str, Setting(or_empty(values.hexadecimal(64)), pipe=True, vital=True)] = ""
-    """SHA-256 that a virtual machine's image must have, as 64 hexadecimal digits; empty: any."""
+    """SHA-256 that a virtual machine's image must have; empty: any."""
     image_sha512: Annotated[str, Setting(or_empty(values.hexadecimal(128)), pipe=True, vital=True)] = ""
-    """SHA-512 that a virtual machine's image must have, as 128 hexadecimal digits; empty: any."""
+    """SHA-512 that a virtual machine's image must have; empty: any."""
     image_signing_dn: Annotated[
         str, Setting(line(512), pipe=True, vital=True, vac=("cernvm_signing_dn", "image_signing_dn"))
     ] = ""
@@ -371,16 +379,16 @@ class PipeSource(msgspec.Struct, frozen=True, kw_only=True):
 
     prefix: str
     vacuum_pipe_url: Annotated[str, Setting(patterns.PIPE_ADDRESS, required=True)]
-    """Where the pipe is published: an address, or the path of a file."""
+    """Where the pipe is published; required."""
     target_share: float = 0.0
     """Weight of all its targets together, divided as the pipe says."""
     allow_machine_models: Annotated[
         frozenset[Model], Setting(list_of(_MODEL, len(Model) + len(MODEL_ALIASES)))
     ] = frozenset(Model) - {Model.PROCESS}
     """Models that the pipe's targets may have; `process` is allowed only if it is listed here."""
-    allow_images: Annotated[tuple[str, ...], Setting(list_of(line(1024), 256))] = ()
+    allow_images: Annotated[tuple[str, ...], Setting(_IMAGE_PATTERNS)] = ()
     """Patterns of images that the pipe may use, such as `docker://registry.example.org/*`; empty: all."""
-    allow_private_images: Annotated[tuple[str, ...], Setting(list_of(line(1024), 256))] = ()
+    allow_private_images: Annotated[tuple[str, ...], Setting(_IMAGE_PATTERNS)] = ()
     """Patterns of names or ids of a cloud's images that the pipe may boot although they are not public."""
     options: Mapping[str, object] = MappingProxyType({})
     """The section's target options, checked and converted. They override the pipe's values."""
@@ -410,8 +418,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     vacquery: VacQuerySettings = VacQuerySettings()
     downtime: DowntimeSettings = DowntimeSettings()
     state_directory: Annotated[str, Setting(patterns.HOST_PATH, restart=True)]
-    """Directory of the record, the machines and the control socket; default: `/var/lib/vacnet`. Drain the
-    host before you change it: running machines are known only there."""
+    """Directory of the factory's database and its machines' files; default: `/var/lib/vacnet`. Drain the host
+    before you change it: running machines are known only there."""
     targets: tuple[Target, ...] = ()
     """The targets in `[targets.NAME]` that do not belong to a pipe."""
     pipes: tuple[PipeSource, ...] = ()

@@ -58,38 +58,40 @@ def _without_fragment(check: Check) -> Check:
     return replace(check, from_pipe=from_pipe)
 
 
-FILE_NAME = pattern("a valid file name (letters, digits and ._+=@,-)", _FILE_NAME, longest=NAME_MAX)
+FILE_NAME = pattern("a valid file name (letters, digits and ._+=@,-)", _FILE_NAME, longest=NAME_MAX).called(
+    "a file name"
+)
 _PATH_RULES = "(no //, /./, /../ or trailing /)"
-HOST_PATH = pattern(f"a valid absolute path {_PATH_RULES}", _HOST_PATH)
+HOST_PATH = pattern(f"a valid absolute path {_PATH_RULES}", _HOST_PATH).called("an absolute path")
 OPTIONAL_PATH = or_empty(HOST_PATH)
 CONTROL_SOCKET = pattern(
     f"a valid absolute path of at most {SOCKET_PATH_MAX - len(UNFINISHED_SOCKET_SUFFIX)} bytes {_PATH_RULES}",
     _HOST_PATH,
     longest=SOCKET_PATH_MAX - len(UNFINISHED_SOCKET_SUFFIX),
-)
+).called("a short absolute path")
 ENGINE_SOCKET = pattern(
     "a unix:// socket address on this host, such as unix:///var/run/docker.sock",
     rf"unix://{_HOST_PATH}",
     longest=SOCKET_PATH_MAX + len("unix://"),
-)
+).called("`unix://` and an absolute path")
 LIBVIRT_URI = pattern(
     "qemu:///system, qemu:///session, qemu+unix:///system?socket=PATH or qemu+unix:///session?socket=PATH",
     r"qemu:///(?:system|session)",
     rf"qemu\+unix:///(?:system|session)\?socket={_HOST_PATH}",
     longest=SOCKET_PATH_MAX + len("qemu+unix:///session?socket="),
-)
+).called("`qemu:///system`, `qemu:///session`, or either as in `qemu+unix:///system?socket=PATH`")
 _WEB = "a valid http:// or https:// address (no spaces, password or /../)"
-WEB_ADDRESS = pattern(_WEB, _URL, longest=URL_MAX)
+WEB_ADDRESS = pattern(_WEB, _URL, longest=URL_MAX).called("a URL")
 WEB_FOLDER = pattern(
     "a valid http:// or https:// address (no spaces, password, question mark or /../)",
     rf"(?!.*\?){_URL}",
     longest=URL_MAX,
-)
+).called("a URL without a `?`")
 PIPE_ADDRESS = pattern(
     f"{_WEB}, a file:// address, or an absolute path",
     *(_URL, _HOST_PATH, rf"file://{_HOST_PATH}"),
     longest=URL_MAX,
-)
+).called("a URL or an absolute path")
 PIPE_IMAGE = _without_fragment(
     pattern(
         f"docker://NAME or oras://NAME in lower case, /cvmfs/PATH, {_WEB}, a lower-case image name such as "
@@ -97,31 +99,31 @@ PIPE_IMAGE = _without_fragment(
         *(rf"(?:docker|oras)://{_REFERENCE}", _CVMFS, _URL, rf"{_COMPONENT}{_TAG}", _FILE_NAME),
         longest=URL_MAX,
     )
-)
+).called("a container image, a URL, a file name or a path in `/cvmfs`")
 SITE_IMAGE = pattern(
     "a lower-case container image name (such as debian:12, docker://NAME or oras://NAME), an absolute path, "
     f"a relative path without spaces, or {_WEB}",
     *(rf"(?:(?:docker|oras)://)?{_REFERENCE}", _HOST_PATH, _RELATIVE, _URL, _PROJECT_IMAGE),
     longest=URL_MAX,
-)
+).called("an image name, a URL or a path")
 PIPE_USER_DATA = _without_fragment(
     pattern(f"{_WEB}, or a plain file name (letters, digits and ._+=@,-)", _URL, _FILE_NAME, longest=URL_MAX)
-)
+).called("a URL or a file name")
 _SITE_PATH = f"a valid absolute path, or a path relative to files_directory that has no spaces {_PATH_RULES}"
 SITE_USER_DATA = pattern(
     f"{_WEB}, a file:// address, {_SITE_PATH}",
     *(_URL, rf"file://{_HOST_PATH}", _HOST_PATH, _RELATIVE),
     longest=URL_MAX,
-)
-SITE_FILE = pattern(_SITE_PATH, _HOST_PATH, _RELATIVE)
+).called("a URL or a path")
+SITE_FILE = pattern(_SITE_PATH, _HOST_PATH, _RELATIVE).called("a path")
 _MOUNTED = rf"(?:/{_NO_DOTS}[^/:\x00-\x1f\x7f]+)+"
 MOUNT = pattern(
     "a mount such as /srv/queue, /srv/queue:/queue or /srv/data:/data:ro",
     rf"{_MOUNTED}(?::{_MOUNTED}(?::ro)?)?",
-)
+).called('like `"/srv/data:/data:ro"`')
 COMMAND = pattern(
     "a valid command without arguments (letters, digits and _./+@%=:,-)", r"[A-Za-z0-9_./+@%=:,-]{1,255}"
-)
+).called("a program without arguments")
 
 
 def _command_line(value: object) -> str:
@@ -143,12 +145,12 @@ COMMAND_LINE = Check(
     "a command that begins with an absolute path and has balanced quotes",
     _command_line,
     mask=_without_arguments,
-)
+).called("an absolute path, with any arguments")
 REPOSITORY = pattern(
     "a CernVM-FS repository name in lower case, such as atlas.cern.ch",
     r"(?!.*\.\.)[a-z0-9][a-z0-9.-]{0,252}",
     longest=NAME_MAX,
-)
+).called("a name such as `atlas.cern.ch`")
 DEVICE = pattern("a device name such as vda", r"[a-z0-9]{1,16}")
 TARGET_NAME = pattern(
     "1 to 63 lower-case letters, digits or hyphens (no hyphen at either end)",
@@ -160,21 +162,25 @@ _ACCOUNT = rf"(?:{_ACCOUNT_PART}\\)?{_ACCOUNT_PART}\$?"
 _ACCOUNT_FORMS = r"such as vacnet, J.Doe@example.org or, in single quotes, 'DOMAIN\name'"
 USER_NAME = pattern(
     f"the name of an unprivileged user, {_ACCOUNT_FORMS}", rf"(?!root$){_ACCOUNT}", longest=NAME_MAX
+).called("a user name")
+GROUP_NAME = pattern(f"the name of a group, {_ACCOUNT_FORMS}", _ACCOUNT, longest=NAME_MAX).called(
+    "a group name"
 )
-GROUP_NAME = pattern(f"the name of a group, {_ACCOUNT_FORMS}", _ACCOUNT, longest=NAME_MAX)
 _FREE_NAME = r"[A-Za-z0-9][A-Za-z0-9._-]{0,252}"
 FACTORY_NAME = pattern(
     "a valid factory name (letters, digits, . _ and -, beginning with a letter or digit)", _FREE_NAME
-)
+).called("a name such as `wn1.example.org`")
 SPACE_NAME = pattern(
     "a valid space name (letters, digits, . _ and -, beginning with a letter or digit)", _FREE_NAME
-)
+).called("a name such as `vac.example.org`")
 MACHINE_NAME = pattern(
     "a valid pattern with {number}, such as {host}-{number:02d}{domain} (lower-case letters, digits, "
     ". _ and -)",
     r"(?=.*\{number)(?:[a-z0-9._-]|\{host\}|\{domain\}|\{number(?::0[1-6]d)?\})+",
+).called("a pattern that contains `{number}`")
+TARGET_GROUP = pattern("a valid name (letters, digits and _ . / = -)", r"[A-Za-z0-9_./=-]{1,253}").called(
+    "a name without spaces"
 )
-TARGET_GROUP = pattern("a valid name (letters, digits and _ . / = -)", r"[A-Za-z0-9_./=-]{1,253}")
 FQAN = pattern("a VOMS FQAN such as /atlas/Role=pilot", r"/[A-Za-z0-9_./=-]{1,253}")
 
 _CLEAN_PATH = pattern("", rf"(?:/{_PART})+")
@@ -192,7 +198,7 @@ TMP_BIND = Check(
     "or system directories such as /etc)",
     _tmp_bind,
     form=_CLEAN_PATH.form,
-)
+).called("an absolute path outside system directories")
 
 # --- network addresses ------------------------------------------------------------------------------
 
@@ -209,18 +215,20 @@ def _address(value: object, *, only_ip: bool = False) -> str:
 
 
 def _listen_address(port: int) -> Check:
-    """Check for an address to listen on; `port` is only used for the example in messages."""
+    """Check for an address to listen on; `port` is only used for the examples."""
     return Check(
         f'an IP address of this host with a port (1 to 65535), such as "0.0.0.0:{port}" or "[::]:{port}"',
         partial(_address, only_ip=True),
-    )
+    ).called(f'an IP address and port such as `"192.0.2.10:{port}"`')
 
 
-ADDRESS = Check(ADDRESS_FORM, _address)
+ADDRESS = Check(ADDRESS_FORM, _address).called("a host name or IP address, with an optional port")
 LISTEN_ADDRESS = _listen_address(PORT_DEFAULT)
 VACQUERY_ADDRESS = _listen_address(VACQUERY_PORT)
 METADATA_ADDRESS = _listen_address(8995)
-ADDRESS_OR_OFF = Check(f'{ADDRESS_FORM}, or "{OFF}"', lambda value: OFF if value == OFF else _address(value))
+ADDRESS_OR_OFF = Check(
+    f'{ADDRESS_FORM}, or "{OFF}"', lambda value: OFF if value == OFF else _address(value)
+).called("`address:port` or `off`")
 
 
 def _network(value: object) -> str:
@@ -231,4 +239,6 @@ def _network(value: object) -> str:
         raise RefusedError from None
 
 
-NETWORK = Check("an IP address or network, such as 192.0.2.1 or 2001:db8::/64", _network)
+NETWORK = Check("an IP address or network, such as 192.0.2.1 or 2001:db8::/64", _network).called(
+    "an IP address or network"
+)

@@ -38,6 +38,7 @@ PROCESSORS = integer(1, 4096)
 GPUS = integer(0, 64)
 MEMORY = size(MIB, 4 * TIB)
 DISK_GB = integer(0, 100_000)
+_NAME = line(253).called("a name")
 
 
 @runtime_checkable
@@ -74,10 +75,10 @@ _UNIX_TIME = Check(
     "a Unix timestamp, or a date and time with a time zone, such as 2026-12-24T18:00:00Z (unquoted)",
     _unix_seconds,
     integer(0, TIME_MAX).from_pipe,
-)
+).called("a time such as `2026-12-24T18:00:00Z` without quotes, or Unix seconds")
 _BENCHMARK = Check(
     "a table with the HEPscore23 or HS06 score, such as { HEPscore23 = 17.2 }, or {} for none", _benchmark
-)
+).called("a table such as `{ HEPscore23 = 17.2 }`")
 
 
 class PullPolicy(enum.StrEnum):
@@ -104,13 +105,14 @@ class SpaceSettings(msgspec.Struct, frozen=True, kw_only=True):
     key_file: Annotated[str, Setting(patterns.HOST_PATH)]
     """File with the secret keys of the space; default: `space.key` beside `vacnet.toml`."""
     peers_file: Annotated[str, Setting(patterns.HOST_PATH)]
-    """File with the list of peers; default: `peers.toml` beside `vacnet.toml`."""
+    """File with the addresses of other factories; default: `peers.toml` beside `vacnet.toml`."""
     listen: Annotated[tuple[str, ...], Setting(list_of(patterns.LISTEN_ADDRESS, 16, least=1), restart=True)]
-    """`address:port` to bind for gossip, UDP; default: port 8885 on all addresses (IPv4)."""
+    """Where this factory listens for the others, by UDP; default: port 8885 on all IPv4 addresses."""
     advertise: Annotated[str, Setting(or_empty(patterns.ADDRESS))] = ""
-    """`address:port` that others should send to, a host name as this host knows it; empty: what they see."""
+    """Address that other factories should send to; a name is looked up on this host. Empty: the address that
+    they see its messages come from."""
     # Not `FACTORY_NAME`, because other factories can have any name.
-    exclude: Annotated[tuple[str, ...], Setting(list_of(line(253), 1024))] = ()
+    exclude: Annotated[tuple[str, ...], Setting(list_of(_NAME, 1024))] = ()
     """Names of factories that are ignored, whatever key they have."""
 
 
@@ -143,11 +145,11 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     ] = 1.25
     """Nothing starts while the load average, divided by all processors of the host, is higher."""
     disk_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="disk_free_min")] = GIB
-    """Nothing starts while the state directory's disk has less free."""
+    """Nothing starts while less than this is free on the disk of `state_directory`."""
     memory_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="memory_free_min")] = GIB // 2
-    """Nothing starts while the host has less free memory."""
+    """Nothing starts while the host has less free memory than this."""
     shutdown_time: Annotated[int, Setting(_UNIX_TIME, vac=("shutdown_time",))] = 0
-    """Time by which all machines have to end, in Unix seconds; 0: none."""
+    """Time by which all machines on this host have to end; 0: none."""
     draining: Annotated[bool, Setting(boolean(), vac=("draining",))] = False
     """Start nothing new while this is true, as after `vacnet drain`."""
     health_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
@@ -166,7 +168,7 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     machinefeatures_options: Annotated[
         Mapping[str, str], Setting(named_values(values.lines()), prefix="machinefeatures_option_")
     ] = EMPTY
-    """More machine features for payloads, by name."""
+    """Further values that machines can read in `$MACHINEFEATURES`."""
 
 
 class RuntimeSettings(msgspec.Struct, frozen=True):
@@ -227,7 +229,7 @@ class LibvirtSettings(RuntimeSettings, frozen=True, kw_only=True):
 
 _NAMES = msgspec.structs.replace(
     list_of(line(255), 64), expected="a list of at most 64 names, or one line that is split at its spaces"
-)
+).called("a list of names")
 
 
 def _properties(reserved: str) -> values.Check:
@@ -275,14 +277,14 @@ class OpenStackSettings(RuntimeSettings, frozen=True, kw_only=True):
     """Put a virtual machine's URLs into its server's metadata, as Vcycle did. They contain its secret, and
     all members of the project can read them there."""
     volume_gb: Annotated[int, Setting(DISK_GB)] = 0
-    """Servers boot from a volume of at least so many GB (the cloud shows GiB: 19 for 20), which is deleted
-    with them; 0: from the flavor's disk."""
+    """Servers boot from a volume of at least this many GB, which is deleted with them; the cloud shows 20 GB
+    as 19 GiB. 0: they boot from the flavor's disk."""
     volume_type: Annotated[str, Setting(line(255))] = ""
     """Name or id of the type of these volumes; empty: the cloud's default."""
     build_seconds: Annotated[int, Setting(integer(1, 86400))] = 900
     """A server that the cloud has not started after this long is deleted."""
     max_servers_building: Annotated[int, Setting(integer(1, 10_000))] = 50
-    """No further server is requested while the cloud is building so many of this factory."""
+    """Most servers that the cloud may be building for this factory at once."""
     requests_per_second: Annotated[float, Setting(number(0.5, 1000))] = 10.0
     """Most requests that this factory sends to the cloud in a second."""
 
@@ -311,8 +313,8 @@ class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[control]`: the socket that commands talk to."""
 
     socket: Annotated[str, Setting(patterns.CONTROL_SOCKET, restart=True)]
-    """Path of the control socket; default: `/run/vacnet/control.sock`, or in a `state_directory` that is
-    set."""
+    """Path of the control socket; default: `/run/vacnet/control.sock`, or in `state_directory` if you set
+    that."""
     group: Annotated[str, Setting(patterns.GROUP_NAME, restart=True)] = "vacnet"
     """Group whose members may use all commands, like root and the user that runs the factory."""
 
@@ -321,7 +323,7 @@ class MetricsSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[metrics]`: numbers for Prometheus."""
 
     listen: Annotated[str, Setting(or_empty(patterns.ADDRESS_OR_OFF), restart=True)] = ""
-    """`address:port` of the metrics (HTTP), `off` for none; default: 127.0.0.1 and the port of gossip."""
+    """Where the metrics are served, by HTTP; empty: 127.0.0.1, with the port of `listen` in `[space]`."""
 
 
 class AccountingSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -330,7 +332,7 @@ class AccountingSettings(msgspec.Struct, frozen=True, kw_only=True):
     spool: Annotated[str, Setting(OPTIONAL_PATH)] = ""
     """Directory that gets a file every hour about the machines that have ended since; empty: none."""
     format: Annotated[AccountingFormat, Setting(choice(AccountingFormat))] = AccountingFormat.APEL
-    """`apel`: job records 0.3, as ssmsend takes them with `path_type: dirq`; `apel-0.4`; or `auditor`."""
+    """Format of these files. `apel` means job records 0.3, as ssmsend takes them with `path_type: dirq`."""
 
 
 class MetadataSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -341,8 +343,8 @@ class MetadataSettings(msgspec.Struct, frozen=True, kw_only=True):
     root_public_key: Annotated[str, Setting(OPTIONAL_PATH, vac=("root_public_key",))] = ""
     """File with the ssh key that may log in to virtual machines as root; empty: none."""
     listen: Annotated[str, Setting(or_empty(patterns.METADATA_ADDRESS), restart=True)] = ""
-    """`address:port` at which the servers of a cloud get their data and report back, by plain HTTP; the
-    default port is 8995. Empty: no servers are started."""
+    """Where the servers of a cloud get their data and report back, by plain HTTP: an address that they can
+    reach, unless you set `url`. Empty: no servers are started."""
     url: Annotated[str, Setting(or_empty(patterns.WEB_FOLDER), restart=True)] = ""
     """URL at which servers reach `listen`, if that is behind NAT or a proxy with TLS; empty: `listen`
     itself."""
@@ -352,7 +354,7 @@ class VacQuerySettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[vacquery]`: answers to the commands and monitors of Vac 3."""
 
     listen: Annotated[str, Setting(or_empty(patterns.VACQUERY_ADDRESS), restart=True)] = ""
-    """UDP `address:port` for queries from Vac, which always uses port 995; empty: no answers."""
+    """Where to listen for queries from Vac, which always uses UDP port 995; empty: no answers."""
     allow: Annotated[tuple[str, ...], Setting(list_of(patterns.NETWORK, 256))] = ("127.0.0.0/8", "::1/128")
     """Networks that get answers; default: only this host."""
     space: Annotated[str, Setting(or_empty(patterns.SPACE_NAME))] = ""
@@ -368,7 +370,7 @@ class DowntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Address of GOCDB's interface, such as `https://goc.egi.eu/gocdbpi/public/`; empty: no downtimes."""
     site: Annotated[str, Setting(line(253))] = ""
     """Name of the site in GOCDB; empty: `site` in `[factory]`."""
-    services: Annotated[tuple[str, ...], Setting(list_of(line(253), 256))] = ("uk.ac.gridpp.vac",)
+    services: Annotated[tuple[str, ...], Setting(list_of(_NAME, 256))] = ("uk.ac.gridpp.vac",)
     """Service types or host names in GOCDB whose outages drain this host, as do those of the whole site."""
     hours_before: Annotated[float, Setting(number(0, 720))] = 24.0
     """Nothing new starts from this many hours before an outage."""

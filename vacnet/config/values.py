@@ -101,8 +101,10 @@ class Check(msgspec.Struct, frozen=True, eq=False):
     entry: Check | None = None
     """For tables: the check for a single entry, which Vac sets with a key of its own."""
     form: Form = NO_FORM
-    allows_empty: bool = False
-    """An empty string is valid too, although `expected` does not mention it."""
+    summary: str = ""
+    """What `docs/settings.md` says in place of `expected`, if that has rules that few people run into."""
+    limits: tuple[float, float] | None = None
+    """For numbers: the least and the greatest, which `docs/settings.md` gives in the unit of the key."""
     is_size: bool = False
     """The value is written as ``"2 GiB"``, and stored in bytes."""
 
@@ -113,6 +115,10 @@ class Check(msgspec.Struct, frozen=True, eq=False):
             RefusedError: the value is not what is expected.
         """
         return self.convert(self.from_pipe(value) if lenient else value)
+
+    def called(self, summary: str) -> Check:
+        """Return the same check with other words for `docs/settings.md`. Messages keep `expected`."""
+        return replace(self, summary=summary)
 
     def accepts(self, value: object) -> bool:
         """Whether a value from the site's files is valid."""
@@ -197,9 +203,10 @@ def integer(low: int, high: int) -> Check:
         return int(found) if isinstance(found, float) and found.is_integer() else value
 
     form = {"type": ["integer", "string"], "minimum": low, "maximum": high, "pattern": _NUMBER_FORM}
-    return accept(
+    check = accept(
         f"a whole number from {low} to {high}", lambda v: type(v) is int and low <= v <= high, from_pipe, form
     )
+    return replace(check, summary="a whole number", limits=(low, high))
 
 
 def at_least(least: int, high: int) -> Check:
@@ -224,7 +231,8 @@ def number(low: float, high: float) -> Check:
         return float(value)
 
     form = {"type": ["number", "string"], "minimum": low, "maximum": high, "pattern": _NUMBER_FORM}
-    return Check(f"a number from {low:.10g} to {high:.10g}", convert, _number, form=form)
+    expected = f"a number from {low:.10g} to {high:.10g}"
+    return Check(expected, convert, _number, form=form, summary="a number", limits=(low, high))
 
 
 def _number(value: object) -> object:
@@ -254,7 +262,8 @@ def size(low: int, high: int) -> Check:
 
     limits = f"from {format_size(low)} to {format_size(high)}"
     form = {"type": "string", "pattern": _anchored_pattern(SIZE_FORM)}
-    return Check(f'a valid size with a unit, such as "2 GiB" ({limits})', convert, form=form, is_size=True)
+    expected = f'a valid size with a unit, such as "2 GiB" ({limits})'
+    return Check(expected, convert, form=form, summary='a size such as `"2 GiB"`', is_size=True)
 
 
 def pattern(expected: str, *forms: str, longest: int = TEXT_MAX) -> Check:
@@ -290,7 +299,7 @@ def line(longest: int = TEXT_MAX) -> Check:
         f"one line of at most {longest} printable characters",
         lambda value: isinstance(value, str) and len(value) <= longest and value.isprintable(),
         form={"type": "string", "maxLength": longest},
-    )
+    ).called("a line of text")
 
 
 def lines(longest: int = TEXT_MAX) -> Check:
@@ -327,7 +336,9 @@ def choice(options: Iterable[str], aliases: Mapping[str, str] = MappingProxyType
     def from_pipe(value: object) -> object:
         return strip_whitespace(value).lower() if isinstance(value, str) else value
 
-    return Check("one of " + ", ".join(values), convert, from_pipe, form={"enum": list(values)})
+    *others, last = (f"`{word}`" for word in values)
+    check = Check("one of " + ", ".join(values), convert, from_pipe, form={"enum": list(values)})
+    return check.called(f"{', '.join(others)} or {last}")
 
 
 def list_of(each: Check, most: int, least: int = 0) -> Check:
@@ -345,7 +356,8 @@ def list_of(each: Check, most: int, least: int = 0) -> Check:
 
     many = f"{least} to {most}" if least else f"at most {most}"
     form = {"type": ["array", "string"], "items": each.form, "minItems": least, "maxItems": most}
-    return Check(f"{each.expected}, or a list of {many} such values", convert, from_pipe, form=form)
+    check = Check(f"{each.expected}, or a list of {many} such values", convert, from_pipe, form=form)
+    return check.called(f"a list, each {each.summary or each.expected}")
 
 
 def table(names: str, names_expected: str, each: Check, most: int) -> Check:
@@ -379,7 +391,8 @@ def table(names: str, names_expected: str, each: Check, most: int) -> Check:
         "additionalProperties": each.form,
         "maxProperties": most,
     }
-    return Check(expected, convert, from_pipe, mask=each.mask, entry=each, form=form)
+    summary = f"a table that gives each name {each.summary or 'a text'}"
+    return Check(expected, convert, from_pipe, mask=each.mask, entry=each, form=form, summary=summary)
 
 
 def named_values(each: Check) -> Check:
@@ -396,7 +409,9 @@ def exit_codes() -> Check:
         return MappingProxyType({int(code): outcome for code, outcome in dict(codes(value)).items()})  # type: ignore[call-overload] # a table
 
     expected = 'a table of exit codes (0 to 255) and their outcomes (100 to 999), such as { "0" = 200 }'
-    return replace(codes, expected=expected, convert=convert)
+    return replace(codes, expected=expected, convert=convert).called(
+        'a table such as `{ "0" = 200, "3" = 300 }`'
+    )
 
 
 def as_word(check: Check) -> Check:
@@ -437,4 +452,4 @@ def or_empty(check: Check) -> Check:
         return value if value == "" else check.convert(value)
 
     form = {"anyOf": [{"const": ""}, check.form]}
-    return replace(check, convert=convert, form=form, allows_empty=True)
+    return replace(check, convert=convert, form=form)
