@@ -10,7 +10,7 @@ from tools.pages.dissector import dissector_page
 from tools.pages.events import events_page
 from tools.pages.json_output import json_page
 from tools.pages.markdown import ROOT
-from tools.pages.monitoring import metrics_page, monitoring_page
+from tools.pages.monitoring import metrics_page
 from tools.pages.pipe_schema import pipe_schema
 from tools.pages.settings import settings_page
 from tools.pages.specification import spec_page
@@ -37,7 +37,6 @@ PAGES: Final[Mapping[str, Callable[[], str]]] = {
     "docs/json.md": json_page,
     "docs/development/life-cycle.md": life_cycle_page,
     "docs/metrics.md": metrics_page,
-    "docs/monitoring.md": monitoring_page,
     "docs/settings.md": settings_page,
     "protocol/SPEC.md": spec_page,
     "protocol/vacnet.lua": dissector_page,

@@ -1,4 +1,4 @@
-"""Lists the health conditions in `docs/monitoring.md`, and metrics and alerts in `docs/metrics.md`."""
+"""Lists the health conditions, metrics and alerts in `docs/metrics.md`."""
 
 from __future__ import annotations
 
@@ -45,16 +45,11 @@ def _as_text(value: str) -> str:
     return text
 
 
-def monitoring_page() -> str:
-    """Return `docs/monitoring.md`."""
+def metrics_page() -> str:
+    """Return `docs/metrics.md`."""
     conditions = [
         (f"`{name}`", trouble.status.name, trouble.meaning) for name, trouble in CONDITION_KINDS.items()
     ]
-    return with_blocks("docs/monitoring.md", table("condition | default | what it means", conditions))
-
-
-def metrics_page() -> str:
-    """Return `docs/metrics.md`."""
     metrics = [
         (f"`{row.name}`", row.kind, ", ".join(row.labels), row.description)
         for row in sorted(METRICS, key=lambda row: row.name)
@@ -63,6 +58,7 @@ def metrics_page() -> str:
     rules = [(alert.name, alert.severity, alert.wait, alert.summary, alert.runbook) for alert in alerts()]
     return with_blocks(
         "docs/metrics.md",
+        table("condition | default | what it means", conditions),
         table("metric | type | labels | what it is", metrics),
         table("alert | severity | after | what it means | what to do", rules),
     )

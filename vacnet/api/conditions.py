@@ -354,4 +354,4 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     ),
     Topic.OVERRIDE: ConditionKind(Status.OK, "settings in `override.toml` take precedence"),
 }
-"""All conditions by name, as in `docs/monitoring.md`. A condition that is not listed here is a warning."""
+"""All conditions by name, as in `docs/metrics.md`. A condition that is not listed here is a warning."""

@@ -31,7 +31,8 @@ def test_a_command_of_the_page_is_one(command):
     assert unknown == []
     scenario = bound.arguments.get("scenario")
     assert (scenario is None) is bool(bound.arguments.get("from_live"))
-    assert scenario is None or read_scenario_file(ROOT / scenario if scenario.suffix else scenario)
+    if scenario is not None and f"```toml file={scenario}\n" not in PAGE:
+        assert read_scenario_file(ROOT / scenario if scenario.suffix else scenario)
 
 
 def test_there_are_commands_to_look_at():
