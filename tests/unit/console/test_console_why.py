@@ -306,8 +306,8 @@ def test_a_past_decision():
 
 def test_the_page_shows_what_is_printed():
     blocks = PAGE.read_text(encoding="utf-8").split("```")[1::2]
-    assert blocks[0].strip("\n") == f"$ vacnet why idle\n{answer(IDLE, 100)}"
-    assert blocks[1].strip("\n") == f"$ vacnet why idle --full\n{proof(IDLE, 100)}"
+    assert blocks[0].strip("\n") == f"text\n$ vacnet why idle\n{answer(IDLE, 100)}"
+    assert blocks[1].strip("\n") == f"text\n$ vacnet why idle --full\n{proof(IDLE, 100)}"
 
 
 @pytest.mark.parametrize(("processors", "is_well"), [(6, True), (5, False)])
