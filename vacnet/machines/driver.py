@@ -260,7 +260,8 @@ def secret_path(spec: Spec) -> str:
     """Return the URL path under which a machine with its own port is served.
 
     That port can be reached by other machines in user-mode networking, and by any user of the host. The path
-    therefore contains the machine's uuid, which only the machine knows.
+    therefore contains the machine's uuid. That keeps other machines out, but not the host's users, who see it
+    in QEMU's arguments.
     """
     return f"/{spec.uuid}"
 

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from tests.integration.pages.site_of_page import PageSite
-from tests.integration.pages.space_of_page import PageSpace
 
 
 @pytest.fixture
@@ -50,13 +49,6 @@ def make_site(home: Path, address: str):
     yield make
     for site in sites:
         site.down()
-
-
-@pytest.fixture
-def space(home: Path, address: str) -> Iterator[PageSpace]:
-    made = PageSpace(home, address, ("vac01", "vac02"))
-    yield made
-    made.down()
 
 
 class _Quiet(http.server.SimpleHTTPRequestHandler):

@@ -1,9 +1,8 @@
 """A host for the commands of a page: its own /etc/vacnet, state and PATH; `systemctl` starts the factory.
 
 Only this stands in for what a real host has: paths below /etc/vacnet and /root lead to a temporary
-directory, `https://experiment.example.org` is a web server on loopback, `systemctl` starts `vacnet run` with
-the variables that the unit gives it, and `ssh` and the names of peers lead to other such hosts on this one.
-The factories and all commands are the real ones.
+directory, `https://experiment.example.org` is a web server on loopback, and `systemctl` starts `vacnet run`
+with the variables that the unit gives it. The factories and all commands are the real ones.
 """
 
 from __future__ import annotations
@@ -50,14 +49,8 @@ stop() {{
 case "$*" in
     "enable --now vacnet") start ;;
     "disable --now vacnet") stop ;;
-    "restart vacnet") stop; start ;;
     *) exit 1 ;;
 esac
-"""
-_SSH = """#!/bin/sh
-# HOST COMMAND ...: with the files of that host
-there={homes}/$1; shift
-exec sh -c "$(printf '%s' "$*" | sed "s|{home}|$there|g")"
 """
 _OVERRIDE = """
 [space]
@@ -90,10 +83,9 @@ class PageSite:
             made.mkdir(parents=True)
         (self.run_directory / "override.toml").write_text(_OVERRIDE.format(port=self.port, name=name))
         values = {"python": python, "program": PROGRAM, "etc": self.etc, "home": home}
-        values |= {"run": self.run_directory, "homes": home.parent}
+        values |= {"run": self.run_directory}
         self._write(home / "bin" / "vacnet", _VACNET.format(**values))
         self._write(home / "bin" / "systemctl", _SYSTEMCTL.format(**values))
-        self._write(home / "bin" / "ssh", _SSH.format(**values))
 
     def do(self, block: Block) -> str:
         """Write or run a block; return what it printed."""

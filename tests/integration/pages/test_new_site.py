@@ -1,11 +1,12 @@
 """The pages that set up and run a site work as written, from two hosts that have only Debian."""
 
 import json
+import re
 from dataclasses import replace
 
 import pytest
 
-from tests.integration.pages.blocks import Block, blocks_of
+from tests.integration.pages.blocks import MANUAL, Block, blocks_of, prose_of
 from tests.integration.pages.debian_hosts import DebianHosts
 from tools.space.space import CHECKOUT
 
@@ -27,25 +28,29 @@ def follow(hosts, page):
     return "".join(hosts.do(block) for block in blocks_of(DOCS / page))
 
 
-def machines(host):
-    return [one["id"] for one in json.loads(host.shell("vacnet machines --json"))["machines"]]
+def start_long_job(hosts):
+    """Start a job on the second host, and return the id of its machine."""
+    hosts.first.shell("vacnet space --until idle --timeout 120; vacnet drain --reason test")
+    hosts.first.shell("/opt/workers/bin/rq enqueue --timeout 9999 os.system 'echo long job; sleep 9999'")
+    hosts.second.wait_for("vacnet logs vac02-00.example.org", "\nlong job")
+    return running(hosts.second)[0]
+
+
+def running(host):
+    machines = json.loads(host.shell("vacnet machines --json"))["machines"]
+    return [one["id"] for one in machines if one["ended"] is None]
 
 
 def test_the_first_jobs_run_on_both_hosts_and_a_later_one_outlives_an_upgrade(hosts):
     follow(hosts, "first-job.md")
     jobs = 2 * int(hosts.first.shell("nproc"))
     hosts.first.wait_for("redis-cli -u $RQ_REDIS_URL zcard rq:finished:default", f"(?m)^{jobs}$")
-    hosts.first.shell("vacnet space --until idle --timeout 120")
 
-    hosts.first.shell(
-        "systemctl stop vacnet; /opt/workers/bin/rq enqueue --timeout 999 os.system 'sleep 999'"
-    )
-    hosts.second.wait_for("vacnet machines", r"vac02-\d+[^\n]*running")
     process = "systemctl show --property MainPID vacnet"
-    running, factory = machines(hosts.second), hosts.second.shell(process)
+    machine, factory = start_long_job(hosts), hosts.second.shell(process)
     follow(hosts, "upgrade.md")
     assert hosts.second.shell(process) != factory
-    assert set(running) & set(machines(hosts.second))
+    assert machine in running(hosts.second)
 
 
 def test_a_site_is_set_up_and_maintained_as_the_guide_says(hosts):
@@ -63,3 +68,37 @@ def test_a_site_is_set_up_and_maintained_as_the_guide_says(hosts):
     assert old not in keys()
     hosts.first.wait_for("vacnet factories", "vac02 +stopped")
     assert not (hosts.second.root / "etc/vacnet").exists()
+
+
+def commands_in_sentences():
+    """Return the commands that the pages name outside their blocks; those that change the site come last."""
+    prose = " ".join(" ".join(map(prose_of, MANUAL)).split())
+    found = set(re.findall(r"`((?:vacnet|journalctl|apt-get|/opt/vacnet/bin/pip) [^`]+)`", prose))
+    changes = ("vacnet stop", "vacnet peers remove", "vacnet config example")
+    return sorted(found, key=lambda command: (command.startswith(changes), command))
+
+
+@pytest.mark.timeout(2400)  # two months are simulated, and libvirt is installed
+def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
+    follow(hosts, "first-job.md")
+    host = hosts.second
+    for block in blocks_of(DOCS / "virtual-machines.md"):
+        host.do(block)
+    host.shell("/opt/vacnet/bin/pip install ~/vacnet'[web]'; /opt/vacnet/bin/python -c 'import libvirt'")
+    words = {
+        "TARGET": "rq",
+        "HOST": "vac01.example.org",
+        "FILE": "file.tar.gz",
+        "MACHINE": start_long_job(hosts),
+    }
+    around = {
+        "vacnet space --web": "{} & curl --fail --retry 8 --retry-connrefused 127.0.0.1:8884; kill $!",
+        "vacnet health": "{} || [ $? = 1 ]",
+        "vacnet health --space": "{} || [ $? = 1 ]",
+    }
+    failed = {}
+    for command in commands_in_sentences():
+        script = re.sub("|".join(words), lambda found: words[found[0]], command)
+        if (done := host.run(around.get(command, "{}").format(script))).returncode:
+            failed[command] = done.stdout[-1000:]
+    assert failed == {}
