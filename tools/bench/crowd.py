@@ -40,8 +40,8 @@ from vacnet.gossip.messages import (
     WireMember,
     decode,
     encode,
-    pack,
 )
+from vacnet.gossip.packed import pack
 from vacnet.gossip.rows import BackoffWindow, FactoryRow, TargetRow
 from vacnet.gossip.security import Header, KeyRing, open_body, seal, unpack_header
 from vacnet.gossip.table import Member
