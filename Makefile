@@ -23,9 +23,10 @@ WORKERS ?= 4
 PART ?= drawn
 # make test-clock CLOCK_TESTS=tests/unit/cli; simulations have a calendar of their own
 CLOCK_TESTS ?= tests/unit tests/fuzz
-# make bench BENCH="start-up decide" BASE=v1.0
+# make bench BENCH="start-up decide" BASE=v1.0; make bench ENGINES=install JSON=figures.json
 BENCH ?=
 BASE ?=
+JSON ?=
 # make fuzz FUZZ="--inputs 10000000 --seconds 600 --seed 7"
 FUZZ ?=
 # Properties that hypothesis tries longer with make fuzz: round trips, and that merging has no order.
@@ -89,7 +90,7 @@ check: ## style, types, layers, sizes and names
 
 bench: ## measure; BENCH="start-up decide": only these, BASE=COMMIT: as ratios to an older commit
 	@tools/bootstrap dev
-	@$(PYTHON_BIN) -m tools.bench $(BENCH) $(if $(BASE),--base $(BASE))
+	@$(PYTHON_BIN) -m tools.bench $(BENCH) $(if $(BASE),--base $(BASE)) $(if $(JSON),--json $(JSON))
 
 deb: ## a package for Debian 12 and 13 and Ubuntu 24.04, in dist/
 	@tools/bootstrap run

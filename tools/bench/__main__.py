@@ -3,76 +3,34 @@
 from __future__ import annotations
 
 import argparse
+import subprocess
 import sys
-from collections.abc import Callable, Iterator, Sequence
+import tempfile
+import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
-from rich.console import Console
-from rich.table import Table
 
-from tools.bench import (
-    apptainer_start,
-    busy_places,
-    dashboard,
-    decide,
-    docker_many,
-    docker_replaced,
-    docker_start,
-    first_machine,
-    gossip_cpu,
-    gossip_real,
-    gossip_sim,
-    large_space,
-    metadata,
-    past,
-    process_jobs,
-    project,
-    rest,
-    sites,
-    start_up,
-    submit_to_start,
-    vm_start,
-    workers,
-)
+from tools.bench import sites
 from tools.bench.baseline import compare
 from tools.bench.figure import Figure
-
-BENCHES: dict[str, Callable[[float], Iterator[Figure]]] = {
-    "docker-start": docker_start.measure,
-    "apptainer-start": apptainer_start.measure,
-    "vm-start": vm_start.measure,
-    "docker-many": docker_many.measure,
-    "docker-replaced": docker_replaced.measure,
-    "start-up": start_up.measure,
-    "first-machine": first_machine.measure,
-    "dashboard": dashboard.measure,
-    "rest": rest.measure,
-    "past": past.measure,
-    "process-jobs": process_jobs.measure,
-    "busy-places": busy_places.measure,
-    "metadata": metadata.measure,
-    "project": project.measure,
-    "gossip-cpu": gossip_cpu.measure,
-    "decide": decide.measure,
-    "gossip-sim": gossip_sim.measure,
-    "gossip-real": gossip_real.measure,
-    "large-space": large_space.measure,
-    "sites": sites.measure,
-    "workers": workers.measure,
-    "submit-to-start": submit_to_start.measure,
-}
+from tools.bench.programs import prepared
+from tools.bench.table import BENCHES, module_of
+from tools.space.space import CHECKOUT
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run one command line; the exit code is 0 whatever the figures are."""
+    """Run one command line; the exit code is 1 if a benchmark failed, but not for a missed goal."""
     parser = argparse.ArgumentParser(prog="python -m tools.bench", description=__doc__)
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join(BENCHES)}; none: all")
     parser.add_argument("--seconds", type=float, default=60.0, help="to measure for (default: %(default)s)")
-    parser.add_argument("--json", type=Path, help="a file for the figures")
+    parser.add_argument("--json", type=Path, help="a file for the figures, written after each benchmark")
     parser.add_argument("--base", metavar="COMMIT", help="compare with this commit")
     options = parser.parse_args(arguments)
     names = options.names or list(BENCHES)
+    if unknown := [name for name in names if name not in BENCHES]:
+        parser.error(f"no such benchmark: {' '.join(unknown)}")
     if options.base:
         if "sites" in names:  # simulated, so once is enough; the commit may not have these sites
             names.remove("sites")
@@ -81,21 +39,43 @@ def main(arguments: Sequence[str]) -> int:
             sys.stderr.write(
                 f"not compared, because they failed here or on {options.base}: {' '.join(failed)}\n"
             )
-        return int(bool(failed))
-    figures = [figure for name in names for figure in BENCHES[name](options.seconds)]
-    _print(figures)
-    if options.json:
-        options.json.write_bytes(msgspec.json.format(msgspec.json.encode(figures), indent=2))
-    return 0
+    elif failed := _run_all(names, options.seconds, options.json):
+        sys.stderr.write(f"failed: {' '.join(failed)}\n")
+    return int(bool(failed))
 
 
-def _print(figures: Sequence[Figure]) -> None:
-    table = Table("figure", "value", "unit", "floor", "ratio", "at most", "met", "how")
-    for figure in figures:
-        numbers = (figure.value, figure.floor or None, figure.ratio, figure.limit)
-        value, floor, ratio, limit = ("" if number is None else f"{number:.3g}" for number in numbers)
-        table.add_row(figure.name, value, figure.unit, floor, ratio, limit, figure.met, figure.how)
-    Console().print(table)
+def _run_all(names: Sequence[str], seconds: float, json_file: Path | None) -> list[str]:
+    """Print and save the figures of each benchmark when it ends; return those that failed."""
+    all_figures, failed = [], []
+    for name in names:
+        print(f"== {name}", flush=True)
+        began = time.monotonic()
+        figures, problem = _run(name, seconds)
+        for figure in figures:
+            print(figure.as_line())
+        end = f"FAILED ({problem})" if problem else "ended"
+        print(f"== {name} {end} after {time.monotonic() - began:.0f} s\n", flush=True)
+        all_figures += figures
+        if json_file:
+            json_file.write_bytes(msgspec.json.format(msgspec.json.encode(all_figures), indent=2))
+        if problem:
+            failed.append(name)
+    return failed
+
+
+def _run(name: str, seconds: float) -> tuple[list[Figure], str]:
+    """Return the figures that a benchmark gave, and why it failed, if it did."""
+    with tempfile.NamedTemporaryFile() as file:
+        command = [sys.executable, "-m", "tools.bench.child", module_of(name), str(seconds), file.name]
+        try:
+            # Not `subprocess.run`, which kills it on Ctrl-C before it has ended its daemons.
+            with prepared(BENCHES[name]), subprocess.Popen(command, cwd=CHECKOUT) as child:
+                code = child.wait()
+        except OSError as error:
+            return [], str(error)
+        written = file.read()
+    figures = msgspec.msgpack.decode(written, type=list[Figure]) if written else []
+    return figures, f"exit code {code}" if code else ""
 
 
 if __name__ == "__main__":

@@ -20,6 +20,8 @@ from rich.console import Console
 from rich.table import Table
 
 from tools.bench.figure import Figure
+from tools.bench.programs import prepared
+from tools.bench.table import BENCHES
 from tools.space.space import CHECKOUT
 
 ROUNDS = 3
@@ -37,8 +39,10 @@ def compare(names: Sequence[str], seconds: float, commit: str) -> list[str]:
     with checkout(commit) as base:
         for name in names:
             try:
-                print_ratios(name, _by_turns(name, seconds, base), commit)
-            except subprocess.CalledProcessError:
+                with prepared(BENCHES[name]):
+                    print_ratios(name, _by_turns(name, seconds, base), commit)
+            except (OSError, subprocess.CalledProcessError) as error:
+                sys.stderr.write(f"{name}: {error}\n")
                 failed.append(name)
     return failed
 
@@ -85,6 +89,8 @@ def _measure(tree: Path, name: str, seconds: float) -> list[Figure]:
     """Run one benchmark in a checkout; if it fails, it says why on stderr."""
     with tempfile.NamedTemporaryFile(suffix=".json") as file:
         command = [sys.executable, "-m", "tools.bench", name, "--seconds", str(seconds), "--json", file.name]
-        environment = {**os.environ, "PYTHONPATH": str(tree)}
+        # Older commits remove all containers of a Docker engine that answers; else they start their own.
+        environment = {**os.environ, "PYTHONPATH": str(tree), "DOCKER_HOST": f"unix://{file.name}.none"}
         subprocess.run(command, cwd=tree, env=environment, stdout=subprocess.DEVNULL, check=True)
-        return msgspec.json.decode(Path(file.name).read_bytes(), type=list[Figure])
+        rows = msgspec.json.decode(Path(file.name).read_bytes())
+    return msgspec.convert([row for row in rows if row["value"] is not None], list[Figure])  # null: NaN

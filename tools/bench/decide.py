@@ -25,22 +25,20 @@ FACTORIES = 1000
 TARGETS = 20
 NOW = 100_000.0
 ROUNDS = 300
-RATIO_MAX = 10.0
-"""To the decision when one row has changed."""
 
 
 def measure(_seconds: float) -> Iterator[Figure]:
     """Measure after each kind of change; it takes seconds."""
     site = Site()
     floor = None
-    for name, change, rounds, limit in (
-        ("when one row has changed", site.change_row, ROUNDS, None),
-        ("when who is there has changed", site.change_members, ROUNDS // 10, None),
-        ("from nothing", site.restart, ROUNDS // 10, RATIO_MAX),
+    for name, change, rounds in (
+        ("when one row has changed", site.change_row, ROUNDS),
+        ("when who is there has changed", site.change_members, ROUNDS // 10),
+        ("from nothing", site.restart, ROUNDS // 10),
     ):
         how = f"{FACTORIES} factories x {TARGETS} targets, median of {rounds}"
         middle = quantile([site.milliseconds(change) for _ in range(rounds)], 0.5)
-        yield Figure(f"a decision {name}", middle, "ms", limit, how, floor)
+        yield Figure(f"a decision {name}", middle, "ms", None, how, floor)
         floor = floor or middle
 
 

@@ -36,6 +36,20 @@ class Figure(msgspec.Struct, frozen=True):
             return ""
         return "yes" if (self.value if self.ratio is None else self.ratio) <= self.limit else "NO"
 
+    def as_line(self) -> str:
+        """Return all of it in one line, which a log file neither wraps nor cuts."""
+        parts = [f"{self.name}: {_rounded(self.value)} {self.unit}".rstrip()]
+        if self.floor:
+            parts.append(f"floor {_rounded(self.floor)}, ratio {_rounded(self.value / self.floor)}")
+        if self.limit is not None and self.met:
+            parts.append(f"at most {_rounded(self.limit)}: {self.met}")
+        return " | ".join(filter(None, (*parts, self.how)))
+
+
+def _rounded(number: float) -> str:
+    """Return three digits, and thousands without an exponent."""
+    return f"{float(f'{number:.3g}'):g}"
+
 
 def quantile(samples: Sequence[float], part: float) -> float:
     """Return the smallest sample that at least `part` of them do not exceed; NaN of none."""

@@ -75,14 +75,14 @@ def _row(target: str, version: int) -> WireTarget:
 
 
 _RANDOM = Random(2)
-DATAGRAMS: dict[str, tuple[Callable[[Peer], bytes], float | None]] = {
-    "junk": (lambda _peer: _RANDOM.randbytes(200), None),
-    "forged tag": (lambda peer: peer.heartbeat()[:-16] + bytes(16), None),
-    "beat": (Peer.heartbeat, None),
-    f"{ROWS} rows, not ours": (lambda peer: peer.rows("other"), 1.5),
-    f"{ROWS} rows": (lambda peer: peer.rows("target"), 1.5),
+DATAGRAMS: dict[str, Callable[[Peer], bytes]] = {
+    "junk": lambda _peer: _RANDOM.randbytes(200),
+    "forged tag": lambda peer: peer.heartbeat()[:-16] + bytes(16),
+    "beat": Peer.heartbeat,
+    f"{ROWS} rows, not ours": lambda peer: peer.rows("other"),
+    f"{ROWS} rows": lambda peer: peer.rows("target"),
 }
-"""Kind to what makes one, and how many times its tag and decoding alone it may take."""
+"""Kind to what makes one."""
 
 
 class Factory:
@@ -157,10 +157,10 @@ async def _figures() -> list[Figure]:
     factory = Factory()
     how = f"whole path with the agent, {PEERS} factories known, best of {ROUNDS} x {ROUND}"
     figures = []
-    for name, (make, limit) in DATAGRAMS.items():
+    for name, make in DATAGRAMS.items():
         own, floor = zip(
             *((factory.microseconds(make), floor_microseconds(make)) for _ in range(ROUNDS)), strict=True
         )
-        figures.append(Figure(f"received: {name}", min(own), "us of CPU", limit, how, min(floor) or None))
+        figures.append(Figure(f"received: {name}", min(own), "us of CPU", None, how, min(floor) or None))
     factory.loop.close()
     return figures

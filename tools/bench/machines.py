@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
 from tests.engines.dockerd import private_docker
-from tools.engine import USUAL_DOCKER, probe_docker
+from tools.bench.programs import why_missing
 from vacnet.agent.events import StartMachine, Ticket
 from vacnet.config.model import Target
 from vacnet.factory.drivers import AnyDriver
@@ -29,16 +29,13 @@ _LIFETIME_SECONDS = 3600
 
 @contextmanager
 def docker_engine(bench: str) -> Iterator[tuple[Path, str]]:
-    """Yield a directory and the address of the engine that answers, or for root of a private one.
+    """Yield a directory and the address of a private engine: benchmarks remove all its containers.
 
     The address is empty, with a word on stderr, where there is none for this benchmark.
     """
     with tempfile.TemporaryDirectory(prefix="vn") as name:
         directory = Path(name)
-        problem = probe_docker()
-        if not problem:
-            yield directory, os.environ.get("DOCKER_HOST", USUAL_DOCKER)
-        elif os.geteuid() != 0:
+        if problem := why_missing("docker"):
             sys.stderr.write(f"{bench} is left out: {problem}\n")
             yield directory, ""
         else:

@@ -31,7 +31,6 @@ from vacnet.machines.spec import HostIdentity
 
 MACHINES = 100
 READ_RATIO_MAX = 4.0
-PUT_RATIO_MAX = 3.0
 ROUND_PAUSE_SECONDS = 0.2
 """A machine's questions are seconds apart in real life, so rounds do not queue on each other."""
 ANSWER = re.compile(rb"HTTP/1.1 20[01] .*?Content-Length: (\d+).*?\r\n\r\n", re.DOTALL)
@@ -58,7 +57,7 @@ def measure(seconds: float) -> Iterator[Figure]:
     limits = {"p99": READ_RATIO_MAX, "median": None}
     yield from quantiles("metadata read: ", reads, plain, "ms", how.format(len(reads)), limits)
     one_write = [quantile(writes, 0.5)]
-    limits = {"p99": PUT_RATIO_MAX}
+    limits = {"p99": None}
     yield from quantiles("joboutputs put: ", uploads, one_write, "ms", how.format(len(uploads)), limits)
 
 

@@ -16,8 +16,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-import psutil
-
+from tools.bench.programs import require_only_loopback
 from tools.space.space import free_ports, until
 
 PATIENCE_SECONDS = 60.0
@@ -88,8 +87,7 @@ def running_nomad(program: str, directory: Path) -> Iterator[Nomad]:
     Raises:
         OSError: there is a network besides loopback, where Nomad could look for a cloud's metadata.
     """
-    if any(device.isup for name, device in psutil.net_if_stats().items() if name != "lo"):
-        raise OSError("Nomad is run only in a network name space that has nothing but loopback")
+    require_only_loopback("Nomad")
     directory.mkdir()
     ports, settings, log = free_ports(3), directory / "nomad.hcl", directory / "log"
     settings.write_text(_SETTINGS.format(directory=directory, ports=ports), encoding="utf-8")

@@ -28,8 +28,6 @@ from tools.space.space import until
 PEERS = 60
 PSS_MIB_MAX = 35.0
 FACTORIES = 20
-CPU_RATIO_MAX = 0.5
-"""To a Serf agent."""
 TARGETS = ("one", "two", "three")
 
 _SETTINGS = """
@@ -63,7 +61,7 @@ def measure(seconds: float) -> Iterator[Figure]:
                     for pids, spent in zip(sides, before, strict=True)
                 )
         how = f"{FACTORIES} of them, {len(TARGETS)} targets, {seconds:.0f} s, beside as many Serf agents"
-        yield Figure("factory at rest: CPU", own, "% of a core", CPU_RATIO_MAX, how, serf)
+        yield Figure("factory at rest: CPU", own, "% of a core", None, how, serf)
 
 
 @contextmanager

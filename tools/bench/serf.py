@@ -7,13 +7,13 @@ and sends least, `local` has the fastest events: each comparison takes the one t
 from __future__ import annotations
 
 import secrets
-import shutil
 import subprocess
 import sys
 import time
 from threading import Thread
 from typing import Self
 
+from tools.bench.programs import require_only_loopback, why_missing
 from tools.space.space import free_ports, until
 
 PATIENCE_SECONDS = 60.0
@@ -22,12 +22,12 @@ RECEIVED = "agent: Received event: user-event: "
 
 
 class Agents:
-    """Agents that run until the end of a `with`; none where Serf is not installed."""
+    """Agents that run until the end of a `with`; none where Serf is not installed or we are not root."""
 
     def __init__(self, count: int, profile: str) -> None:
         """Start nothing yet."""
         self._began = 0.0
-        self.count = count if shutil.which("serf") else 0
+        self.count = 0 if why_missing("serf") else count
         self._profile = profile
         self._ports = free_ports(2 * count)
         self._processes: list[subprocess.Popen[str]] = []
@@ -35,9 +35,11 @@ class Agents:
 
     def __enter__(self) -> Self:
         """Start all."""
-        self._began = time.monotonic()
         if not self.count:
-            sys.stderr.write("the comparison with Serf is left out: apt-get install serf\n")
+            sys.stderr.write(f"the comparison with Serf is left out: {why_missing('serf')}\n")
+            return self
+        require_only_loopback("Serf")
+        self._began = time.monotonic()
         for number in range(self.count):
             gossip, rpc = self._ports[2 * number : 2 * number + 2]
             words = [

@@ -9,17 +9,16 @@ from __future__ import annotations
 
 import os
 import secrets
-import shutil
 import socket
 import subprocess
 import sys
 from pathlib import Path
 from typing import Self
 
+from tools.bench.programs import require_only_loopback, why_missing
 from tools.space.space import free_ports, until
 
 PATIENCE_SECONDS = 60.0
-DAEMONS = ("munged", "slurmctld", "slurmd")
 PATH = f"{os.environ['PATH']}:/usr/sbin"
 
 _SETTINGS = """\
@@ -51,7 +50,7 @@ class Cluster:
 
     def __init__(self, directory: Path, places: int) -> None:
         """Start nothing yet; the directory is made, in one that all users can pass: munged insists."""
-        self.installed = os.geteuid() == 0 and all(shutil.which(name, path=PATH) for name in DAEMONS)
+        self.installed = not why_missing("slurm")
         self._directory = directory
         self._places = places
         self._environment = {"PATH": PATH, "SLURM_CONF": str(directory / "slurm.conf")}
@@ -60,9 +59,9 @@ class Cluster:
     def __enter__(self) -> Self:
         """Start its daemons, and wait until the node takes jobs."""
         if not self.installed:
-            packages = "apt-get install slurmctld slurmd slurm-client munge"
-            sys.stderr.write(f"the comparison with Slurm is left out, as it needs root and: {packages}\n")
+            sys.stderr.write(f"the comparison with Slurm is left out: {why_missing('slurm')}\n")
             return self
+        require_only_loopback("Slurm")
         for name in ("state", "spool", "output"):
             (self._directory / name).mkdir(parents=True)
         settings = _SETTINGS.format(

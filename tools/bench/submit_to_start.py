@@ -18,12 +18,12 @@ from itertools import cycle
 from pathlib import Path
 from statistics import median
 
-from tests.engines.bring import missing
 from tests.engines.loopback import only_loopback
 from tests.engines.nomad import find_nomad
 from tests.integration.examples.site import Site
 from tools.bench.figure import Figure
 from tools.bench.nomad import running_nomad
+from tools.bench.programs import why_missing
 from tools.bench.slurm import Cluster
 
 FACTORIES = 3
@@ -68,8 +68,7 @@ def measure(_seconds: float) -> Iterator[Figure]:
     if os.geteuid() != 0:
         yield Figure("submitted to started", math.nan, "s", None, "not measured: it needs root")
         return
-    # Before the network is gone, because this may install them.
-    problems = {NOMAD: missing("nomad"), SLURM: missing("slurm")}
+    problems = {NOMAD: why_missing("nomad"), SLURM: why_missing("slurm")}
     with only_loopback(), Site() as site:
         jobs = _make_jobs(site.directory / "jobs")
         systems = _vacnet(site, jobs)

@@ -26,6 +26,7 @@ from tests.engines.network_of import network_of
 from tests.guest.sector import disk
 from tools.bench.figure import Figure, quantiles
 from tools.bench.machines import FACTORY, Script, StartTimes, machine_manager, start_order, until
+from tools.bench.programs import why_missing
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import LibvirtSettings
 from vacnet.drivers.libvirt import client
@@ -51,8 +52,8 @@ TARGET = Target(
 
 def measure(_seconds: float) -> Iterator[Figure]:
     """Measure pairs; without libvirt there is nothing to measure."""
-    if shutil.which("libvirtd", path="/usr/sbin:/usr/bin") is None:
-        sys.stderr.write("vm-start is left out: libvirtd is not installed\n")
+    if problem := why_missing("libvirt"):
+        sys.stderr.write(f"vm-start is left out: {problem}\n")
         return
     home = Path(tempfile.mkdtemp(prefix="vn"))
     home.chmod(0o711)

@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 
-from tests.engines.bring import missing
 from tests.engines.loopback import only_loopback
 from tests.integration.examples.buildbot_server import Buildbot
 from tests.integration.examples.htcondor_pool import HTCondor
@@ -21,6 +20,8 @@ from tests.integration.examples.queues import Celery, Dask, Rq
 from tests.integration.examples.site import Site
 from tests.integration.examples.slurm_server import Slurm
 from tools.bench.figure import Figure, quantile
+from tools.bench.programs import why_missing
+from tools.bench.table import BENCHES
 
 FACTORIES = 3
 ROUNDS = 3
@@ -37,8 +38,7 @@ Submitters = Mapping[str, Callable[[str], object]]
 
 def measure(_seconds: float) -> Iterator[Figure]:
     """Run single jobs, then many, then stop machines in mid-job."""
-    # Before the network is gone, because this may install them.
-    if problem := missing("redis") or missing("slurm") or missing("htcondor") or missing("workers"):
+    if problem := "; ".join(filter(None, map(why_missing, BENCHES["workers"]))):
         yield Figure("workers", math.nan, "", None, f"not measured: {problem}")
         return
     with only_loopback(), Site() as site:
