@@ -1,7 +1,7 @@
 """`python -m tools.pages.pictures` draws the pictures of the documents; with a directory, a larger set.
 
-They are screens of the real dashboard. `recording.svg` plays several screens of a simulated site, one after
-the other; the others show made-up sites.
+They are screens of the real dashboard. Those of the documents show simulated sites, so that their numbers
+agree; `recording.svg` plays several screens, one after the other. The larger set shows made-up sites.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from msgspec.structs import replace
 from rich.terminal_theme import TerminalTheme
 from textual.filter import NoColor
 
@@ -26,8 +27,12 @@ from vacnet.console.dashboard.app import Dashboard
 from vacnet.console.dashboard.screen import DashboardOptions
 from vacnet.console.plot.colours import Depth
 
-SCENARIO = Path("conf/scenarios/queue-empties.toml")
-SIZE = (110, 30)
+BUSY_SITE = Path("tools/pages/busy-site.toml")
+QUEUE_EMPTIES = Path("conf/scenarios/queue-empties.toml")
+SIZE = (100, 31)
+"""With more columns, the text is too small on a page that is 830 pixels wide."""
+SPACE = "sim.example.org"
+PLOT_SECONDS = 7_200
 SEED = 1
 STEP_SECONDS = 20.0
 """How much simulated time passes in one step."""
@@ -35,29 +40,16 @@ STEP_SECONDS = 20.0
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """Keys that are pressed at a moment, and how long the screen after them is shown."""
+    """A moment, and how long its screen is shown."""
 
     at: float
     """Simulated seconds."""
-    keys: Sequence[str] = ()
     shown_seconds: float = 1.5
 
 
-STILL = Frame(8_400.0, shown_seconds=2.5)
-"""An hour and twenty minutes after the queue of `grid` ran dry."""
-STORY = (
-    Frame(15.0),
-    Frame(400.0),
-    Frame(1_500.0),
-    Frame(6_900.0),
-    Frame(7_500.0),
-    STILL,
-    Frame(8_400.0, ("w",), 4.0),
-    Frame(8_400.0, ("escape", "tab", "enter"), 3.0),
-    Frame(8_400.0, ("escape", "t", "left_curly_bracket"), 2.5),
-    Frame(8_400.0, ("left_curly_bracket", "left_curly_bracket"), 2.5),
-    Frame(16_200.0, ("t",), 3.0),
-)
+BUSY = Frame(8_400.0)
+STORY = (Frame(7_220.0, 3.0), *(Frame(at) for at in range(8_000, 19_000, 1_000)), Frame(19_000.0, 4.0))
+"""It begins on a full site, as the queue of `grid` runs dry, and ends when `grid` has its share again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +72,7 @@ LONG_NAMES = Site(
     troubles={2: DRAINING, 19: OVERLOADED},
 )
 STILLS = {
-    "dashboard": Still(SIXTY, (120, 40)),
+    "60-hosts-120x40": Still(SIXTY, (120, 40)),
     "60-hosts-80x24": Still(SIXTY),
     "60-hosts-200x50": Still(SIXTY, (200, 50)),
     "5-hosts": Still(Site(hosts=5)),
@@ -93,19 +85,18 @@ STILLS = {
 }
 
 
-async def draw(story: Sequence[Frame]) -> list[str]:
+async def draw(scenario: Path, story: Sequence[Frame]) -> list[str]:
     """Return the screens of a story, as SVG."""
-    site = build_site([read_scenario_file(SCENARIO)])
+    site = replace(build_site([read_scenario_file(scenario)]), name=SPACE)
     source = SimulatedSource(site, pace=1.0, seed=SEED)  # not entered, so only `pass_time` advances its clock
     dashboard = Dashboard(source, source.space(), DashboardOptions(simulated=True, clock=source.clock))
     dashboard.depth = Depth.FULL
+    dashboard.history.zoom(0)  # a chosen range stays the same from screen to screen
+    dashboard.history.seconds = PLOT_SECONDS
     screens = []
     async with dashboard.run_test(size=SIZE) as pilot:
         for frame in story:
             source.pass_time(frame.at, STEP_SECONDS)
-            for key in frame.keys:
-                await pilot.press(key)
-                await dashboard.workers.wait_for_complete()
             await dashboard.poller.space()
             await dashboard.poller.events()
             await dashboard.poller.machines()
@@ -133,7 +124,7 @@ async def draw_still(still: Still) -> tuple[str, str]:
 
 
 def play(screens: Sequence[str], story: Sequence[Frame]) -> str:
-    """Return one SVG that shows the screens one after the other, in a loop."""
+    """Return one SVG that shows the screens in a loop; without animation, the first."""
     total = sum(frame.shown_seconds for frame in story)
     head = re.match(r"<svg [^>]*>", screens[0])
     if head is None:
@@ -149,7 +140,7 @@ def play(screens: Sequence[str], story: Sequence[Frame]) -> str:
             f'<animate attributeName="visibility" calcMode="discrete" values="{values}" '
             f'keyTimes="{key_times}" dur="{total:g}s" repeatCount="indefinite"/>'
         )
-        parts.append(f'<g visibility="hidden">{animate}{inner}</g>')
+        parts.append(f'<g visibility="{"hidden" if begun else "visible"}">{animate}{inner}</g>')
         begun = ended
     return f"{head[0]}{''.join(parts)}</svg>"
 
@@ -158,9 +149,11 @@ def main(arguments: list[str]) -> None:
     """Write the pictures that the documents show or, if a directory is given, all of them."""
     directory = Path(arguments[0] if arguments else "docs/pictures")
     directory.mkdir(parents=True, exist_ok=True)
-    for name in STILLS if arguments else ("dashboard",):
+    for name in STILLS if arguments else ():
         (directory / f"{name}.svg").write_text(asyncio.run(draw_still(STILLS[name]))[0], encoding="utf-8")
-    (directory / "recording.svg").write_text(play(asyncio.run(draw(STORY)), STORY), encoding="utf-8")
+    (directory / "dashboard.svg").write_text(asyncio.run(draw(BUSY_SITE, [BUSY]))[0], encoding="utf-8")
+    recording = play(asyncio.run(draw(QUEUE_EMPTIES, STORY)), STORY)
+    (directory / "recording.svg").write_text(recording, encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -17,6 +17,8 @@ from vacnet.console.model import LEVELS
 
 CELL_WIDTH, CELL_HEIGHT, BASELINE, MARGIN = 9, 18, 14, 12
 FONT = 'font-family="DejaVu Sans Mono,Menlo,Consolas,monospace" font-size="15"'
+EDGE = 'stroke="#555" stroke-width="2" shape-rendering="auto"'
+"""Sets the screen off from a page of the same colour."""
 _COLOURS = [
     (0, 0, 0),
     (204, 52, 52),
@@ -48,7 +50,7 @@ def screen_text(app: App[None]) -> str:
 def screen_svg(app: App[None], theme: TerminalTheme) -> str:
     """Return the screen in the colours of a terminal."""
     width, height = app.size.width * CELL_WIDTH + 2 * MARGIN, app.size.height * CELL_HEIGHT + 2 * MARGIN
-    parts = [f'<rect width="{width}" height="{height}" rx="6" fill="{theme.background_color.hex}"/>']
+    parts = [f'<rect width="{width}" height="{height}" rx="6" fill="{theme.background_color.hex}" {EDGE}/>']
     for line, strip in enumerate(app.screen._compositor.render_strips()):  # noqa: SLF001
         x = MARGIN
         for text, style, _ in strip.simplify():

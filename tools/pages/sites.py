@@ -26,7 +26,7 @@ VERSION = "0.4.1"
 STEP_SECONDS = 300.0
 SILENT = {"state": "silent", "heard_seconds": 754.0}
 OVERLOADED = {"flags": ("veto",), "note": "load is 2.3 per processor, above the limit of 1.25", "load": 147.0}
-DRAINING = {"flags": ("draining", "veto"), "note": "draining since 09:40: kernel update (ada)"}
+DRAINING = {"flags": ("draining", "veto"), "note": "draining since 09:40: kernel update (root)"}
 SUSPECT = {"flags": ("suspect",), "note": "lhcb fails here but not elsewhere"}
 
 
