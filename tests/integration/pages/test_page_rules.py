@@ -1,0 +1,70 @@
+"""The pages stay short, their links lead somewhere, and no block of commands escapes the tests."""
+
+import re
+
+import pytest
+
+from tests.integration.pages.blocks import MANUAL, ROOT, blocks_of, prose_of
+
+README = ROOT / "README.md"
+PAGES = [README, *sorted(page for top in ("docs", "conf", "protocol") for page in (ROOT / top).rglob("*.md"))]
+
+
+def name(page):
+    return str(page.relative_to(ROOT))
+
+
+def words(page):
+    return len(page.read_text().split())
+
+
+def anchors(page):
+    titles = re.findall(r"^#+ (.*)", prose_of(page), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", title.lower()).replace(" ", "-") for title in titles}
+
+
+def test_the_readme_each_page_and_the_whole_manual_are_short():
+    assert words(README) <= 900
+    assert [page.name for page in MANUAL if words(page) > 1800] == []
+    assert sum(map(words, MANUAL)) <= 19_000
+
+
+def test_the_readme_leads_to_every_page():
+    assert [page.name for page in ROOT.glob("docs/*.md") if f"({name(page)})" not in README.read_text()] == []
+
+
+def test_every_figure_of_the_readme_is_on_the_benchmarks_page():
+    figure = re.compile(r"\d[\d.,]*(?:%| s\b| ms\b| MiB)")
+    figures = set(figure.findall(README.read_text()))
+    assert figures
+    assert figures <= set(figure.findall((ROOT / "docs/development/benchmarks.md").read_text()))
+
+
+@pytest.mark.parametrize("page", PAGES, ids=name)
+def test_links_lead_to_a_file_and_a_heading(page):
+    def leads_somewhere(file, anchor):
+        target = page.parent / (file or page.name)
+        return target.exists() and (not anchor or anchor in anchors(target))
+
+    links = re.findall(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)", prose_of(page))
+    assert [link for link in links if not leads_somewhere(*link)] == []
+
+
+@pytest.mark.parametrize("page", MANUAL, ids=name)
+def test_a_block_of_commands_is_marked_for_a_test_or_the_page_says_why_not(page):
+    text = page.read_text()
+    after_unmarked = re.findall(r"^```(?:sh|bash)\n.*?^```\s*([^\n]*)", text, re.MULTILINE | re.DOTALL)
+    assert [line for line in after_unmarked if not line.startswith("No test runs this")] == []
+    # A block with a mark that nothing understands would never be run.
+    assert len(re.findall(r"^```\w* ", text, re.MULTILINE)) == len(list(blocks_of(page)))
+
+
+def test_a_page_with_marked_blocks_is_named_by_a_test_that_reads_blocks():
+    tests = "".join(text for file in ROOT.glob("tests/**/*.py") if "blocks_of(" in (text := file.read_text()))
+    assert [page.name for page in MANUAL if any(blocks_of(page)) and f'{page.name}"' not in tests] == []
+
+
+def test_a_reader_sees_which_file_and_host_a_block_is_for():
+    for block in (block for page in PAGES for block in blocks_of(page)):
+        assert block.file in block.before, block.text
+        assert block.host in block.before, block.text
