@@ -1,6 +1,7 @@
 """`vacnet config example` installs a whole target in `conf.d` and `files`."""
 
 import json
+import os
 import re
 from pathlib import Path
 
@@ -52,7 +53,7 @@ def test_edited_files_are_kept(vacnet, etc):
 )
 def test_a_process_user_is_set_only_if_root_has_chosen_none(vacnet, etc, monkeypatch, user, chosen, result):
     monkeypatch.setattr("os.geteuid", lambda: user)
-    (etc / "conf.d/a.toml").write_text(f'runtimes.process.process_user = "{chosen}"')
+    (etc / "conf.d/a.toml").write_text(f'runtimes.process.process_user = "{chosen}"' if chosen else "# none")
     install(vacnet, "rq", "--config", etc)
     assert load_config(etc).settings.process.process_user == result
 
@@ -77,3 +78,25 @@ def test_a_wrong_name_or_directory_is_refused_and_nothing_is_written(vacnet, etc
     done = vacnet("config", "example", name, "--config", etc.parent / folder)
     assert (done.returncode, set(etc.parent.rglob("*"))) == (code, before)
     wording.check(done.stderr)
+
+
+@pytest.mark.parametrize(
+    ("text", "code"),
+    [('[targets.rq]\nroot_image = "x"\nuser_data = "x"', Exit.FAILED), ("typo", Exit.BAD_SETTINGS)],
+    ids=["same-name", "unreadable"],
+)
+def test_an_example_that_could_override_the_sites_settings_is_refused(vacnet, etc, text, code):
+    (etc / "conf.d/mine.toml").write_text(text)
+    before = set(etc.rglob("*"))
+    done = vacnet("config", "example", "rq/burst", "--config", etc)
+    assert (done.returncode, set(etc.rglob("*"))) == (code, before)
+    wording.check(done.stderr)
+
+
+def test_machines_can_enter_an_examples_folder_whatever_the_umask(vacnet, etc):
+    umask = os.umask(0o077)
+    try:
+        install(vacnet, "celery", "--config", etc)
+    finally:
+        os.umask(umask)
+    assert (etc / "files/celery").stat().st_mode & 0o777 == 0o755

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
-from collections.abc import Iterator
+import tomllib
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
@@ -16,6 +18,7 @@ from vacnet.cli.errors import CommandError, UsageError, suggest
 from vacnet.cli.files import FOLDER, mode_of_copy
 from vacnet.cli.load_config import existing_config
 from vacnet.cli.output import print_json
+from vacnet.config.model import Settings
 from vacnet.exits import Exit
 from vacnet.factory.settings import CONFIG_DIRECTORY, MAIN_FILE
 
@@ -69,28 +72,30 @@ def example(
         to: Write conf.d and files here instead, for a tool such as Ansible that copies them to the hosts.
         as_json: Print the result as JSON with its `schema` number.
     """
-    known = examples()
     if not name and not as_json:
-        print("\n".join(known))
+        print("\n".join(examples()))
         return
-    if name not in known:
-        remedy = suggest(name, known) or "run `vacnet config example` for a list"
-        raise CommandError("example.unknown", f"no example {name!r}", remedy, exit_code=Exit.NO_INPUT)
-    config = config.absolute()
+    source, config = _find(name), config.absolute()
     if not _PLAIN_PATH.fullmatch(str(config)):
         remedy = "give a path without spaces or special characters, such as a link to it"
         raise UsageError("example.bad-path", f"an example cannot name the directory {str(config)!r}", remedy)
-    files = [*_programs(known[name].parent, config), *(() if to else _process_user(config))]
-    # Last, because a running factory reads it at once; closed, because passwords get edited into it.
-    settings = _File(f"conf.d/{name.replace('/', '-')}.toml", _text(known[name], config), MODE_SECRET)
+    files = list(_programs(source.parent, config))
+    # Closed to other users, because passwords get edited into it.
+    target = _File(f"conf.d/{name.replace('/', '-')}.toml", _text(source, config), MODE_SECRET)
+    if not to:
+        settings = _good_settings(config)
+        if not (config / target.name).exists():
+            _check_is_new(target, settings)
+        if not settings.may_run_processes:
+            files.append(_File("conf.d/00-process-user.toml", _PROCESS_USER, MODE_READABLE))
     directory = to.absolute() if to else config
-    done = {one.name: write_or_keep(directory / one.name, one.text, one.mode) for one in (*files, settings)}
+    done = _write(directory, (*files, target))  # the target last: a running factory reads it at once
     if as_json:
         print_json(ExampleInstalled(directory=str(directory), files=done))
         return
     for file, what in done.items():
         print(f"{what} {directory / file}")
-    print(f"\nNext:\n  edit {directory / settings.name}     # its comments say what to change and install")
+    print(f"\nNext:\n  edit {directory / target.name}     # its comments say what to change and install")
     if not to:
         print(f"  vacnet config check{config_flag(config)}\n  copy conf.d and files to all other hosts")
 
@@ -104,6 +109,16 @@ def examples() -> dict[str, Path]:
     return dict(sorted(found.items()))
 
 
+def _find(name: str) -> Path:
+    known, list_them = examples(), "run `vacnet config example` for a list"
+    if not name:
+        raise UsageError("example.no-name", "--json needs the name of an example", list_them)
+    if name not in known:
+        remedy = suggest(name, known) or list_them
+        raise CommandError("example.unknown", f"no example {name!r}", remedy, exit_code=Exit.NO_INPUT)
+    return known[name]
+
+
 def _programs(folder: Path, config: Path) -> Iterator[_File]:
     for path in sorted(folder.iterdir()):
         if path.is_file() and path.suffix not in {".toml", ".pyc"}:
@@ -115,8 +130,28 @@ def _text(path: Path, config: Path) -> str:
     return _OWN_PATHS.sub(lambda found: f"{config}/files/" if found[1] else f"{config}/", text)
 
 
-def _process_user(config: Path) -> Iterator[_File]:
-    """Yield settings that name a user for processes, if the factory would refuse the example without."""
-    settings = existing_config(config).draft
-    if settings and not settings.may_run_processes:
-        yield _File("conf.d/process-user.toml", _PROCESS_USER, MODE_READABLE)
+def _good_settings(config: Path) -> Settings:
+    loaded = existing_config(config)
+    if loaded.settings is None:
+        text = f"the settings at {config} have errors, so an example might override them"
+        remedy = f"first mend what `vacnet config check{config_flag(config)}` names"
+        raise CommandError("example.bad-settings", text, remedy, exit_code=Exit.BAD_SETTINGS)
+    return loaded.settings
+
+
+def _check_is_new(file: _File, settings: Settings) -> None:
+    """Raise CommandError if the site has a target or pipe of that name, because the two would be merged."""
+    tables = tomllib.loads(file.text)
+    for table in (f"{kind}.{name}" for kind in ("targets", "pipes") for name in tables.get(kind, ())):
+        for key, place in settings.places.items():
+            if key.startswith(f"{table}."):
+                text = f"{place.file} already has [{table}], which the example would change"
+                raise CommandError("example.name-taken", text, "remove or rename it first")
+
+
+def _write(directory: Path, files: Iterable[_File]) -> dict[str, str]:
+    umask = os.umask(0o022)  # machines have to enter a folder that is mounted for them
+    try:
+        return {one.name: write_or_keep(directory / one.name, one.text, one.mode) for one in files}
+    finally:
+        os.umask(umask)
