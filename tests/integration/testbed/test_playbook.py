@@ -85,14 +85,16 @@ def test_a_share_is_edited_in_one_place_and_each_host_has_it(own_stage: Stage, p
 def test_an_example_reaches_each_host_and_a_wrong_edit_of_it_none(
     own_stage: Stage, playbook: Playbook
 ) -> None:
-    playbook.write({"runtimes": {"process": {"process_user": "nobody"}}})
+    playbook.write(
+        {"runtimes": {"process": {"process_user": "nobody"}}, "targets": {"batch": {"target_share": 3}}}
+    )
     assert run(["config", "example", "batch", "--to", str(playbook.directory)]) == 0
     for node in own_stage.nodes:
         own_stage.bed.run(node, ["mkdir", "-p", "/srv/tasks/new"])
     told = playbook.run()
     assert told.code == 0, told.text
     (playbook.directory / "conf.d/batch.toml").write_text("wrong")
-    assert playbook.run().failed == {own_stage.nodes[0].name}
+    assert playbook.run("--check").failed == playbook.run().failed == {own_stage.nodes[0].name}
     for node in own_stage.nodes:
         assert "batch" in {target.name for target in node.space().targets}
         assert (node.config / "files/batch/worker").exists()

@@ -31,18 +31,16 @@
 
 - name: Check the settings that would be written
   ansible.builtin.command:
-    cmd: "{{ vacnet_check }} site.toml /dev/stdin"
-    stdin: "{{ lookup('ansible.builtin.template', 'site.toml.j2') }}"
+    cmd: sh -e
+    stdin: "{{ lookup('ansible.builtin.template', 'check.sh.j2') }}"
   changed_when: false
   check_mode: false
-  when: ansible_check_mode   # which does without `validate`
 
 - name: Write the settings
   ansible.builtin.template:
     src: site.toml.j2
     dest: /etc/vacnet/conf.d/site.toml
     mode: "0600"   # user_data options may be passwords
-    validate: "{{ vacnet_check }} site.toml %s"
   register: vacnet_written
 
 - name: Copy further settings files
@@ -50,6 +48,5 @@
     src: "{{ item }}"
     dest: /etc/vacnet/conf.d/{{ item | basename }}
     mode: "0600"
-    validate: "{{ vacnet_check }} {{ item | basename | quote }} %s"
-  loop: "{{ query('ansible.builtin.fileglob', vacnet_conf_d + '/*.toml') | sort if vacnet_conf_d is directory else [] }}"
+  loop: "{{ vacnet_conf_files }}"
   register: vacnet_copied
