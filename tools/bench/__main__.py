@@ -75,7 +75,9 @@ def _run(name: str, seconds: float) -> tuple[list[Figure], str]:
             return [], str(error)
         written = file.read()
     figures = msgspec.msgpack.decode(written, type=list[Figure]) if written else []
-    return figures, f"exit code {code}" if code else ""
+    if code:
+        return figures, f"exit code {code}"
+    return figures, "" if figures else "it measured nothing"
 
 
 if __name__ == "__main__":
