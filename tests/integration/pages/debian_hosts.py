@@ -1,6 +1,6 @@
 """Two new Debian hosts, with systemd and ssh, on which a page's commands run as they are written. Needs root.
 
-The hosts reach only each other. Blocks that install packages use this machine's network instead; services
+The hosts reach only each other. Lines that install packages use this machine's network instead; services
 that they install are started by the host's systemd, and so stay inside.
 """
 
@@ -26,7 +26,7 @@ PACKAGES = "systemd-sysv,dbus,openssh-server,iproute2,ca-certificates,curl"
 REPOSITORY = "/srv/vacnet.git"
 """Has the last commit of the checkout."""
 SECONDS = 180.0
-_INSTALLS = re.compile(r"(apt-get|pip) install")
+_INSTALLS = re.compile(r"(apt-get|pip) install|make .* deb")
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _SHELL = """
 cd
@@ -66,7 +66,8 @@ class DebianHost:
         until(is_up, SECONDS, f"{self.name} has booted")
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
-        spaces = ["--mount", "--uts", "--ipc", "--pid", *([] if _INSTALLS.search(script) else ["--net"])]
+        is_online = "\n" not in script and _INSTALLS.search(script)
+        spaces = ["--mount", "--uts", "--ipc", "--pid", *([] if is_online else ["--net"])]
         network = {name: value for name, value in os.environ.items() if NETWORK_VARIABLES.fullmatch(name)}
         return subprocess.run(
             ["nsenter", f"--target={self.pid}", *spaces, "bash", "-c", _SHELL + script],
@@ -102,6 +103,8 @@ class DebianHost:
         text = block.text.replace("REPOSITORY", REPOSITORY)
         if block.file:
             return self.shell(f"install -D -m 644 <(cat <<'END'\n{text}END\n) {block.file}")
+        if _INSTALLS.search(text):
+            return "".join(map(self.shell, text.splitlines()))
         return self.wait_for(text, block.until) if block.until else self.shell(text)
 
 

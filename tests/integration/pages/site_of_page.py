@@ -60,6 +60,8 @@ name = "{name}"
 overload_per_processor = 1000
 memory_free_min = "0 MiB"
 disk_free_min = "0 MiB"
+[runtimes.docker]
+socket = "unix:///nonexistent/docker.sock"
 """
 
 

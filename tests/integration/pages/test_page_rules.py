@@ -6,6 +6,7 @@ import pytest
 
 from tests.integration.pages.blocks import MANUAL, ROOT, blocks_of, prose_of
 
+NOT_COMMANDS = {"text", "toml", "yaml", "ini", "json"}
 README = ROOT / "README.md"
 PAGES = [README, *sorted(page for top in ("docs", "conf", "protocol") for page in (ROOT / top).rglob("*.md"))]
 
@@ -53,7 +54,8 @@ def test_links_lead_to_a_file_and_a_heading(page):
 @pytest.mark.parametrize("page", MANUAL, ids=name)
 def test_a_block_of_commands_is_marked_for_a_test_or_the_page_says_why_not(page):
     text = page.read_text()
-    after_unmarked = re.findall(r"^```(?:sh|bash)\n.*?^```\s*([^\n]*)", text, re.MULTILINE | re.DOTALL)
+    fences = re.findall(r"^```([^\n]*)\n.*?^```(?=\s*([^\n]*))", text, re.MULTILINE | re.DOTALL)
+    after_unmarked = [after for kind, after in fences if " " not in kind and kind not in NOT_COMMANDS]
     assert [line for line in after_unmarked if not line.startswith("No test runs this")] == []
     # A block with a mark that nothing understands would never be run.
     assert len(re.findall(r"^```\w* ", text, re.MULTILINE)) == len(list(blocks_of(page)))
