@@ -13,6 +13,10 @@ from tools.space.space import CHECKOUT
 pytestmark = [pytest.mark.slow, pytest.mark.engine("nspawn"), pytest.mark.timeout(1200)]
 
 DOCS = CHECKOUT / "docs"
+IN_TERMINAL = """
+timeout 120 sh -c 'until grep -qs SIMULATED screen; do sleep 0.2; done; printf q' |
+    TERM=xterm timeout 180 script --quiet --return --flush --command 'stty cols 100 rows 30; {}' screen
+"""
 
 
 @pytest.fixture
@@ -93,6 +97,7 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
     }
     around = {
         "vacnet space --web": "{} & curl --fail --retry 8 --retry-connrefused 127.0.0.1:8884; kill $!",
+        "vacnet space --simulate queue-empties": IN_TERMINAL,
         "vacnet health": "{} || [ $? = 1 ]",
         "vacnet health --space": "{} || [ $? = 1 ]",
     }
