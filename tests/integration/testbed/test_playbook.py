@@ -85,9 +85,8 @@ def test_a_share_is_edited_in_one_place_and_each_host_has_it(own_stage: Stage, p
 def test_an_example_reaches_each_host_and_a_wrong_edit_of_it_none(
     own_stage: Stage, playbook: Playbook
 ) -> None:
-    playbook.write(
-        {"runtimes": {"process": {"process_user": "nobody"}}, "targets": {"batch": {"target_share": 3}}}
-    )
+    process = {"process_user": "nobody", "sandbox": "none"}  # a sandbox may not list a node's disk
+    playbook.write({"runtimes": {"process": process}, "targets": {"batch": {"target_share": 3}}})
     assert run(["config", "example", "batch", "--to", str(playbook.directory)]) == 0
     for node in own_stage.nodes:
         own_stage.bed.run(node, ["mkdir", "-p", "/srv/tasks/new"])
