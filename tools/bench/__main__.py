@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import math
 import subprocess
 import sys
 import tempfile
@@ -77,7 +78,7 @@ def _run(name: str, seconds: float) -> tuple[list[Figure], str]:
     figures = msgspec.msgpack.decode(written, type=list[Figure]) if written else []
     if code:
         return figures, f"exit code {code}"
-    return figures, "" if figures else "it measured nothing"
+    return figures, "it measured nothing" if all(math.isnan(one.value) for one in figures) else ""
 
 
 if __name__ == "__main__":

@@ -9,10 +9,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
-import msgspec
 from cyclopts import Parameter
 
-from vacnet.cli.config.init import config_flag
+from vacnet.cli.config.init import SettingsMade, config_flag
 from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, write_or_keep
 from vacnet.cli.errors import CommandError, UsageError, suggest
 from vacnet.cli.files import FOLDER, mode_of_copy
@@ -32,15 +31,6 @@ _PROCESS_USER = """\
 [runtimes.process]
 process_user = "vacpayload"
 """
-
-
-class ExampleInstalled(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet config example` did."""
-
-    schema: int = 1
-    directory: str
-    files: dict[str, str]
-    """`wrote` or `kept` for each file."""
 
 
 class _File(NamedTuple):
@@ -91,7 +81,7 @@ def example(
     directory = to.absolute() if to else config
     done = _write(directory, (*files, target))  # the target last: a running factory reads it at once
     if as_json:
-        print_json(ExampleInstalled(directory=str(directory), files=done))
+        print_json(SettingsMade(directory=str(directory), files=done))
         return
     for file, what in done.items():
         print(f"{what} {directory / file}")

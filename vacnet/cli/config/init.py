@@ -33,7 +33,7 @@ from vacnet.factory.settings import (
 
 
 class SettingsMade(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet config init` did."""
+    """What `vacnet config init` or `vacnet config example` did."""
 
     schema: int = 1
     directory: str
