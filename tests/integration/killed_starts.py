@@ -34,8 +34,7 @@ def kill_one(site: Starts, spec: Spec, delay_seconds: float) -> None:
     os.close(begun)
     if not os.read(ready, 1):
         raise OSError("the child ended before its start began")
-    # waits for nothing: a kill at a random moment is what is tested, and a condition would choose the moment
-    time.sleep(delay_seconds)
+    time.sleep(delay_seconds)  # the kill must come at a random moment, which a condition would choose
     os.kill(child, signal.SIGKILL)
     os.waitpid(child, 0)
     os.close(ready)

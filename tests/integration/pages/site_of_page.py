@@ -69,21 +69,16 @@ class PageSite:
     """A host for one page; `user` runs everything (empty: whoever runs the tests)."""
 
     def __init__(
-        self,
-        home: Path,
-        address: str,
-        user: tuple[str, ...] = (),
-        name: str = NAME,
-        python: str = sys.executable,
+        self, home: Path, address: str, user: tuple[str, ...] = (), python: str = sys.executable
     ) -> None:
-        self.home, self.address, self.user, self.name = home, address, user, name
+        self.home, self.address, self.user, self.name = home, address, user, NAME
         self.port = free_ports(1)[0]
         self.words: dict[str, str] = {}
         """What stands on the page, and what stands for it here."""
         self.etc, self.state, self.run_directory = home / "etc", home / "state", home / "run"
         for made in (self.etc, self.state, self.run_directory, home / "bin", home / "root", self.etc / "www"):
             made.mkdir(parents=True)
-        (self.run_directory / "override.toml").write_text(_OVERRIDE.format(port=self.port, name=name))
+        (self.run_directory / "override.toml").write_text(_OVERRIDE.format(port=self.port, name=NAME))
         values = {"python": python, "program": PROGRAM, "etc": self.etc, "home": home}
         values |= {"run": self.run_directory}
         self._write(home / "bin" / "vacnet", _VACNET.format(**values))

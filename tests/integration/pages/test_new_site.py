@@ -58,8 +58,12 @@ def test_the_first_jobs_run_on_both_hosts_and_a_later_one_outlives_an_upgrade(ho
 
 
 def test_a_site_is_set_up_and_maintained_as_the_guide_says(hosts):
-    for page in ("guide.md", "troubleshooting.md", "accounting.md"):
-        follow(hosts, page)
+    follow(hosts, "guide.md")
+    assert hosts.second.shell("vacnet peers check").count("● yes") == 1
+    explained = follow(hosts, "troubleshooting.md")
+    assert "`vacnet why hello --full`" in explained
+    assert "\nSpace " in explained
+    follow(hosts, "accounting.md")
     assert "hello" in hosts.first.shell("cat machines.csv")
 
     def keys():
@@ -67,8 +71,12 @@ def test_a_site_is_set_up_and_maintained_as_the_guide_says(hosts):
         return {key["id"] for key in listed if key["role"] == "member"}
 
     (old,) = keys()
+    printed = {}
     for block in blocks_of(DOCS / "maintenance.md"):
-        hosts.do(replace(block, text=block.text.replace("OLD", old).replace("NEW", "".join(keys() - {old}))))
+        text = block.text.replace("OLD", old).replace("NEW", "".join(keys() - {old}))
+        printed[block.section] = hosts.do(replace(block, text=text))
+    assert len(re.findall(r"vac0\d +live", printed["A read-only key"])) == 2
+    assert "`vacnet undrain`" in printed["Remove a host"], "the drain was waited for"
     assert old not in keys()
     hosts.first.wait_for("vacnet factories", "vac02 +stopped")
     assert not (hosts.second.root / "etc/vacnet").exists()

@@ -67,7 +67,7 @@ def wait_for_warning(source):
         longest = max(longest, time.monotonic() - asked)
         if warnings:
             return longest
-        time.sleep(0.02)
+        time.sleep(0.02)  # between two samples of a simulation that runs by itself
     raise AssertionError("no warning")
 
 

@@ -62,6 +62,7 @@ async def test_first_questions_at_the_same_time_ask_for_the_version_once(engine,
 async def test_of_many_starts_that_are_ordered_together_none_is_given_up_for_its_wait(engine):
     client = DockerClient(engine.socket_address, DockerTimeouts(make_seconds=1.0))
     try:
+        # Each sleep stands for a slow call of the engine.
         await asyncio.gather(*(client.make(lambda _api: time.sleep(0.3)) for _ in range(5 * THREADS)))
     finally:
         client.close()

@@ -184,6 +184,7 @@ async def test_questions_at_the_same_time_go_over_connections_of_their_own(clien
 
 async def test_of_many_starts_that_are_ordered_together_none_is_given_up_for_its_wait(client):
     client.timeouts = LibvirtTimeouts(make_seconds=1.0)
+    # Each sleep stands for a slow call of the engine.
     await asyncio.gather(*(client.make(lambda _: time.sleep(0.3)) for _ in range(5 * SLOW_THREADS)))
 
 
