@@ -42,6 +42,11 @@ def test_the_pieces_of_a_document_are_of_one_moment():
         documents.unpack(pieces[:-1], str)
 
 
+def test_a_document_that_lacks_only_its_checksum_is_refused():
+    with pytest.raises(ValueError, match="truncated"):
+        documents.unpack([Detail("a.0", documents.pack("x")[:-4])], str)
+
+
 def test_a_document_that_unpacks_too_large_is_refused():
     with pytest.raises(ValueError, match="truncated"):
         documents.unpack([Detail("a.0", documents.pack("x" * documents.UNPACKED_BYTES_MAX))], str)

@@ -39,9 +39,13 @@ def unpack(pieces: Iterable[Detail], kind: Any) -> Any:
     """Return the value of a document; raise ValueError if it is incomplete, too large or of another type."""
     try:
         packed = base64.b64decode("".join(piece.value for piece in pieces))
-        return msgspec.json.decode(zlib.decompressobj().decompress(packed, UNPACKED_BYTES_MAX), type=kind)
+        stream = zlib.decompressobj()
+        value = msgspec.json.decode(stream.decompress(packed, UNPACKED_BYTES_MAX), type=kind)
     except (zlib.error, msgspec.MsgspecError, RecursionError) as error:
         raise ValueError(str(error)) from error
+    if not stream.eof:
+        raise ValueError("the checksum is truncated")
+    return value
 
 
 class _Document(msgspec.Struct):
