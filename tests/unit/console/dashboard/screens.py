@@ -67,9 +67,12 @@ class OpenDashboard:
         await self._answered()
 
     async def _answered(self):
-        while self.app.workers:
+        # Also without a worker: one may have ended just now, and its answer is not laid out yet.
+        while True:
             await self.app.workers.wait_for_complete()
             await self._heard()
+            if not self.app.workers:
+                return
 
     async def _heard(self):
         for _ in range(HOPS):
