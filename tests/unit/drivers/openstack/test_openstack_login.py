@@ -8,7 +8,7 @@ import pytest
 
 from tests import wording
 from tests.support.toy_cloud import PROJECT, REGION, SECRET
-from tests.unit.drivers.openstack.samples import finish, machine
+from tests.unit.drivers.openstack.samples import finish, list_until, machine
 from vacnet.drivers.openstack import login
 from vacnet.machines.driver import UnavailableError
 
@@ -72,10 +72,12 @@ async def test_a_region_that_is_newly_listed_first_is_never_asked(cloud, make, r
     assert {asked.region for asked in cloud.asked} == {REGION}
 
 
-async def test_a_factory_without_servers_may_move(cloud, make):
+async def test_a_factory_without_servers_may_move(cloud, make, tmp_path):
     driver = make()
     await driver.start(spec := machine(driver))
+    (ledger_entry,) = tmp_path.rglob(f"{spec.id}.json")
     await finish(driver, spec)
+    await list_until(driver, lambda: not ledger_entry.exists())  # the file goes a moment later
     move(cloud, "project")
     assert await make().probe() is None
 
