@@ -31,7 +31,7 @@ HAPPENED: dict[str, tuple[EventState, ...]] = {
         event(12, 8, "machine.started", machine="vac01-01.example.org", target="lhcb-prod"),
     ),
     "one-silent": (event(21, 372, "factory.silent", warning=True, factory="vac04.example.org"),),
-    "draining": (event(31, 1381, "factory.drained", warning=True, reason="new DIMMs", who="ada", now=False),),
+    "draining": (event(31, 1381, "factory.drained", warning=True, reason="new DIMMs", who="ops", now=False),),
     "back-off": (
         event(
             41,
@@ -150,7 +150,7 @@ IDLE = numbers(machines_running=0, processors_free=16)
 HEALTHS: dict[str, Health] = {
     "healthy": health(),
     "one-silent": health(counted=numbers(peers_live=2, peers_silent=("vac04.example.org",))),
-    "draining": health(("draining", "draining since 11:40: new DIMMs | by ada")),
+    "draining": health(("draining", "draining since 11:40: new DIMMs | by ops")),
     "back-off": health(counted=IDLE),
     "partitioned": health(
         ("isolated", ISOLATED.words),

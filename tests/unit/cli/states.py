@@ -28,8 +28,8 @@ LATER_SECONDS = 60.0
 """So far ahead is the clock of a factory, so that no answer is old when it is shown."""
 STATES = ("healthy", "one-silent", "draining", "back-off", "partitioned", "black-hole", "empty")
 HERE = NAMES[0]
-BEGUN = "draining since 11:40: new DIMMs (ada)"
-ORDER = "draining since 12:03: firmware (ada); the drain ends with `vacnet undrain`"
+BEGUN = "draining since 11:40: new DIMMs (ops)"
+ORDER = "draining since 12:03: firmware (ops); the drain ends with `vacnet undrain`"
 
 NO_TARGET = ErrorAnswer(error="this factory has no target 'lhcb-prod'; `vacnet targets` lists all targets")
 NO_MACHINE = ErrorAnswer(
@@ -42,7 +42,7 @@ DRAIN = DrainState(
     draining=True,
     words=ORDER,
     reason="firmware",
-    who="ada",
+    who="ops",
     since=scenes.NOW,
     by=None,
     now=False,
@@ -70,7 +70,7 @@ HELD = HoldState(
     factory=HERE,
     time=scenes.NOW,
     target="lhcb-prod",
-    here="held on this host since 12:03: bad image (ada)",
+    here="held on this host since 12:03: bad image (ops)",
     space="",
     before="",
     changed=True,
@@ -79,7 +79,7 @@ HOLDS: Mapping[str, HoldState] = {
     "one-silent": replace(HELD, space="held across the space since 11:58 by vac02.example.org: ticket 4711"),
     "draining": replace(HELD, here="", changed=False),
     "back-off": replace(HELD, here="", before=HELD.here),
-    "partitioned": replace(HELD, before="held on this host since 11:40: image (ada)"),
+    "partitioned": replace(HELD, before="held on this host since 11:40: image (ops)"),
 }
 WOKEN = WakeState(
     factory=HERE, time=scenes.NOW, target="lhcb-prod", result="nothing-to-end", here="", space=""

@@ -34,7 +34,7 @@ LINES = """\
         ("/cvmfs-köln/x", "/cvmfs-köln", "autofs", True),
         ("/srv", "/", "ext4", True),
         ("/srv/a\rb\x0cc\u2028/d", "/srv/a\rb\x0cc\u2028", "ext4", False),
-        ("/home/ada", "/home", "ext4", True),
+        ("/home/ops", "/home", "ext4", True),
     ],
 )
 def test_the_innermost_mount_counts_and_a_slave_hands_on(path, point, kind, propagates):

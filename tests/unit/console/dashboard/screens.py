@@ -100,7 +100,7 @@ def options(**changes):
     """Return options whose clock stands still."""
     values = {
         "clock": lambda: NOW,
-        "who": "ada",
+        "who": "ops",
         "past_moment": lambda text: parse_time(text, datetime.fromtimestamp(NOW, UTC), past=True),
     }
     return DashboardOptions(**{**values, **changes})

@@ -25,19 +25,19 @@ HELD_IN_SPACE = scenes.space(
 )
 HELD = scenes.space((scenes.VAC01,), (make_target("lhcb-prod", "open", "open", held_here=True),))
 GIVEN = {
-    "hold": (FakeSource(), ["h"], ("lhcb-prod", HoldOrder(held=True, reason="new DIMMs", who="ada"))),
+    "hold": (FakeSource(), ["h"], ("lhcb-prod", HoldOrder(held=True, reason="new DIMMs", who="ops"))),
     "release": (
         FakeSource(state=HELD),
         ["h"],
-        ("lhcb-prod", HoldOrder(held=False, reason="new DIMMs", who="ada")),
+        ("lhcb-prod", HoldOrder(held=False, reason="new DIMMs", who="ops")),
     ),
     "release in space": (
         FakeSource(state=HELD_IN_SPACE),
         ["h"],
-        ("lhcb-prod", HoldOrder(held=False, space=True, reason="new DIMMs", who="ada")),
+        ("lhcb-prod", HoldOrder(held=False, space=True, reason="new DIMMs", who="ops")),
     ),
-    "drain": (FakeSource(), ["2", "d"], DrainOrder(reason="new DIMMs", who="ada")),
-    "stop": (FakeSource(), ["3", "x"], ("1795520000_lhcb-prod_04", StopOrder(reason="new DIMMs", who="ada"))),
+    "drain": (FakeSource(), ["2", "d"], DrainOrder(reason="new DIMMs", who="ops")),
+    "stop": (FakeSource(), ["3", "x"], ("1795520000_lhcb-prod_04", StopOrder(reason="new DIMMs", who="ops"))),
 }
 
 
@@ -84,7 +84,7 @@ async def test_taking_a_drain_back_needs_no_reason_but_a_yes():
         await shown.press("escape")
         assert source.orders == []
         await shown.press("d", "enter")
-        assert source.orders == [("undrain", "ada")]
+        assert source.orders == [("undrain", "ops")]
 
 
 def test_undrain_reports_a_setting_that_still_drains():
@@ -94,7 +94,7 @@ def test_undrain_reports_a_setting_that_still_drains():
         def undrain(self, who=""):
             return msgspec.structs.replace(super().undrain(who), in_settings=line, setting=line)
 
-    text = dashboard_keys.drain(DRAINING_HERE.factories[0], "ada").give(Kept(), "")
+    text = dashboard_keys.drain(DRAINING_HERE.factories[0], "ops").give(Kept(), "")
     assert line in text
 
 
@@ -152,6 +152,6 @@ async def test_an_order_that_is_refused_says_why():
 def test_nothing_from_a_name_reaches_a_shell_unquoted(name):
     target = msgspec.structs.replace(scenes.LHCB, name=name)
     machine = make_machine(1, "lhcb-prod", "running", id=name, factory=HERE)
-    hold, stop = dashboard_keys.hold(target, HERE, "ada"), dashboard_keys.stop(machine, "ada")
+    hold, stop = dashboard_keys.hold(target, HERE, "ops"), dashboard_keys.stop(machine, "ops")
     assert shlex.split(hold.command(HERE)) == ["vacnet", "target", "hold", name, "--reason", "REASON"]
     assert shlex.split(stop.command(HERE)) == ["vacnet", "stop", name, "--reason", "REASON"]
