@@ -238,6 +238,10 @@ class MachineManager:
         worker = self._workers.by_uuid(uuid)
         return worker is not None and worker.machine.start_unconfirmed
 
+    def is_finished(self, machine_id: str) -> bool:
+        """Whether a machine has ended, and the clean-up after it is over too."""
+        return self._workers.by_id(machine_id) is None
+
     async def find_remaining(self) -> RemainingMachines:
         """Ask the engines which machines of this factory still exist."""
         unfinished = {

@@ -111,7 +111,8 @@ def test_pilots_in_containers_do_what_is_in_the_queue_and_say_when_it_is_empty(
     factory = _start(start, queue)
     done = _wait_for(factory, "200 3 payloads done")
     assert (done.kind, done.outcome, done.target) == ("DC", "ok", "example-docker")
-    said = b"".join(factory.client().log(done.id)).decode()
+    # The last lines are copied when the container is removed, which is after it has an outcome.
+    said = b"".join(factory.client().log(done.id, follow=True)).decode()
     assert f"2 in {done.name}" in said
     assert "payload 3 done" in said
     assert Path(done.directory, "joboutputs", "heartbeat").exists()

@@ -16,7 +16,7 @@ from vacnet.factory.control.console_log import LogReader, console_pieces
 from vacnet.machines import directory
 
 
-async def _ended():
+def _ended():
     return True
 
 
@@ -57,7 +57,7 @@ async def test_following_a_log_yields_new_output_until_the_machine_ends(tmp_path
     log.write_bytes(b"first ")
     gone = asyncio.Event()
 
-    async def ended():
+    def ended():
         return gone.is_set()
 
     following = console_pieces(log, None, follow=True, ended=ended)
@@ -103,7 +103,7 @@ async def test_following_a_log_survives_the_removal_of_its_middle(
     log.write_bytes(_lines()[-directory.LOG_BYTES_MAX - over :])
     looks = iter((lambda: None, lambda: cut(log), lambda: _add(log, b"one new line\n")))
 
-    async def ended():
+    def ended():
         do = next(looks, None)
         if do is not None:
             do()

@@ -295,9 +295,9 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         if row is None:
             raise unknown_machine(machine, self.agent, self.settings(), f"logs {machine}")
 
-        async def ended() -> bool:
-            now = await self.record.machine(row.id)
-            return now is None or now.state == ENDED
+        def ended() -> bool:
+            # The record says so too early: a container's last lines are copied when it is removed.
+            return self.manager.is_finished(row.id)
 
         log = Path(self.settings().state_directory, "machines", row.id, CONSOLE)
         if row.state == ENDED and not log.parent.exists():

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -23,7 +23,7 @@ LEFT_OUT = b"\n[vacnet: "
 
 
 async def console_pieces(
-    log: Path, tail: int | None, *, follow: bool, ended: Callable[[], Awaitable[bool]]
+    log: Path, tail: int | None, *, follow: bool, ended: Callable[[], bool]
 ) -> AsyncGenerator[bytes]:
     """Yield the last `tail` lines of a log (None: all). With `follow`, go on until the machine has `ended`.
 
@@ -31,7 +31,7 @@ async def console_pieces(
     """
     reader = LogReader(log, 0 if tail is None else _start_of_tail(log, tail))
     while True:
-        is_last = not follow or await ended()
+        is_last = not follow or ended()
         for piece in reader.new():
             yield piece
         if is_last:
