@@ -68,6 +68,17 @@ def test_a_stopped_task_goes_back_only_when_it_is_over_and_overwrites_no_newer_o
     assert any((batch.tasks / "taken").glob("task-0.*"))
 
 
+def test_a_failed_task_is_named_in_the_log_and_not_counted_as_done(site):
+    batch = Batch(site)
+    batch.submit("exit 3")
+    batch.submit("true")
+    site.start(batch.settings, factories=1, processors=1)
+    site.wait(site.codes, "a machine ends")
+    machine = site.machines()[0]
+    assert machine.message == "290 1 tasks done, 1 failed"
+    assert b"".join(site.factories[0].client().log(machine.id)) == b"task-0 has failed with exit code 3\n"
+
+
 def test_a_task_that_signals_its_own_process_group_runs_once(site):
     batch = Batch(site)
     batch.submit("trap 'kill 0' EXIT")
