@@ -6,6 +6,7 @@ import asyncio
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from functools import partial
 from typing import Generic, ParamSpec, TypeVar
 
@@ -57,6 +58,21 @@ class Tasks(Generic[K, T]):
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
+
+
+async def uninterrupted(job: Awaitable[T]) -> T:
+    """Wait for a short job to end even if the caller is cancelled, and only then pass the cancellation on."""
+    task = asyncio.ensure_future(job)
+    try:
+        await asyncio.wait([task])
+    except asyncio.CancelledError:
+        while not task.done():
+            with suppress(asyncio.CancelledError):
+                await asyncio.wait([task])
+        if not task.cancelled():
+            task.exception()  # nobody wants it, and asyncio would log it
+        raise
+    return task.result()
 
 
 def in_own_thread(job: Callable[[], T], name: str) -> asyncio.Future[T]:

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from vacnet.tasks import SharedThreads, StillRunningError, Tasks, in_own_thread
+from vacnet.tasks import SharedThreads, StillRunningError, Tasks, in_own_thread, uninterrupted
 
 
 def no_thread(_thread):
@@ -63,3 +63,16 @@ async def test_closing_does_not_wait_for_a_thread_that_hangs():
     go.set()
     assert task.cancelled()
     assert not tasks.running
+
+
+@pytest.mark.parametrize("end", ["set_result", "set_exception", "cancel"])
+async def test_the_caller_of_an_uninterrupted_job_is_cancelled_only_once_the_job_has_ended(end):
+    job = asyncio.Future()
+    caller = asyncio.create_task(uninterrupted(job))
+    for _ in range(5):
+        await asyncio.sleep(0)
+        assert caller.cancel()
+    assert not job.done()
+    getattr(job, end)(OSError())
+    await asyncio.wait([caller])
+    assert caller.cancelled()

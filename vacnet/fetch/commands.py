@@ -14,7 +14,7 @@ import re
 import shlex
 import signal
 from asyncio.subprocess import DEVNULL, PIPE, STDOUT
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -27,7 +27,7 @@ from vacnet.config.values import HIDDEN
 from vacnet.fetch.writers import check_program, first_line
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
-from vacnet.tasks import StillRunningError, Tasks, in_own_thread
+from vacnet.tasks import StillRunningError, Tasks, in_own_thread, uninterrupted
 
 _USUAL_PATH = re.compile(r"(?<!\S)/(?:data|etc|home|mnt|opt|run|scratch|srv|tmp|usr|var)(?:/[\w.+-]*)+(?!\S)")
 """The name of a file is no secret, and an error says little without it."""
@@ -193,7 +193,7 @@ class CommandRunner:
             raise self._error("still-running", "has not ended although it was killed", remedy)
         try:
             await self._check_program(Path(program_of(line)))
-            child, run = await asyncio.get_running_loop().subprocess_exec(
+            starting = asyncio.get_running_loop().subprocess_exec(
                 partial(_Run, self._output),
                 *shlex.split(line),
                 stdin=DEVNULL,
@@ -202,6 +202,7 @@ class CommandRunner:
                 pass_fds=(inherited.handle,) if inherited else (),
                 start_new_session=True,
             )
+            child, run = await _started(starting)
         except OSError as error:
             remedy = _RUN_REMEDIES.get(error.errno or 0, "correct its path or permissions")
             raise self._error("cannot-run", f"cannot be run ({error.strerror})", remedy) from None
@@ -292,14 +293,26 @@ def _last_error(run: _Run, line: str) -> str:
     return f", and its last {what} was `{last}`" if last else ""
 
 
+async def _started(
+    starting: Awaitable[tuple[asyncio.SubprocessTransport, _Run]],
+) -> tuple[asyncio.SubprocessTransport, _Run]:
+    """Wait for a command to start. If cancelled, kill its children too, which asyncio would leave."""
+    task = asyncio.ensure_future(starting)
+    try:
+        return await uninterrupted(task)
+    except asyncio.CancelledError:
+        if not task.cancelled() and not task.exception():
+            await _kill(*task.result())
+        raise
+
+
 async def _kill(child: asyncio.SubprocessTransport, run: _Run) -> None:
     """Kill a command and everything that it started."""
     with suppress(ProcessLookupError, PermissionError):  # it has ended, or changed its user as sudo does
         os.killpg(child.get_pid(), signal.SIGKILL)
     try:
         with suppress(TimeoutError):
-            async with asyncio.timeout(KILL_SECONDS):
-                await run.closed.wait()
+            await uninterrupted(asyncio.wait_for(run.closed.wait(), KILL_SECONDS))
     finally:
         with suppress(PermissionError):
             child.close()
