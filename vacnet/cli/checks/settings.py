@@ -92,7 +92,10 @@ def _gather(checks: Iterable[Awaitable[T]]) -> list[T]:
     """Run all checks at the same time, because many files may be on one server that hangs."""
 
     async def gather() -> list[T]:
-        return await asyncio.gather(*checks)
+        tasks = [asyncio.ensure_future(check) for check in checks]
+        # Wait for all, also after Ctrl-C: `asyncio.run` hangs if it ends while a command is starting.
+        await asyncio.gather(*tasks, return_exceptions=True)
+        return [task.result() for task in tasks]
 
     return asyncio.run(gather())
 
