@@ -239,7 +239,7 @@ class MachineManager:
         return worker is not None and worker.machine.start_unconfirmed
 
     def is_finished(self, machine_id: str) -> bool:
-        """Whether a machine has ended, and the clean-up after it is over too."""
+        """Whether a machine has ended, and its clean-up has run or failed."""
         return self._workers.by_id(machine_id) is None
 
     async def find_remaining(self) -> RemainingMachines:
