@@ -24,12 +24,16 @@ NO_COUNT = {"work_command =": "# work_command ="}
 JOBS, KILLS = 200, 20
 
 
+def _has_epilogs(site: Site) -> bool:
+    return any(any(one.state.glob("epilogs/*")) for one in site.factories)
+
+
 def _settle(site: Site, forge) -> None:
     """Drain the site, and wait until machines, epilogs and registrations are gone."""
     for factory in site.factories:
         factory.client().drain(DrainOrder(reason="a test", now=True))
     site.wait(lambda: all(one.outcome for one in site.machines()), "all machines end")
-    site.wait(lambda: not any(any(one.state.glob("epilogs/*")) for one in site.factories), "all epilogs ran")
+    site.wait(lambda: not _has_epilogs(site), "all epilogs ran")
     assert forge.registrations() == 0
 
 
@@ -169,40 +173,50 @@ def test_200_jobs_and_20_kills_share_no_credential_and_leave_no_registration(sit
     example = Example(site, gitea)
     site.start(example.settings, factories=3, processors=3)
     moments = [("register", "remove", "")[number % 3] for number in range(KILLS)]
-    for moment in moments:
+    jobs = 0
+    while moments:
         site.wait(lambda: gitea.count("queued") < JOBS // KILLS, "jobs are taken")
         gitea.submit(_look_around(site, example), JOBS // KILLS)
-        _kill(site, moment)
-    site.wait(lambda: gitea.count("success") + gitea.count("failure") == JOBS, "all jobs have ended")
+        jobs += JOBS // KILLS
+        assert jobs <= 2 * JOBS, f"no factory is seen to run {moments[0]}"
+        if _kill(site, gitea, moments[0]):
+            del moments[0]
+    site.wait(lambda: gitea.count("success") + gitea.count("failure") == jobs, "all jobs have ended")
     _settle(site, gitea)
-    assert gitea.count("success") == JOBS
-    reports = _reports(gitea, JOBS)
-    pages = (gitea.call("GET", f"{ACTIONS}/jobs?limit=50&page={page}") for page in range(1, JOBS // 50 + 1))
-    assert len({job["runner_id"] for page in pages for job in page["jobs"]}) == JOBS
+    assert gitea.count("success") == jobs
+    reports = _reports(gitea, jobs)
+    pages = (gitea.call("GET", f"{ACTIONS}/jobs?limit=50&page={page}") for page in range(1, jobs // 50 + 2))
+    assert len({job["runner_id"] for page in pages for job in page["jobs"]}) == jobs
     own = {report["own"] for report in reports}
-    assert len(own) == len({report["uuid"] for report in reports}) == JOBS
+    assert len(own) == len({report["uuid"] for report in reports}) == jobs
     secrets = {gitea.token, gitea.registration_token(), *own}
     assert [secrets.intersection(report["found"]) for report in reports] == [{one["own"]} for one in reports]
     assert list(example.directory.iterdir()) == []
     example.output("register")  # Gitea numbers its runners
     registered = gitea.call("GET", f"{ACTIONS}/runners")["runners"][0]["id"] - 1
-    told = f"{JOBS} jobs, {KILLS} kills, {registered} runners registered"
+    told = f"{jobs} jobs, {KILLS} kills, {registered} runners registered"
     record_property("told", f"ci-runner: {told}, machines ended with {dict(Counter(codes(site)))}")
 
 
-def _kill(site: Site, command: str) -> None:
-    """Kill a factory while it runs a command of the example, or any factory now, and start it again."""
+def _kill(site: Site, gitea: Gitea, command: str) -> bool:
+    """Kill a factory while it runs a command of the example, or any factory now, and start it again.
+
+    Return False if the jobs ran out first: on a busy host, we can miss a whole batch of short commands.
+    """
     running = []
 
     def find() -> bool:
         running.extend(one for one in site.factories if not command or _runs(one.pid, command))
-        return bool(running)
+        return bool(running) or not (_has_epilogs(site) or gitea.count("queued"))
 
     site.wait(find, f"a factory runs {command}")
+    if not running:
+        return False
     factory = random.choice(running)
     factory.kill()
     factory.start()
     site.wait(lambda: factory.live() == len(site.factories), "the factory is back")
+    return True
 
 
 def _runs(pid: int, command: str) -> bool:
