@@ -40,7 +40,7 @@ async def test_a_cancelled_command_is_reaped_and_its_children_are_killed(
     child = int((tmp_path / "child").read_text())  # holds the loop until the shell has forked
     for _ in range(turns):
         await asyncio.sleep(0)
-    while task.cancel():  # noqa: ASYNC110
+    while task.cancel():  # noqa: ASYNC110 (a further cancellation may come at any turn)
         await asyncio.sleep(0)
     assert task.cancelled()
     assert shell.returncode is not None
