@@ -19,7 +19,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from signal import SIGKILL, SIGTERM, Signals, pidfd_send_signal
+from signal import SIGKILL, SIGTERM, Signals
 from typing import Self
 
 from tools.space import settings
@@ -27,7 +27,7 @@ from vacnet import __version__
 from vacnet.api.answers import SpaceState
 from vacnet.api.client import Client, ClientError
 from vacnet.config.model import Settings
-from vacnet.drivers.process import processes
+from vacnet.drivers.process import processes, system_calls
 from vacnet.factory.drivers import AnyDriver, Drivers
 from vacnet.factory.settings import RunOptions, find, read
 from vacnet.fetch.fetcher import Fetcher
@@ -218,7 +218,7 @@ class Member(Factory):
         handle = processes.open_process(pid, start) if pid else None
         if handle is not None:
             try:
-                pidfd_send_signal(handle, number)
+                system_calls.pidfd_send_signal(handle, number)
             finally:
                 os.close(handle)
 

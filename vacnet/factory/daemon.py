@@ -29,6 +29,7 @@ from vacnet.agent.events import KeysChanged
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.model import Settings
 from vacnet.config.peers_file import Peer
+from vacnet.drivers.process import system_calls
 from vacnet.factory import logs
 from vacnet.factory import settings as files
 from vacnet.factory.control.server import SocketFileError
@@ -74,11 +75,13 @@ def serve(options: RunOptions) -> int:
 
 def _new_loop() -> asyncio.AbstractEventLoop:
     """Return an event loop that carries on while the host cannot start threads."""
+    # Without `os.pidfd_open`, asyncio starts a thread for each child process, to wait for it.
+    vars(os).setdefault("pidfd_open", system_calls.pidfd_open)
     loop = asyncio.new_event_loop()
     loop.set_default_executor(SharedThreads(thread_name_prefix="asyncio"))
-    if sys.version_info < (3, 12):  # it would start a thread for each child process, to wait for it
+    if sys.version_info < (3, 12):  # later versions choose this watcher themselves
         with suppress(OSError):  # Linux before 5.3
-            os.close(os.pidfd_open(os.getpid()))
+            os.close(system_calls.pidfd_open(os.getpid()))
             watcher = asyncio.PidfdChildWatcher()
             watcher.attach_loop(loop)
             asyncio.set_child_watcher(watcher)

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 SCRIPT = """
 import asyncio, threading
 from tests.unit.test_tasks import no_thread
@@ -23,7 +25,10 @@ _new_loop().run_until_complete(main())
 """
 
 
-def test_jobs_and_child_processes_still_run(pytestconfig):
+@pytest.mark.parametrize("build", ["", "import os; vars(os).pop('pidfd_open', None)"], ids=["own", "conda"])
+def test_jobs_and_child_processes_still_run(pytestconfig, build):
     """In a process of its own, because the loop changes how the whole process waits for children."""
-    said = subprocess.check_output([sys.executable, "-c", SCRIPT], cwd=pytestconfig.rootpath, text=True)
+    said = subprocess.check_output(
+        [sys.executable, "-c", build + SCRIPT], cwd=pytestconfig.rootpath, text=True
+    )
     assert said == "True (3, 1) 5\n"

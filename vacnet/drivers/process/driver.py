@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import select
 from collections.abc import AsyncIterator, Callable, Container, Mapping
@@ -26,7 +27,7 @@ from vacnet.config.model import Model, Settings, Target
 from vacnet.config.sections import ProcessSettings
 from vacnet.drivers.base import FACTORY_LABEL, FailureLog, HangSafeReader, Locks, file_error
 from vacnet.drivers.host import check_directories
-from vacnet.drivers.process import limits, prepare, processes, status, supervisor
+from vacnet.drivers.process import limits, prepare, processes, status, supervisor, system_calls
 from vacnet.drivers.process.fork_client import ForkServer
 from vacnet.drivers.process.plan import EngineFolder, Plan
 from vacnet.drivers.process.prepare import Capabilities, Command
@@ -108,6 +109,7 @@ class ProcessDriver:
 
     async def _find_capabilities(self, settings: ProcessSettings) -> Capabilities:
         if settings not in self._found:
+            _check_pidfds()
             self._capabilities = await prepare.find_capabilities(settings, self._state)
             self._found[settings] = self._capabilities
             log.info("process.means", details=list(map(str, self.details)))
@@ -352,6 +354,17 @@ class WatchedSupervisor(msgspec.Struct, frozen=True):
 
     machine: MachineStatus
     ended: asyncio.Event
+
+
+def _check_pidfds() -> None:
+    """Raise `UnavailableError` if the kernel gives no pidfds: a machine would start, but never stop."""
+    try:
+        os.close(system_calls.pidfd_open(os.getpid()))
+    except OSError as error:
+        if error.errno in {errno.ENOSYS, errno.EPERM}:
+            text = f"this host cannot watch or stop processes ({error.strerror})"
+            remedy = "use Linux 5.3 or newer, and allow pidfd_open in any seccomp filter of the factory"
+            raise UnavailableError("process.no-pidfd", text, remedy) from error
 
 
 class Exits:

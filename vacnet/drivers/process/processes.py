@@ -3,20 +3,21 @@
 Each machine has its own supervisor, which imports this file. So this file imports as little as possible:
 `pathlib` alone would cost half a mebibyte for each machine.
 
-Sources: prctl(2), proc(5), pidfd_open(2), pidfd_send_signal(2); the kernel's
-Documentation/admin-guide/cgroup-v2.rst and cgroup-v1/{memory,freezer-subsystem}.rst.
+Sources: proc(5); the kernel's Documentation/admin-guide/cgroup-v2.rst and
+cgroup-v1/{memory,freezer-subsystem}.rst.
 """
 
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import fcntl
 import json
 import math
 import os
 import signal
 import time
+
+from vacnet.drivers.process import system_calls
 
 TYPE_CHECKING = False
 
@@ -62,45 +63,6 @@ def put(path: str, value: str) -> bool:
         write_control(path, value)
         return True
     return False
-
-
-# --- prctl(2), which Python does not offer --------------------------------------------------------
-
-_SET_PDEATHSIG = 1
-_SET_NAME = 15
-_SET_CHILD_SUBREAPER = 36
-_SET_NO_NEW_PRIVS = 38
-
-# The fork server looks it up once, for all supervisors.
-_prctl = ctypes.CDLL(None, use_errno=True).prctl
-_prctl.argtypes = (ctypes.c_int, ctypes.c_ulong, ctypes.c_ulong, ctypes.c_ulong, ctypes.c_ulong)
-
-
-def _call_prctl(option: int, value: int) -> None:
-    if _prctl(option, value, 0, 0, 0) != 0:
-        code = ctypes.get_errno()
-        raise OSError(code, f"prctl option {option}: {os.strerror(code)}")
-
-
-def become_subreaper() -> None:
-    """Become the new parent of all our descendants whose own parent ends."""
-    _call_prctl(_SET_CHILD_SUBREAPER, 1)
-
-
-def die_with_parent() -> None:
-    """Make the kernel kill us when our parent dies. Changing the user resets this, so call it afterwards."""
-    _call_prctl(_SET_PDEATHSIG, signal.SIGKILL)
-
-
-def give_up_new_privileges() -> None:
-    """Prevent set-user-id programs from giving us or our children more privileges (no_new_privs)."""
-    _call_prctl(_SET_NO_NEW_PRIVS, 1)
-
-
-def set_name(name: str) -> None:
-    """Set the name that `ps` shows. The kernel cuts it to 15 bytes."""
-    buffer = ctypes.create_string_buffer(name.encode())
-    _call_prctl(_SET_NAME, ctypes.addressof(buffer))
 
 
 # --- processes ------------------------------------------------------------------------------------
@@ -195,7 +157,7 @@ def open_process(pid: int, start: int) -> int | None:
     The start time is compared after opening, because an open pidfd never refers to a later process.
     """
     try:
-        handle = os.pidfd_open(pid)
+        handle = system_calls.pidfd_open(pid)
     except OSError:
         return None
     found = find_process(pid)
@@ -211,7 +173,7 @@ def send(process: Process, number: signal.Signals) -> None:
     if handle is None:
         return
     with contextlib.suppress(OSError):
-        signal.pidfd_send_signal(handle, number)
+        system_calls.pidfd_send_signal(handle, number)
     os.close(handle)
 
 

@@ -32,7 +32,7 @@ import signal
 import sys
 import time
 
-from vacnet.drivers.process import processes
+from vacnet.drivers.process import processes, system_calls
 from vacnet.drivers.process.stopping import GracefulStop
 
 TYPE_CHECKING = False
@@ -100,8 +100,8 @@ def _take_over(directory: str) -> Supervisor | str:
     os.dup2(log, 2)
     os.close(log)
     os.chdir("/")
-    processes.become_subreaper()
-    processes.set_name("vacnet-keeper")
+    system_calls.become_subreaper()
+    system_calls.set_name("vacnet-keeper")
     for number in IGNORED:
         signal.signal(number, signal.SIG_IGN)
     for number in (signal.SIGCHLD, ASK, KILL, CANCEL):
@@ -343,8 +343,8 @@ def _set_up_process(plan: Plan, output: int, supervisor: int) -> None:
         os.setgroups(user["groups"])
         os.setresgid(user["gid"], user["gid"], user["gid"])
         os.setresuid(user["uid"], user["uid"], user["uid"])
-    processes.give_up_new_privileges()
-    processes.die_with_parent()
+    system_calls.give_up_new_privileges()
+    system_calls.die_with_parent()
     if os.getppid() != supervisor:
         os._exit(127)  # the supervisor died before the call above
     os.umask(0o022)
@@ -380,7 +380,6 @@ def _apply_limits(plan: Plan) -> None:
 BYTES_MAX = 10 << 20
 HEAD_BYTES = 2 << 20
 KEPT_BYTES = 3 << 20
-"""Less than half of the space after the head, because a copy within one file must not overlap."""
 CHUNK_BYTES = 1 << 16
 """The capacity of a pipe, so one read can empty it."""
 NOTE = b"\n[vacnet: the console log is full: what stood here is left out, the newest output follows]\n"
@@ -426,12 +425,13 @@ class Console:
 
     def _make_room(self) -> None:
         """Move the newest output to just after the head. If that fails, drop it too."""
-        source, self.size = self.size - KEPT_BYTES, HEAD_BYTES + len(NOTE)
+        source, end = self.size - KEPT_BYTES, self.size
+        self.size = HEAD_BYTES + len(NOTE)
         with contextlib.suppress(OSError):
             os.pwrite(self.file, NOTE, HEAD_BYTES)
-            left = KEPT_BYTES
-            while moved := os.copy_file_range(self.file, self.file, left, source, self.size):
-                source, self.size, left = source + moved, self.size + moved, left - moved
+            while chunk := os.pread(self.file, min(CHUNK_BYTES, end - source), source):
+                moved = os.pwrite(self.file, chunk, self.size)
+                source, self.size = source + moved, self.size + moved
         os.ftruncate(self.file, self.size)
 
 
@@ -444,7 +444,7 @@ def main() -> None:
     """Fork supervisors on request until the factory ends. `argv[1]` is the file descriptor of the socket."""
     factory = int(sys.argv[1])
     os.set_inheritable(factory, False)  # noqa: FBT003 (os's own signature)
-    processes.set_name("vacnet-template")
+    system_calls.set_name("vacnet-template")
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     gc.disable()
     gc.freeze()

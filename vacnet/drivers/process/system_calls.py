@@ -1,0 +1,69 @@
+"""System calls that Python does not offer, or not in every build.
+
+A Python has only the calls that were known where it was compiled. conda-forge compiles for Linux 3.10, so its
+builds lack newer calls on every host. Supervisors import this file, so it imports nothing large.
+
+Sources: prctl(2), pidfd_open(2), pidfd_send_signal(2), syscall(2).
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import signal
+
+_SET_PDEATHSIG = 1
+_SET_NAME = 15
+_SET_CHILD_SUBREAPER = 36
+_SET_NO_NEW_PRIVS = 38
+
+# The same on all architectures but Alpha and MIPS. The C library has these functions only since glibc 2.36.
+_PIDFD_SEND_SIGNAL = 424
+_PIDFD_OPEN = 434
+
+# The fork server looks them up once, for all supervisors.
+_libc = ctypes.CDLL(None, use_errno=True)
+_prctl, _syscall = _libc.prctl, _libc.syscall
+_prctl.argtypes = (ctypes.c_int, ctypes.c_ulong, ctypes.c_ulong, ctypes.c_ulong, ctypes.c_ulong)
+_syscall.argtypes, _syscall.restype = (ctypes.c_long,) * 5, ctypes.c_long
+
+
+def _checked(result: int, name: str) -> int:
+    if result < 0:
+        code = ctypes.get_errno()
+        raise OSError(code, f"{name}: {os.strerror(code)}")
+    return result
+
+
+def pidfd_open(pid: int, flags: int = 0) -> int:
+    """Return a file descriptor for a process, which becomes readable when the process ends."""
+    return _checked(_syscall(_PIDFD_OPEN, pid, flags, 0, 0), "pidfd_open")
+
+
+def pidfd_send_signal(handle: int, number: int) -> None:
+    _checked(_syscall(_PIDFD_SEND_SIGNAL, handle, number, 0, 0), "pidfd_send_signal")
+
+
+def _call_prctl(option: int, value: int) -> None:
+    _checked(_prctl(option, value, 0, 0, 0), f"prctl option {option}")
+
+
+def become_subreaper() -> None:
+    """Become the new parent of all our descendants whose own parent ends."""
+    _call_prctl(_SET_CHILD_SUBREAPER, 1)
+
+
+def die_with_parent() -> None:
+    """Make the kernel kill us when our parent dies. Changing the user resets this, so call it afterwards."""
+    _call_prctl(_SET_PDEATHSIG, signal.SIGKILL)
+
+
+def give_up_new_privileges() -> None:
+    """Prevent set-user-id programs from giving us or our children more privileges (no_new_privs)."""
+    _call_prctl(_SET_NO_NEW_PRIVS, 1)
+
+
+def set_name(name: str) -> None:
+    """Set the name that `ps` shows. The kernel cuts it to 15 bytes."""
+    buffer = ctypes.create_string_buffer(name.encode())
+    _call_prctl(_SET_NAME, ctypes.addressof(buffer))
