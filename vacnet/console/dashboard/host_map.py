@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import functools
 import math
-import os
 from collections.abc import Sequence
 
 import msgspec
@@ -46,9 +45,17 @@ class HostNames(msgspec.Struct, frozen=True):
 def host_names(names: tuple[str, ...]) -> HostNames:
     domain = common_domain(names)
     short = [model.clean(short_name(name, domain)) for name in names]
-    prefix = os.path.commonprefix(short).rstrip("0123456789") if len(short) > 1 else ""  # noqa: RUF071 (no paths)
+    prefix = _common_prefix(short).rstrip("0123456789") if len(short) > 1 else ""
     order = sorted(range(len(names)), key=lambda index: natural_key(names[index]))
     return HostNames(domain, tuple(order), prefix, max(map(cell_len, short), default=0))
+
+
+def _common_prefix(names: list[str]) -> str:
+    """Return what all names begin with: whatever the first and the last in order share."""
+    prefix, last = min(names), max(names)
+    while not last.startswith(prefix):
+        prefix = prefix[:-1]
+    return prefix
 
 
 class Grid(msgspec.Struct, frozen=True):
