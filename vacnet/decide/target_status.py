@@ -70,16 +70,15 @@ class Sums(NamedTuple):
 
 
 class QueueAnswer(NamedTuple):
-    """When `work_command` said how many jobs wait."""
+    """How many jobs `work_command` counted.
 
+    Answers are ordered by when they were asked, because a slow one may arrive after a newer count.
+    """
+
+    asked_at: float = NEVER
     at: float = NEVER
+    """When the command ended."""
     waiting: int = 0
-    seconds: float = 0.0
-    """How long the command took."""
-
-    @property
-    def asked_at(self) -> float:
-        return self.at - self.seconds
 
 
 class Maxima(NamedTuple):
@@ -232,7 +231,9 @@ def _maxima(reports: Collection[TargetReport]) -> Maxima:
     proofs = [at for row in rows if (at := row.proof_at) is not None]
     starts = [at for row in rows if (at := row.proof_started_at) is not None]
     answers = [
-        QueueAnswer(at, row.waiting, row.asking_seconds) for row in rows if (at := row.waiting_at) is not None
+        QueueAnswer(at - row.asking_seconds, at, row.waiting)
+        for row in rows
+        if (at := row.waiting_at) is not None
     ]
     return Maxima(
         answer=max(answers, default=QueueAnswer()),

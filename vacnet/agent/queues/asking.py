@@ -155,7 +155,7 @@ class QueueWatch(msgspec.Struct):
 
     def apply_version_3(self, status: TargetStatus) -> TargetStatus:
         """Return the status with what the queue says, for a space that has older factories."""
-        at, waiting, _ = status.answer
+        _, at, waiting = status.answer
         verdicts = status.launched - status.unproven
         if at > self._seen_at + SAME_SECONDS:
             self._seen_at, self._verdicts_then = at, verdicts

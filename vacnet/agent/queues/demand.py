@@ -130,7 +130,8 @@ class Demand(msgspec.Struct):
         last, self.answer, self._read_at, self.is_emptied = self.answer, answer, now, False
         self._started_at = {factory: at for factory, at in self._started_at.items() if at >= now}
         self._verdicts.remove(math.inf, until=answer.asked_at)
-        if last.at > NEVER and target.proof is not Proof.JOB_STARTED:
+        # An older answer comes back when the factory that had the newest is gone.
+        if NEVER < last.asked_at < answer.asked_at and target.proof is not Proof.JOB_STARTED:
             self._read_change(last, jobs_unproven)
             self._try_once_more()
 
