@@ -41,6 +41,7 @@ class SelfCheck(msgspec.Struct):
     counted_at: float = 0.0
     starts: int = 0
     tried: float = 0.0
+    """At least `failed`, although the start of a machine that fails after hours has long decayed."""
     failed: float = 0.0
     """Machines that ended with a local error."""
     found: float = 0.0
@@ -72,7 +73,7 @@ class SelfCheck(msgspec.Struct):
 
     def forget_start(self) -> None:
         """Uncount a machine that ended too early to say anything about this host."""
-        self.tried = max(0.0, self.tried - 1.0)
+        self.tried = max(self.failed, self.tried - 1.0)
 
     def record_success(self, created_at: float, now: float) -> None:
         """Count a machine that found work. It clears a suspicion only if it was created after that began."""
@@ -143,7 +144,7 @@ class SelfCheck(msgspec.Struct):
         """Add to the sums that decay over an hour; `now` may be older than the last count."""
         fade = math.exp(-max(0.0, now - self.counted_at) / DECAY_SECONDS)
         weight = math.exp(-max(0.0, self.counted_at - now) / DECAY_SECONDS)
-        self.tried = self.tried * fade + tried * weight
         self.failed = self.failed * fade + failed * weight
+        self.tried = max(self.failed, self.tried * fade + tried * weight)
         self.found = self.found * fade + found * weight
         self.counted_at = max(now, self.counted_at)

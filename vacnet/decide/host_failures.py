@@ -179,6 +179,6 @@ def suspected_of_no_work(before: Suspicion, in_row: int, rate: float, now: float
 
 def _tail(failures: float, expected: float) -> float:
     """Return an upper bound for the chance of at least `failures` if `expected` are normal."""
-    if failures <= expected:
+    if not 0 < expected < failures:  # counts that are a month old decay to 0
         return 1.0
     return math.exp(-(failures * math.log(failures / expected) - failures + expected))

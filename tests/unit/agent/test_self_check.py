@@ -1,6 +1,8 @@
-"""When a host suspects itself because its machines find no work."""
+"""When a host suspects itself, and the counts that it goes by."""
 
 import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
 
 from vacnet.agent.self_check import SelfCheck
 from vacnet.config.model import Target
@@ -82,3 +84,20 @@ def test_a_suspicion_holds_over_a_restart():
     check.record_no_work(kept.until, kept.until)
     check.review(TARGET, _others(100.0, 100.0), kept.until)
     assert check.suspicion.count == kept.count + 1
+
+
+@given(st.lists(st.tuples(st.sampled_from(["start", "forget", "fail"]), st.floats(0, 1000))))
+@example([("start", 0), ("start", 10), ("start", 10.001), ("forget", 10), ("forget", 10), ("fail", 10.1)])
+@example([("start", 744), ("forget", 744), ("fail", 0)])  # decays to nearly the smallest float
+def test_failures_never_outnumber_tries_and_can_always_be_reviewed(steps):
+    check = SelfCheck()
+    for step, hours in steps:
+        now = hours * 3600
+        if step == "start":
+            check.start(now)
+        elif step == "forget":
+            check.forget_start()
+        else:
+            check.fail(now, now)
+        check.review(TARGET, _others(100.0, 100.0), now)
+        assert 0 <= check.failed <= check.tried
