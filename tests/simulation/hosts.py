@@ -137,7 +137,7 @@ class Hosts:
 
     def _start(self, host):
         self.tried += 1
-        machine = OwnMachine(str(self.tried), 1, OPEN, self.now, started_at=self.now)
+        machine = OwnMachine(str(self.tried), self.target, 1, OPEN, self.now, started_at=self.now)
         host.local.add(machine, self.now)
         host.stale = True
         code, proves_after, ends_after = self.course(host.number, self.now, self._rng)

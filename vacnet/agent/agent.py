@@ -313,9 +313,12 @@ def _replay(steps: Iterable[_PastEvent]) -> None:
 
 def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) -> Iterator[_PastEvent]:
     """Yield what happened to a machine. A proof by age is worked out from the age that it reached."""
-    local = scheduler.target_of_machine(saved.definition or Target(name=saved.target), now)
+    definition = saved.definition or Target(name=saved.target)
+    local = scheduler.target_of_machine(definition, now)
+    is_known = definition.target_share > 0  # one that was rebuilt from labels has little more than its name
     machine = OwnMachine(
         uuid=saved.uuid,
+        definition=definition if is_known else local.target,
         processors=saved.processors,
         ticket=saved.ticket,
         created_at=saved.created_at,

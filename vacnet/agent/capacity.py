@@ -123,7 +123,7 @@ class Capacity(msgspec.Struct):
     def machines(self) -> list[Allocation]:
         """Return what each unfinished machine uses."""
         return [
-            Allocation(target.definition, machine.processors, machine.deadline_at)
+            machine.allocation
             for target in self.targets.values()
             if target.local.machines
             for machine in target.local.unfinished()
@@ -157,11 +157,8 @@ class Capacity(msgspec.Struct):
 
     def unclaimed(self, now: float) -> Resources:
         """Return what machines leave free, claims not counted."""
-        targets = [target for target in self.targets.values() if target.local.machines]
-        counts = ((target.definition, target.local.counts(now)) for target in targets)
-        return placement.without(
-            self.whole(), (Allocation(target, n.processors, machines=n.unfinished) for target, n in counts)
-        )
+        counts = [target.local.counts(now) for target in self.targets.values() if target.local.machines]
+        return placement.without(self.whole(), (one for counted in counts for one in counted.allocations))
 
     def free(self, now: float, *, except_target: str = "") -> Resources:
         """Return what machines and claims leave free; claims for `except_target` are ignored."""
@@ -184,7 +181,7 @@ class Capacity(msgspec.Struct):
         Infinity if that depends on a target whose usual life is not known.
         """
         taken = [
-            Allocation(other.definition, one.processors, other.local.likely_end(one, now))
+            Allocation(one.definition, one.processors, other.local.likely_end(one, now))
             for other in self.targets.values()
             for one in other.local.unfinished()
         ]

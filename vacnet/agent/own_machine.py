@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import enum
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
+from itertools import groupby
+from operator import attrgetter
 
 import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.events import Ticket
 from vacnet.config.model import Proof, Target
+from vacnet.decide.placement import Allocation
 from vacnet.decide.target_status import WindowIdentity
 from vacnet.gossip.rows import BackoffWindow, TargetRow
 from vacnet.outcomes import EMPTIED, Blame, Kind, Outcome
@@ -39,6 +42,8 @@ class OwnMachine(msgspec.Struct):
     """A machine that is unfinished, or ended under the present window; times on the monotonic clock."""
 
     uuid: str
+    definition: Target
+    """Its target when it was created. It keeps that memory, disk and number of GPUs through all edits."""
     processors: int
     ticket: Ticket
     created_at: float
@@ -67,6 +72,10 @@ class OwnMachine(msgspec.Struct):
     """Whether it waits for a job until it is stopped, because its target has `spare_machines`."""
     replaced_at: float = math.inf
     """Since when another machine takes its place, because it has waited too long or its target was edited."""
+
+    @property
+    def allocation(self) -> Allocation:
+        return Allocation(self.definition, self.processors, self.deadline_at)
 
     @property
     def is_idle(self) -> bool:
@@ -124,6 +133,8 @@ class MachineCounts(msgspec.Struct, frozen=True):
 
     row: TargetRow
     """Has only the numbers of machines, processors, tickets and verdicts."""
+    allocations: tuple[Allocation, ...]
+    """What the unfinished machines use."""
     is_due: bool
     """Whether a machine is old enough for a proof by age, or to show that this host is sound."""
     changes_at: float
@@ -197,7 +208,14 @@ def count_machines(
         processors_leaving=leaving,
         jobs_unproven=jobs,
     )
-    return MachineCounts(row, is_due, changes_at)
+    return MachineCounts(row, tuple(_allocations(machines)), is_due, changes_at)
+
+
+def _allocations(machines: Iterable[OwnMachine]) -> Iterator[Allocation]:
+    """Yield one allocation for all unfinished machines that were created between two edits."""
+    for definition, group in groupby(machines, attrgetter("definition")):
+        sizes = [machine.processors for machine in group if machine.ended_at is None]
+        yield Allocation(definition, sum(sizes), machines=len(sizes))
 
 
 def _count_tickets(

@@ -124,7 +124,7 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         uuid = str(UUID(int=self.rng.getrandbits(128), version=4))
         ticket = Ticket(local.window.number, local.window.opener, number)
         deadline_at = self.capacity.deadline_of(target, processors, now)
-        machine = OwnMachine(uuid, processors, ticket, now, deadline_at=deadline_at)
+        machine = OwnMachine(uuid, local.target, processors, ticket, now, deadline_at=deadline_at)
         is_open = number == OPEN_TICKET
         machine.is_successor = self.by_size and is_open and status.waiting is None and local.fill_vacancy(now)
         machine.is_counted = status.jobs_unserved is not None

@@ -219,7 +219,7 @@ class TakeBack(msgspec.Struct, frozen=True):
 
 
 def _uses(leaver: Leaver) -> Allocation:
-    return Allocation(leaver[0].definition, leaver[1].processors)
+    return leaver[1].allocation
 
 
 def _order(machine: OwnMachine, missing: int) -> tuple[int, int, float]:

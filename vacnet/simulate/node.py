@@ -250,6 +250,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             proved_at=None,
             ticket=effect.ticket,
             deadline_at=effect.deadline_at,
+            definition=target,
         )
         self.workers[uuid] = Worker(
             factory=self.name,

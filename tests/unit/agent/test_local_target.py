@@ -25,7 +25,7 @@ def outcome(code, *, stopped="", lived=10.0):
 def target_with(*tickets, target=TARGET):
     local = new_local_target(target, 0.0)
     machines = [
-        OwnMachine(f"m{ticket}", 1, Ticket(0, "", ticket), created_at=0.0, started_at=1.0)
+        OwnMachine(f"m{ticket}", local.target, 1, Ticket(0, "", ticket), created_at=0.0, started_at=1.0)
         for ticket in tickets
     ]
     for machine in machines:
@@ -108,7 +108,7 @@ def test_a_machine_that_was_stopped_counts_as_tried_once_it_has_lived_for_a_whil
 def test_a_machine_that_was_never_made_is_not_tried_and_one_that_was_refused_is():
     local, _ = target_with()
     for number in range(3):
-        machine = OwnMachine(f"m{number}", 1, Ticket(0, "", number), created_at=0.0)
+        machine = OwnMachine(f"m{number}", local.target, 1, Ticket(0, "", number), created_at=0.0)
         local.add(machine, 0.0)
         if number == 0:
             local.drop(machine.uuid, "no image", 10.0, 0.0)
@@ -227,7 +227,7 @@ def test_a_host_on_which_all_fails_suspects_itself_and_tries_again_with_one():
         failed_until = failed_until or (number + 1 if local.self_check.suspicion.count else 0)
     assert failed_until == 4
     assert local.self_check.suspicion.until == 10.0 + 3 + 6 * HOUR
-    trial = OwnMachine("trial", 1, machines[0].ticket, 8 * HOUR)
+    trial = OwnMachine("trial", local.target, 1, machines[0].ticket, 8 * HOUR)
     local.add(trial, 8 * HOUR)
     local.end(trial, outcome(500), 10.0, 8 * HOUR + 10.0)
     local.self_check.review(local.target, lambda: peers, 8 * HOUR + 10.0)
@@ -243,7 +243,7 @@ def test_a_machine_that_works_ends_the_suspicion_unless_it_is_older_than_it(code
     local.self_check.suspicion = Suspicion(count=2, since=100.0, until=200.0, failed=5.0)
     local.end(old, outcome(code), 10.0, 150.0)
     assert local.self_check.suspicion.count == 2
-    new = OwnMachine("new", 1, old.ticket, 210.0)
+    new = OwnMachine("new", local.target, 1, old.ticket, 210.0)
     local.add(new, 210.0)
     local.end(new, outcome(code), 10.0, 220.0)
     assert local.self_check.suspicion.count == 0
@@ -263,7 +263,7 @@ def test_after_a_failure_one_machine_is_on_trial_until_it_has_lived_for_a_while(
     assert local.failed_last()
     assert waiting.unfinished
     assert not local.on_trial()  # the other began before the failure and says nothing about it
-    local.add(OwnMachine("trial", 1, waiting.ticket, 100.0, started_at=100.0), 100.0)
+    local.add(OwnMachine("trial", local.target, 1, waiting.ticket, 100.0, started_at=100.0), 100.0)
     assert local.on_trial()
     local.pass_time(129.0)
     assert local.failed_last()

@@ -85,7 +85,7 @@ def _led(*lives):
 
 
 def _machine(past):
-    return OwnMachine(past.uuid, 1, past.ticket, past.created_at, started_at=past.started_at)
+    return OwnMachine(past.uuid, TARGET, 1, past.ticket, past.created_at, started_at=past.started_at)
 
 
 def _agent(*names, **past):
@@ -175,3 +175,19 @@ def test_the_past_of_a_target_that_a_pipe_brings_later_is_not_lost():
 def test_the_window_of_a_target_of_which_only_a_machine_is_left_is_not_lost():
     agent = _agent(machines=(_past("", 0),), windows={"work": WINDOW})
     assert agent.scheduler.targets["work"].local.window.identity == WINDOW.identity
+
+
+def test_a_factory_starts_after_two_machines_were_stopped_at_once_and_an_old_one_failed():
+    old = replace(_past("700 broken", 100), created_at=BEGAN - 36_000, started_at=BEGAN - 36_000)
+    stopped = [_past("", 10 + ticket, ticket=ticket, stopped="drain") for ticket in (1, 2)]
+    check = _agent("work", machines=(old, *stopped)).scheduler.targets["work"].local.self_check
+    assert 0 < check.failed <= check.tried
+    assert not check.suspicion.count
+
+
+def test_a_machine_that_is_known_only_by_its_labels_has_the_size_of_its_target_today():
+    settings = replace(_settings(), gpus=3, targets=(replace(TARGET, gpus=2),))
+    machine = replace(_past("", 0), definition=Target(name="work"))
+    restored = Restored(epoch=1, instance=bytes(8), machines=(machine,))
+    agent = Agent(settings, restored, KeysChanged(()), Random(1), NOW)
+    assert agent.scheduler.capacity.unclaimed(NOW).gpus == 1

@@ -90,7 +90,7 @@ def test_the_report_ends_when_a_machine_runs_or_there_was_no_attempt_for_long():
     local = agent.scheduler.targets["a"].local
     assert keeps_failing_to_start(local, NOW + 100.0)
     assert not keeps_failing_to_start(local, NOW + 200.0)
-    local.begin(OwnMachine("u9", 1, Ticket(0, "", 0), created_at=NOW), NOW)
+    local.begin(OwnMachine("u9", local.target, 1, Ticket(0, "", 0), created_at=NOW), NOW)
     assert _told(agent) == {}
 
 

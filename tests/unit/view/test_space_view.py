@@ -98,7 +98,7 @@ def test_each_start_elsewhere_is_counted_however_many_came_before(every):
     before = local.row(0.0)
     for number in range(100):
         now = float(every * number)
-        machine = OwnMachine(f"{number}", 1, Ticket(1, "f1", -1), now)
+        machine = OwnMachine(f"{number}", local.target, 1, Ticket(1, "f1", -1), now)
         local.add(machine, now)
         local.begin(machine, now)
         after = local.row(now)
