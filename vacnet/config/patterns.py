@@ -206,19 +206,19 @@ VACQUERY_PORT = 995
 """UDP port to which Vac 3 sends its queries."""
 
 
-def _address(value: object, *, only_ip: bool = False) -> str:
-    """Normalise an address, and add the default port if it has none."""
-    found = parse_address(value) if isinstance(value, str) else None
+def _address(value: object, *, port: int = PORT_DEFAULT, only_ip: bool = False) -> str:
+    """Normalise an address, and add `port` if it has none."""
+    found = parse_address(value, port) if isinstance(value, str) else None
     if found is None or (only_ip and parse_ip(found[0]) is None):
         raise RefusedError
     return format_address(*found)
 
 
 def _listen_address(port: int) -> Check:
-    """Check for an address to listen on; `port` is only used for the examples."""
+    """Check for an address to listen on; it gets `port` if it names none."""
     return Check(
         f'an IP address of this host with a port (1 to 65535), such as "0.0.0.0:{port}" or "[::]:{port}"',
-        partial(_address, only_ip=True),
+        partial(_address, port=port, only_ip=True),
     ).called(f'an IP address and port such as `"192.0.2.10:{port}"`')
 
 

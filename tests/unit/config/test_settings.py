@@ -766,3 +766,9 @@ def test_defaults_that_do_not_suit_the_host_are_reported():
 def test_a_character_that_is_refused_is_named():
     text = f'{SPACE}[user_data_options]\na = """one\ntwo \\u202e"""\n'
     assert "U+202E" in refused("value.invalid", text).text
+
+
+@pytest.mark.parametrize(("section", "port"), [("vacquery", 995), ("metadata", 8995), ("metrics", 8885)])
+def test_an_address_to_listen_on_gets_the_usual_port_of_its_section(section, port):
+    settings = good(f'{SPACE}[{section}]\nlisten = "192.0.2.10"\n')
+    assert getattr(settings, section).listen == f"192.0.2.10:{port}"
