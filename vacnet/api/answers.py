@@ -352,6 +352,8 @@ class SpaceState(msgspec.Struct, frozen=True, kw_only=True):
     """Live factories whose conditions are not known, because they are older releases or did not answer."""
     notices: tuple[str, ...] = ()
     """Those of `warnings` that are neither among the `troubles` nor the `drain`."""
+    gossip_port: int = 0
+    """The first UDP port on which this factory listens; 0: not known."""
 
 
 HISTORY_SECONDS_MAX = 92 * 86_400

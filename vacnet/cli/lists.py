@@ -311,7 +311,8 @@ def _addresses(state: SpaceState) -> Iterator[tuple[FactoryState, tuple[str, int
     The name stands in for an unknown address: that of this factory itself, or of a peer never heard from.
     """
     for factory in by_name(state.factories):
-        address = parse_address(factory.address or factory.name, PORT_DEFAULT)
+        port = state.gossip_port if factory.itself else 0
+        address = parse_address(factory.address or factory.name, port or PORT_DEFAULT)
         if factory.state != Liveness.DEPARTED and address is not None:
             yield factory, address
 

@@ -47,7 +47,7 @@ class OwnAddresses:
     """The addresses of this host, with the ports that the factory listens on."""
 
     def __init__(self, bound: Sequence[Address]) -> None:
-        self._ports = {port for _, port in bound}
+        self.ports = [port for _, port in bound]
         self._hosts: frozenset[str] = frozenset()
         self._until = 0.0
 
@@ -60,7 +60,7 @@ class OwnAddresses:
                 one.address for interface in interfaces for one in interface if one.family in families
             )
             self._until = boot_seconds() + OWN_ADDRESSES_SECONDS
-        return frozenset((host, port) for host in self._hosts for port in self._ports)
+        return frozenset((host, port) for host in self._hosts for port in self.ports)
 
 
 # --- names to addresses ---------------------------------------------------------------------------------

@@ -7,6 +7,7 @@ import json
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 import urllib.request
 from collections.abc import Iterator
@@ -329,3 +330,9 @@ def test_the_stack_is_what_the_factory_that_hears_most_sees(tmp_path: Path) -> N
     command = ["promtool", "test", "rules", "test.yml"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_list_for_prometheus_has_the_port_of_the_factory_that_was_asked(factory):
+    command = [Path(sys.executable).with_name("vacnet"), "factories", "--format", "prometheus-sd"]
+    groups = json.loads(subprocess.check_output([*command, "--socket", factory.socket]))
+    assert [f"{factory.name}:{factory.port}"] in [group["targets"] for group in groups]

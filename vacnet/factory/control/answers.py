@@ -147,6 +147,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             factories=(*view.factories, *unheard),
             targets=self.positions.give(view.targets),
             starts_last_minute=view.starts_last_minute,
+            gossip_port=self.own_addresses.ports[0],
             rule_version=view.rule_version,
             processors=view.processors,
             warnings=(
