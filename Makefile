@@ -23,6 +23,8 @@ WORKERS ?= 4
 PART ?= drawn
 # make test-clock CLOCK_TESTS=tests/unit/cli; simulations have a calendar of their own
 CLOCK_TESTS ?= tests/unit tests/fuzz
+# make test-newcomer CONDA_PYTHON=python=3.14; "python" is conda-forge's newest, and empty means Debian's
+CONDA_PYTHON ?=
 # make bench BENCH="start-up decide" BASE=v1.0; make bench ENGINES=install JSON=figures.json
 BENCH ?=
 BASE ?=
@@ -66,7 +68,7 @@ test-clock: ## tests without engines, run a year from now, in another time zone 
 
 test-newcomer: ## the README's first commands, on a new Debian without engines, as an ordinary user (needs root)
 	@tools/bootstrap dev
-	@$(PYTHON_BIN) -m tests.newcomer
+	@$(PYTHON_BIN) -m tests.newcomer $(if $(CONDA_PYTHON),--conda "$(CONDA_PYTHON)")
 
 wording: ## record what vacnet says in tests/wording/ again; read the difference before you commit it
 	@tools/bootstrap dev

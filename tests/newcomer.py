@@ -1,37 +1,44 @@
-"""`python -m tests.newcomer [COMMIT]` runs the README's first commands the way a newcomer does.
+"""`python -m tests.newcomer` runs the README's first commands the way a newcomer does.
 
 They run in a clone, on a new Debian that has only what the README asks for, as a user who is not root. So
 nothing that this host has installed can hide what they lack. Building that Debian takes root on Debian.
+Its only Python is Debian's, or one from conda-forge in the user's home.
 """
 
 from __future__ import annotations
 
+import argparse
 import os
 import re
+import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from tests.engines import conda_forge
 from tests.engines.apptainer import mirror
 from tests.engines.packages import install
 from tests.guest.debian import run
 
 CHECKOUT = Path(__file__).parents[1]
 SUITE = "bookworm"
-ASKED_FOR = ("git", "make", "python3-venv", "ca-certificates")
+ASKED_FOR = ("git", "make", "ca-certificates")
+DEBIAN_PYTHON = "python3-venv"
 COMMAND_SECONDS = 1800
-"""Ends what hangs; `make test` takes a sixth of it on two cores."""
+"""Ends what hangs."""
 USER = "newcomer"
 HOME = f"/home/{USER}"
+CONDA_HOME = f"{HOME}/conda"
 NETWORK_FILES = ("/etc/resolv.conf", "/etc/hosts", "/etc/ssl/certs/ca-certificates.crt", "/etc/pip.conf")
 NETWORK_VARIABLES = re.compile(r"PIP_(INDEX_URL|CERT|DEFAULT_TIMEOUT)|(https?|no)_proxy", re.IGNORECASE)
 """With `NETWORK_FILES`, how this host reaches its package index."""
 VARIABLES = {
     "HOME": HOME,
     "USER": USER,
-    "PATH": "/usr/local/bin:/usr/bin:/bin",
+    "PATH": f"{CONDA_HOME}/bin:/usr/local/bin:/usr/bin:/bin",
     "LANG": "C.UTF-8",
     "TILES": "12",  # a short demo
 }
@@ -39,6 +46,10 @@ VARIABLES = {
 
 def main(words: Sequence[str]) -> int:
     """Run all commands, also after one has failed, and return an exit code."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("commit", nargs="?", default="HEAD")
+    parser.add_argument("--conda", metavar="PACKAGE", help="python for the newest, or python=3.14")
+    options = parser.parse_args(words)
     if os.geteuid() != 0:
         sys.stderr.write("newcomer: building a new Debian takes root\n")
         return 2
@@ -47,7 +58,10 @@ def main(words: Sequence[str]) -> int:
         return 2
     with tempfile.TemporaryDirectory(prefix="vacnet-newcomer-") as directory:
         root = Path(directory, "root")
-        clone = _build(root, words[0] if words else "HEAD")
+        clone = _build(root, options.commit, ASKED_FOR if options.conda else (*ASKED_FOR, DEBIAN_PYTHON))
+        if options.conda and (problem := _install_from_conda(root, options.conda)):
+            sys.stderr.write(f"newcomer: {problem}\n")
+            return 2
         commands = first_commands((clone / "README.md").read_text(encoding="utf-8"))
         failed = [command for command in commands if not _succeeds(root, command)]
     for command in failed:
@@ -60,9 +74,9 @@ def first_commands(readme: str) -> list[str]:
     return readme.partition("```sh\n")[2].partition("```")[0].splitlines()
 
 
-def _build(root: Path, commit: str) -> Path:
+def _build(root: Path, commit: str, packages: Sequence[str]) -> Path:
     """Make the new Debian with its user, and return the user's clone."""
-    wanted = f"--include={','.join(ASKED_FOR)}"
+    wanted = f"--include={','.join(packages)}"
     run("mmdebstrap", "--mode=root", "--variant=minbase", wanted, SUITE, str(root), mirror())
     run("chroot", str(root), "useradd", "--create-home", USER)
     clone = Path(f"{root}{HOME}/vacnet")
@@ -72,6 +86,15 @@ def _build(root: Path, commit: str) -> Path:
     run("git", "-C", str(clone), "checkout", "--detach", found.strip())
     run("chroot", str(root), "chown", "--recursive", f"{USER}:", HOME)
     return clone
+
+
+def _install_from_conda(root: Path, package: str) -> str:
+    """Let the user install a package; return why that failed, or an empty string."""
+    if (micromamba := shutil.which("micromamba")) is None:
+        return f"{package} comes from conda-forge: install micromamba first"
+    shutil.copy(micromamba, root / "usr/local/bin")
+    command = shlex.join([*conda_forge.command(package, Path(CONDA_HOME)), "--quiet"])
+    return "" if _succeeds(root, command) else f"micromamba could not install {package}"
 
 
 def _succeeds(root: Path, command: str) -> bool:
