@@ -107,6 +107,16 @@ def _takes_the_locales_encoding(call: ast.Call):
     return is_text and "encoding" not in named
 
 
+def test_only_vacnet_paths_is_asked_whether_a_file_exists():
+    places = [
+        f"{path.relative_to(ROOT)}:{number}"
+        for path in SOURCES
+        for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1)
+        if any(call in line for call in (".exists()", ".is_dir()", ".is_file()"))
+    ]
+    assert places == []
+
+
 def test_no_address_of_a_package_registry_stands_in_the_tree():
     registries = ["pypi" + ".org", "python" + "hosted.org", "deb." + "debian.org", "npmjs" + ".org"]
     found = subprocess.run(

@@ -21,6 +21,7 @@ from vacnet.accounting import apel, auditor
 from vacnet.api.history import AccountedMachine, AccountingOwner
 from vacnet.config.model import Settings
 from vacnet.config.sections import AccountingFormat
+from vacnet.paths import exists
 from vacnet.problems import Problem
 
 FILE_MACHINES_MAX = 1000
@@ -90,7 +91,7 @@ def publish(waiting: Path, place: Path) -> None:
 
     This may take several attempts, because the program that sends the files deletes empty directories.
     """
-    while waiting.exists():
+    while exists(waiting):
         place.parent.mkdir(exist_ok=True)
         with suppress(FileNotFoundError):
             waiting.rename(place)

@@ -52,6 +52,7 @@ from vacnet.api.answers import (
 )
 from vacnet.api.timeline import Timeline
 from vacnet.exits import Exit
+from vacnet.paths import exists
 from vacnet.problems import Problem, ProblemError
 
 ANSWER_BYTES_MAX = 64 << 20
@@ -94,7 +95,7 @@ def default_socket() -> Path:
     runtime = os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{os.getuid()}"
     state = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local/state")  # where there is no login
     private = (Path(place, "vacnet/control.sock") for place in (runtime, state))
-    return next((path for path in (SYSTEM_SOCKET, *private) if path.exists()), SYSTEM_SOCKET)
+    return next((path for path in (SYSTEM_SOCKET, *private) if exists(path)), SYSTEM_SOCKET)
 
 
 class Client:

@@ -24,6 +24,7 @@ from cyclopts import (
 
 from vacnet.cli.app import build
 from vacnet.exits import Exit
+from vacnet.paths import is_file
 
 if TYPE_CHECKING:
     from vacnet.cli.errors import CommandError
@@ -138,7 +139,7 @@ def _explain_os_error(error: OSError) -> Problem:
         case FileNotFoundError():
             return missing_file(name)
         case NotADirectoryError():
-            file = next((one for one in (Path(name), *Path(name).parents) if one.is_file()), name)
+            file = next((one for one in (Path(name), *Path(name).parents) if is_file(one)), name)
             return Problem("file.not-a-directory", f"{file} is a file, not a directory")
         case IsADirectoryError():
             return Problem("file.is-directory", f"{name} is a directory, not a file")

@@ -16,6 +16,7 @@ from pathlib import Path
 
 from vacnet.cli.errors import CommandError
 from vacnet.config.text import decode_text
+from vacnet.paths import exists, is_dir
 
 MODE_READABLE = 0o644
 MODE_SECRET = 0o600
@@ -30,7 +31,7 @@ def write_new(path: Path, text: str, mode: int = MODE_READABLE) -> None:
     _make_directory(path.parent)
     with _temporary(path, text) as (temporary, descriptor):
         os.fchmod(descriptor, mode)
-        if path.is_dir():
+        if is_dir(path):
             raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), str(path))
         os.link(temporary, path)
 
@@ -111,7 +112,7 @@ def _locked(path: Path) -> Iterator[None]:
 
 
 def _stat(path: Path) -> os.stat_result | None:
-    return path.stat() if path.exists() else None
+    return path.stat() if exists(path) else None
 
 
 def _replace(path: Path, text: str, before: os.stat_result | None, mode: int) -> bool:

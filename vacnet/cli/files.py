@@ -11,10 +11,11 @@ from vacnet.cli.edit_file import MODE_READABLE, write_or_keep
 from vacnet.cli.errors import CommandError, suggest
 from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
+from vacnet.paths import exists, is_dir, is_file
 from vacnet.problems import Problem
 
 _PACKAGE = Path(vacnet.__file__).parent
-FOLDER = (_PACKAGE if (_PACKAGE / "conf").is_dir() else _PACKAGE.parent) / "conf"
+FOLDER = (_PACKAGE if is_dir(_PACKAGE / "conf") else _PACKAGE.parent) / "conf"
 PARTS = {
     "vacnet.service": "the systemd unit",
     "vacnet-cloud.service": "the systemd unit of a factory for an OpenStack project",
@@ -62,7 +63,7 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
 def _list_files() -> list[str]:
     """Return the paths of all files below `FOLDER`, in the order of `PARTS`; pip adds compiled ones."""
     paths = (path for part in PARTS for path in [FOLDER / part, *sorted((FOLDER / part).rglob("*"))])
-    return [str(path.relative_to(FOLDER)) for path in paths if path.is_file() and path.suffix != ".pyc"]
+    return [str(path.relative_to(FOLDER)) for path in paths if is_file(path) and path.suffix != ".pyc"]
 
 
 def _find(name: str, known: list[str]) -> str:
@@ -92,7 +93,7 @@ def _program_for_unit() -> str:
     """Return the path by which this program was started, as systemd spells it."""
     # Links are not followed: an upgrade keeps the link, but may delete what it points to.
     started = os.path.normpath(Path(sys.argv[0]).absolute())
-    if not Path(started).is_file():  # as with `python -c`
+    if not is_file(Path(started)):  # as with `python -c`
         return _PROGRAM_IN_UNITS
     program = _WRAPPERS.get(started, started).replace("%", "%%")
     return f'"{program}"' if " " in program else program
@@ -105,7 +106,7 @@ def mode_of_copy(path: Path) -> int:
 def read_scenario_file(scenario: Path) -> SourceFile:
     """Read a scenario from a file or, if it does not exist, one that comes with vacnet, such as `shares`."""
     bundled = FOLDER / SCENARIOS / f"{scenario}.toml"
-    path = bundled if bundled.is_file() and not scenario.exists() else scenario
+    path = bundled if is_file(bundled) and not exists(scenario) else scenario
     if path.name == str(path) and not path.suffix and not os.path.lexists(path):
         known = sorted(each.stem for each in bundled.parent.glob("*.toml"))
         text = f"{scenario}: no such file, and vacnet has no such scenario"

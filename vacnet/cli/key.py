@@ -27,6 +27,7 @@ from vacnet.config.toml import SourceFile
 from vacnet.console.peers import KeyList, ListedKey, keys_view, missing_key_warning
 from vacnet.exits import Exit
 from vacnet.gossip.security import key_id
+from vacnet.paths import exists
 
 
 class KeyMade(msgspec.Struct, frozen=True, kw_only=True):
@@ -104,7 +105,7 @@ class KeyFile(msgspec.Struct, frozen=True):
 def _load(file: Path | None, config: Path | None) -> KeyFile:
     """Read a key file, by default the one that the settings name. If it does not exist, it has no keys."""
     path = file or key_file(config)
-    if not path.exists():
+    if not exists(path):
         return KeyFile(path)
     return KeyFile(path, *read_keys(SourceFile(str(path), path.read_bytes()), for_factory=False))
 
@@ -145,7 +146,7 @@ def new(
     if file is None:
         print_result(KeyMade(role=role, file=None, line=line), line, OutputOptions(json=as_json))
         return
-    if not file.parent.exists():
+    if not exists(file.parent):
         raise CommandError(
             "file.no-directory",
             f"{file}: {file.parent} does not exist",

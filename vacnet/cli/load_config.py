@@ -32,6 +32,7 @@ from vacnet.factory.settings import (
     load_peers,
     read_files,
 )
+from vacnet.paths import exists, is_dir
 from vacnet.problems import Problem
 
 PEERS_NAME = "peers.toml"
@@ -86,7 +87,7 @@ def _soften(problem: FileProblem) -> FileProblem:
 
 def read_peers_file(path: Path) -> tuple[tuple[Peer, ...], tuple[FileProblem, ...]]:
     """Return the peers in a file, and the problems in it; none if the file does not exist."""
-    return read_peers(SourceFile(str(path), path.read_bytes())) if path.exists() else ((), ())
+    return read_peers(SourceFile(str(path), path.read_bytes())) if exists(path) else ((), ())
 
 
 def default_settings(places: Places) -> Settings | None:
@@ -113,7 +114,7 @@ def peers_file(config: Path | None) -> Path:
     if loaded.settings is not None:
         return Path(loaded.settings.space.peers_file)
     place = loaded.places.config
-    return (place if place.is_dir() else place.parent) / PEERS_NAME
+    return (place if is_dir(place) else place.parent) / PEERS_NAME
 
 
 def key_file(config: Path | None) -> Path:
@@ -184,7 +185,7 @@ def missing_file(name: str, remedy: str = "") -> Problem:
     if path.is_symlink():  # to a missing file, or to itself
         text = f"{name} is a broken symbolic link to {path.readlink()}"
         return Problem("file.broken-link", text, "fix the link")
-    if not path.parent.exists():
+    if not exists(path.parent):
         return Problem("file.no-directory", f"{name}: {path.parent} does not exist", "check the path")
     try:
         names = sorted(entry.name for entry in path.parent.iterdir())

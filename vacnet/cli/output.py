@@ -29,6 +29,7 @@ from vacnet.cli.errors import CommandError, UsageError
 from vacnet.console.bars import Inks
 from vacnet.console.model import View
 from vacnet.exits import Exit
+from vacnet.paths import exists
 from vacnet.problems import ProblemError
 from vacnet.quantities import duration
 
@@ -52,7 +53,7 @@ def _warn_if_overridden(config: Path, socket: Path) -> None:
 
     with suppress(CommandError):  # there are no settings at --config
         configured = control_socket(config)
-        if configured is not None and configured != socket and configured.exists():
+        if configured is not None and configured != socket and exists(configured):
             print_message(
                 f"vacnet: using the socket {socket}, because VACNET_SOCKET takes precedence over --config"
             )

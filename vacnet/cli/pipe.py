@@ -24,6 +24,7 @@ from vacnet.config.show import effective
 from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
 from vacnet.machines.driver import UnavailableError
+from vacnet.paths import exists
 from vacnet.problems import Problem
 from vacnet.quantities import duration, plural
 
@@ -133,7 +134,7 @@ def _fetch(pipe: str, settings: Settings) -> bytes:
 
     address = pipe
     if not pipe.lower().startswith(("http://", "https://")):
-        if not Path(pipe).exists():
+        if not exists(Path(pipe)):
             raise CommandError(missing_file(pipe), exit_code=Exit.NO_INPUT)
         address = str(Path(pipe).resolve())
 

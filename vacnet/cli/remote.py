@@ -31,6 +31,7 @@ from vacnet.exits import Exit
 from vacnet.gossip.messages import Address
 from vacnet.gossip.observer import Observer
 from vacnet.gossip.security import Key, KeyRing, Role
+from vacnet.paths import exists
 from vacnet.problems import Problem
 from vacnet.view.space import ObserverView
 from vacnet.view.troubles import reported_in_rows, troubles_of, unreported
@@ -69,7 +70,7 @@ def access_for(remote: RemoteOptions, config: Path | None = None) -> Access:
 def _missing_options(remote: RemoteOptions, loaded: LoadedConfig) -> CommandError:
     missing = [*([] if remote.key else ["--key FILE"]), *([] if remote.name else ["--name SPACE"])]
     options, at = " and ".join(missing), loaded.places.config
-    if at.exists():
+    if exists(at):
         trouble = next(problem for problem in loaded.problems if problem.fatal)
         return CommandError(trouble.code, f"{trouble}. You can also pass {options}")
     remedy = f"use --config to say where they are, or pass {options}"

@@ -36,6 +36,7 @@ from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import MachineStatus, StartFailedError, UnavailableError, Usage
 from vacnet.machines.lifecycle import PAUSE_SECONDS
 from vacnet.machines.spec import CONSOLE, Spec
+from vacnet.paths import exists
 from vacnet.problems import Problem
 from vacnet.tasks import Tasks
 
@@ -105,7 +106,7 @@ STUCK_FILE = "stuck.json"
 
 def write_stuck(home: Path, why: Stuck) -> None:
     """Save why we are about to end a machine: after a restart it would look as if somebody else did."""
-    if home.exists():  # if somebody has deleted the directory, the machine is still ended
+    if exists(home):  # if somebody has deleted the directory, the machine is still ended
         write_atomically(home / STUCK_FILE, msgspec.json.encode(why), 0o600, durable=True)
 
 
@@ -157,7 +158,7 @@ class EngineDriver(ABC, Generic[Obj]):
         """Exists if this factory has ever started a machine on the engine, even before a restart."""
         self._needed = asyncio.Event()
         """Set once the engine is in use. Until then it is not contacted."""
-        if self._used_file.exists():
+        if exists(self._used_file):
             self._needed.set()
         self._changed: asyncio.Queue[str] = asyncio.Queue()
         self._locks = Locks()

@@ -41,6 +41,7 @@ from vacnet.drivers.base import FILE_SECONDS, HangSafeReader
 from vacnet.drivers.libvirt.client import Connection
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import UnavailableError
+from vacnet.paths import exists, is_dir
 from vacnet.problems import Problem
 from vacnet.quantities import plural
 
@@ -157,7 +158,7 @@ async def check_cvmfs_in_time(cvmfs: Path, repositories: Sequence[str], files: H
 
 def find_tree_problem(cvmfs: Path, mountinfo: str, root: Path = Path("/")) -> Problem | None:
     """Return why containers cannot see repositories, or None if they can; `root` holds the host's files."""
-    if not (root / cvmfs.relative_to("/")).is_dir():
+    if not is_dir(root / cvmfs.relative_to("/")):
         return Problem(
             "cvmfs.missing",
             f"{cvmfs} does not exist, but targets with cvmfs_repositories need it",
@@ -244,7 +245,7 @@ def count_amd_gpus(root: Path = Path("/")) -> int:
 
 def count_gpus(folder: Path = GPUS) -> int:
     """Return how many NVIDIA GPUs this host has."""
-    return len(list(folder.iterdir())) if folder.is_dir() else 0
+    return len(list(folder.iterdir())) if is_dir(folder) else 0
 
 
 def check_podman_gpus(podman: str) -> None:
@@ -429,8 +430,8 @@ def inspect_kvm(
         version=version,
         user=user,
         has_virtualization=_FLAGS.search(cpuinfo) is not None,
-        has_device=device.exists(),
-        opens_device=device.exists()
+        has_device=exists(device),
+        opens_device=exists(device)
         and (uid is None or permits(device.stat(), uid, groups, os.R_OK | os.W_OK)),
     )
 

@@ -39,6 +39,7 @@ from vacnet.factory.host import boot_id, boot_seconds, tick
 from vacnet.factory.settings import Places, RunOptions
 from vacnet.factory.systemd import notify_reloading, notify_systemd
 from vacnet.factory.udp import ListenError
+from vacnet.paths import exists
 from vacnet.problems import ProblemError
 from vacnet.record.disk_full import file_remedy
 from vacnet.record.rows import NameMismatchError, RecordError
@@ -240,7 +241,7 @@ async def _open(places: Places) -> OpenedRecord:
         record.save_settings([(file.name, file.data) for file in read.files])
         return OpenedRecord(record, settings, (), watch)
     logs.print_stderr(map(str, read.problems))
-    if not (places.state_directory / DATABASE).exists():
+    if not exists(places.state_directory / DATABASE):
         raise NoStartError
     record = await _open_record(places.state_directory, "")
     saved = files.parse_saved(await record.last_settings(), places)

@@ -41,6 +41,7 @@ from vacnet.config.text import decode_text, is_named
 from vacnet.config.toml import FILE_BYTES_MAX, SourceFile
 from vacnet.decide.placement import GB, Resources
 from vacnet.fetch.files import NOT_REGULAR, open_regular
+from vacnet.paths import exists, is_dir
 from vacnet.problems import Problem
 
 CONFIG_DIRECTORY = Path("/etc/vacnet")
@@ -84,7 +85,7 @@ class Places(msgspec.Struct, frozen=True):
     def settings_files(self) -> tuple[Path, ...]:
         """Return the settings files, lowest precedence first; the override only if it exists."""
         override = self.runtime_directory / OVERRIDE_FILE
-        return (*_config_files(self.config), *((override,) if override.exists() else ()))
+        return (*_config_files(self.config), *((override,) if exists(override) else ()))
 
 
 def find(options: RunOptions) -> Places:
@@ -100,7 +101,7 @@ def find(options: RunOptions) -> Places:
 
 def nearest_existing(path: Path) -> Path:
     """Return `path` if it exists, otherwise its closest ancestor that does."""
-    return next(each for each in (path, *path.parents) if each.exists())
+    return next(each for each in (path, *path.parents) if exists(each))
 
 
 def overrides_in_force(settings: Settings) -> Iterator[Problem]:
@@ -112,7 +113,7 @@ def overrides_in_force(settings: Settings) -> Iterator[Problem]:
 
 
 def _config_files(config: Path) -> tuple[Path, ...]:
-    if not config.is_dir():
+    if not is_dir(config):
         return (config,)
     return (config / MAIN_FILE, *sorted((config / MORE_FILES).glob("*.toml")))
 
@@ -138,12 +139,12 @@ def _state_in(text: str) -> object:
 def _user_directories() -> tuple[str, str]:
     state = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local/state")
     runtime = os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{os.getuid()}"
-    return f"{state}/vacnet", f"{runtime}/vacnet" if Path(runtime).is_dir() else f"{state}/vacnet"
+    return f"{state}/vacnet", f"{runtime}/vacnet" if is_dir(Path(runtime)) else f"{state}/vacnet"
 
 
 def host_defaults(places: Places) -> HostDefaults:
     """Return the facts about this host on which defaults of the settings depend."""
-    config = places.config if places.config.is_dir() else places.config.parent
+    config = places.config if is_dir(places.config) else places.config.parent
     return HostDefaults(
         node_name=_host_name(places.state_directory),
         processors=len(os.sched_getaffinity(0)),
@@ -197,7 +198,7 @@ def _read_limited(path: Path) -> bytes:
     Raises:
         OSError: the file cannot be read, or is not a regular file.
     """
-    if path.is_dir():
+    if is_dir(path):
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR))
     if path.resolve() == Path(os.devnull):  # a link to /dev/null disables a file, as in systemd
         return b""
@@ -356,7 +357,7 @@ def load_peers(settings: Settings) -> tuple[tuple[Peer, ...], tuple[FileProblem,
     only if the settings name the file.
     """
     path = Path(settings.space.peers_file)
-    if "space.peers_file" not in settings.places and not path.exists():
+    if "space.peers_file" not in settings.places and not exists(path):
         return (), ()
     missing = Problem(
         "peers.no-file",

@@ -26,6 +26,7 @@ from vacnet.config.text import clean
 from vacnet.config.values import HIDDEN
 from vacnet.fetch.writers import check_program, first_line
 from vacnet.machines.driver import UnavailableError
+from vacnet.paths import is_file
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks, in_own_thread, uninterrupted
 
@@ -235,7 +236,7 @@ def program_of(line: str) -> str:
 def why_not_runnable(line: str) -> Problem | None:
     """Return why the factory could not or would not run a command as meant, without running it. May block."""
     path = Path(program_of(line))
-    if not (os.access(path, os.X_OK) and path.is_file()):
+    if not (os.access(path, os.X_OK) and is_file(path)):
         text = f"{path} is missing or not executable"
         return Problem("command.cannot-run", text, "correct its path or permissions")
     try:

@@ -33,6 +33,7 @@ from vacnet.fetch import http
 from vacnet.fetch.http import Address, Content, Validators, WithdrawnError, parse_url, redact_url
 from vacnet.machines.directory import UNFINISHED, write_atomically
 from vacnet.machines.driver import UnavailableError
+from vacnet.paths import is_dir
 from vacnet.problems import Problem
 from vacnet.tasks import Tasks
 
@@ -281,7 +282,7 @@ def _tls_context(ca_file: str) -> ssl.SSLContext:
         UnavailableError: the file cannot be used.
     """
     context = ssl.create_default_context()
-    kind = "capath" if Path(ca_file).is_dir() else "cafile"
+    kind = "capath" if is_dir(Path(ca_file)) else "cafile"
     try:
         if ca_file:
             context.load_verify_locations(**{kind: ca_file})

@@ -28,6 +28,7 @@ import msgspec
 from vacnet.fetch.http import Address, Validators
 from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import UnavailableError
+from vacnet.paths import is_file
 from vacnet.quantities import size
 from vacnet.record.disk_full import file_remedy, free_bytes
 
@@ -96,7 +97,7 @@ class ImageCache:
         return cached if cached and self.has(cached.sha256) else None
 
     def has(self, sha256: str) -> bool:
-        return self.path(sha256).is_file()
+        return is_file(self.path(sha256))
 
     def path(self, sha256: str) -> Path:
         """Return the path of an image, whether or not it exists."""

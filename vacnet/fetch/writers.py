@@ -19,6 +19,7 @@ from itertools import islice
 from pathlib import Path
 from shlex import quote
 
+from vacnet.paths import is_file
 from vacnet.problems import Problem
 
 LINKS_MAX = 40
@@ -132,7 +133,7 @@ def _is_private(gid: int, trusted: Collection[int]) -> bool:
 
 def first_line(path: Path) -> bytes:
     """Return as much of a program's first line as Linux reads; empty if it may not be read."""
-    if not (path.is_file() and os.access(path, os.R_OK)):
+    if not (is_file(path) and os.access(path, os.R_OK)):
         return b""
     with path.open("rb") as file:
         return file.readline(FIRST_LINE_BYTES).partition(b"\0")[0]

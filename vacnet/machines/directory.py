@@ -37,6 +37,7 @@ from vacnet.machines.spec import (
     encode_spec,
 )
 from vacnet.outcomes import MESSAGE_BYTES_MAX
+from vacnet.paths import exists, is_dir
 
 _LISTABLE = 0o755
 _TRAVERSABLE = 0o711
@@ -78,11 +79,11 @@ def write_token(spec: Spec, token: bytes) -> None:
         OSError: the disk is full or failing.
     """
     folder = spec.directory / CREDENTIALS
-    if not folder.is_dir() or read_small(folder, TOKEN, len(token) + 1) == token:
+    if not is_dir(folder) or read_small(folder, TOKEN, len(token) + 1) == token:
         return
     file, template = folder / TOKEN, spec.directory / JOBOUTPUTS
     mode = READABLE if spec.target.machine_model is Model.DOCKER else _SECRET
-    if file.exists():  # its driver has given it to the machine's user
+    if exists(file):  # its driver has given it to the machine's user
         template, mode = file, stat.S_IMODE(file.lstat().st_mode)
     found = template.lstat()
     write_atomically(file, token, mode, owner=(found.st_uid, found.st_gid))
@@ -102,7 +103,7 @@ def write_deadline(spec: Spec, host: HostIdentity) -> None:
     Raises:
         OSError: the disk is full or failing.
     """
-    if spec.directory.is_dir():
+    if is_dir(spec.directory):
         write_atomically(spec.directory / SPEC, encode_spec(spec), _SECRET, durable=True)
         for name, values in features(spec, host).items():
             _write_features(spec.directory / name, values, CHANGING[name])
@@ -130,7 +131,7 @@ def remove(directory: Path) -> None:
     Raises:
         OSError: something in it cannot be removed.
     """
-    if directory.is_dir():
+    if is_dir(directory):
         with _open_directory(str(directory)) as top:
             _empty(top, top)
         directory.rmdir()
@@ -320,7 +321,7 @@ def read_message(joboutputs: Path) -> bytes | None:
 
 def is_silent(directory: Path) -> bool:
     """Whether a virtual machine has not requested its user_data yet."""
-    return (directory / NEVER_ASKED).exists()
+    return exists(directory / NEVER_ASKED)
 
 
 def modified_ns(directory: Path, name: str) -> int | None:
@@ -400,5 +401,5 @@ that the machine could set."""
 def unfinished(machines: Path) -> Iterator[Spec]:
     """Yield the specs of machines that `expiry` has not found ended."""
     for home in machines.glob("*"):
-        if not (home / FINISHED).exists() and (spec := read_spec(home)):
+        if not exists(home / FINISHED) and (spec := read_spec(home)):
             yield spec

@@ -20,6 +20,7 @@ from vacnet.config.model import Target
 from vacnet.machines.directory import FINISHED, READABLE, modified_ns, read_spec, remove
 from vacnet.machines.machine import MachineContext
 from vacnet.machines.spec import Spec, decode_spec, parse_machine_id
+from vacnet.paths import exists
 from vacnet.record.rows import ENDED
 
 DAY_SECONDS = 86_400.0
@@ -110,7 +111,7 @@ class Expiry:
         record = self._context.record
         rows = await record.ended_after(*last, BATCH_MAX)
         homes = [self._context.machines_directory / machine_id for _, _, machine_id in rows]
-        missing = await asyncio.to_thread(lambda: [home.name for home in homes if not home.exists()])
+        missing = await asyncio.to_thread(lambda: [home.name for home in homes if not exists(home)])
         found = await asyncio.gather(*map(record.machine, missing))
         expired = [
             row.id

@@ -39,6 +39,7 @@ from vacnet.machines.spec import (
     machine_paths,
     token_path,
 )
+from vacnet.paths import is_dir
 from vacnet.problems import Problem
 from vacnet.throttle import Throttle
 
@@ -139,7 +140,7 @@ class MachineMetadata(msgspec.Struct, frozen=True):
     def feature_keys(self, folder: str) -> list[str]:
         """List the keys in ``machinefeatures`` or ``jobfeatures``."""
         directory = self.client.spec.directory / folder
-        paths = directory.iterdir() if directory.is_dir() else ()
+        paths = directory.iterdir() if is_dir(directory) else ()
         return sorted(path.name for path in paths if not path.name.startswith("."))
 
     def feature(self, folder: str, key: str) -> bytes | None:

@@ -18,6 +18,7 @@ from vacnet.config.model import KIND_OF_MODEL, Target
 from vacnet.config.text import normalize_user_data
 from vacnet.machines.driver import NoProgramError, StartFailedError
 from vacnet.machines.spec import PATH_NAMES, USER_DATA, HostIdentity, Spec, machine_paths, token_path
+from vacnet.paths import exists
 from vacnet.problems import Problem
 
 _PATTERN = re.compile(rb"##user_data_([A-Za-z0-9_,]*)##")
@@ -111,7 +112,7 @@ def check_program(spec: Spec) -> None:
         better one.
     """
     path, target = spec.directory / USER_DATA, spec.target
-    if not executes_user_data(target) or not path.exists():
+    if not executes_user_data(target) or not exists(path):
         return
     is_shared = target.user_data.startswith(_WEB)
     name = "user_data" if is_shared else f"user_data {target.user_data}"  # an address may hold a secret

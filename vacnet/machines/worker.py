@@ -28,6 +28,7 @@ from vacnet.machines.machine import (
 from vacnet.machines.spec import JOBOUTPUTS, LeaveRequest, MachineId, lowest_free, parse_machine_id
 from vacnet.machines.steps import Steps, format_time
 from vacnet.outcomes import FOUND_NO_WORK
+from vacnet.paths import exists
 from vacnet.problems import Problem, ProblemError
 from vacnet.record.disk_full import file_remedy
 
@@ -320,7 +321,7 @@ class Workers:
         last = self._last_created.get((target, number), self._created_before)
         # The same number twice in one second, or after the wall clock was set back: use a later second.
         machine_id = MachineId(max(created, last + 1), target, number)
-        while (self._context.machines_directory / str(machine_id)).exists():  # the record was lost
+        while exists(self._context.machines_directory / str(machine_id)):  # the record was lost
             machine_id = replace(machine_id, created=machine_id.created + 1)
         return machine_id
 

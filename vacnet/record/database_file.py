@@ -14,6 +14,7 @@ import os
 import sqlite3
 from pathlib import Path
 
+from vacnet.paths import exists
 from vacnet.problems import Problem
 from vacnet.record.disk_full import (
     CHECKPOINT_PAGES,
@@ -64,7 +65,7 @@ def open_database(path: Path, reserve: ReserveFile, wall: float) -> tuple[sqlite
     try:
         return _open_or_rebuild(path, wall)
     except RecordError:
-        if not reserve.exists():
+        if not reserve.is_complete():
             raise
         reserve.delete()
         return _open_or_rebuild(path, wall)
@@ -149,7 +150,7 @@ def _set_aside(path: Path, wall: float) -> Path:
     aside = path.with_name(f"{path.name}.corrupt-{wall:.0f}")
     for suffix in ("", "-wal", "-shm"):
         old = path.with_name(path.name + suffix)
-        if old.exists():
+        if exists(old):
             old.rename(aside.with_name(aside.name + suffix))
     kept = sorted(path.parent.glob(f"{path.name}.corrupt-*[0-9]"), key=lambda found: found.stat().st_mtime)
     for old in kept[:-SET_ASIDE_MAX]:
@@ -206,7 +207,7 @@ _SMALL_TABLES = (
 def _find_damage(connection: sqlite3.Connection, path: Path) -> str:
     """Return SQLite's description of the damage to a database; empty if none was found."""
     (pages,) = connection.execute("PRAGMA page_count").fetchone()
-    check_all = pages <= FULL_CHECK_PAGES_MAX or _damage_marker(path).exists()
+    check_all = pages <= FULL_CHECK_PAGES_MAX or exists(_damage_marker(path))
     parts = ["1"] if check_all else [name for (name,) in connection.execute(_SMALL_TABLES)]
     for part in parts:
         (found,) = connection.execute(f"PRAGMA quick_check({part})").fetchone()

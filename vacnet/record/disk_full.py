@@ -128,7 +128,7 @@ class ReserveFile:
     def __init__(self, path: Path) -> None:
         self.path = path
 
-    def exists(self) -> bool:
+    def is_complete(self) -> bool:
         """Return whether the file exists with its full size."""
         try:
             return self.path.stat().st_size >= RESERVE_FILE_BYTES
@@ -137,7 +137,7 @@ class ReserveFile:
 
     def create(self) -> Problem | None:
         """Create the file if it does not exist; return the problem if that fails."""
-        if self.exists():
+        if self.is_complete():
             return None
         if free_bytes(self.path.parent) < FREE_SPACE_FACTOR * RESERVE_FILE_BYTES:
             return NEARLY_FULL

@@ -24,6 +24,7 @@ from vacnet.config.text import is_named
 from vacnet.decide.host_failures import Suspicion
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.rows import BackoffWindow
+from vacnet.paths import exists
 from vacnet.problems import Problem
 
 NAME = "factory"
@@ -252,7 +253,7 @@ def saved_name(path: Path) -> str:
     The state directory is not changed. A database without a log is opened as immutable, or SQLite would
     create files next to it (SQLite, "Write-Ahead Logging", section "Read-Only Databases").
     """
-    mode = "mode=ro" if path.with_name(f"{path.name}-wal").exists() else "mode=ro&immutable=1"
+    mode = "mode=ro" if exists(path.with_name(f"{path.name}-wal")) else "mode=ro&immutable=1"
     try:
         with closing(sqlite3.connect(f"file:{quote(str(path))}?{mode}", uri=True)) as connection:
             return text(connection, NAME)

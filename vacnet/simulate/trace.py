@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.reader import show_value
+from vacnet.paths import exists, is_file
 from vacnet.quantities import plural
 from vacnet.simulate.site import HOUR_SECONDS, Arrival, Site
 
@@ -140,7 +141,7 @@ def _jobs_of_run(source: TraceSource, from_hour: float, seconds: float) -> list[
 def _read(source: TraceSource) -> Iterator[TraceJob]:
     path, remedy = source.path, "name a file of text, plain or compressed with gzip"
     try:
-        if path.exists() and not path.is_file():  # a pipe could not be read twice
+        if exists(path) and not is_file(path):  # a pipe could not be read twice
             raise TraceError(source.place, "trace.unreadable", f"{path} is not a regular file", remedy)
         with path.open("rb") as file:
             opener = gzip.open if file.read(len(GZIP_MAGIC)) == GZIP_MAGIC else open

@@ -153,6 +153,16 @@ def test_a_socket_one_may_not_use_gives_the_code_of_no_permission(bound_program,
         assert bound_program("machines", socket=socket).returncode == Exit.NO_PERMISSION
 
 
+@pytest.mark.parametrize(("command", "setting"), [("key", "key_file"), ("peers", "peers_file")])
+def test_a_file_in_a_closed_directory_is_not_listed_as_empty(bound_program, tmp_path, command, setting):
+    closed, config = tmp_path / "closed", tmp_path / "vacnet.toml"
+    config.write_text(f'[space]\nname = "s"\n{setting} = "{closed}/file"\n')
+    closed.mkdir(mode=0)
+    done = bound_program(command, "list", "--config", config)
+    closed.rmdir()
+    assert done.returncode == Exit.NO_PERMISSION
+
+
 def test_a_daemon_of_another_schema_is_named_as_such(program, short_path):
     newer = {"/v1/machines": {"schema": SCHEMA + 1, "factories": "a mesh"}}
     with answering(short_path / "control.sock", newer) as socket:

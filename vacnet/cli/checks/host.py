@@ -43,6 +43,7 @@ from vacnet.factory.settings import factory_resources, nearest_existing
 from vacnet.factory.udp import ENLARGE_BUFFER, RECEIVE_BUFFER_BYTES, Endpoint
 from vacnet.machines import directory, selinux
 from vacnet.machines.driver import UnavailableError
+from vacnet.paths import exists, is_dir
 from vacnet.quantities import size
 
 
@@ -230,16 +231,16 @@ def _check_cgroups(host: InspectedHost) -> Iterator[Finding]:
     cgroups = host.root / "sys/fs/cgroup"
     if host.read("sys/fs/cgroup/cgroup.controllers"):
         yield good("cgroups.v2", "version 2")
-    elif (cgroups / "unified").is_dir() and not _may_use_engines(host):
+    elif is_dir(cgroups / "unified") and not _may_use_engines(host):
         yield good("cgroups.hybrid", "hybrid mode")
-    elif (cgroups / "unified").is_dir():
+    elif is_dir(cgroups / "unified"):
         yield warning(
             "cgroups.hybrid",
             "cgroups are in hybrid mode: Docker works, but Podman with crun fails with "
             '"cgroups in hybrid mode not supported"',
             "to use Podman, add systemd.unified_cgroup_hierarchy=1 to the kernel command line and reboot",
         )
-    elif (cgroups / "memory").is_dir():
+    elif is_dir(cgroups / "memory"):
         yield good("cgroups.v1", "version 1")
     else:
         text = "there are no cgroups, so machines' memory and processors cannot be limited"
@@ -272,7 +273,7 @@ def _not_loaded(name: str, load_state: str) -> Finding:
 
 
 def _check_unit(host: InspectedHost) -> Iterator[Finding]:
-    if not (host.root / "run/systemd/system").is_dir():
+    if not is_dir(host.root / "run/systemd/system"):
         yield warning(
             "unit.no-systemd",
             "this host does not run systemd, so something else has to start the factory at boot, and restart "
@@ -386,7 +387,7 @@ def check_processes(settings: Settings) -> Iterator[Finding]:
         return
     state = Path(settings.state_directory)
     # The permissions of another user say nothing about those of the factory.
-    if state.exists() and state.stat().st_uid != os.geteuid():
+    if exists(state) and state.stat().st_uid != os.geteuid():
         text = "process machines were not checked: the factory runs as another user"
         yield warning("process.other-user", text, "run `vacnet doctor` as that user")
         return
@@ -397,7 +398,7 @@ def check_processes(settings: Settings) -> Iterator[Finding]:
 def _check_isolation(process: ProcessSettings, state: Path) -> Iterator[Finding]:
     try:
         capabilities = asyncio.run(prepare.find_capabilities(process, state))
-        if state.exists():
+        if exists(state):
             prepare.check_reach(capabilities.user, state)
     except UnavailableError as error:
         yield Finding(Status.CRITICAL, "process", error.problem)

@@ -41,6 +41,7 @@ from vacnet.factory.health.checks import at_setting
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.metadata_secrets import remote_address
 from vacnet.machines.spec import LABEL_PREFIX
+from vacnet.paths import exists
 from vacnet.problems import Problem
 from vacnet.quantities import plural, size
 
@@ -182,7 +183,7 @@ def check_project(settings: Settings, factories: Collection[str] | None) -> Iter
     for server in servers:
         by_factory[server.space, server.factory].append(server)
     for (space, factory), own in sorted(by_factory.items()):
-        is_here = any(Path(settings.state_directory, "machines", one.machine_id).exists() for one in own)
+        is_here = any(exists(Path(settings.state_directory, "machines", one.machine_id)) for one in own)
         if factories is not None and space == settings.space.name:
             why = "" if is_here or factory in factories else "is not in the space"
         else:

@@ -20,6 +20,7 @@ from vacnet.cli.output import print_json
 from vacnet.config.model import Settings
 from vacnet.exits import Exit
 from vacnet.factory.settings import CONFIG_DIRECTORY, MAIN_FILE
+from vacnet.paths import exists, is_file
 
 EXAMPLES = FOLDER / "examples"
 _PLAIN_PATH = re.compile(r"[\w/.+@-]+")
@@ -74,7 +75,7 @@ def example(
     target = _File(f"conf.d/{name.replace('/', '-')}.toml", _text(source, config), MODE_SECRET)
     if not to:
         settings = _good_settings(config)
-        if not (config / target.name).exists():
+        if not exists(config / target.name):
             _check_is_new(target, settings)
         if not settings.may_run_processes:
             files.append(_File("conf.d/00-process-user.toml", _PROCESS_USER, MODE_READABLE))
@@ -111,7 +112,7 @@ def _find(name: str) -> Path:
 
 def _programs(folder: Path, config: Path) -> Iterator[_File]:
     for path in sorted(folder.iterdir()):
-        if path.is_file() and path.suffix not in {".toml", ".pyc"}:
+        if is_file(path) and path.suffix not in {".toml", ".pyc"}:
             yield _File(f"files/{folder.name}/{path.name}", _text(path, config), mode_of_copy(path))
 
 

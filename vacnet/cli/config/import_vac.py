@@ -21,6 +21,7 @@ from vacnet.config.toml import SourceFile
 from vacnet.console import model
 from vacnet.exits import Exit
 from vacnet.factory.settings import CONFIG_DIRECTORY, MAIN_FILE, RunOptions, find, host_defaults
+from vacnet.paths import exists, is_dir
 from vacnet.quantities import plural
 
 if TYPE_CHECKING:
@@ -120,16 +121,16 @@ def _convert(sources: tuple[SourceFile, ...], space: str) -> ConvertedSettings:
 def _vac_files(given: tuple[Path, ...]) -> Iterator[Path]:
     """Yield the files in the order in which Vac reads them: first those in directories, sorted by name."""
     siblings = (path.with_suffix(".d") for path in given if path.suffix == ".conf")
-    directories = dict.fromkeys(path for path in (*given, *siblings) if path.is_dir())
+    directories = dict.fromkeys(path for path in (*given, *siblings) if is_dir(path))
     for directory in directories:
         yield from sorted(directory.glob("*.conf"))
     # Either the file or its directory may be missing, as in Vac; it is an error only if both are.
-    yield from (path for path in given if path not in directories and (path.exists() or not directories))
+    yield from (path for path in given if path not in directories and (exists(path) or not directories))
 
 
 def _write_imported(texts: Mapping[Path, str], *, force: bool, mode: int) -> tuple[str, ...]:
     """Write all files, and return their names. Without `force`, write none if one of them exists."""
-    existing = [str(path) for path in texts if path.exists()]
+    existing = [str(path) for path in texts if exists(path)]
     if existing and not force:
         raise CommandError(
             "import.exists",
@@ -153,6 +154,6 @@ def _after_import(main: Path, to_correct: int) -> str:
     make_key = f"vacnet key new {shell_path(key)}"
     new_key = f"\n  {make_key}     # first host only; all others get a copy of this file"
     return f"""
-Next, on this host:{edit}{"" if key.exists() else new_key}
+Next, on this host:{edit}{"" if exists(key) else new_key}
   vacnet config check{config_flag(directory)}
 """

@@ -30,6 +30,7 @@ from vacnet.factory.settings import (
     host_defaults,
     nearest_existing,
 )
+from vacnet.paths import exists
 
 
 class SettingsMade(msgspec.Struct, frozen=True, kw_only=True):
@@ -89,7 +90,7 @@ def init(
 
 def _write_files(directory: Path, key: Path | None, space: str) -> dict[str, str]:
     """Check everything, then write the files that are missing; return `wrote` or `kept` for each name."""
-    if space and (directory / MAIN_FILE).exists():
+    if space and exists(directory / MAIN_FILE):
         raise CommandError(
             "init.space-not-set",
             f"{directory / MAIN_FILE} already exists, so --space cannot set the space's name",
@@ -141,7 +142,7 @@ def _given_key(given: Path, existing: Path) -> str:
     keys, problems = read_keys(SourceFile(str(given), data))
     if problems:
         raise CommandError(problems[0], exit_code=Exit.BAD_SETTINGS)
-    if existing.exists() and read_keys(SourceFile(str(existing), existing.read_bytes()))[0] != keys:
+    if exists(existing) and read_keys(SourceFile(str(existing), existing.read_bytes()))[0] != keys:
         raise CommandError(
             "init.other-keys",
             f"{existing} already exists with different keys",
@@ -156,7 +157,7 @@ UNIT_DIRECTORIES = ("/etc/systemd/system", "/usr/lib/systemd/system", "/lib/syst
 
 def _unit_commands() -> str:
     """Return the commands that install the systemd unit, as a package does; empty if it is installed."""
-    if any(Path(directory, UNIT).exists() for directory in UNIT_DIRECTORIES):
+    if any(exists(Path(directory, UNIT)) for directory in UNIT_DIRECTORIES):
         return ""
     return (
         "groupadd --system vacnet     # members can run vacnet without root\n"

@@ -52,6 +52,7 @@ from vacnet.machines.spec import (
     machine_paths,
     token_path,
 )
+from vacnet.paths import exists
 from vacnet.problems import Problem
 
 PROGRAMS = ("apptainer", "singularity")
@@ -210,7 +211,7 @@ def build_command(spec: Spec, program: str, image: Path, gpus: str = "", user_na
     folders = [home / UNPACKED, *(home / TMP / name for name in PATH_NAMES)]
     binds = [(home / TMP, inside, "") for inside in ("/tmp", "/var/tmp")]  # noqa: S108 (inside the container)
     binds += [(home / name, path, "" if name == JOBOUTPUTS else "ro") for name, path in paths.items()]
-    if (home / USER_DATA).exists():
+    if exists(home / USER_DATA):
         binds.append((home / USER_DATA, "/user_data", "ro"))
     if spec.has_token:  # the directory, because the file in it is replaced
         folders.append(home / TMP / CREDENTIALS)
@@ -220,7 +221,7 @@ def build_command(spec: Spec, program: str, image: Path, gpus: str = "", user_na
     for number, inside in enumerate(spec.target.tmp_binds):
         folders.append(scratch / f".bind{number}")
         binds.append((folders[-1], inside, ""))
-    if spec.target.allow_containers and FUSE.exists():
+    if spec.target.allow_containers and exists(FUSE):
         binds.append((FUSE, str(FUSE), ""))
     for directory in host_directories(spec.target):
         binds.append((directory.source, directory.inside, "ro" if directory.read_only else ""))

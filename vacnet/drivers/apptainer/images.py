@@ -34,6 +34,7 @@ from vacnet.drivers.docker.pull import UNTRUSTED, image_registry, pull_remedies
 from vacnet.drivers.host import CVMFS, find_repository_problem
 from vacnet.drivers.process.limits import disk_bytes
 from vacnet.machines.driver import UnavailableError
+from vacnet.paths import is_dir
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks
 
@@ -193,7 +194,7 @@ def _why_unreadable(path: Path) -> Problem | None:
     try:
         path.stat()
     except OSError as error:
-        if CVMFS in path.parents and CVMFS.is_dir():
+        if CVMFS in path.parents and is_dir(CVMFS):
             problem = find_repository_problem(CVMFS / path.relative_to(CVMFS).parts[0])
             if problem is not None:
                 return problem

@@ -42,6 +42,7 @@ from vacnet.machines.spec import (
     machine_paths,
     token_path,
 )
+from vacnet.paths import exists
 
 USER_DATA_INSIDE = "/user_data"
 TMP_BINDS = "tmp_binds"
@@ -92,7 +93,7 @@ class Bind(msgspec.Struct, frozen=True):
 def machine_binds(spec: Spec, cvmfs: Path) -> Iterator[Bind]:
     """Yield all binds of a machine. Its directory has to be prepared before."""
     paths, home = machine_paths(Model.DOCKER, spec.directory), spec.directory
-    if (home / USER_DATA).exists():
+    if exists(home / USER_DATA):
         yield Bind(home / USER_DATA, USER_DATA_INSIDE, read_only=True)
     yield Bind(home / MACHINEFEATURES, paths[MACHINEFEATURES], read_only=True)
     yield Bind(home / JOBFEATURES, paths[JOBFEATURES], read_only=True)
@@ -123,7 +124,7 @@ def prepare(spec: Spec) -> None:
         OSError: the disk is full or has an error.
     """
     home = spec.directory
-    if (home / USER_DATA).exists():
+    if exists(home / USER_DATA):
         (home / USER_DATA).chmod(0o755)
     (home / JOBOUTPUTS).chmod(0o777)
     for inside in spec.target.tmp_binds:
@@ -303,7 +304,7 @@ def _containers_inside(plan: ContainerPlan) -> Iterator[ContainerOption]:
         yield _host_config_option(
             ["--security-opt", "systempaths=unconfined"], MaskedPaths=[], ReadonlyPaths=[]
         )
-    if FUSE.exists():
+    if exists(FUSE):
         device = {"PathOnHost": str(FUSE), "PathInContainer": str(FUSE), "CgroupPermissions": "rwm"}
         yield _host_config_option(["--device", str(FUSE)], Devices=[device])
 

@@ -28,6 +28,7 @@ import msgspec
 from vacnet.drivers.docker.status import Container
 from vacnet.machines import directory
 from vacnet.machines.spec import CONSOLE
+from vacnet.paths import is_dir
 from vacnet.problems import ProblemError
 from vacnet.record.disk_full import disk_problem
 
@@ -104,7 +105,7 @@ class ConsoleLogs:
         """
         position, home = self._position(container), self._machines / container.machine_id
         with position.busy:  # an earlier copy may still be running after its caller gave up
-            if home.is_dir():
+            if is_dir(home):
                 frames = api.log_frames(container.id, format_since(position.at))
                 for piece in _combine_output(new_output(frames, position)):
                     try:

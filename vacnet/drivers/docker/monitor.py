@@ -38,6 +38,7 @@ from vacnet.drivers.process.limits import deleted_bytes, disk_bytes
 from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import Usage
 from vacnet.machines.spec import JOBOUTPUTS
+from vacnet.paths import exists
 
 if TYPE_CHECKING:
     from vacnet.drivers.docker.api import Api
@@ -160,7 +161,7 @@ class Monitor:
             if not container.running:
                 home, observed = self._machines / container.machine_id, self.of(container.machine_id)
                 observed.stuck = read_stuck(home)
-                if (home / OVER_DISK).exists():
+                if exists(home / OVER_DISK):
                     observed.over_disk = observed.over_limit = True
 
 

@@ -47,6 +47,7 @@ from vacnet.drivers.process import processes
 from vacnet.machines.driver import Images, MachineStatus, MetadataService, UnavailableError, Usage
 from vacnet.machines.lifecycle import FIRST_REQUEST_SECONDS
 from vacnet.machines.spec import CONSOLE, NEVER_ASKED, Spec
+from vacnet.paths import exists
 from vacnet.problems import Problem
 
 STUCK_SECONDS = 30.0
@@ -149,7 +150,7 @@ class LibvirtDriver(EngineDriver[Domain]):
             on_network = {domain.machine_id for domain in domains.values() if domain.uses_own_network}
             in_use = bool((on_network | starting) - {spec.id})
             await self._starter.define(spec, in_use=in_use)
-        if not (spec.directory / CONSOLE).exists():
+        if not exists(spec.directory / CONSOLE):
             if spec.target.user_data and not spec.target.seeded:
                 (spec.directory / NEVER_ASKED).touch()
             await self._client.make(lambda connection: _start(connection, spec.uuid))
@@ -162,7 +163,7 @@ class LibvirtDriver(EngineDriver[Domain]):
     async def _end_if_silent(self, machine_id: str) -> None:
         """End a machine that never requests its user_data, because it would idle but seem to be working."""
         await asyncio.sleep(FIRST_REQUEST_SECONDS)
-        while (self._machines / machine_id / NEVER_ASKED).exists():
+        while exists(self._machines / machine_id / NEVER_ASKED):
             with suppress(UnavailableError):  # the next round tries again
                 found = (await self._list_objects()).get(machine_id)
                 if found is None or not found.uses_own_network:
@@ -245,7 +246,7 @@ class LibvirtDriver(EngineDriver[Domain]):
         return DomainEvidence(
             boot_id=self._boot_id,
             # If the directory is gone, we cannot know, so assume that there was a console log.
-            has_console=(home / CONSOLE).exists() or not home.exists(),
+            has_console=exists(home / CONSOLE) or not exists(home),
             stuck=read_stuck(home),
             shutdown_requested=domain.id in self._shutdown_requested_at,
             has_qemu=domain.may_be_lost and status.find_qemu(domain.id) is not None,

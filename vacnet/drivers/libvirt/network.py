@@ -42,6 +42,7 @@ from vacnet.drivers.base import RefusalError
 from vacnet.drivers.libvirt.client import Connection, LibvirtClient, load
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import UnavailableError
+from vacnet.paths import exists
 
 METADATA_ADDRESS = "169.254.169.254"
 FEATURES_ADDRESS = "169.254.169.253"
@@ -272,14 +273,14 @@ class OwnNetwork:
             UnavailableError: the kernel returned an error.
         """
         card = Path("/sys/class/net", tap)
-        if (card / "master").exists():
+        if exists(card / "master"):
             return False
         for command in (
             ("ip", "link", "set", "dev", tap, "master", self.names.bridge),
             ("bridge", "link", "set", "dev", tap, "isolated", "on"),  # as libvirt does
         ):
             done = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)  # noqa: S603 (fixed commands of the system)
-            if done.returncode and card.exists():  # otherwise the machine has just ended
+            if done.returncode and exists(card):  # otherwise the machine has just ended
                 why = done.stderr.strip()
                 raise UnavailableError(
                     "network.cannot-connect",

@@ -37,6 +37,7 @@ from vacnet.machines.spec import (
     Spec,
 )
 from vacnet.machines.uploads import FILE_BYTES_MAX
+from vacnet.paths import exists
 
 HOME = Path("/var/lib/vacnet-container")
 """The machine's directory in the server."""
@@ -84,7 +85,7 @@ def container_user_data(
         "machine_keys": " ".join(filter(_KEY.fullmatch, metadata.feature_keys(MACHINEFEATURES))),
         "job_keys": " ".join(filter(_KEY.fullmatch, metadata.feature_keys(JOBFEATURES))),
         "has_token": "yes" if spec.has_token else "",
-        "has_user_data": "yes" if (spec.directory / USER_DATA).exists() else "",
+        "has_user_data": "yes" if exists(spec.directory / USER_DATA) else "",
         "memory_bytes": spec.memory_bytes,
         "grace_seconds": target.grace_seconds,
         "life_seconds": target.max_wallclock_seconds + OVERTIME_SECONDS,

@@ -32,6 +32,7 @@ from vacnet.drivers.process import processes
 from vacnet.drivers.process.plan import EngineFolder
 from vacnet.drivers.process.processes import SIGNAL_BASE, Values
 from vacnet.machines.spec import JOBOUTPUTS
+from vacnet.paths import exists
 
 PERIOD_MICROSECONDS = 100_000
 """The kernel's default cfs period."""
@@ -124,7 +125,7 @@ def _kills_at_once(base: str) -> bool:
     trial = Path(base, f"vacnet-trial-{os.getpid()}")
     try:
         trial.mkdir(exist_ok=True)
-        return (trial / "cgroup.kill").exists()
+        return exists(trial / "cgroup.kill")
     except OSError:
         return False
     finally:
@@ -175,7 +176,7 @@ def make_cgroups(found: tuple[Tree, ...], paths: list[str], processors: int, mem
                 if tries == MAKE_TRIES:
                     raise
         for file, value in control_files(processors, memory_bytes).items():
-            if Path(path, file).exists():
+            if exists(Path(path, file)):
                 processes.put(f"{path}/{file}", value)
 
 
@@ -252,7 +253,7 @@ def with_final_disk(folder: EngineFolder) -> EngineFolder:
 
 def _memory_excess(folder: EngineFolder) -> Values | None:
     limit = folder.plan["memory_bytes"]
-    if any(Path(path, name).exists() for path in folder.plan["cgroups"] for name in MEMORY_FILES):
+    if any(exists(Path(path, name)) for path in folder.plan["cgroups"] for name in MEMORY_FILES):
         return None
     below = processes.descendants(folder.number("pid"), processes.table())
     if sum(child.memory_bytes for child in below) <= limit:

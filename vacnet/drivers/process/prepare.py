@@ -41,6 +41,7 @@ from vacnet.machines.directory import remove
 from vacnet.machines.driver import StartFailedError, UnavailableError
 from vacnet.machines.spec import CONSOLE, CREDENTIALS, MACHINEFEATURES, TOKEN, USER_DATA, Spec
 from vacnet.machines.user_data import PROGRAM_START_BYTES, USER_DATA_COMMAND, parse_interpreter
+from vacnet.paths import exists, is_file
 from vacnet.problems import Problem
 
 # --- what this host offers ------------------------------------------------------------------------
@@ -338,7 +339,7 @@ def find_program(container_command: str, user_data: Path) -> Path:
                 f"{shown} does not begin with #! and the absolute path of an interpreter",
                 "expected a first line such as #!/bin/sh",
             )
-        if not os.access(interpreter, os.X_OK) or not Path(interpreter).is_file():
+        if not os.access(interpreter, os.X_OK) or not is_file(Path(interpreter)):
             raise StartFailedError(
                 "program.interpreter-missing",
                 f"{shown} names the interpreter {interpreter}, which is not an executable file on this host",
@@ -448,7 +449,7 @@ def _make_folders(directory: Path, user: User | None, more: list[Path]) -> None:
     for folder in folders:
         folder.mkdir(mode=0o755, exist_ok=True)
     user_data = directory / USER_DATA
-    if user_data.exists():
+    if exists(user_data):
         user_data.chmod(0o500)
     if user is not None:
         for path in filter(Path.exists, (*folders, user_data, directory / CREDENTIALS / TOKEN)):

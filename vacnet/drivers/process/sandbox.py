@@ -13,6 +13,7 @@ from vacnet.drivers.process.limits import TMP, WRITABLE
 from vacnet.drivers.process.plan import User
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import CREDENTIALS, JOBFEATURES, MACHINEFEATURES, USER_DATA, Spec
+from vacnet.paths import exists, is_dir
 
 NAME_SPACES = ("--unshare-pid", "--unshare-ipc", "--unshare-uts")
 """Payloads share the host's network, because they fetch their work through it."""
@@ -51,7 +52,7 @@ def check_mounts(target: Target, no_sandbox_reason: str) -> None:
                 f"sandbox, but {no_sandbox_reason}",
                 f"fix this, or change mounts so that {mount.source} keeps its path and is read-write",
             )
-        if not Path(mount.inside).is_dir():
+        if not is_dir(Path(mount.inside)):
             raise UnavailableError(
                 "mounts.no-mount-point",
                 f"{mount.source} cannot be mounted at {mount.inside}, because this host has no such "
@@ -75,7 +76,7 @@ def find_unlistable(user: User | None, point: Path, covered: Iterable[Path]) -> 
 def _may(user: User | None, folder: Path, access: int) -> bool:
     if user is None:
         return os.access(folder, access)
-    return folder.is_dir() and permits(folder.stat(), user["uid"], (user["gid"], *user["groups"]), access)
+    return is_dir(folder) and permits(folder.stat(), user["uid"], (user["gid"], *user["groups"]), access)
 
 
 def sandbox_arguments(bwrap: str, spec: Spec, state_directory: Path) -> list[str]:
@@ -88,17 +89,17 @@ def sandbox_arguments(bwrap: str, spec: Spec, state_directory: Path) -> list[str
     directory = spec.directory
     command = [bwrap, *NAME_SPACES, "--hostname", spec.host_name, "--die-with-parent", "--new-session"]
     command += ["--ro-bind", "/", "/", "--dev", "/dev", "--proc", "/proc"]
-    if spec.target.allow_containers and FUSE.exists():
+    if spec.target.allow_containers and exists(FUSE):
         command += ["--dev-bind", str(FUSE), str(FUSE)]
     # /tmp is a folder of the machine, so that it counts as the machine's disk and not as the host's memory.
     command += ["--bind", str((directory / TMP).resolve()), "/tmp"]  # noqa: S108 (the sandbox's own)
     # Resolved, because bwrap cannot mount over a symbolic link.
-    present = (Path(path).resolve() for path in (*HIDDEN, state_directory) if Path(path).is_dir())
+    present = (Path(path).resolve() for path in (*HIDDEN, state_directory) if is_dir(Path(path)))
     hidden = sorted({str(path) for path in present})
     for path in hidden:
         command += ["--tmpfs", path]
     for name in (*READABLE, *WRITABLE):
-        if name in WRITABLE or (directory / name).exists():
+        if name in WRITABLE or exists(directory / name):
             path = str((directory / name).resolve())
             command += ["--bind" if name in WRITABLE else "--ro-bind", path, path]
     for mount in host_directories(spec.target):

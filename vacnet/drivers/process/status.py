@@ -31,6 +31,7 @@ from vacnet.drivers.process.plan import EngineFolder, Plan
 from vacnet.drivers.process.processes import Process, Values
 from vacnet.machines.driver import MachineStatus, UnavailableError, Usage
 from vacnet.machines.machine import REBOOTED
+from vacnet.paths import is_dir
 
 _LIMITS = frozenset({"memory_limit_bytes", "disk_limit_bytes"})
 """The keys in `over.json` that show that we ended the machine for exceeding a limit."""
@@ -41,7 +42,7 @@ def find_folders(machines: Path) -> list[Path]:
 
     This costs only one `stat` for each machine, since a host may keep hundreds of thousands of ended ones.
     """
-    if not machines.is_dir():
+    if not is_dir(machines):
         return []
     with os.scandir(machines) as entries:
         return sorted(machines / entry.name for entry in entries if has_folder(entry.path))

@@ -67,6 +67,7 @@ from vacnet.gossip.liveness import Liveness
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
 from vacnet.machines.spec import CONSOLE
+from vacnet.paths import exists
 from vacnet.problems import Problem
 from vacnet.record.disk_full import disk_problem
 from vacnet.record.rows import ENDED
@@ -301,7 +302,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             return self.manager.is_finished(row.id)
 
         log = Path(self.settings().state_directory, "machines", row.id, CONSOLE)
-        if row.state == ENDED and not log.parent.exists():
+        if row.state == ENDED and not exists(log.parent):
             raise RefusedError(
                 HTTPStatus.NOT_FOUND,
                 "log.deleted",

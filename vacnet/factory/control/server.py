@@ -42,6 +42,7 @@ from vacnet.factory.control.orders import AdminOrders
 from vacnet.factory.host import tick
 from vacnet.factory.logs import log_failure
 from vacnet.factory.queries.space_history import Period
+from vacnet.paths import exists
 from vacnet.ports import BACKLOG, Port, connection_of
 from vacnet.problems import Problem, ProblemError
 from vacnet.record.rows import RecordError
@@ -114,7 +115,7 @@ def refuse_if_taken(path: Path) -> None:
     Raises:
         SocketFileError: another factory listens there, or the file is not a socket.
     """
-    if not path.exists() and not path.is_symlink():
+    if not exists(path) and not path.is_symlink():
         return
     if not path.is_socket():
         text = "this file exists but is not a socket"
@@ -166,7 +167,7 @@ class ControlServer:
         """Create the socket again if somebody removes it, because commands need it to find the factory."""
         while True:
             await tick(SOCKET_CHECK_SECONDS)
-            if self._listening is not None and not self._path.exists():
+            if self._listening is not None and not exists(self._path):
                 with suppress(SocketFileError, OSError):  # the disk may be full; try again later
                     removed = self._listening
                     await self._serve(_listen_at(self._path, self._group))

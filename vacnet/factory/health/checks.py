@@ -18,6 +18,7 @@ from vacnet.config.model import Settings
 from vacnet.factory.control.server import SocketFileError, refuse_if_taken
 from vacnet.factory.settings import nearest_existing
 from vacnet.factory.udp import ListenError, bind
+from vacnet.paths import is_dir
 from vacnet.problems import Problem
 from vacnet.record.state import name_mismatch
 from vacnet.record.store import DATABASE, LOCK, is_locked
@@ -40,7 +41,7 @@ def startup_obstacles(settings: Settings) -> Iterator[FileProblem]:
     running = is_locked(state / LOCK)
     if problem := name_mismatch(state / DATABASE, settings.factory.name):
         yield at_setting(settings, "factory.name", problem, fatal=True)
-    if not (existing := nearest_existing(state)).is_dir():
+    if not is_dir(existing := nearest_existing(state)):
         problem = Problem("state.not-directory", f"{existing} is not a directory", "choose another path")
         yield at_setting(settings, "state_directory", problem)
     for address in settings.space.listen:

@@ -25,6 +25,7 @@ from vacnet.drivers.process.processes import find_process, try_lock
 from vacnet.fetch.commands import Inherited
 from vacnet.machines.directory import SPEC_BYTES_MAX, write_atomically
 from vacnet.machines.spec import parse_machine_id
+from vacnet.paths import exists
 
 LOCK_PAUSE_SECONDS = 0.1
 
@@ -49,7 +50,7 @@ class PendingEpilogs:
         return sorted(path.name for path in self.folder.glob("*") if parse_machine_id(path.name))
 
     def save(self, machine_id: str, epilog: PendingEpilog) -> None:
-        is_new = not self.folder.exists()
+        is_new = not exists(self.folder)
         self.folder.mkdir(mode=0o700, exist_ok=True)
         write_atomically(self.folder / machine_id, msgspec.json.encode(epilog) + b"\n", 0o600, durable=True)
         for folder in (self.folder, *([self.folder.parent] if is_new else [])):
