@@ -11,6 +11,7 @@ would accept either and do nothing, and its age would then be taken as proof of 
 
 from __future__ import annotations
 
+import errno
 import re
 from codecs import BOM_UTF8
 from collections.abc import Callable
@@ -130,16 +131,16 @@ def local_path(target: Target, name: str) -> Path:
             f"{redact_url(name)} is neither an http(s) address nor the name of a file below files_directory",
             "correct it",
         )
-    base = Path(target.files_directory).resolve()
-    try:
-        path = (base / name).resolve()
-    except RuntimeError:
+    if _has_link_loop(Path(target.files_directory, name)):
         raise UnavailableError(
             "file.link-loop",
             f"{name!r} cannot be read, because symbolic links in its path form a loop",
             "correct these links",
-        ) from None
-    except (OSError, ValueError):  # a zero byte
+        )
+    base = Path(target.files_directory).resolve()
+    try:
+        path = (base / name).resolve()
+    except (OSError, ValueError, RuntimeError):  # a zero byte, or a loop behind a missing folder
         raise UnavailableError("file.bad-name", f"{name!r} is not a file", "correct the name") from None
     if not path.is_relative_to(base):
         raise UnavailableError(
@@ -148,3 +149,12 @@ def local_path(target: Target, name: str) -> Path:
             f"put the file in {base}",
         )
     return path
+
+
+def _has_link_loop(path: Path) -> bool:
+    """Ask the kernel, because `Path.resolve` does not report loops since Python 3.13."""
+    try:
+        path.stat()
+    except (OSError, ValueError) as error:
+        return isinstance(error, OSError) and error.errno == errno.ELOOP
+    return False
