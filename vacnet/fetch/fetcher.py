@@ -275,13 +275,30 @@ class Fetcher:
             await session.close()
 
 
+HOST_CA_FILES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem")
+"""Where Debian and Enterprise Linux keep the CA certificates that the host trusts."""
+
+
+def _host_tls_context() -> ssl.SSLContext:
+    """Trust what the host's other programs trust, whichever Python this is."""
+    context, defaults = ssl.create_default_context(), ssl.get_default_verify_paths()
+    # Python 3.13 and later would refuse a CA without a key usage, as `openssl req -x509` makes it.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    if defaults.openssl_cafile_env not in os.environ:
+        # conda's Python has a list of its own, without the CAs that a site has added to the host.
+        for file in {*HOST_CA_FILES} - {os.path.realpath(defaults.openssl_cafile)}:
+            with contextlib.suppress(OSError):
+                context.load_verify_locations(file)
+    return context
+
+
 def _tls_context(ca_file: str) -> ssl.SSLContext:
     """Trust the system's CA certificates and those in `ca_file`, which can also be an OpenSSL directory.
 
     Raises:
         UnavailableError: the file cannot be used.
     """
-    context = ssl.create_default_context()
+    context = _host_tls_context()
     kind = "capath" if is_dir(Path(ca_file)) else "cafile"
     try:
         if ca_file:

@@ -19,13 +19,15 @@ from vacnet.machines.driver import UnavailableError
 OPENSSL_MESSAGE = r"(?<=\().*(?=\))"
 
 
-def _certificate(directory, alternative_name="IP:127.0.0.1"):
-    """Make a certificate that is its own authority, and its key."""
+def _certificate(directory, alternative_name="IP:127.0.0.1", issuer=None):
+    """Make a certificate and its key. Without an issuer, it is its own authority."""
     directory.mkdir(exist_ok=True)
     certificate, key = directory / "cert.pem", directory / "key.pem"
     request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
     names = ["-subj", f"/CN={directory.name}", "-addext", f"subjectAltName={alternative_name}"]
     files = ["-keyout", str(key), "-out", str(certificate)]
+    if issuer:
+        files += ["-CA", str(issuer[0]), "-CAkey", str(issuer[1])]
     try:
         subprocess.run(["openssl", *request.split(), *names, *files], check=True, capture_output=True)
     except FileNotFoundError:
@@ -76,6 +78,24 @@ async def test_the_system_authorities_are_trusted_in_addition_to_ca_file(
         async with serving(says(answer(b"secure")), _tls(pair)) as server:
             assert (await get(fetcher, server.url())).body == b"secure"
     await fetcher.close()
+
+
+async def test_a_private_authority_of_the_host_is_trusted_unless_a_variable_names_others(
+    cache, wall, tmp_path, monkeypatch, certificate
+):
+    authority = _certificate(tmp_path / "authority")
+    monkeypatch.setattr("vacnet.fetch.fetcher.HOST_CA_FILES", ("/nonexistent", str(authority[0])))
+    issued = _certificate(tmp_path / "server", issuer=authority)
+    async with serving(says(answer(b"secure")), _tls(issued)) as server:
+        monkeypatch.setenv("SSL_CERT_FILE", str(certificate[0]))
+        fetcher = new_fetcher(cache, wall)
+        with raises("tls.untrusted"):
+            await get(fetcher, server.url())
+        await fetcher.close()
+        monkeypatch.delenv("SSL_CERT_FILE")
+        fetcher = new_fetcher(cache, wall)
+        assert (await get(fetcher, server.url())).body == b"secure"
+        await fetcher.close()
 
 
 async def test_an_unknown_authority_is_refused_with_what_to_do(cache, wall, tls):
