@@ -11,12 +11,13 @@ import logging
 import os
 import re
 import shutil
+import stat
 import subprocess
 import sys
 import sysconfig
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import ip_network
 from pathlib import Path
 from types import MappingProxyType
@@ -25,8 +26,10 @@ import structlog
 from docker import APIClient
 from docker.errors import DockerException
 
+from tools.demo.server import FILES_PYTHON
 from tools.engine import UNIX, USUAL_DOCKER, pack
 from vacnet.config.sections import DockerSettings
+from vacnet.drivers.base import SYSTEM_PATH
 from vacnet.drivers.docker.driver import DockerDriver
 
 LOOPBACK = "127.0.0.1"
@@ -52,13 +55,29 @@ class Site:
     """Lines of `[pipes.demo]` that make its machines of the model."""
     settings: str = ""
     """Further sections."""
+    python: str = FILES_PYTHON
+    """The command that runs Python in a machine."""
     patience: float = 1.0
     """How many times longer than a process a machine takes to start and end."""
 
 
 @contextmanager
 def _processes(_directory: Path) -> Iterator[Site]:
-    yield Site(space="demo", address=LOOPBACK, pipe='allow_machine_models = ["process"]')
+    site = Site(space="demo", address=LOOPBACK, pipe='allow_machine_models = ["process"]')
+    if not shutil.which("python3", path=SYSTEM_PATH):
+        # The only Python is the user's own, usually in a home directory, which the sandbox would hide.
+        site = replace(site, python=_own_python(), settings='[targets.demo-mandelbrot]\nsandbox = "none"')
+    yield site
+
+
+def _own_python() -> str:
+    python = Path(sys.executable).resolve()
+    if os.geteuid() == 0 and not all(folder.stat().st_mode & stat.S_IXOTH for folder in python.parents):
+        raise ModelError(
+            f"root's machines run as the user nobody, who cannot reach {python}: run the demo as another "
+            "user, or install your distribution's python3"
+        )
+    return str(python)
 
 
 _PIPE = """\

@@ -86,7 +86,7 @@ def run(options: Options) -> int:
     try:
         with (
             MODELS[options.model](directory) as site,
-            serving(work, site.address) as address,
+            serving(work, site.address, site.python) as address,
             _make_space(options, directory, site, address) as space,
         ):
             failure = _play(space, work, stop, options.patience * site.patience)

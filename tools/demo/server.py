@@ -27,6 +27,8 @@ PACE_SECONDS = 2.0
 FILES = Path(__file__).parents[2] / "conf/demo"
 FILES_ADDRESS = "http://127.0.0.1:8000"
 """The address in these files, that of `python3 -m http.server`; this server's own is served in its place."""
+FILES_PYTHON = "/usr/bin/env python3"
+"""What runs those of these files that are written in Python."""
 BODY_BYTES_MAX = 16 << 20
 
 
@@ -148,16 +150,17 @@ class _Server(ThreadingHTTPServer):
     daemon_threads = True
     request_queue_size = 128
 
-    def __init__(self, work: Work, host: str) -> None:
+    def __init__(self, work: Work, host: str, python: str) -> None:
         super().__init__((host, 0), _Handler)
         self.work = work
+        self.python = python
         self.address = f"http://{host}:{self.server_port}"
 
 
 @contextmanager
-def serving(work: Work, host: str = "127.0.0.1") -> Iterator[str]:
+def serving(work: Work, host: str = "127.0.0.1", python: str = FILES_PYTHON) -> Iterator[str]:
     """Serve on an address of this host; yield the server's URL."""
-    server = _Server(work, host)
+    server = _Server(work, host, python)
     thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.1}, daemon=True)
     thread.start()
     try:
@@ -178,7 +181,7 @@ class _Handler(BaseHTTPRequestHandler):
             self._answer(HTTPStatus.NOT_FOUND)
             return
         text = (FILES / name).read_text(encoding="utf-8").replace(FILES_ADDRESS, self.server.address)
-        self._answer(HTTPStatus.OK, text.encode())
+        self._answer(HTTPStatus.OK, text.replace(FILES_PYTHON, self.server.python).encode())
 
     def do_POST(self) -> None:
         """Give a machine a task."""

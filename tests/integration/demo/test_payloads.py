@@ -2,6 +2,7 @@
 
 import http.client
 import subprocess
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -19,7 +20,7 @@ def _run(name: str, directory: Path, substitutions: Mapping[str, str]) -> str:
     program = directory / "user_data"
     program.write_text(text)
     program.chmod(0o755)
-    environment = {"PATH": "/usr/bin:/bin", "JOBOUTPUTS": str(directory)}
+    environment = {"PATH": f"/usr/bin:/bin:{Path(sys.executable).parent}", "JOBOUTPUTS": str(directory)}
     subprocess.run([program], env=environment, check=False, timeout=60)
     return (directory / "shutdown_message").read_text().strip()
 
