@@ -36,3 +36,14 @@ def test_all_jobs_are_served_while_slow_and_quick_answers_overlap(monkeypatch, s
         monkeypatch.setattr(node, "ASK_SECONDS", rng.choice((0.1, 3, 9)))
         rng.choice(run.until(at + 0.1).nodes).tell(WakeOrdered("t"))
     assert len(taken(run.until(140))) == len(times)
+
+
+def test_a_slow_answer_with_an_older_count_still_shows_that_the_queue_works(monkeypatch):
+    run = site((5000, 1), options="work_seconds = 3").until(30)
+    for host, seconds in enumerate((9.5, 0.1)):
+        monkeypatch.setattr(node, "ASK_SECONDS", seconds)
+        run.nodes[host].tell(WakeOrdered("t"))
+        run.until(run.clock.now + 1.5)
+    monkeypatch.setattr(node, "ASK_SECONDS", 100)
+    assert run.until(47).status("t").waiting == 0
+    assert run.until(52).status("t").waiting is None

@@ -72,7 +72,7 @@ class Sums(NamedTuple):
 class QueueAnswer(NamedTuple):
     """How many jobs `work_command` counted.
 
-    Answers are ordered by when they were asked, because a slow one may arrive after a newer count.
+    Answers are ordered by the start of the command, because a slow one may arrive after a newer count.
     """
 
     asked_at: float = NEVER
@@ -89,6 +89,7 @@ class Maxima(NamedTuple):
     proof_age_seconds: float = NEVER
     nowork_life_seconds: float = NEVER
     answer: QueueAnswer = QueueAnswer()
+    answered_at: float = NEVER
 
 
 class TargetTotals:
@@ -237,6 +238,7 @@ def _maxima(reports: Collection[TargetReport]) -> Maxima:
     ]
     return Maxima(
         answer=max(answers, default=QueueAnswer()),
+        answered_at=max([answer.at for answer in answers], default=NEVER),
         proof_at=max(proofs, default=NEVER),
         proof_started_at=max(starts, default=NEVER),
         proof_age_seconds=max([row.proof_age_seconds for row in rows], default=NEVER),
@@ -323,6 +325,8 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """How many more machines may start for each proof."""
     answer: QueueAnswer
     """The newest in any row, however old."""
+    answered_at: float
+    """When the queue last answered. Even a slow answer with an older count shows that it works."""
     jobs_unproven: int = 0
     """Counted jobs whose machines have no verdict yet."""
     jobs_set_aside: int = 0
@@ -368,7 +372,7 @@ def status_from_totals(
     target: Target, window: BackoffWindow, totals: TargetTotals, now: float, scale: Scale = ANY_SCALE
 ) -> TargetStatus:
     """Return the status of `target` from the totals of all rows under `window`."""
-    proof_at, proof_started_at, proof_age_seconds, nowork_life_seconds, answer = totals.maxima
+    proof_at, proof_started_at, proof_age_seconds, nowork_life_seconds, answer, answered_at = totals.maxima
     gain = gain_of(target, scale, proof_at - proof_started_at if proof_started_at > NEVER else 0.0)
     state = state_of(window, totals.sums.proofs, gain, now)
     return TargetStatus(
@@ -386,6 +390,7 @@ def status_from_totals(
         nowork_life_seconds=max(0.0, nowork_life_seconds),
         gain=gain,
         answer=answer,
+        answered_at=answered_at,
         jobs_set_aside=max(totals.set_aside.values(), default=0),
         **totals.sums._asdict(),
     )

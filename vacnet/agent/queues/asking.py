@@ -141,11 +141,13 @@ class QueueWatch(msgspec.Struct):
         """Return until when the target is not probed by machines."""
         if self.since is None:
             return -math.inf
-        return max(status.answer.at, self.since) + VALID_PERIODS * status.target.work_seconds
+        return max(status.answered_at, self.since) + VALID_PERIODS * status.target.work_seconds
 
     def has_answer(self, status: TargetStatus, now: float) -> bool:
         """Return whether the newest answer in the space counts."""
-        return self.since is not None and now < status.answer.at + VALID_PERIODS * status.target.work_seconds
+        return (
+            self.since is not None and now < status.answered_at + VALID_PERIODS * status.target.work_seconds
+        )
 
     def without_answer(self, status: TargetStatus, now: float) -> TargetStatus:
         """Return the status while no answer counts: nothing starts if the first is still to come."""
