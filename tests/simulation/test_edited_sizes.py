@@ -18,11 +18,12 @@ RESOURCES = {
 
 
 def edit(run, resource, size):
-    """Give the host eight units of a resource, and new machines `size` of them."""
-    (node,), (of_host, of_target) = run.nodes, RESOURCES[resource](size)
-    targets = (replace(node.settings.targets[0], **of_target),)
-    node.settings = replace(node.settings, targets=targets, **of_host)
-    node.tell(SettingsChanged(node.settings))
+    """Give each host eight units of a resource, and new machines `size` of them."""
+    of_host, of_target = RESOURCES[resource](size)
+    for node in run.nodes:
+        targets = (replace(node.settings.targets[0], **of_target),)
+        node.settings = replace(node.settings, targets=targets, **of_host)
+        node.tell(SettingsChanged(node.settings))
 
 
 @pytest.mark.parametrize("restarts", [False, True])
@@ -43,3 +44,14 @@ def test_a_larger_machine_starts_in_the_room_that_small_ones_leave(resource):
     edit(run.until(10), resource, 1)
     edit(run.until(50), resource, 4)
     assert run.until(100).processors() == {"t": 4}
+
+
+@pytest.mark.parametrize("options", ["", ASKS + "max_machines_running = 12"], ids=["ticket", "cap"])
+def test_a_machine_that_was_claimed_before_an_edit_gets_a_size_that_fits(options):
+    run = Run(2, 8, {"t": (f"{SHARE}max_processors = 8\n{options}", jobs((0, 40), seconds=100))})
+    edit(run, "memory", 1)
+    while not any(node.agent and node.agent.scheduler.targets["t"].claim.size == 8 for node in run.nodes):
+        assert run.until(run.clock.now + 0.05).clock.now < 60
+    edit(run, "memory", 4)
+    edited_at = run.clock.now
+    assert {span.processors for span in run.until(edited_at + 30).machines("t", edited_at)} == {2}

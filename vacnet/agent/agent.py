@@ -315,10 +315,9 @@ def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) ->
     """Yield what happened to a machine. A proof by age is worked out from the age that it reached."""
     definition = saved.definition or Target(name=saved.target)
     local = scheduler.target_of_machine(definition, now)
-    is_known = definition.target_share > 0  # one that was rebuilt from labels has little more than its name
     machine = OwnMachine(
         uuid=saved.uuid,
-        definition=definition if is_known else local.target,
+        definition=definition,
         processors=saved.processors,
         ticket=saved.ticket,
         created_at=saved.created_at,
@@ -331,6 +330,7 @@ def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) ->
         jobs=local.target.jobs_per_machine(saved.processors) if local.target.work_command else 0,
         waits=bool((saved.definition or local.target).spare_machines),
     )
+    machine.guess_definition(local.target)
     scheduler.targets[local.target.name].has_spares |= machine.waits
     began = saved.created_at if saved.started_at is None else saved.started_at
     until = max(saved.created_at, now if saved.ended_at is None else saved.ended_at)

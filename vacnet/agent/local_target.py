@@ -102,6 +102,8 @@ class LocalTarget(msgspec.Struct):
                 self.give_up(machine)
         if target is not self.target:
             self.target, self.digest = target, target.digest()
+            for machine in self.unfinished():
+                machine.guess_definition(target)
             self._invalidate_counts()
 
     def learn(

@@ -97,6 +97,11 @@ class OwnMachine(msgspec.Struct):
         """Return whether its age can prove that it found work."""
         return not (self.over or self.silent)
 
+    def guess_definition(self, target: Target) -> None:
+        """Use today's definition if its own was lost. One that is rebuilt from labels has no share."""
+        if not self.definition.target_share:
+            self.definition = target
+
     def under(self, identity: WindowIdentity) -> bool:
         """Return whether it was started with a ticket of this window."""
         return self.ticket.number >= 0 and (self.ticket.window_number, self.ticket.window_opener) == identity

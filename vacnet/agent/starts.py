@@ -58,6 +58,10 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         """Start the claimed machines, as far as better claims leave any; return whether they do."""
         claim, size = target.claim, target.claim.size
         number, machines = OPEN_TICKET if claim.open else claim.ticket, claim.machines
+        if _fitting(target, size, self.capacity.unclaimed(self.now)) < machines:  # the settings were edited
+            claim.withdraw()
+            target.space.mark_changed()
+            return False
         if claim.open:
             before = tickets.claims_before(target.status, claim.factory, claim.ticket)
             machines = min(
@@ -102,9 +106,7 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
             return 1
         allowed = placement.startable(status, self.space_processors, target.claim.factory)
         left = min(tickets.machines_left(status), allowed)
-        room = placement.machines_that_fit(
-            replace(definition, min_processors=processors), self.capacity.free(self.now)
-        )
+        room = _fitting(target, processors, self.capacity.free(self.now))
         pace = math.ceil(definition.claim_wait_seconds / self.pause)
         part = min(left, target.turn.machines) or math.ceil(left / max(1, len(status.candidates)))
         if jobs := _jobs_of_turn(target):
@@ -141,6 +143,13 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         self.effects.append(order)
         target.reason = Reason(target.name, Rule.CHOSEN, numbers={"ticket": number, "processors": processors})
         target.space.mark_changed()
+
+
+def _fitting(target: ScheduledTarget, processors: int, free: placement.Resources) -> int:
+    """Return how many machines of this size fit; none if the target does not allow the size."""
+    if processors < target.definition.min_processors:
+        return 0
+    return placement.machines_that_fit(replace(target.definition, min_processors=processors), free)
 
 
 def _jobs_of_turn(target: ScheduledTarget) -> int:

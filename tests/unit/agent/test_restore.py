@@ -185,9 +185,11 @@ def test_a_factory_starts_after_two_machines_were_stopped_at_once_and_an_old_one
     assert not check.suspicion.count
 
 
-def test_a_machine_that_is_known_only_by_its_labels_has_the_size_of_its_target_today():
+@pytest.mark.parametrize("comes_late", [False, True])
+def test_a_machine_that_is_known_only_by_its_labels_has_the_size_of_its_target_today(comes_late):
     settings = replace(_settings(), gpus=3, targets=(replace(TARGET, gpus=2),))
     machine = replace(_past("", 0), definition=Target(name="work"))
     restored = Restored(epoch=1, instance=bytes(8), machines=(machine,))
-    agent = Agent(settings, restored, KeysChanged(()), Random(1), NOW)
+    agent = Agent(_settings() if comes_late else settings, restored, KeysChanged(()), Random(1), NOW)
+    agent.handle(SettingsChanged(settings), NOW)
     assert agent.scheduler.capacity.unclaimed(NOW).gpus == 1
