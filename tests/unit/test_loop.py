@@ -13,7 +13,7 @@ from tests.loop import Loop
 @pytest.mark.parametrize("turns", range(5))
 def test_no_connection_is_left_open(turns):
     async def connect():
-        server = await asyncio.start_server(lambda _reader, _writer: None, "127.0.0.1", 0)
+        server = await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.1", 0)
         with socket.create_connection(server.sockets[0].getsockname()):
             for _ in range(turns):
                 await asyncio.sleep(0)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -56,9 +57,8 @@ class Example:
 
     def run(self, name: str, uuid: str = "one") -> subprocess.CompletedProcess[str]:
         """Run a command as a factory does. All machines have the same name, as those of one slot have."""
-        return subprocess.run(
-            self.command(name), env=variables(uuid), capture_output=True, text=True, check=False
-        )
+        words = [sys.executable, "-I", *self.command(name)]  # this host need not have /usr/bin/python3
+        return subprocess.run(words, env=variables(uuid), capture_output=True, text=True, check=False)
 
     def output(self, name: str, uuid: str = "one") -> str:
         done = self.run(name, uuid)

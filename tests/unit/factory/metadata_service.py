@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing, suppress
 
 import aiohttp
 
@@ -51,12 +51,11 @@ class MetadataService:
         writer.write(sent)
         if end:
             writer.write_eof()
-        try:
-            return await reader.read()
-        except ConnectionError:
-            return b""
-        finally:
-            writer.close()
+        answer = b""
+        with closing(writer), suppress(ConnectionError):  # a reset follows an answer to half a request
+            while chunk := await reader.read(1 << 16):
+                answer += chunk
+        return answer
 
 
 @asynccontextmanager

@@ -410,7 +410,8 @@ async def test_orders_that_cannot_be_read_are_refused(client, path, body, status
     assert answer[0] == status
     refusal = msgspec.json.decode(answer[1], type=ErrorAnswer)
     assert refusal.error == str(refusal.problem)
-    wording.check(refusal.problem)
+    text = refusal.problem.text.replace("Content Too", "Request Entity Too")  # renamed in Python 3.13
+    wording.check(msgspec.structs.replace(refusal.problem, text=text))
 
 
 # --- the client alone -----------------------------------------------------------------------------

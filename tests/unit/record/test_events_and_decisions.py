@@ -3,6 +3,8 @@
 import sqlite3
 from pathlib import Path
 
+import pytest
+
 from vacnet.api.rules import Decision, Reason
 from vacnet.record import schema, state
 from vacnet.record.state import EVENT_SECONDS_MAX, EVENTS_MAX
@@ -59,14 +61,15 @@ async def test_a_decision_of_a_moment_gone_by_is_found(record):
     assert await record.decision_at(made - 0.001) is None
 
 
-def _connection():
+@pytest.fixture
+def connection():
     connection = sqlite3.connect(":memory:", isolation_level=None)
     schema.migrate(connection)
-    return connection
+    yield connection
+    connection.close()
 
 
-def test_a_ring_is_bounded_by_count_and_keeps_the_newest():
-    connection = _connection()
+def test_a_ring_is_bounded_by_count_and_keeps_the_newest(connection):
     connection.execute("BEGIN")
     added = EVENTS_MAX + 3 * state.PRUNE_EVERY
     for number in range(added):
@@ -76,8 +79,7 @@ def test_a_ring_is_bounded_by_count_and_keeps_the_newest():
     assert state.events(connection, None, 1)[0].fields == {"number": added - 1}
 
 
-def test_a_ring_is_bounded_by_age_and_never_uses_a_serial_twice():
-    connection = _connection()
+def test_a_ring_is_bounded_by_age_and_never_uses_a_serial_twice(connection):
     for _ in range(state.PRUNE_EVERY - 1):
         state.add_event(connection, 0.0, "old", {}, warning=False)
     state.add_event(connection, EVENT_SECONDS_MAX + 1, "new", {}, warning=False)

@@ -158,6 +158,7 @@ def test_a_migration_that_fails_leaves_the_version_before_it_whole(monkeypatch):
     monkeypatch.setattr(schema, "MIGRATIONS", (*MIGRATIONS, ("CREATE TABLE whole (a)",)))
     migrate(connection)
     assert connection.execute("PRAGMA user_version").fetchone()[0] == len(MIGRATIONS) + 1
+    connection.close()
 
 
 async def test_a_second_opening_is_refused_and_leaves_the_first_at_work(clocks, path):
