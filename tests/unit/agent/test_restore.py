@@ -178,9 +178,14 @@ def test_the_window_of_a_target_of_which_only_a_machine_is_left_is_not_lost():
 
 
 def test_a_factory_starts_after_two_machines_were_stopped_at_once_and_an_old_one_failed():
-    old = replace(_past("700 broken", 100), created_at=BEGAN - 36_000, started_at=BEGAN - 36_000)
-    stopped = [_past("", 10 + ticket, ticket=ticket, stopped="drain") for ticket in (1, 2)]
-    check = _agent("work", machines=(old, *stopped)).scheduler.targets["work"].local.self_check
+    later = BEGAN + 36_000
+    stopped = [
+        replace(_past("", lived, stopped="drain"), created_at=later, started_at=later, ended_at=later + lived)
+        for lived in (10, 11)
+    ]
+    restored = Restored(epoch=1, instance=bytes(8), machines=(_past("700 broken", 36_100), *stopped))
+    agent = Agent(_settings("work"), restored, KeysChanged(()), Random(1), later + 200)
+    check = agent.scheduler.targets["work"].local.self_check
     assert 0 < check.failed <= check.tried
     assert not check.suspicion.count
 
