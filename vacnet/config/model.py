@@ -323,6 +323,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The fields that no definition sets, and whose values come from this host's `[factory]`."""
     image_pipe: str = ""
     """The prefix of the pipe that chose `root_image`; empty if the site did."""
+    from_outside: frozenset[str] = frozenset()
+    """The options with an address that a pipe from outside chose. It must not be loopback or link-local."""
 
     @property
     def seeded(self) -> bool:
@@ -369,7 +371,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         return content_digest(b"vacnet-target", changed_fields(self, _NOT_IN_DIGEST | self.host_gives))
 
 
-_NOT_IN_DIGEST = {"origin", "places", "host_gives", "image_pipe"} | {
+_NOT_IN_DIGEST = {"origin", "places", "host_gives", "image_pipe", "from_outside"} | {
     option.field for option in declared_in(Target).values() if not option.in_digest
 }
 
@@ -390,6 +392,9 @@ class PipeSource(msgspec.Struct, frozen=True, kw_only=True):
     """Patterns of images that the pipe may use, such as `docker://registry.example.org/*`; empty: all."""
     allow_private_images: Annotated[tuple[str, ...], Setting(_IMAGE_PATTERNS)] = ()
     """Patterns of names or ids of a cloud's images that the pipe may boot although they are not public."""
+    allow_local_addresses: Annotated[bool, Setting(boolean())] = False
+    """Let the pipe have user_data and images fetched from loopback and link-local addresses. A pipe on this
+    host always may."""
     options: Mapping[str, object] = MappingProxyType({})
     """The section's target options, checked and converted. They override the pipe's values."""
     places: Mapping[str, Place] = MappingProxyType({})

@@ -27,7 +27,7 @@ from vacnet.config.model import Model, PipeSource, Settings, Target
 from vacnet.config.options import ENTRY_PREFIXES, OPTIONS, PIPE_CHECKS
 from vacnet.config.patterns import TARGET_NAME
 from vacnet.config.reader import UNKNOWN_KEY, ParsedTable, canonical, read_section, show_value, unknown_name
-from vacnet.config.text import WHITESPACE, decode_text, explain_decode_error, strip_whitespace
+from vacnet.config.text import WHITESPACE, decode_text, explain_decode_error, is_loopback, strip_whitespace
 from vacnet.config.values import RefusedError, as_text, integer
 from vacnet.problems import Problem
 
@@ -46,6 +46,7 @@ MODEL_DEFAULT = Model.CERNVM3
 """The default for pipes, as in Vac. For targets in the site's own files, it is docker."""
 
 _DISK = "disk_gb_per_processor"
+_WEB_HOST = re.compile(r"https?://(\[[^]]*\]|[^:/?]*)")
 
 ENTRY_LEFT_OUT = "the target is left out until the pipe's publisher corrects this"
 VALUE_IGNORED = "the value is ignored"
@@ -80,6 +81,18 @@ def read_pipe(source: PipeSource, data: bytes, settings: Settings, *, shown_pref
     if isinstance(document, Problem):
         return ParsedPipe(error=document, problem=str(document))
     return _PipeReader(source, settings, document, shown_prefix or source.prefix).read()
+
+
+def may_use_local_addresses(source: PipeSource, settings: Settings) -> bool:
+    """Whether a pipe may lead to loopback and link-local addresses: it is on this host, or the site says so.
+
+    Only what the site wrote counts, because the publisher decides what the name of its server resolves to.
+    """
+    url = _WEB_HOST.match(source.vacuum_pipe_url.lower())
+    if source.allow_local_addresses or url is None:
+        return True
+    host = url[1].strip("[]").removesuffix(".")
+    return is_loopback(host) or host in {"localhost", settings.factory.name.lower()}
 
 
 # --- the document -----------------------------------------------------------------------------------
@@ -229,8 +242,12 @@ class _PipeReader:
             )
             self.problems.insert(began, first)
             return None
-        is_own_image = places.get("root_image") == self.place
-        return msgspec.structs.replace(target, image_pipe=self.source.prefix if is_own_image else "")
+        own = frozenset(option for option in ("root_image", "user_data") if places.get(option) == self.place)
+        return msgspec.structs.replace(
+            target,
+            image_pipe=self.source.prefix if "root_image" in own else "",
+            from_outside=frozenset() if may_use_local_addresses(self.source, self.settings) else own,
+        )
 
     def layers(self, name: str, section: ParsedTable, total: float) -> list[Layer]:
         """Return the layers of a target's definition, from lowest to highest precedence."""

@@ -16,6 +16,7 @@ import asyncio
 import contextlib
 import hashlib
 import os
+import socket
 import ssl
 import time
 from collections.abc import Callable
@@ -25,12 +26,14 @@ from pathlib import Path
 import aiohttp
 import msgspec
 import structlog
+from aiohttp.abc import ResolveResult
 from msgspec.structs import replace
 
 from vacnet.config.sections import FetchSettings
 from vacnet.drivers.base import HangSafeReader
+from vacnet.drivers.local_addresses import is_local_host, local_refusal
 from vacnet.fetch import http
-from vacnet.fetch.http import Address, Content, Validators, WithdrawnError, parse_url, redact_url
+from vacnet.fetch.http import Address, Content, Guard, Validators, WithdrawnError, parse_url, redact_url
 from vacnet.machines.directory import UNFINISHED, write_atomically
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import is_dir
@@ -147,7 +150,7 @@ class Fetcher:
         self._version = version
         self.wall = wall
         self.files = HangSafeReader()
-        self._session: aiohttp.ClientSession | None = None
+        self._sessions: dict[bool, aiohttp.ClientSession] = {}
         self._requests = Tasks[_Request, FetchedFile]()
         self._failures = Failures(clock)
 
@@ -157,12 +160,12 @@ class Fetcher:
             return
         self.settings = settings
         self._failures.latest.clear()
-        await self._close_session()
+        await self._close_sessions()
 
     async def close(self) -> None:
         """Cancel all requests and close all connections."""
         await self._requests.close()
-        await self._close_session()
+        await self._close_sessions()
 
     async def get(
         self,
@@ -174,6 +177,7 @@ class Fetcher:
         limit: str = "",
         check: Check = lambda _body: None,
         confirm_gone_seconds: float = 0.0,
+        guard: Guard = Guard.NONE,
     ) -> FetchedFile:
         """Fetch what is at an address, or return a copy.
 
@@ -185,12 +189,13 @@ class Fetcher:
             limit: the setting in ``[fetch]`` that `bytes_max` comes from, if any.
             check: raises an error for invalid content, which then counts as a failure.
             confirm_gone_seconds: how long a source must report the content as gone before that counts.
+            guard: which requests must not go to loopback or link-local addresses.
 
         Raises:
             UnavailableError: it is unavailable, and there is no copy.
             WithdrawnError: the source says that it is gone. The copy has been deleted.
         """
-        request = _Request(parse_url(url), kind, bytes_max, limit, confirm_gone_seconds)
+        request = _Request(parse_url(url, guard), kind, bytes_max, limit, confirm_gone_seconds)
         return await self._requests.run(request, lambda: self._get(request, cache_seconds, check))
 
     def copy(self, url: str, *, kind: str) -> FetchedFile | None:
@@ -249,30 +254,50 @@ class Fetcher:
             return Content(None if copy is not None and copy.body == body else body, Validators())
         validators = copy.validators if copy else Validators()
         return await http.get(
-            self.session(), request.address.url, validators, request.bytes_max, self.settings, request.limit
+            self.session, request.address, validators, request.bytes_max, self.settings, request.limit
         )
 
-    def session(self) -> aiohttp.ClientSession:
+    def session(self, is_guarded: bool) -> aiohttp.ClientSession:  # noqa: FBT001 (as `http.Sessions`)
         """Return the HTTP client for the current settings. It is closed when they change.
+
+        Guarded requests have their own, so that they reuse no connection or DNS answer that was not checked.
 
         Raises:
             UnavailableError: `ca_file` cannot be used.
         """
-        if self._session is None:
-            self._session = aiohttp.ClientSession(
+        if is_guarded not in self._sessions:
+            self._sessions[is_guarded] = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(
-                    limit=CONNECTIONS_MAX, ssl=_tls_context(self.settings.ca_file)
+                    limit=CONNECTIONS_MAX,
+                    ssl=_tls_context(self.settings.ca_file),
+                    resolver=_GuardedResolver() if is_guarded else None,
                 ),
                 headers={"User-Agent": f"vacnet/{self._version}"},
                 cookie_jar=aiohttp.DummyCookieJar(),
                 auto_decompress=False,
             )
-        return self._session
+        return self._sessions[is_guarded]
 
-    async def _close_session(self) -> None:
-        session, self._session = self._session, None
-        if session is not None:
+    async def _close_sessions(self) -> None:
+        sessions, self._sessions = self._sessions, {}
+        for session in sessions.values():
             await session.close()
+
+
+class _GuardedResolver(aiohttp.ThreadedResolver):
+    """Leaves out loopback and link-local addresses.
+
+    aiohttp connects to exactly what this returns, so a name cannot change its address after the check.
+    """
+
+    async def resolve(
+        self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_INET
+    ) -> list[ResolveResult]:
+        found = await super().resolve(host, port, family)
+        allowed = [one for one in found if not is_local_host(one["host"])]
+        if found and not allowed:
+            raise local_refusal(host, found[0]["host"])
+        return allowed
 
 
 HOST_CA_FILES = ("/etc/ssl/certs/ca-certificates.crt", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem")

@@ -12,13 +12,14 @@ settings, because a daemon should not depend on its environment.
 from __future__ import annotations
 
 import asyncio
+import enum
 import errno
 import hashlib
 import os
 import ssl
 import time
 import zlib
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from email.utils import parsedate_to_datetime
 from pathlib import Path
@@ -26,9 +27,11 @@ from urllib.parse import unquote, urljoin, urlsplit, urlunsplit
 
 import aiohttp
 import msgspec
+from yarl import URL
 
 from vacnet.config.sections import FetchSettings
 from vacnet.config.text import resolver_problem
+from vacnet.drivers.local_addresses import refuse_local_host
 from vacnet.fetch.files import open_regular
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
@@ -43,19 +46,31 @@ class WithdrawnError(UnavailableError):
 HIDDEN = "***"
 
 
+class Guard(enum.Enum):
+    """Which requests for an address must not go to loopback or link-local addresses."""
+
+    NONE = enum.auto()
+    REDIRECTS = enum.auto()
+    """The site chose the address, but a pipe's publisher answers there."""
+    ALL = enum.auto()
+
+
 class Address(msgspec.Struct, frozen=True):
     """A valid address: a file if `path` is set, otherwise an HTTP or HTTPS URL."""
 
     url: str
     path: Path | None = None
+    guard: Guard = Guard.NONE
 
     @property
     def key(self) -> str:
         """A hash that names the address's copy on disk; the address itself may contain secrets."""
-        return hashlib.blake2b(self.url.encode(), digest_size=16, person=b"vacnet-address").hexdigest()
+        # A pipe must not get the copy of what was fetched without the guard.
+        person = b"vacnet-guarded" if self.guard is Guard.ALL else b"vacnet-address"
+        return hashlib.blake2b(self.url.encode(), digest_size=16, person=person).hexdigest()
 
 
-def parse_url(text: str) -> Address:
+def parse_url(text: str, guard: Guard = Guard.NONE) -> Address:
     """Parse an address.
 
     Raises:
@@ -71,7 +86,7 @@ def parse_url(text: str) -> Address:
     if parts.scheme == "file" and parts.netloc in {"", "localhost"} and parts.path.startswith("/"):
         return Address(text, Path(unquote(parts.path)))
     if parts.scheme in {"http", "https"} and parts.hostname:
-        return Address(text)
+        return Address(text, guard=guard)
     raise UnavailableError(
         "url.unsupported",
         f"{redact_url(text)} cannot be fetched: expected http://, https://, file:///PATH or an absolute path",
@@ -138,6 +153,9 @@ REDIRECTS = frozenset({301, 302, 303, 307, 308})
 VALIDATOR_MAX = 1024
 """Validators are cut off after this many characters, because they are sent with every request."""
 
+Sessions = Callable[[bool], aiohttp.ClientSession]
+"""Returns an HTTP client: for True, one that resolves no name to a loopback or link-local address."""
+
 
 class Validators(msgspec.Struct, frozen=True):
     """Response headers with which a client can ask later for changes (RFC 9110 section 8.8)."""
@@ -164,8 +182,8 @@ class Content(msgspec.Struct, frozen=True):
 
 
 async def get(
-    session: aiohttp.ClientSession,
-    url: str,
+    sessions: Sessions,
+    address: Address,
     validators: Validators,
     bytes_max: int,
     settings: FetchSettings,
@@ -183,7 +201,7 @@ async def get(
     try:
         async with (
             asyncio.timeout(settings.timeout_seconds),
-            open_url(session, url, headers, settings.proxy) as response,
+            open_url(sessions, address, headers, settings.proxy) as response,
         ):
             if response.status == NOT_MODIFIED and validators != Validators():
                 return Content(None, validators)
@@ -208,8 +226,8 @@ async def get(
 
 @asynccontextmanager
 async def open_url(
-    session: aiohttp.ClientSession,
-    start: str,
+    sessions: Sessions,
+    start: Address,
     headers: Mapping[str, str],
     proxy: str,
     silence_seconds: float | None = None,
@@ -221,11 +239,14 @@ async def open_url(
 
     Raises:
         TimeoutError: the server took too long.
-        UnavailableError: a redirect is not allowed, or there are too many.
+        UnavailableError: an address or a redirect is not allowed, or there are too many redirects.
     """
-    url = start
+    url, is_guarded = start.url, start.guard is Guard.ALL
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_SECONDS, sock_read=silence_seconds)
     for _ in range(REDIRECTS_MAX + 1):
+        if is_guarded:  # with aiohttp's own parser, which turns some other characters into digits and dots
+            await refuse_local_host(URL(url).raw_host or "", look_up=bool(proxy))
+        session = sessions(is_guarded and not proxy)  # the site's proxy may be on loopback
         async with asyncio.timeout(silence_seconds):
             response = await session.get(
                 url, headers=headers, allow_redirects=False, proxy=proxy or None, timeout=timeout
@@ -236,7 +257,7 @@ async def open_url(
                 return
             location = response.headers.get("Location", "")
             response.close()
-        url = redirect_target(start, url, location)
+        url, is_guarded = redirect_target(start.url, url, location), start.guard is not Guard.NONE
     raise UnavailableError(
         "redirect.too-many",
         f"the server redirected the request more than {REDIRECTS_MAX} times, most recently to "

@@ -18,7 +18,16 @@ import aiohttp
 import msgspec
 
 from vacnet.config.sections import FetchSettings
-from vacnet.fetch.http import NOT_MODIFIED, OK, Address, Validators, open_url, request_problem, status_error
+from vacnet.fetch.http import (
+    NOT_MODIFIED,
+    OK,
+    Address,
+    Sessions,
+    Validators,
+    open_url,
+    request_problem,
+    status_error,
+)
 from vacnet.fetch.image_cache import CachedImage, ImageCache, Part
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
@@ -56,7 +65,7 @@ class Download:
 
     def __init__(
         self,
-        session: aiohttp.ClientSession,
+        sessions: Sessions,
         settings: FetchSettings,
         cache: ImageCache,
         address: Address,
@@ -66,7 +75,7 @@ class Download:
         self.progress = progress
         self.evicted: list[str] = []
         """Images that were removed to make room for it."""
-        self._session = session
+        self._sessions = sessions
         self._settings = settings
         self._cache = cache
         self._address = address
@@ -121,7 +130,7 @@ class Download:
         elif cached is not None:
             headers |= cached.validators.conditions()
         settings = self._settings
-        return open_url(self._session, self._address.url, headers, settings.proxy, settings.timeout_seconds)
+        return open_url(self._sessions, self._address, headers, settings.proxy, settings.timeout_seconds)
 
     async def _receive(
         self,

@@ -28,7 +28,7 @@ from vacnet.fetch.http import Address, Validators, WithdrawnError, parse_url, re
 from vacnet.fetch.image_cache import CachedImage, ImageCache
 from vacnet.fetch.image_checks import check_image, inspect_image
 from vacnet.fetch.image_download import Download, DownloadProgress
-from vacnet.fetch.user_data import is_local, local_path
+from vacnet.fetch.user_data import guard_for, is_local, local_path
 from vacnet.machines.driver import ROOT_IMAGE, DiskImage, UnavailableError
 from vacnet.problems import Problem
 from vacnet.record.disk_full import file_remedy
@@ -45,6 +45,10 @@ DOWNLOADS_MAX = 2
 """More simultaneous downloads would not be faster, and pipes share the same connections."""
 DOWNLOADING = "image.downloading"
 """The code of the error whose text is a download's progress."""
+
+
+def _address(target: Target) -> Address:
+    return parse_url(target.root_image, guard_for(target, "root_image"))
 
 
 class FetchedImages:
@@ -102,7 +106,7 @@ class FetchedImages:
             image = await asyncio.to_thread(check_image, target, self._cache.path(sha256), sha256)
         except UnavailableError:
             # Without validators, the server cannot be asked whether the image has changed: download it again.
-            address = parse_url(target.root_image)
+            address = _address(target)
             cached = await asyncio.to_thread(self._cache.latest, address)
             if cached is not None and cached.validators == Validators():
                 await asyncio.to_thread(self._cache.forget, address)
@@ -118,7 +122,7 @@ class FetchedImages:
         pinned = target.image_sha256
         if pinned != "" and await asyncio.to_thread(self._cache.has, pinned):
             return pinned
-        address = parse_url(target.root_image)
+        address = _address(target)
         cached = await asyncio.to_thread(self._cache.latest, address)
         if cached is not None and cached.withdrawn:
             cached = None
@@ -187,7 +191,7 @@ class FetchedImages:
     ) -> CachedImage:
         started = asyncio.get_running_loop().time()
         settings = self._fetcher.settings
-        download = Download(self._fetcher.session(), settings, self._cache, address, progress)
+        download = Download(self._fetcher.session, settings, self._cache, address, progress)
         age_seconds = max(0.0, self._fetcher.wall() - cached.got_wall) if cached else 0.0
         reporting = asyncio.create_task(self._report_progress(address, progress))
         try:

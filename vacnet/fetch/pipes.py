@@ -19,9 +19,15 @@ import structlog
 from msgspec.structs import replace
 
 from vacnet.config.model import PipeSource, Settings
-from vacnet.config.pipe import CACHE_SECONDS_MIN, ParsedPipe, read_document, read_pipe
+from vacnet.config.pipe import (
+    CACHE_SECONDS_MIN,
+    ParsedPipe,
+    may_use_local_addresses,
+    read_document,
+    read_pipe,
+)
 from vacnet.fetch.fetcher import FetchedFile, Fetcher, format_utc, with_consequence
-from vacnet.fetch.http import WithdrawnError
+from vacnet.fetch.http import Guard, WithdrawnError
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
@@ -150,6 +156,7 @@ class PipePoller:
                 limit="pipe_bytes_max",
                 check=lambda body: _check(source, body, settings),
                 confirm_gone_seconds=CONFIRM_GONE_SECONDS,
+                guard=Guard.NONE if may_use_local_addresses(source, settings) else Guard.REDIRECTS,
             )
         except WithdrawnError as error:
             text = (

@@ -21,7 +21,7 @@ from vacnet.config.model import Target
 from vacnet.config.text import normalize_user_data
 from vacnet.fetch.credentials import CredentialSource
 from vacnet.fetch.fetcher import Fetcher
-from vacnet.fetch.http import parse_url, read_file, redact_url
+from vacnet.fetch.http import Guard, parse_url, read_file, redact_url
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Template
 from vacnet.problems import Problem
@@ -53,7 +53,7 @@ class UserDataSource(CredentialSource):
         Raises:
             UnavailableError: it cannot be fetched or read, or is not valid.
         """
-        body = await self._read(target, "user_data", target.user_data)
+        body = await self._read(target, "user_data", target.user_data, guard_for(target, "user_data"))
         if not body.strip(_BLANK):
             where = redact_url(target.user_data)
             raise UnavailableError(EMPTY.about(f"{target.name}'s user_data is unavailable: {where}"))
@@ -67,7 +67,7 @@ class UserDataSource(CredentialSource):
         """
         return await self._read(target, "user_data file", name)
 
-    async def _read(self, target: Target, what: str, name: str) -> bytes:
+    async def _read(self, target: Target, what: str, name: str, guard: Guard = Guard.NONE) -> bytes:
         bytes_max = self._fetcher.settings.user_data_bytes_max
         try:
             if is_local(name):
@@ -80,6 +80,7 @@ class UserDataSource(CredentialSource):
                 kind="user_data",
                 limit=LIMIT,
                 check=_refuse_web_page,
+                guard=guard,
             )
             return normalize_user_data(fetched.body)
         except UnavailableError as error:
@@ -93,6 +94,11 @@ def _refuse_web_page(body: bytes) -> None:
             "the content is a web page, perhaps a login or error page",
             "check the address or file",
         )
+
+
+def guard_for(target: Target, option: str) -> Guard:
+    """Return the guard for the address in one of a target's options."""
+    return Guard.ALL if option in target.from_outside else Guard.NONE
 
 
 def is_local(name: str) -> bool:

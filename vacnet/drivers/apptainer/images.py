@@ -32,6 +32,7 @@ from vacnet.config.sections import ApptainerSettings
 from vacnet.drivers.base import HangSafeReader, file_error, find_remedy, shorten
 from vacnet.drivers.docker.pull import UNTRUSTED, image_registry, pull_remedies
 from vacnet.drivers.host import CVMFS, find_repository_problem
+from vacnet.drivers.local_addresses import refuse_local_image
 from vacnet.drivers.process.limits import disk_bytes
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import is_dir
@@ -82,13 +83,16 @@ class ApptainerImages:
         """
         image = target.root_image
         if image.startswith(WEB) or (":" in image and not image.startswith("/")):
-            return await self._ensure_pulled(image if image.startswith(WEB) else f"docker://{image}", program)
+            await refuse_local_image(target, look_up=False)
+            return await self._ensure_pulled(
+                target, image if image.startswith(WEB) else f"docker://{image}", program
+            )
         path = self._find_file(target, image)
         if why := await files.run(str(path), lambda: _why_unreadable(path)):
             raise UnavailableError(why)
         return path
 
-    async def _ensure_pulled(self, image: str, program: str) -> Path:
+    async def _ensure_pulled(self, target: Target, image: str, program: str) -> Path:
         path = self._directory / f"{hashlib.blake2b(image.encode(), digest_size=16).hexdigest()}.sif"
         with suppress(FileNotFoundError):  # another factory or an admin may remove the file
             if _is_complete(path):
@@ -96,6 +100,7 @@ class ApptainerImages:
                 return path
             path.unlink()
             log.info("apptainer.image-removed", file=str(path))
+        await refuse_local_image(target, look_up=True)
         try:
             await self._pulls.run(image, lambda: self._pull(image, path, program), WAIT_SECONDS)
         except StillRunningError:

@@ -41,6 +41,7 @@ from vacnet.drivers.docker.client import (
 from vacnet.drivers.docker.create import GPUS_LABEL, ContainerPlan
 from vacnet.drivers.docker.pull import ImagePulls, image_reference
 from vacnet.drivers.docker.status import INSPECT_SECONDS, Container, is_copy, parse_container
+from vacnet.drivers.local_addresses import refuse_local_image
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import NameTakenError, UnavailableError
 from vacnet.machines.spec import Spec
@@ -93,7 +94,9 @@ class ContainerStarter:
         await host.check_directories(spec.target, self.files)
         if spec.target.cvmfs_repositories:
             await host.check_cvmfs_in_time(self._cvmfs, spec.target.cvmfs_repositories, self.files)
-        if self._pulls.settings.pull_policy is PullPolicy.ALWAYS:
+        always_pulls = self._pulls.settings.pull_policy is PullPolicy.ALWAYS
+        await refuse_local_image(spec.target, look_up=always_pulls)
+        if always_pulls:
             await self._pulls.refresh(image_reference(spec.target.root_image))
         container = await self._create(spec)
         if container.never_ran:
@@ -124,6 +127,7 @@ class ContainerStarter:
                     if plan.layer_bytes and "storage-opt" in refusal.message:
                         self._set_can_limit_layers(refusal.message)
                     elif refusal.code == NO_SUCH:
+                        await refuse_local_image(spec.target, look_up=True)
                         await self._pulls.ensure(plan.image)
                     else:
                         raise

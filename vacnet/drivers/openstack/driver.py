@@ -287,7 +287,13 @@ class OpenStackDriver(EngineDriver[Server]):
         target, settings = spec.target, self.project.settings
         if is_container(target):
             of_site = {"image_sha256": "", "image_sha512": "", "image_signing_dn": "", "image_pipe": ""}
-            target = replace(target, machine_model=Model.VM, root_image=settings.container_image, **of_site)
+            target = replace(
+                target,
+                machine_model=Model.VM,
+                root_image=settings.container_image,
+                from_outside=frozenset(),
+                **of_site,
+            )
         if target.root_image.startswith(PROJECT_IMAGE):
             check_unpinned(target)
             return await self._named.find(target)
