@@ -12,7 +12,7 @@ from tests import codes
 from vacnet.drivers.libvirt import domain
 from vacnet.drivers.libvirt.client import LibvirtClient
 from vacnet.drivers.libvirt.driver import NO_NETWORK
-from vacnet.drivers.libvirt.network import OwnNetwork, network_names
+from vacnet.drivers.libvirt.network import OwnNetwork, network_names, network_xml
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import NEVER_ASKED
 
@@ -54,7 +54,7 @@ async def test_our_network_is_created_once_and_repaired_and_others_are_left_alon
 
     made = await fixed()
     assert await fixed() == made
-    ip("addr", "del", "169.254.169.254/32", "dev", names.bridge)
+    ip("addr", "del", "169.254.169.254/16", "dev", names.bridge)
     with codes.raises(UnavailableError, "network.misconfigured"):
         await own.ensure(in_use=True)
     await fixed()
@@ -84,6 +84,25 @@ async def test_a_network_gets_more_addresses_while_machines_are_on_it_and_gives_
     await new.ensure(in_use=False)
     assert old.names.bridge not in psutil.net_if_addrs()
     assert "169.254.169.254" in addresses_of(new.names.bridge)
+
+
+async def test_the_netmask_of_an_older_release_is_corrected_for_good_and_the_bridge_stays(site):
+    names = network_names("f1", str(site.root))
+    older = network_xml(names, 250).replace('254" netmask="255.255.0.0"', '254" prefix="32"')
+    network = site.connection.networkDefineXML(older)
+    network.create()
+
+    def broadcasts():
+        return {one.broadcast for one in psutil.net_if_addrs()[names.bridge] if one.family == socket.AF_INET}
+
+    assert "169.254.169.254" in broadcasts()
+    bridge = socket.if_nametoindex(names.bridge)
+    await OwnNetwork(LibvirtClient(site.libvirt.uri), names, 250).ensure(in_use=True)
+    assert (broadcasts(), socket.if_nametoindex(names.bridge)) == ({"169.254.255.255"}, bridge)
+    assert "169.254.169.254" in addresses_of(names.bridge)
+    network.destroy()
+    network.create()
+    assert broadcasts() == {"169.254.255.255"}
 
 
 @pytest.mark.slow  # that it gets one, the space of both kinds shows as well

@@ -58,6 +58,10 @@ def test_a_network_has_both_services_and_a_lease_for_each_card():
     assert [one.get("name") for one in top.iter("bridge")] == [NAMES.bridge]
 
 
+def test_both_services_have_the_mask_of_the_network_so_that_neither_is_its_broadcast_address():
+    assert [one.get("netmask") for one in parsed(network_xml(NAMES, 1)).iter("ip")] == ["255.255.0.0"] * 2
+
+
 def test_a_network_is_compared_by_what_machines_notice():
     wanted = network_xml(NAMES, 3)
     shown = parsed(wanted)

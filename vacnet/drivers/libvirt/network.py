@@ -53,6 +53,7 @@ NETMASK = "255.255.0.0"
 MACHINES_MIN = 250
 """A network has addresses for at least this many machines."""
 
+_HOST_MASK = "255.255.255.255"
 _METADATA_LISTENER = " FEA9FEA9:0050 00000000:0000 0A "
 """Appears in `/proc/net/tcp` if a factory listens on `METADATA_ADDRESS`."""
 _PREFIX = "vacnet-"
@@ -117,7 +118,8 @@ def network_xml(names: NetworkNames, machines: int) -> str:
     for number in range(machines):
         card = network_card(number)
         ET.SubElement(dhcp, "host", mac=card.mac, ip=card.address)
-    ET.SubElement(top, "ip", address=METADATA_ADDRESS, prefix="32")
+    # With a mask of /32, dnsmasq would tell machines that this is their broadcast address.
+    ET.SubElement(top, "ip", address=METADATA_ADDRESS, netmask=NETMASK)
     ET.indent(top)
     return ET.tostring(top, encoding="unicode") + "\n"
 
@@ -310,6 +312,9 @@ class OwnNetwork:
             has_addresses = {METADATA_ADDRESS, FEATURES_ADDRESS} <= addresses
             if has_addresses and (missing := missing_hosts(self._xml, found.XMLDesc(0))) is not None:
                 _add_hosts(found, missing)
+                if any(one.address == METADATA_ADDRESS and one.netmask == _HOST_MASK for one in bridge or ()):
+                    self._widen_mask(connection, found)
+                    return "netmask corrected"
                 return f"addresses for {len(missing)} more machines added" if missing else ""
             if in_use and bridge is not None:
                 raise UnavailableError(
@@ -323,6 +328,33 @@ class OwnNetwork:
         found.undefine()
         self._make(connection)
         return done
+
+    def _widen_mask(self, connection: Connection, network: Any) -> None:
+        """Correct the /32 that releases up to 0.25 gave the metadata address, while machines keep using it.
+
+        libvirt applies a new definition only when the network next starts. dnsmasq reads the bridge's
+        addresses for each request, so it is enough to change them there.
+
+        Raises:
+            UnavailableError: the kernel returned an error.
+        """
+        top = ET.fromstring(self._xml)  # noqa: S314 (our own)
+        ET.SubElement(top, "uuid").text = network.UUIDString()
+        connection.networkDefineXML(ET.tostring(top, encoding="unicode"))
+        for change in (  # in this order, so that the address is never missing
+            ("replace", f"{METADATA_ADDRESS}/{PREFIX_LENGTH}", "broadcast", "+"),
+            ("delete", f"{METADATA_ADDRESS}/32"),
+        ):
+            command = ("ip", "address", *change, "dev", self.names.bridge)
+            done = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)  # noqa: S603 (a fixed command of the system)
+            if done.returncode:
+                raise UnavailableError(
+                    "network.cannot-correct",
+                    f"the bridge {self.names.bridge} has a wrong netmask, which cannot be corrected: "
+                    f"{done.stderr.strip()}",
+                    f"run `virsh net-destroy {self.names.network}`; vacnet then recreates the network and "
+                    "reconnects its machines",
+                )
 
     def _find(self, connection: Connection) -> Any:
         # We list all networks, because a lookup of a missing name would write an error to libvirt's log.
