@@ -106,6 +106,8 @@ class Ending(msgspec.Struct, frozen=True):
     exit_code: int | None = None
     failed: str = ""
     """The engine's reason if it crashed or hung."""
+    rebooted: bool = False
+    """A virtual machine ended because its guest rebooted."""
     showed_work: bool = False
     """It left a proof file, or is old enough and its target accepts that as a proof."""
 
@@ -283,8 +285,9 @@ def _describe_exit(code: int) -> str:
 
 
 def _describe_silent_end(verb: str, ending: Ending) -> str:
-    """Describe when and with which exit code a machine ended without a valid message."""
+    """Describe when and how a machine ended without a valid message."""
     how = "" if ending.exit_code is None else f", {_describe_exit(ending.exit_code)}"
+    how += ", because it rebooted" if ending.rebooted else ""
     silent = " without a message" if ending.message is None else ""  # otherwise `_quote` explains it
     return f"{verb} after {plural(round(ending.lived_seconds), 'second')}{silent}{how}"
 

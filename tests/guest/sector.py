@@ -27,16 +27,22 @@ _CODE = bytes.fromhex(
     "ba0406 b80020 ef f4 ebfd"  # off
 )
 """Assembled 16-bit code; behind it stand the ticks to wait (four bytes) and the words, ended by a zero."""
+_POWER_OFF = bytes.fromhex("ba0406 b80020 ef")
+_RESET = bytes.fromhex("baf90c b80600 ee")
+"""Writes to the chip set's reset register; as long as `_POWER_OFF`."""
 
 
-def disk(words: str, seconds: float | None) -> bytes:
+def disk(words: str, seconds: float | None, *, reboots: bool = False) -> bytes:
     """Return a raw disk whose guest says `words` and powers off after `seconds`; None: when it is told to.
+
+    With `reboots`, it reboots instead.
 
     Raises:
         ValueError: the words do not fit.
     """
     ticks = _FOR_EVER if seconds is None else round(seconds * TICKS_PER_SECOND)
-    made = _CODE + struct.pack("<I", ticks) + words.encode("ascii") + b"\r\n\0"
+    code = _CODE.replace(_POWER_OFF, _RESET) if reboots else _CODE
+    made = code + struct.pack("<I", ticks) + words.encode("ascii") + b"\r\n\0"
     if len(made) > SECTOR - 2:
         raise ValueError(f"{len(words)} bytes of words: a sector has room for {SECTOR - 2 - len(made)} less")
     return made.ljust(SECTOR - 2, b"\0") + b"\x55\xaa"

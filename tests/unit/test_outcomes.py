@@ -266,6 +266,13 @@ def test_a_life_of_exactly_fizzle_seconds_has_not_fizzled() -> None:
     assert _judged(lived_seconds=599.9)[0] is Kind.ERROR
 
 
+@pytest.mark.parametrize("seconds", [5.0, OLD])
+def test_a_reboot_is_named_and_counts_like_a_power_off(seconds: float) -> None:
+    off, rebooted = (judge(Ending(lived_seconds=seconds, rebooted=one), POLICY) for one in (False, True))
+    assert (rebooted.kind, rebooted.blame) == (off.kind, off.blame)
+    assert ["rebooted" in one.message.text for one in (off, rebooted)] == [False, True]
+
+
 def test_an_end_of_our_doing_says_so_whatever_the_machine_wrote() -> None:
     assert judge(Ending(lived_seconds=OLD, message=b"200 done", stopped="drain"), POLICY).stopped
     assert not judge(Ending(lived_seconds=OLD, message=b"200 done"), POLICY).stopped

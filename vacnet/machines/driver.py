@@ -78,6 +78,8 @@ class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The factory ended it because it exceeded its memory or disk limit."""
     failed: str = ""
     """The engine's reason if a virtual machine crashed, panicked or hung."""
+    rebooted: bool = False
+    """A virtual machine ended because its guest rebooted."""
     lost: str = ""
     """The reason if neither it nor the factory ended it: a reboot, an engine restart, or removal by hand."""
     usage: Usage = msgspec.field(default_factory=Usage)

@@ -334,6 +334,7 @@ class Machine(msgspec.Struct, kw_only=True):
             reprieved=reprieved,
             exit_code=status.exit_code,
             failed=status.failed,
+            rebooted=status.rebooted,
             showed_work=self.showed_work,
         )
 

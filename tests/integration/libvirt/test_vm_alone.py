@@ -2,8 +2,9 @@
 
 import pytest
 
+from tests.guest.sector import disk
 from tests.integration.faults.engine_space import PATIENCE_SECONDS
-from tests.integration.libvirt.vm_space import sector, vm_space
+from tests.integration.libvirt.vm_space import MIB, sector, vm_space
 from tools.space.space import until
 
 pytestmark = [pytest.mark.engine("libvirt")]
@@ -40,3 +41,18 @@ def test_a_long_run_is_a_proof_and_a_short_one_a_failure(inside, root, libvirt):
     ends = {(row.target, row.outcome, row.code, row.text.split(" after ")[0], row.by_vacnet) for row in rows}
     assert ends == {("brief", "error", 700, "fizzled", True), ("long", "neutral", 200, "ended", True)}
     assert "libvirt.unserved" not in said
+
+
+@pytest.mark.parametrize("reboots", [True, False])
+def test_an_end_names_a_reboot_if_there_was_one_and_the_log_clears_no_screen(inside, root, libvirt, reboots):
+    image = root / "disk.raw"
+    image.write_bytes(disk("\x1b[2Jbooting", 0.5, reboots=reboots).ljust(MIB, b"\0"))
+    image.chmod(0o644)
+    target = f'{ALONE}root_image = "{image}"\nmemory_per_processor = "16 MiB"\n'
+    with vm_space(root, libvirt, {"brief": target}) as stage:
+        stage.space.start()
+        client = stage.space.member(1).client()
+        until(lambda: _seen(stage, "brief")[1] > 0, PATIENCE_SECONDS, "one has ended")
+        ended = next(one for one in client.machines(10).machines if one.outcome)
+        assert ("rebooted" in ended.message) == reboots
+        assert b"".join(client.log(ended.id, tail=None, follow=False)) == b"booting\r\n"

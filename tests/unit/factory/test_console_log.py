@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from vacnet.drivers.process.supervisor import Console as ProcessConsole
 from vacnet.factory.control import console_log
-from vacnet.factory.control.console_log import LogReader, console_pieces
+from vacnet.factory.control.console_log import LogReader, console_pieces, without_screen_codes
 from vacnet.machines import directory
 
 
@@ -127,3 +127,16 @@ async def test_a_reader_inside_the_removed_part_gets_the_line_that_replaces_it(t
     assert b"".join(place.new()) == b"head\nbody\n"
     log.write_bytes(b"head\n\n[vacnet: 9 bytes left out here]\ntail\n")
     assert b"".join(place.new()) == b"\n[vacnet: 9 bytes left out here]\ntail\n"
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 7, 1000])
+async def test_screen_codes_are_left_out_wherever_the_pieces_end(size):
+    written = b"\x1bc\x1b]104\x07\x1b]104\x1b\\\x1b[?7l\x1b[2J\x1b[01;01H"
+    written += b"Booting\r\n[\x1b[0;32m  OK  \x1b[0m] [2J \xff\n"
+
+    async def pieces():
+        for at in range(0, len(written), size):
+            yield written[at : at + size]
+
+    shown = [piece async for piece in without_screen_codes(pieces())]
+    assert b"".join(shown) == b"Booting\r\n[  OK  ] [2J \xff\n"

@@ -242,18 +242,24 @@ class DomainEvents:
     """Receives the events of all domains, even those that are not ours: to filter them costs a request."""
 
     def __init__(
-        self, client: LibvirtClient, handle: Callable[[str], None], on_shutdown: Callable[[str], None]
+        self,
+        client: LibvirtClient,
+        handle: Callable[[str], None],
+        on_shutdown: Callable[[str], None],
+        on_reboot: Callable[[str], None],
     ) -> None:
-        """Call `handle` and `on_shutdown` on the event loop with the UUID of a domain.
+        """Call these functions on the event loop with the UUID of a domain.
 
         Args:
             client: the client of libvirt.
             handle: called after every event, and with an empty UUID if events may have been lost.
             on_shutdown: called before that if anybody has asked the domain to shut down.
+            on_reboot: called before that if the domain ends because its guest reboots.
         """
         self._client = client
         self._handle = handle
         self._on_shutdown = on_shutdown
+        self._on_reboot = on_reboot
         self._loop: asyncio.AbstractEventLoop | None = None
         self._broken = asyncio.Event()
         client.on_connect = self._register
@@ -283,22 +289,26 @@ class DomainEvents:
             self._call(self._handle, domain.UUIDString())
 
         connection.domainEventRegisterAny(None, library.VIR_DOMAIN_EVENT_ID_LIFECYCLE, receive, None)
-        self._register_power_button(library, connection)
+        self._register_qemu_events(library, connection)
         with suppress(library.libvirtError):  # the test driver cannot break
             connection.registerCloseCallback(lambda *_: self._call(self._broken.set), None)
 
-    def _register_power_button(self, library: ModuleType, connection: Connection) -> None:
-        """Receive events of pressed power buttons, because libvirt reports only that the guest shut down."""
+    def _register_qemu_events(self, library: ModuleType, connection: Connection) -> None:
+        """Receive pressed power buttons and reboots, because libvirt reports only that a guest shut down."""
+
+        def receive(_connection: Connection, domain: Handle, event: str, *more: Any) -> None:
+            _seconds, _microseconds, details, _ = more
+            if event == "POWERDOWN":
+                self._call(self._on_shutdown, domain.UUIDString())
+            elif '"guest-reset"' in (details or ""):
+                self._call(self._on_reboot, domain.UUIDString())
+
         with suppress(ImportError, library.libvirtError):  # the test driver has no QEMU
             import libvirt_qemu  # of the same package
 
-            libvirt_qemu.qemuMonitorEventRegister(
-                connection,
-                None,
-                "POWERDOWN",
-                lambda _c, domain, *_: self._call(self._on_shutdown, domain.UUIDString()),
-                None,
-            )
+            pattern = libvirt_qemu.VIR_CONNECT_DOMAIN_QEMU_MONITOR_EVENT_REGISTER_REGEX
+            events = "^(POWERDOWN|SHUTDOWN)$"
+            libvirt_qemu.qemuMonitorEventRegister(connection, None, events, receive, None, pattern)
 
     def _call(self, function: Callable[..., None], *arguments: str) -> None:
         """Call a function on the event loop, from the library's thread."""

@@ -101,7 +101,9 @@ class LibvirtDriver(EngineDriver[Domain]):
         self._boot_id = processes.boot_id()
         self._client = LibvirtClient(libvirt_uri(settings), timeouts)
         self._domains = DomainList(factory)
-        self._events = DomainEvents(self._client, self._handle, self._on_shutdown_event)
+        self._rebooted: set[str] = set()
+        """The domains that ended because their guests rebooted."""
+        self._events = DomainEvents(self._client, self._handle, self._on_shutdown_event, self._rebooted.add)
         self._shutdown_requested_at: Mapping[str, float] = {}
         """When somebody else has asked a domain to shut down (monotonic seconds)."""
         self._images = images
@@ -228,6 +230,7 @@ class LibvirtDriver(EngineDriver[Domain]):
             for domain in domains
             if domain.id in requested_at and not (domain.running and requested_at[domain.id] < ignored_at)
         }
+        self._rebooted.intersection_update(domain.id for domain in domains)
         evidence = await asyncio.to_thread(lambda: [self._evidence(domain) for domain in domains])
         for machine_id in await self._metadata.restore(domains):
             self._expect_request(machine_id)
@@ -249,6 +252,7 @@ class LibvirtDriver(EngineDriver[Domain]):
             has_console=exists(home / CONSOLE) or not exists(home),
             stuck=read_stuck(home),
             shutdown_requested=domain.id in self._shutdown_requested_at,
+            rebooted=domain.id in self._rebooted,
             has_qemu=domain.may_be_lost and status.find_qemu(domain.id) is not None,
             logs=SESSION_LOGS if "session" in self._client.uri else SYSTEM_LOGS,
             ended_wall=disks.touched_wall(home),

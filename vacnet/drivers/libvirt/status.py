@@ -266,6 +266,8 @@ class DomainEvidence(msgspec.Struct, frozen=True, kw_only=True):
     stuck: Stuck | None = None
     shutdown_requested: bool = False
     """True if somebody else pressed its power button or sent its QEMU a signal shortly before it ended."""
+    rebooted: bool = False
+    """True if we saw its guest reboot."""
     has_qemu: bool = False
     """True if its QEMU is running although libvirt reports it as off."""
     logs: str = SYSTEM_LOGS
@@ -286,6 +288,7 @@ def describe(domain: Domain, evidence: DomainEvidence) -> MachineStatus:
         memory_limit_bytes=label_number(domain.labels, MEMORY),
         lost=ending.lost,
         failed=ending.failed,
+        rebooted=evidence.rebooted,
         usage=evidence.usage,
     )
 

@@ -49,7 +49,7 @@ from vacnet.config.show import restart_values
 from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
 from vacnet.factory.accounting_export import accounting_owner
-from vacnet.factory.control.console_log import console_pieces
+from vacnet.factory.control.console_log import console_pieces, without_screen_codes
 from vacnet.factory.control.orders import owning_factory, unknown_machine
 from vacnet.factory.health.conditions import DROPPED_SECONDS, conditions
 from vacnet.factory.health.warnings import Warnings
@@ -310,7 +310,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
                 "machines_dir_days), or sooner if the disk is nearly full",
             )
         yield b""
-        async with aclosing(console_pieces(log, tail, follow=follow, ended=ended)) as found:
+        pieces = console_pieces(log, tail, follow=follow, ended=ended)
+        async with aclosing(without_screen_codes(pieces) if row.kind == "VM" else pieces) as found:
             async for piece in found:
                 yield piece
 

@@ -10,8 +10,9 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import re
 from collections.abc import AsyncGenerator, Callable, Iterator
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from pathlib import Path
 
 PIECE_BYTES = 1 << 16
@@ -20,6 +21,9 @@ OVERLAP_BYTES = 1 << 10
 POLL_SECONDS = 0.5
 LEFT_OUT = b"\n[vacnet: "
 """The beginning of the line that replaces the removed middle of a log."""
+_SCREEN_CODE = re.compile(rb"\x1b(?:\[[ -?]{0,32}[@-~]|\][ -~]{0,256}(?:\x07|\x1b\\)|[78Mc])")
+"""Matches codes that clear a screen, move its cursor or change its colours (ECMA-48, sections 5.4 and 5.6)."""
+_CODE_BEGUN = re.compile(rb"\x1b(?:\[[ -?]{0,32}|\][ -~]{0,256}\x1b?)?\Z")
 
 
 async def console_pieces(
@@ -37,6 +41,17 @@ async def console_pieces(
         if is_last:
             return
         await asyncio.sleep(POLL_SECONDS)
+
+
+async def without_screen_codes(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
+    """Yield the text of a serial console, which boot loaders and systemd take for a screen."""
+    held = b""
+    async with aclosing(pieces):
+        async for piece in pieces:
+            text = held + piece
+            held = begun[0] if (begun := _CODE_BEGUN.search(text)) else b""
+            if shown := _SCREEN_CODE.sub(b"", text.removesuffix(held)):
+                yield shown
 
 
 class LogReader:
