@@ -23,6 +23,7 @@ PARTS = {
     "peers.toml": "an example peer list",
     "pipe.schema.json": "a JSON Schema for pipes",
     "machines.nft": "nftables rules that keep machines off the host and the site's network",
+    "bwrap.apparmor": "an AppArmor profile that allows the sandbox of processes on Ubuntu 24.04",
     "ansible": "an Ansible playbook that sets up and upgrades all hosts",
     "alerts": "Prometheus alert rules and a Grafana dashboard",
     "examples": "example targets with their payloads; `vacnet config example` installs one",
