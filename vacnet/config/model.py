@@ -198,7 +198,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     allow_new_privileges: Annotated[bool, Setting(boolean())] = False
     """Containers: allow programs such as sudo to gain privileges."""
     allow_containers: Annotated[bool, Setting(boolean())] = False
-    """Let machines start containers of their own with Apptainer, as many pilots do."""
+    """Let machines start containers of their own with Apptainer, as many pilots do. A Docker machine that
+    is root can then take over the host."""
     process_user: Annotated[str, Setting(or_empty(patterns.USER_NAME))] = ""
     """User that processes and Apptainer containers run as; never root. Empty: that of
     `[runtimes.process]`."""

@@ -18,6 +18,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
+from itertools import product
 
 import msgspec
 
@@ -93,6 +94,31 @@ def may_use_local_addresses(source: PipeSource, settings: Settings) -> bool:
         return True
     host = url[1].strip("[]").removesuffix(".")
     return is_loopback(host) or host in {"localhost", settings.factory.name.lower()}
+
+
+def possible_targets(settings: Settings) -> Iterator[Target]:
+    """Yield what the site's settings would make of an entry of each model, whatever its pipes say today.
+
+    `root_image` is empty where the pipe may choose it.
+    """
+    for source in settings.pipes:
+        overridden = [name for name in settings.target_overrides if name.startswith(f"{source.prefix}-")]
+        place = source.places.get("allow_machine_models", source.place)
+        for name, model in product((source.prefix, *overridden), sorted(source.allow_machine_models)):
+            entry = Layer({"machine_model": model, "root_image": ""}, {"machine_model": place})
+            values, places = stack(_layers(source, settings, name, entry, 0.0))
+            yield build_target(name, values, places, source.place, may_run_processes=True)[0]
+
+
+def _layers(source: PipeSource, settings: Settings, name: str, entry: Layer, share: float) -> list[Layer]:
+    """Return the layers of a target's definition, from lowest to highest precedence."""
+    return [
+        Layer({"machine_model": MODEL_DEFAULT}),
+        *base_layers(settings, source.prefix),
+        entry,
+        layer_at(source.places, "", {**source.options, "target_share": share}),
+        layer_at(settings.places, f"targets.{name}", settings.target_overrides.get(name, {})),
+    ]
 
 
 # --- the document -----------------------------------------------------------------------------------
@@ -225,7 +251,8 @@ class _PipeReader:
         if self.add_faults(name, section):
             self.left_out.append(name)
             return None
-        values, places = stack(self.layers(name, section, total))
+        share = self.source.target_share * _share(section) / total if total else 0.0
+        values, places = stack(_layers(self.source, self.settings, name, self.own_layer(section), share))
         target, contradictions = build_target(
             name, values, places, self.place, may_run_processes=self.settings.may_run_processes
         )
@@ -248,18 +275,6 @@ class _PipeReader:
             image_pipe=self.source.prefix if "root_image" in own else "",
             from_outside=frozenset() if may_use_local_addresses(self.source, self.settings) else own,
         )
-
-    def layers(self, name: str, section: ParsedTable, total: float) -> list[Layer]:
-        """Return the layers of a target's definition, from lowest to highest precedence."""
-        share = self.source.target_share * _share(section) / total if total else 0.0
-        override = self.settings.target_overrides.get(name, {})
-        return [
-            Layer({"machine_model": MODEL_DEFAULT}),
-            *base_layers(self.settings, self.source.prefix),
-            self.own_layer(section),
-            layer_at(self.source.places, "", {**self.source.options, "target_share": share}),
-            layer_at(self.settings.places, f"targets.{name}", override),
-        ]
 
     def own_layer(self, section: ParsedTable) -> Layer:
         """Return the layer of the entry itself. As in Vac, it cannot get more disk than the host provides."""

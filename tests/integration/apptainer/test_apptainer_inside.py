@@ -1,13 +1,20 @@
 """Pilots start their payloads with Apptainer: a machine of any kind can, where its site allows it."""
 
+import asyncio
+import io
 import subprocess
+import tarfile
 
 import pytest
+from msgspec.structs import replace
 
+from tests.builders import make_settings
 from tests.integration.docker.conftest import put_image
 from tests.integration.docker.docker_site import Site as DockerSite
 from tests.integration.docker.docker_site import socket_of_engine
 from tests.integration.process.process_site import Site, busybox_image
+from tools.engine import TINY_IMAGE, tiny_archive
+from vacnet.cli.checks.isolation import check_isolation
 
 pytestmark = pytest.mark.engine("apptainer")
 
@@ -61,3 +68,34 @@ async def test_a_docker_container_starts_one_only_where_that_is_allowed(root, im
             assert ((await site.run(spec)).exit_code == 0) is allowed, site.console(spec)
     finally:
         await site.close()
+
+
+def _image_of_user(api, user):
+    """Return a tiny image that runs as a user, and has the `FILES` that only root could create."""
+    archive = io.BytesIO(tiny_archive())
+    with tarfile.open(fileobj=archive, mode="a", dereference=True) as files:
+        for name in ("passwd", "group", "localtime"):
+            files.add(f"/etc/{name}")
+    api.import_image_from_data(archive.getvalue(), TINY_IMAGE, f"user-{user}", [f"USER {user}"])
+    return f"{TINY_IMAGE}:user-{user}"
+
+
+@pytest.mark.slow
+@pytest.mark.engine("docker")
+@pytest.mark.parametrize(("user", "is_open"), [("0", True), ("65534", False)])
+async def test_config_check_warns_exactly_where_proc_sys_is_writable(root, image, user, is_open):
+    socket = socket_of_engine()
+    site = DockerSite(root, socket, "")
+    try:
+        site.image = _image_of_user(site.api, user)
+        # Opening the file changes no value.
+        payload = f"(: >>/proc/sys/vm/swappiness) && echo writable\n{_inside(image)}"
+        spec = site.spec(payload, mounts=(*HOST, str(image.parent)), allow_containers=True)
+        await site.run(spec)
+        lines = site.console(spec).splitlines()
+    finally:
+        await site.close()
+    assert ("writable" in lines, lines[-1]) == (is_open, "from inside")
+    settings = replace(make_settings(), docker=site.settings, targets=(spec.target,))
+    problems = await asyncio.to_thread(list, check_isolation(settings))
+    assert [one.code for one in problems] == ["containers.root-of-host"] * is_open

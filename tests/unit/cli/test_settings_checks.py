@@ -20,6 +20,8 @@ from vacnet.config.show import NEEDS_RESTART
 from vacnet.exits import Exit
 
 PROCESS = '[runtimes.process]\nprocess_user = "nobody"\n'
+OF_THIS_HOST = {"sandbox.missing", "process-user.engine-socket"}
+"""These depend on where the tests run; `test_isolation_checks.py` covers them."""
 
 
 @pytest.fixture
@@ -33,7 +35,7 @@ def check(vacnet, tmp_path):
         (directory / "conf.d/more.toml").write_text(lines)
         done = vacnet("config", "check", "--config", directory, "--json")
         assert exit_code in {None, done.returncode}
-        return json.loads(done.stdout)["problems"]
+        return [one for one in json.loads(done.stdout)["problems"] if one["code"] not in OF_THIS_HOST]
 
     return run
 

@@ -125,7 +125,7 @@ async def test_without_user_namespaces_the_setting_that_forbids_them_is_named(mo
     monkeypatch.setattr(driver.shutil, "which", lambda name: name)
     monkeypatch.setattr(driver, "try_command", fail)
     monkeypatch.setattr(
-        driver.processes, "text", lambda path: kernel.get(path.removeprefix("/proc/sys/"), "")
+        "vacnet.drivers.process.processes.text", lambda path: kernel.get(path.removeprefix("/proc/sys/"), "")
     )
     with wording.raises(UnavailableError, "apptainer.no-namespaces"):
         await driver.find_program(None)

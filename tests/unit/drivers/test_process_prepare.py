@@ -198,6 +198,6 @@ def test_a_root_factory_needs_an_unprivileged_user(monkeypatch, name, code):
 
 
 def test_missing_cgroups_and_sandbox_are_problems(tmp_path):
-    found = Capabilities(None, (), "", "there is no bwrap", tmp_path)
+    found = Capabilities(None, (), "", prepare.NOT_INSTALLED, tmp_path)
     assert [problem.code for problem in found.describe()[1:]] == ["cgroup.missing", "sandbox.missing"]
     wording.check(found.describe())

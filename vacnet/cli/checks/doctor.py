@@ -21,7 +21,7 @@ from vacnet.cli.hosts.relay import DOCTOR
 from vacnet.cli.load_config import LoadedConfig, default_settings, load_config
 from vacnet.cli.output import WaitingLine, client_for, print_table
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.model import Settings
+from vacnet.config.model import Model, Settings
 from vacnet.console import health as console_health
 from vacnet.console.doctor import Diagnosis, doctor_view, good, warning
 from vacnet.console.health import Finding, Thresholds
@@ -114,6 +114,8 @@ def _factories_in_space(settings: Settings, options: FactoryOptions) -> set[str]
 def _check_settings(loaded: LoadedConfig, on_host: Sequence[FileProblem]) -> Iterator[Finding]:
     # Ports and the key file's mode have their own checks.
     skipped = {"space.listen", "space.key_file"} if loaded.keys else {"space.listen"}
+    if loaded.draft and any(target.machine_model is Model.PROCESS for target in loaded.draft.targets):
+        skipped.add("runtimes.process.sandbox")  # `check_processes` reports it
     problems = (*loaded.problems, *(problem for problem in on_host if problem.key not in skipped))
     for problem in problems:
         where = f"{problem.place}: {problem.key}" if problem.key else str(problem.place)

@@ -21,6 +21,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.api.conditions import Status
+from vacnet.cli.checks.isolation import is_other_users_factory
 from vacnet.config.model import Model, Settings
 from vacnet.config.sections import ProcessSettings
 from vacnet.console.doctor import bad, good, warning
@@ -386,8 +387,7 @@ def check_processes(settings: Settings) -> Iterator[Finding]:
     if not targets:
         return
     state = Path(settings.state_directory)
-    # The permissions of another user say nothing about those of the factory.
-    if exists(state) and state.stat().st_uid != os.geteuid():
+    if is_other_users_factory(settings):
         text = "process machines were not checked: the factory runs as another user"
         yield warning("process.other-user", text, "run `vacnet doctor` as that user")
         return

@@ -13,9 +13,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
-from msgspec.structs import replace
-
 from vacnet.accounting.spool import check_benchmark
+from vacnet.cli.checks.isolation import check_isolation
 from vacnet.cli.checks.project import project_problems
 from vacnet.cli.load_config import LoadedConfig
 from vacnet.cli.remote import resolve_peer
@@ -37,7 +36,7 @@ from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.openstack.images import PROJECT_IMAGE
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import check_mounts
-from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles
+from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles, with_effect
 from vacnet.factory.settings import MORE_FILES, factory_resources
 from vacnet.fetch import http, image_checks, x509_proxy
 from vacnet.fetch.commands import NO_SHELL, why_not_runnable
@@ -72,13 +71,6 @@ def _at_target(target: Target, option: str, problem: Problem) -> FileProblem:
     place = target.places.get(option) or target.places.get(option.partition(".")[0])
     key = f"targets.{target.name}.{option}" if option else f"targets.{target.name}"
     return FileProblem.at(place or _parse_place(target.origin), key, problem, fatal=False)
-
-
-def _with_effect(problem: Problem, effect: str) -> Problem:
-    """Add what happens until the problem is fixed, after its remedy."""
-    return replace(
-        problem, remedy="; ".join(filter(None, (problem.remedy, f"until this is fixed, {effect}")))
-    )
 
 
 _NO_START = "this target's machines will not start here"
@@ -133,7 +125,7 @@ def _advertised_address(settings: Settings) -> Iterator[FileProblem]:
         remedy = "correct /etc/hosts, or write an IP address"
         problem = Problem("advertise.loopback", f"on this host it means {found[0][0]}", remedy)
     if problem:
-        problem = _with_effect(problem, "others send to where this factory's datagrams come from")
+        problem = with_effect(problem, "others send to where this factory's datagrams come from")
         yield at_setting(settings, "space.advertise", problem.about(f"{host} is no address for other hosts"))
 
 
@@ -148,7 +140,7 @@ def _process_users(settings: Settings) -> Iterator[FileProblem]:
         yield at_setting(settings, "runtimes.process.process_user", problem)
     for target in targets:
         if target.process_user and (problem := _check_user(target.process_user, is_own=True)):
-            yield _at_target(target, "process_user", _with_effect(problem, _NO_START))
+            yield _at_target(target, "process_user", with_effect(problem, _NO_START))
 
 
 def _check_user(name: str, *, is_own: bool = False) -> Problem | None:
@@ -226,7 +218,7 @@ def _check_pipes(settings: Settings) -> Iterator[FileProblem]:
         pipe = _read_local_pipe(source, settings)
         if pipe.error:
             place = source.places.get("vacuum_pipe_url", source.place)
-            problem = _with_effect(pipe.error, "the factory keeps the targets it last got from this pipe")
+            problem = with_effect(pipe.error, "the factory keeps the targets it last got from this pipe")
             yield FileProblem.at(place, f"pipes.{source.prefix}", problem, fatal=False)
         yield from pipe.quarantined
         yield from _check_sources(pipe.targets)
@@ -273,7 +265,7 @@ def _check_health_command(settings: Settings) -> Iterator[FileProblem]:
 
 def _check_command(line: str, effect: str) -> Problem | None:
     problem = why_not_runnable(line) if line else None
-    return _with_effect(problem, effect) if problem and problem.code != NO_SHELL else problem
+    return with_effect(problem, effect) if problem and problem.code != NO_SHELL else problem
 
 
 def _check_queues(targets: list[Target]) -> Iterator[FileProblem]:
@@ -282,7 +274,7 @@ def _check_queues(targets: list[Target]) -> Iterator[FileProblem]:
             await JobCounter().count(target.work_command)
         except UnavailableError as error:
             effect = "another host asks the queue, or machines look for work"
-            return _at_target(target, "work_command", _with_effect(error.problem, effect))
+            return _at_target(target, "work_command", with_effect(error.problem, effect))
         return None
 
     yield from filter(None, _gather(map(check, targets)))
@@ -293,20 +285,7 @@ def _check_credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
     source = CredentialSource(HangSafeReader())
     for target, found in zip(targets, _gather(map(source.check, targets)), strict=True):
         if problem := found.error:
-            yield _at_target(target, found.option, _with_effect(problem, _NO_START))
-
-
-def _check_sandbox(settings: Settings) -> Iterator[FileProblem]:
-    """Check that sandboxes can hide the state directory."""
-    processes = _targets_with(settings, Model.PROCESS)
-    for process in dict.fromkeys(target.process_settings(settings.process) for target in processes):
-        try:
-            asyncio.run(prepare.find_capabilities(process, Path(settings.state_directory)))
-        except UnavailableError as error:
-            if error.problem.code == "sandbox.cannot-list":
-                problem = _with_effect(error.problem, "process machines will not start here")
-                yield at_setting(settings, "state_directory", problem)
-                return
+            yield _at_target(target, found.option, with_effect(problem, _NO_START))
 
 
 def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
@@ -332,7 +311,7 @@ def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
 
     for target, problem in zip(targets, _gather(map(check, targets)), strict=True):
         if problem:
-            yield _at_target(target, "mounts", _with_effect(problem, _NO_START))
+            yield _at_target(target, "mounts", with_effect(problem, _NO_START))
 
 
 def _check_mount_points(target: Target) -> Problem | None:
@@ -466,7 +445,7 @@ def _metadata_files(settings: Settings) -> Iterator[FileProblem]:
             if name:
                 read_file(Path(name), SITE_BYTES_MAX)
         except UnavailableError as error:
-            problem = _with_effect(error.problem.about(name), "virtual machines will not get this file")
+            problem = with_effect(error.problem.about(name), "virtual machines will not get this file")
             yield at_setting(settings, f"metadata.{key}", problem)
 
 
@@ -487,7 +466,7 @@ _HOST_CHECKS: _Checks = (
     _check_targets,
     _check_pinning,
     _check_health_command,
-    _check_sandbox,
+    check_isolation,
     _check_mounts,
     _check_apptainer,
     _check_docker,

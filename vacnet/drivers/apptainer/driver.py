@@ -29,7 +29,6 @@ from vacnet.drivers.apptainer.images import ApptainerImages, FindFile, tmpdir
 from vacnet.drivers.base import SYSTEM_PATH, payload_variables, shorten
 from vacnet.drivers.docker.create import GPUS_LABEL
 from vacnet.drivers.host import CVMFS, FUSE, GpuAllocator, check_cvmfs_in_time, gpu_options, host_directories
-from vacnet.drivers.process import processes
 from vacnet.drivers.process.driver import ProcessDriver
 from vacnet.drivers.process.limits import SCRATCH, TMP, UNPACKED
 from vacnet.drivers.process.plan import EngineFolder, User
@@ -41,6 +40,7 @@ from vacnet.drivers.process.prepare import (
     try_command,
     user_variables,
 )
+from vacnet.drivers.process.sandbox import namespace_remedy
 from vacnet.machines.driver import MachineStatus, UnavailableError
 from vacnet.machines.spec import (
     CONSOLE,
@@ -153,7 +153,7 @@ async def find_program(user: User | None) -> str:
         raise UnavailableError("apptainer.not-installed", "Apptainer is not installed on this host", remedy)
     if why := await _why_no_namespaces(program, user):
         text = f"Apptainer needs user namespaces, but this host does not allow them ({why})"
-        raise UnavailableError("apptainer.no-namespaces", text, _namespace_remedy())
+        raise UnavailableError("apptainer.no-namespaces", text, namespace_remedy(_ADD_PROFILE))
     return program
 
 
@@ -174,34 +174,12 @@ async def _why_no_namespaces(program: str, user: User | None) -> str:
     return "" if _HAS_NAMESPACES in stderr else shorten(stderr)
 
 
-_NAMESPACE_SETTINGS = (
-    ("user.max_user_namespaces", "0", "15000"),
-    ("kernel.unprivileged_userns_clone", "0", "1"),  # Debian
-)
-"""Kernel settings, each with the value that forbids user namespaces and one that allows them."""
-_APPARMOR = "/proc/sys/kernel/apparmor_restrict_unprivileged_userns"
 _HAS_NAMESPACES = "container creation failed"
 """Apptainer's error for an unusable image. It means that creating the namespaces has worked."""
-
-
-def _namespace_remedy() -> str:
-    wrong = [
-        f"{name}={good}"
-        for name, bad, good in _NAMESPACE_SETTINGS
-        if processes.text(f"/proc/sys/{name.replace('.', '/')}").strip() == bad
-    ]
-    if wrong:
-        return f"run `sysctl -w {' '.join(wrong)}`, and add each setting to a file in /etc/sysctl.d"
-    if processes.text(_APPARMOR).strip() == "1":
-        return (
-            "AppArmor allows them only to programs that have a profile: install `apptainer_*.deb` from "
-            "Apptainer's GitHub releases, which contains one, or add /etc/apparmor.d/apptainer (see "
-            "Apptainer's INSTALL.md)"
-        )
-    return (
-        "if the factory runs in a container, allow them in its security profile; if not, check "
-        "RestrictNamespaces in the factory's systemd unit, or leave Apptainer targets to other hosts"
-    )
+_ADD_PROFILE = (
+    "install `apptainer_*.deb` from Apptainer's GitHub releases, which contains one, or add "
+    "/etc/apparmor.d/apptainer (see Apptainer's INSTALL.md)"
+)
 
 
 def build_command(spec: Spec, program: str, image: Path, gpus: str = "", user_name: str = "") -> Command:

@@ -293,7 +293,10 @@ def seccomp_profile() -> str:
 
 
 def _containers_inside(plan: ContainerPlan) -> Iterator[ContainerOption]:
-    """Yield the minimum that Apptainer needs inside: name spaces, mounts, an unmasked /proc and FUSE."""
+    """Yield the minimum that Apptainer needs inside: name spaces, mounts, an unmasked /proc and FUSE.
+
+    /proc/sys cannot stay read-only: the kernel would refuse the new /proc of `apptainer exec --pid`.
+    """
     file = f"seccomp={plan.spec.directory / SECCOMP}"
     profile = file if plan.podman else f"seccomp={seccomp_profile()}"
     yield _host_config_option(["--security-opt", file], SecurityOpt=[profile])

@@ -31,11 +31,14 @@ from vacnet.drivers.process.limits import SCRATCH, TMP, UNPACKED, WRITABLE
 from vacnet.drivers.process.plan import Plan, User
 from vacnet.drivers.process.sandbox import (
     NAME_SPACES,
+    NOT_INSTALLED,
     TURNED_OFF,
     check_mounts,
     check_own_token,
     find_unlistable,
+    missing_sandbox,
     sandbox_arguments,
+    sandbox_remedy,
 )
 from vacnet.machines.directory import remove
 from vacnet.machines.driver import StartFailedError, UnavailableError
@@ -78,11 +81,10 @@ class Capabilities(msgspec.Struct, frozen=True):
             "no cgroup is writable, so machines can exceed their share of the processors (at low priority), "
             "and memory limits rely on periodic checks",
         )
-        no_sandbox = Problem("sandbox.missing", f"no sandbox: {self.no_sandbox_reason}")
         return (
             f"user: {self.user_name}" if self.user else "user: the factory's own",
             f"limited by cgroups: {', '.join(self.limited)}" if self.limited else no_cgroup,
-            f"sandbox: {self.bwrap}" if self.bwrap else no_sandbox,
+            f"sandbox: {self.bwrap}" if self.bwrap else missing_sandbox(self.no_sandbox_reason),
         )
 
 
@@ -98,7 +100,8 @@ async def find_capabilities(settings: ProcessSettings, state_directory: Path) ->
         reason = await _try_sandbox(user)
     if reason and settings.sandbox == "bwrap":
         text = f"sandbox is 'bwrap', but {reason}"
-        raise UnavailableError("sandbox.required", text, "fix this, or set sandbox to 'auto' or 'none'")
+        remedy = f"{sandbox_remedy(reason)}, or set sandbox to 'auto' or 'none'"
+        raise UnavailableError("sandbox.required", text, remedy)
     bwrap = "" if reason else shutil.which("bwrap") or ""
     trees = await asyncio.to_thread(limits.cgroup_trees)
     found = Capabilities(user, trees, bwrap, reason, state_directory, _name_of(user))
@@ -223,7 +226,7 @@ async def _try_sandbox(user: User | None) -> str:
     """Try bwrap as the payload's user. Return an empty string, or why it cannot be used."""
     bwrap = shutil.which("bwrap")
     if bwrap is None:
-        return "bwrap is not installed (package bubblewrap)"
+        return NOT_INSTALLED
     arguments = [*NAME_SPACES, "--ro-bind", "/", "/", "--dev", "/dev", "--proc", "/proc", "--tmpfs", "/tmp"]  # noqa: S108 (the sandbox's own)
     return await try_command([bwrap, *arguments, "--", _true()], user)
 

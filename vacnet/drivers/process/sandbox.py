@@ -9,11 +9,13 @@ from pathlib import Path
 
 from vacnet.config.model import Target
 from vacnet.drivers.host import FUSE, host_directories, permits
+from vacnet.drivers.process import processes
 from vacnet.drivers.process.limits import TMP, WRITABLE
 from vacnet.drivers.process.plan import User
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import CREDENTIALS, JOBFEATURES, MACHINEFEATURES, USER_DATA, Spec
 from vacnet.paths import exists, is_dir
+from vacnet.problems import Problem
 
 NAME_SPACES = ("--unshare-pid", "--unshare-ipc", "--unshare-uts")
 """Payloads share the host's network, because they fetch their work through it."""
@@ -21,6 +23,46 @@ READABLE = (MACHINEFEATURES, JOBFEATURES, USER_DATA, CREDENTIALS)
 HIDDEN = ("/home", "/root", "/run/vacnet", "/var/lib/vacnet")
 """Directories with other people's files, and the usual directories of factories."""
 TURNED_OFF = "sandbox is 'none'"
+NOT_INSTALLED = "bwrap is not installed (package bubblewrap)"
+
+_NAMESPACE_SETTINGS = (
+    ("user.max_user_namespaces", "0", "15000"),
+    ("kernel.unprivileged_userns_clone", "0", "1"),  # Debian
+)
+"""Kernel settings, each with the value that forbids user namespaces and one that allows them."""
+_APPARMOR = "/proc/sys/kernel/apparmor_restrict_unprivileged_userns"
+_ADD_PROFILE = (
+    "as root, run `vacnet files bwrap.apparmor >/etc/apparmor.d/vacnet-bwrap` and "
+    "`apparmor_parser -r /etc/apparmor.d/vacnet-bwrap`"
+)
+
+
+def namespace_remedy(add_profile: str) -> str:
+    """Say how to allow user namespaces here; `add_profile` is how a program gets its AppArmor profile."""
+    wrong = [
+        f"{name}={good}"
+        for name, bad, good in _NAMESPACE_SETTINGS
+        if processes.text(f"/proc/sys/{name.replace('.', '/')}").strip() == bad
+    ]
+    if wrong:
+        return f"run `sysctl -w {' '.join(wrong)}`, and add each setting to a file in /etc/sysctl.d"
+    if processes.text(_APPARMOR).strip() == "1":
+        return f"AppArmor allows user namespaces only to programs that have a profile: {add_profile}"
+    return (
+        "if the factory runs in a container, allow user namespaces in its security profile; if not, check "
+        "RestrictNamespaces in the factory's systemd unit"
+    )
+
+
+def sandbox_remedy(reason: str) -> str:
+    """Say how to get bwrap to work."""
+    return "install it" if reason == NOT_INSTALLED else namespace_remedy(_ADD_PROFILE)
+
+
+def missing_sandbox(reason: str) -> Problem:
+    """Say why machines run without a sandbox, and how to get one."""
+    remedy = "" if reason == TURNED_OFF else f"{sandbox_remedy(reason)}, then restart the factory"
+    return Problem("sandbox.missing", f"no sandbox: {reason}", remedy)
 
 
 def check_own_token(spec: Spec, no_sandbox_reason: str) -> None:
