@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import os
 import socket
 import subprocess
 import threading
@@ -80,8 +79,8 @@ def dns(monkeypatch):
 
 @pytest.fixture
 def own_network():
-    if os.geteuid():
-        leave_out("namespaces", "a network of the tests' own takes root")
+    if subprocess.run(["unshare", "--net", "ip", "link"], capture_output=True, check=False).returncode:
+        leave_out("namespaces", "a network of the tests' own takes root and iproute2")
     with only_loopback():
         for address in (OUTSIDE, MIRROR, LINK_LOCAL):
             subprocess.run(["ip", "address", "add", f"{address}/32", "dev", "lo"], check=True)
