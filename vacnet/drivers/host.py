@@ -13,6 +13,7 @@ asks QEMU, which only checks that ``/dev/kvm`` responds. On some clouds the devi
 processor offers no nested virtualisation, and guests then hang for ever. So we check the processor's flags,
 and whether QEMU's user can open the device. If libvirt can open it but QEMU's user cannot, libvirt queries
 QEMU again at each start, which takes most of a minute. So this is reported even if nobody wants KVM.
+If libvirt says that there is no KVM, we believe it, because it would refuse to define such a domain.
 
 Sources: proc(5), "/proc/pid/mountinfo"; mount_namespaces(7) for `shared` and `master`; the CernVM-FS
 documentation, "Bind mount from the host"; libvirt, "Driver capabilities XML format": `baselabel` of the
@@ -23,7 +24,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import grp
 import os
 import pwd
 import re
@@ -340,13 +340,24 @@ class Virtualization(msgspec.Struct, frozen=True, kw_only=True):
     """/dev/kvm exists."""
     opens_device: bool
     """QEMU's user can open /dev/kvm."""
+    is_offered: bool = True
+    """libvirt accepts domains of type `kvm`."""
 
     @property
     def kvm_problem(self) -> Problem | None:
         """Why virtual machines cannot use KVM."""
         if missing := self.missing_kvm:
             return replace(missing, text=f"KVM is not available, because {missing.text}")
-        return self.closed_device and self.closed_device.about("KVM is not available")
+        if self.closed_device:
+            return self.closed_device.about("KVM is not available")
+        if self.is_offered:
+            return None
+        join = "add the factory's user to the kvm group (`usermod -aG kvm USER`) and restart its libvirt"
+        return Problem(
+            "kvm.not-offered",
+            "KVM is not available, because libvirt found that QEMU cannot use /dev/kvm",
+            "run `virt-host-validate qemu` to see why" if self.user else join,
+        )
 
     @property
     def missing_kvm(self) -> Problem | None:
@@ -384,17 +395,16 @@ class Virtualization(msgspec.Struct, frozen=True, kw_only=True):
         return QEMU if self.kvm_problem else KVM
 
 
-def inspect_virtualization(connection: Connection) -> Virtualization:
+def inspect_virtualization(connection: Connection, root: Path = Path("/")) -> Virtualization:
     """Find out from libvirt and the host how virtual machines can run here. This call blocks."""
-    uid, gid = parse_qemu_owner(connection.getCapabilities()) or (None, None)
-    user = ""
-    if uid is not None:
-        user = str(uid)
-        with suppress(KeyError):
-            user = pwd.getpwuid(uid).pw_name
+    capabilities = connection.getCapabilities()
+    owner = parse_qemu_owner(capabilities)
+    user, groups = _name_and_groups(*owner) if owner else ("", frozenset[int]())
     number = connection.getLibVersion()
     version = f"{number // 10**6}.{number // 1000 % 1000}.{number % 1000}"
-    return inspect_kvm(uid, _group_ids(user, gid), user, version=version)
+    found = inspect_kvm(owner[0] if owner else None, groups, user, root, version)
+    offer = ET.fromstring(capabilities).find("guest/arch[@name='x86_64']/domain[@type='kvm']")  # noqa: S314 (libvirt's own)
+    return replace(found, is_offered=offer is not None)
 
 
 def parse_qemu_owner(capabilities: str) -> tuple[int, int] | None:
@@ -406,11 +416,16 @@ def parse_qemu_owner(capabilities: str) -> tuple[int, int] | None:
     return None
 
 
-def _group_ids(user: str, gid: int | None) -> frozenset[int]:
-    own = set() if gid is None else {gid}
-    with suppress(KeyError):
-        own |= {group.gr_gid for group in grp.getgrall() if user in group.gr_mem}
-    return frozenset(own)
+def _name_and_groups(uid: int, gid: int) -> tuple[str, frozenset[int]]:
+    """Return the name of QEMU's user, and the groups that libvirt gives it (see its `virGetGroupList`).
+
+    They include the user's primary group, which on Debian is `kvm` and not `gid`.
+    """
+    try:
+        user = pwd.getpwuid(uid)
+    except KeyError:
+        return str(uid), frozenset({gid})
+    return user.pw_name, frozenset({gid, *os.getgrouplist(user.pw_name, user.pw_gid)})
 
 
 def inspect_kvm(

@@ -1,9 +1,11 @@
 """What a host has for machines: mounts, GPUs, and KVM, where there is any."""
 
 import os
+import pwd
 import threading
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -179,6 +181,29 @@ def test_qemus_user_is_what_libvirt_gives_files_to():
     )
     assert host.parse_qemu_owner(told) == (64055, 109)
     assert host.parse_qemu_owner("<capabilities/>") is None
+
+
+def libvirt_with(owner, *types):
+    """Return a connection to a libvirt that offers these types of domain. A session has no `owner`."""
+    model = f"<secmodel><model>dac</model><baselabel>{owner}</baselabel></secmodel>" if owner else ""
+    domains = "".join(f"<domain type='{one}'/>" for one in types)
+    guest = f"<guest><arch name='x86_64'>{domains}</arch></guest>"
+    capabilities = f"<capabilities><host>{model}</host>{guest}</capabilities>"
+    return SimpleNamespace(getCapabilities=lambda: capabilities, getLibVersion=lambda: 9_000_000)
+
+
+@pytest.mark.parametrize(("primary", "chosen"), [(os.getgid(), "kvm"), (64055, "qemu")], ids=["kvm", "other"])
+def test_kvm_is_used_if_it_belongs_to_the_primary_group_of_qemus_user(tmp_path, monkeypatch, primary, chosen):
+    monkeypatch.setattr(pwd, "getpwuid", lambda _: SimpleNamespace(pw_name="in-no-group", pw_gid=primary))
+    libvirt, root = libvirt_with("+64055:+64055", "qemu", "kvm"), root_with(tmp_path, INTEL, 0o660)
+    assert host.inspect_virtualization(libvirt, root).domain_type("auto") == chosen
+
+
+@pytest.mark.parametrize("owner", ["", "+0:+0"])
+def test_machines_are_emulated_if_libvirt_would_refuse_kvm(tmp_path, owner):
+    found = host.inspect_virtualization(libvirt_with(owner, "qemu"), root_with(tmp_path, INTEL, 0o660))
+    assert (found.domain_type("auto"), found.kvm_problem.code) == ("qemu", "kvm.not-offered")
+    wording.check(found.kvm_problem)
 
 
 async def test_a_repository_that_hangs_holds_up_no_other(tmp_path, monkeypatch):

@@ -50,9 +50,14 @@ def test_directories_of_the_host_are_offered_by_their_paths_inside_and_take_shar
     assert parsed(domain_xml(plan_of(Model.VM))).find("memoryBacking") is None
 
 
-def test_emulation_has_no_processor_of_the_host():
+def test_an_emulated_processor_has_all_features_that_qemu_knows():
     emulated = parsed(domain_xml(plan_of(Model.VM, domain_type="qemu")))
-    assert (emulated.get("type"), emulated.find("cpu")) == ("qemu", None)
+    assert (emulated.get("type"), emulated.find("cpu").get("mode")) == ("qemu", "maximum")
+
+
+def test_a_machine_has_a_graphics_card_for_grub_but_no_port_that_shows_it():
+    devices = parsed(domain_xml(plan_of(Model.VM))).find("devices")
+    assert (devices.find("video/model").get("type"), devices.find("graphics")) == ("vga", None)
 
 
 def test_a_root_device_that_is_not_virtio_is_on_ide():

@@ -166,8 +166,8 @@ def _add_behaviour(top: ET.Element, plan: DomainPlan) -> None:
     features = _add(top, "features")
     for name in ("acpi", "apic", "pae"):
         _add(features, name)
-    if plan.domain_type == "kvm":
-        _add(top, "cpu", mode="host-passthrough")
+    # QEMU's default processor lacks x86-64-v2, which Enterprise Linux 9 needs.
+    _add(top, "cpu", mode="host-passthrough" if plan.domain_type == "kvm" else "maximum")
     _add(top, "clock", offset="utc")
     _add(top, "on_poweroff", "destroy")
     _add(top, "on_reboot", "destroy")
@@ -187,6 +187,8 @@ def _add_devices(devices: ET.Element, plan: DomainPlan) -> None:
     _add(serial, "log", file=str(plan.spec.directory / CONSOLE), append="on")
     _add(serial, "target", port="0")
     _add(_add(devices, "rng", model="virtio"), "backend", "/dev/urandom", model="random")
+    # Nobody sees the screen, but without one the GRUB of Debian 13's images never starts the kernel.
+    _add(_add(devices, "video"), "model", type="vga")
     _add(devices, "memballoon", model="none")
     _add(devices, "panic", model="isa")
 
