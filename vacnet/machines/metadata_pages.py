@@ -39,6 +39,7 @@ from vacnet.machines.spec import (
     machine_paths,
     token_path,
 )
+from vacnet.machines.vendor_data import vendor_data
 from vacnet.paths import is_dir
 from vacnet.problems import Problem
 from vacnet.throttle import Throttle
@@ -92,8 +93,8 @@ class SiteMetadata(msgspec.Struct, frozen=True, kw_only=True):
 def read_site(vendor_data_file: str, root_public_key: str) -> SiteMetadata:
     """Read the site's files. If one is unreadable, a warning is logged and its content is left empty."""
     key = decode_text(_read_site_file(root_public_key), "replace").strip()
-    vendor_data = normalize_user_data(_read_site_file(vendor_data_file))
-    return SiteMetadata(vendor_data=vendor_data, public_key=key.splitlines()[0] if key else "")
+    defaults = normalize_user_data(_read_site_file(vendor_data_file))
+    return SiteMetadata(vendor_data=defaults, public_key=key.splitlines()[0] if key else "")
 
 
 def _read_site_file(name: str) -> bytes:
@@ -322,11 +323,16 @@ def _nocloud_network_config(machine: MachineMetadata) -> Response:
     return _yaml({"version": 2, "ethernets": {"net0": {"match": match, "dhcp4": True}}})
 
 
+def _nocloud_vendor_data(machine: MachineMetadata) -> Response:
+    site = machine.site()
+    return Response(OK, vendor_data(site.vendor_data, admits_root=bool(site.public_key)))
+
+
 NOCLOUD_FILES: Mapping[str, Callable[[MachineMetadata], Response]] = {
     "meta-data": _nocloud_meta_data,
     "network-config": _nocloud_network_config,
     "user-data": lambda machine: Response(OK, machine.user_data() or b"", YAML),  # NoCloud requires this file
-    "vendor-data": lambda machine: Response(OK, machine.site().vendor_data, YAML),
+    "vendor-data": _nocloud_vendor_data,
 }
 
 

@@ -7,7 +7,6 @@ source there is. The service is on a host's network, cloud-init in a machine's, 
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -19,8 +18,9 @@ import pytest
 from tests.engines.cloud_init import VARIABLE, chroot_of
 from tests.integration.metadata.two_networks import HOST, Networks, two_networks
 from tests.unit.machines.metadata_samples import resident
-from vacnet.machines.directory import read_message, shows_proof
+from vacnet.machines.directory import shows_proof
 from vacnet.machines.metadata_pages import nocloud_serial
+from vacnet.machines.vendor_data import GLOBAL_ADDRESS
 
 pytestmark = pytest.mark.engine("cloud-init")
 
@@ -46,10 +46,6 @@ SOURCES = {"Ec2": "", "OpenStack": "", "NoCloud": nocloud_serial("http://169.254
 """Source to what the kernel's line says of it: these hosts have no SMBIOS to say it by."""
 
 SHOWN = "cloud-init init && cat /run/cloud-init/instance-data.json /run/site 2>/dev/null; cloud-id"
-
-
-WHOLE_BOOT = "cloud-init init && cloud-init modules --mode config && cloud-init modules --mode final"
-PAGE = Path(__file__).parents[3] / "docs/virtual-machines.md"
 
 
 @contextmanager
@@ -96,12 +92,10 @@ def test_it_takes_its_user_data_and_what_it_puts_is_a_proof(tmp_path: Path, sour
     assert ("of the site" in ran.stdout) == (source != "Ec2"), "EC2 knows no vendor data"
 
 
-@pytest.mark.slow
-def test_the_user_data_of_the_page_of_images_does_what_it_says(tmp_path: Path) -> None:
-    user_data = PAGE.read_text().split("```yaml\n")[1].split("```")[0]
-    ran = run(tmp_path, "NoCloud", user_data, WHOLE_BOOT)
-    machine = resident(tmp_path).spec
-    assert shows_proof(machine), ran.stdout + ran.stderr
-    message = read_message(machine.directory / "joboutputs")
-    assert message is not None
-    assert re.fullmatch(rb"200 had -?[0-9]+ seconds left\n", message)
+@pytest.mark.parametrize(("scope", "mask"), [("link", 32), ("global", 16)])
+def test_the_vendor_script_leaves_one_address_that_linux_can_masquerade_with(scope: str, mask: int) -> None:
+    lease = f"ip address flush dev v-machine; ip address add 169.254.169.7/16 scope {scope} dev v-machine"
+    script = f"{lease}\n{GLOBAL_ADDRESS.decode()}\nip -4 -brief address show scope global"
+    with two_networks() as networks:
+        shown = subprocess.check_output(networks.in_machine(["sh", "-ec", script]), text=True)
+    assert shown.split()[2:] == [f"169.254.169.7/{mask}"]

@@ -6,10 +6,15 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from tests.unit.machines.metadata_samples import SITE, USER_DATA, resident
-from vacnet.machines.metadata_pages import SEED_FILES_MAX, MachineMetadata, iso_image, seed_disk
+from vacnet.machines.metadata_pages import (
+    NOCLOUD_FILES,
+    SEED_FILES_MAX,
+    MachineMetadata,
+    iso_image,
+    seed_disk,
+)
 
 JOLIET = "-J"
 
@@ -45,19 +50,20 @@ def test_its_files_are_those_of_the_service(seed: str, told: MachineMetadata) ->
         *(b"/METADATA.;1", b"/NETWORKC.;1", b"/USERDATA.;1", b"/VENDORDA.;1")
     ]
     assert said("isoinfo", JOLIET, "-x", "/user-data;1", "-i", seed) == USER_DATA
-    assert said("isoinfo", JOLIET, "-x", "/vendor-data;1", "-i", seed) == SITE.vendor_data
+    assert (
+        said("isoinfo", JOLIET, "-x", "/vendor-data;1", "-i", seed) == NOCLOUD_FILES["vendor-data"](told).body
+    )
     assert told.client.spec.uuid.encode() in said("isoinfo", JOLIET, "-x", "/meta-data;1", "-i", seed)
     assert told.client.mac.encode() in said("isoinfo", JOLIET, "-x", "/network-config;1", "-i", seed)
 
 
 @pytest.mark.engine("cloud-init")
-def test_long_and_empty_files_are_whole(tmp_path: Path, told: MachineMetadata) -> None:
-    long = bytes(range(256)) * 1000
-    (told.client.spec.directory / "user_data").write_bytes(long)
-    bare = replace(told, site=lambda: replace(SITE, vendor_data=b""))
-    disk = made(tmp_path, bare)
-    assert said("isoinfo", JOLIET, "-x", "/user-data;1", "-i", disk) == long
-    assert said("isoinfo", JOLIET, "-x", "/vendor-data;1", "-i", disk) == b""
+@pytest.mark.parametrize("repeats", [0, 1000])
+def test_long_and_empty_files_are_whole(tmp_path: Path, told: MachineMetadata, repeats: int) -> None:
+    body = bytes(range(256)) * repeats
+    (told.client.spec.directory / "user_data").write_bytes(body)
+    disk = made(tmp_path, told)
+    assert said("isoinfo", JOLIET, "-x", "/user-data;1", "-i", disk) == body
 
 
 def test_equal_files_make_equal_disks_and_too_many_none() -> None:

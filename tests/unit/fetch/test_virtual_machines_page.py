@@ -5,6 +5,8 @@ import re
 import subprocess
 from pathlib import Path
 
+import yaml
+
 from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.toml import SourceFile
 from vacnet.fetch.image_checks import AUTHORITIES
@@ -58,3 +60,15 @@ def test_a_last_word_outlasts_a_restart_of_the_factory(tmp_path):
     asked = (tmp_path / "curl.asked").read_text().splitlines()
     assert (len(asked), len(set(asked))) == (4, 1)
     assert "-T shutdown_message" in asked[0]
+
+
+def test_the_payload_is_stopped_before_the_network_and_then_leaves_a_message(tmp_path):
+    user_data = yaml.safe_load(PAGE.split("```yaml\n")[1].split("```")[0])
+    (payload,), (command,) = user_data["write_files"], user_data["runcmd"]
+    assert {"systemd-run", "After=network.target", payload["path"]} <= set(command.split())
+    for name, script in {"curl": 'cat "$5"', "sleep": "kill $PPID"}.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TMPDIR": str(tmp_path)}
+    uploaded = subprocess.check_output(["sh", "-c", payload["content"]], env=environment)
+    assert uploaded.startswith(b"100 ")

@@ -1,11 +1,14 @@
 """What a virtual machine is told over HTTP, page by page, in the forms of EC2, OpenStack, NoCloud and Vac."""
 
+import email
+import gzip
 import json
 import os
 
 import msgspec
 import pytest
 import structlog
+import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -18,6 +21,7 @@ from vacnet.machines.directory import write_deadline
 from vacnet.machines.driver import MetadataClient
 from vacnet.machines.metadata_pages import MachineMetadata, Response, SiteMetadata, read_site
 from vacnet.machines.metadata_router import TTL_HEADER, Request, SessionTokens, Upload, respond
+from vacnet.machines.vendor_data import GLOBAL_ADDRESS
 
 TOKENS = SessionTokens(b"secret of a test")
 PARTS = (
@@ -72,7 +76,6 @@ PAGES = {
     "/openstack/latest/user-data": USER_DATA,
     "/openstack/2013-10-17/meta-data/instance-id": UUID.encode(),
     "/user-data": USER_DATA,
-    "/vendor-data": SITE.vendor_data,
     "/machinefeatures/total_cpu": b"4",
     "/jobfeatures/job_id": UUID.encode(),
     "/jobfeatures/allocated_CPU": b"4",
@@ -97,6 +100,30 @@ def test_openstack_and_vac_tell_who_the_machine_is(told, path):
         "joboutputs": "http://169.254.169.253/joboutputs",
         "machinetype": "grid-prod",
     }
+
+
+def vendor_parts(told):
+    archive = email.message_from_bytes(ask(told, "/vendor-data").body)
+    return [part.get_payload(decode=True) for part in archive.get_payload()]
+
+
+def test_vendor_data_admits_root_and_names_the_machine_and_the_site_has_the_last_word(told):
+    ours, script, of_site = vendor_parts(told)
+    assert yaml.safe_load(ours) == {"disable_root": False, "manage_etc_hosts": "localhost"}
+    assert (script, of_site) == (GLOBAL_ADDRESS, SITE.vendor_data)
+
+
+def test_vendor_data_does_not_admit_root_without_a_key(told):
+    ours, _ = vendor_parts(MachineMetadata(told.client))
+    assert "disable_root" not in yaml.safe_load(ours)
+
+
+@pytest.mark.parametrize(
+    "body", [b"MIME-Version: 1.0\n\n", gzip.compress(b"#!/bin/sh")], ids=["mime", "gzip"]
+)
+def test_vendor_data_that_the_site_has_packed_is_served_unchanged(told, body):
+    machine = MachineMetadata(told.client, lambda: SiteMetadata(vendor_data=body))
+    assert ask(machine, "/vendor-data").body == body
 
 
 def test_the_site_s_defaults_are_vendor_data(told):
