@@ -75,7 +75,7 @@ WORDS: Mapping[str, str] = {
     "libvirt.kvm-unreadable": "QEMU's user may not open /dev/kvm; with what to do",
     "libvirt.lost-qemu-ended": "the QEMU of a machine that libvirt did not find again was ended",
     "libvirt.means": "libvirt's version, and whether KVM works",
-    "libvirt.network": "the factory's network or its dnsmasq was started or repaired, or machines reconnected",
+    "libvirt.network": "the factory's network or dnsmasq was started or repaired, or machines reconnected",
     "libvirt.resumed": "a virtual machine that was paused because the disk was full goes on",
     "libvirt.stuck": "a virtual machine cannot go on and is ended; with the reason",
     "libvirt.unmeasured": "virtual machines could not be measured now",

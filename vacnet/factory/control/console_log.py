@@ -22,7 +22,7 @@ POLL_SECONDS = 0.5
 LEFT_OUT = b"\n[vacnet: "
 """The beginning of the line that replaces the removed middle of a log."""
 _SCREEN_CODE = re.compile(rb"\x1b(?:\[[ -?]{0,32}[@-~]|\][ -~]{0,256}(?:\x07|\x1b\\)|[78Mc])")
-"""Matches codes that clear a screen, move its cursor or change its colours (ECMA-48, sections 5.4 and 5.6)."""
+"""Matches codes that clear a screen, move its cursor or change its colours (ECMA-48)."""
 _CODE_BEGUN = re.compile(rb"\x1b(?:\[[ -?]{0,32}|\][ -~]{0,256}\x1b?)?\Z")
 
 
