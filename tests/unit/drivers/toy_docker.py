@@ -10,7 +10,7 @@ import re
 import tempfile
 import threading
 from collections.abc import Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
@@ -67,6 +67,10 @@ class ToyDocker(ThreadingMixIn, UnixStreamServer):
 
 class _Request(BaseHTTPRequestHandler):
     server: ToyDocker
+
+    def handle(self):
+        with suppress(ConnectionError):  # a client that gave up has hung up
+            super().handle()
 
     def do_GET(self):
         self._answer()
