@@ -209,6 +209,7 @@ def files_that_call(pattern):
     return {
         str(path.relative_to(source))
         for path in source.rglob("*.py")
+        if pattern.search(path.read_text())
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Call) and pattern.search(ast.unparse(node))
     }

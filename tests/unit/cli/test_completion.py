@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 import time
+from functools import cache
 
 import pytest
 from cyclopts import App, Parameter
@@ -44,7 +45,7 @@ def _options(app):
 
 @pytest.fixture(scope="module", params=SHELLS)
 def script(request):
-    return request.param, APP.generate_completion(shell=request.param)
+    return request.param, _script(request.param)
 
 
 @pytest.mark.turns
@@ -161,6 +162,7 @@ def test_a_line_that_looks_like_a_request_is_text():
     assert "\\&'nor is this \\e one" in text
 
 
+@cache
 def _script(shell):
     return APP.generate_completion(shell=shell)
 

@@ -1,5 +1,6 @@
 """A fetcher with its cache in a temporary directory and a wall clock set by hand."""
 
+import os
 from functools import partial
 
 import pytest
@@ -13,6 +14,12 @@ def retry_pause(monkeypatch):
     set_seconds = partial(monkeypatch.setattr, "vacnet.fetch.fetcher.RETRY_PAUSE_SECONDS")
     set_seconds(0.0)
     return set_seconds
+
+
+@pytest.fixture(autouse=True)
+def no_public_authorities(monkeypatch):
+    """No server here needs them, and loading them takes longer than most tests do."""
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)
 
 
 @pytest.fixture

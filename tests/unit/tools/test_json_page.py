@@ -6,6 +6,7 @@ import json
 import socket
 import tempfile
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import msgspec
@@ -13,13 +14,13 @@ import pytest
 
 from tests.support.canned_factory import answering
 from tests.unit.cli import states
-from tools.pages.json_output import COMMANDS, SOURCES, json_page, parts_of
-from tools.pages.json_output import answers as documented
+from tools.pages.json_output import COMMANDS, SOURCES, answers, json_page, parts_of
 from vacnet.cli import run
 from vacnet.cli.app import build
 from vacnet.cli.completion import arguments, pages
 from vacnet.gossip.security import key_id
 
+documented = cache(answers)
 KEY, OTHER = bytes(range(32)), bytes(range(1, 33))
 KEY_ID = key_id(KEY).hex()
 OF_COMMAND = dict(COMMANDS)
