@@ -15,12 +15,14 @@ SEED ?= 1
 TILES ?=
 # make testbed TESTBED="partition 1,2 / 3,4,5"; without Docker here: TESTBED="up 5 --way spaces"
 TESTBED ?= up 5
-# make test TESTS=tests/unit/gossip
+# make test TESTS=tests/unit/gossip; make test-all SUBJECT="libvirt or cloud_init" (words in paths and names)
 TESTS ?= tests
-# Most tests wait for engines and factories most of their time: two workers would leave two cores idle.
-WORKERS ?= 4
-# make test-part PART=3
-PART ?= drawn
+SUBJECT ?=
+# make test-all RESUME=1 leaves out what passed when the same tests last ran
+RESUME ?=
+# Tests also wait, so two workers would leave two cores partly idle. Each worker takes seconds to start.
+test test-clock: WORKERS ?= 3
+test-medium test-all: WORKERS ?= 4
 # make test-clock CLOCK_TESTS=tests/unit/cli; simulations have a calendar of their own
 CLOCK_TESTS ?= tests/unit tests/fuzz
 # make test-newcomer CONDA_PYTHON=python=3.14; "python" is conda-forge's newest, and empty means Debian's
@@ -33,9 +35,12 @@ JSON ?=
 FUZZ ?=
 # Properties that hypothesis tries longer with make fuzz: round trips, and that merging has no order.
 LAWS := tests/unit/gossip/test_replication.py tests/unit/gossip/test_rows.py tests/unit/gossip/test_codec.py
+STYLE_TESTS := tests/test_tidy.py tests/test_words.py tests/test_names.py
+PYTEST = $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup -k "$(SUBJECT)"
+WITH_ENGINES := $(PYTHON_BIN) -m tests.engines run --
 
 .DEFAULT_GOAL := help
-.PHONY: help demo testbed test test-part test-all test-clock test-newcomer wording fuzz check bench deb rpm lock clean environment
+.PHONY: help demo testbed test test-medium test-all test-clock test-newcomer wording fuzz check bench deb rpm lock clean environment
 
 help: ## list these targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -48,23 +53,24 @@ testbed: ## five hypervisors on this machine, each with its own engine; TESTBED=
 	@tools/bootstrap run
 	@$(PYTHON_BIN) -m tools.testbed $(TESTBED)
 
-# In a new checkout all workers would compile the same tests; here one does, while the engines are installed.
-test: ## the tests (make check has those of style); ENGINES=install brings missing engines
+# In a new checkout, every worker would compile the same tests.
+test: ## the quick tests: three minutes at most, with no engine and no root
 	@tools/bootstrap dev
-	@[ -d tests/unit/gossip/__pycache__ ] || $(PYTHON_BIN) -m pytest --collect-only -q tests >/dev/null 2>&1 & \
-	$(PYTHON_BIN) -m tests.engines run -- $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup -m "not slow" --durations=20 --ignore=tests/test_tidy.py --ignore=tests/test_words.py --ignore=tests/test_names.py $(TESTS)
+	@[ -d tests/unit/gossip/__pycache__ ] || { echo "vacnet: compiling the tests (once)"; \
+		$(PYTHON_BIN) -m pytest --collect-only tests >/dev/null 2>&1 || true; }
+	@$(PYTEST) -q --tier quick $(addprefix --ignore=,$(STYLE_TESTS)) $(TESTS)
 
-test-part: ## some of the sixty parts of the slow tests: PART=3,4, or the six of this commit
+test-medium: ## longer tests and those with engines; ENGINES=install installs missing engines
 	@tools/bootstrap dev
-	@$(PYTHON_BIN) -m tests.engines run -- $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup --part $(PART) --durations=20 tests
+	@$(WITH_ENGINES) $(PYTEST) --tier medium --durations=10 $(TESTS)
 
-test-all: ## the same with the slow ones
+test-all: ## quick, medium and slow tests (hours); TESTS=FOLDER or SUBJECT=WORD selects, RESUME=1 continues
 	@tools/bootstrap dev
-	@$(PYTHON_BIN) -m tests.engines run -- $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup $(TESTS)
+	@$(WITH_ENGINES) $(PYTEST) $(if $(filter-out 0 no,$(RESUME)),--resume,--journal) $(TESTS)
 
-test-clock: ## tests without engines, run a year from now, in another time zone and language
+test-clock: ## the quick unit tests, run a year from now, in another time zone and language
 	@tools/bootstrap dev
-	@$(PYTHON_BIN) -m tests.elsewhere $(PYTHON_BIN) -m pytest -n 2 -m "not slow and not engine" $(CLOCK_TESTS)
+	@$(PYTHON_BIN) -m tests.elsewhere $(PYTEST) -q --tier quick $(CLOCK_TESTS)
 
 test-newcomer: ## the README's first commands, on a new Debian without engines, as an ordinary user (needs root)
 	@tools/bootstrap dev
@@ -87,7 +93,7 @@ check: ## style, types, layers, sizes and names
 	.venv/bin/ruff check .
 	.venv/bin/ruff format --check .
 	.venv/bin/lint-imports
-	$(PYTHON_BIN) -m pytest -q -p no:cacheprovider tests/test_tidy.py tests/test_words.py tests/test_names.py
+	$(PYTHON_BIN) -m pytest -q -p no:cacheprovider $(STYLE_TESTS)
 	.venv/bin/mypy
 
 bench: ## measure; BENCH="start-up decide": only these, BASE=COMMIT: as ratios to an older commit

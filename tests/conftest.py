@@ -1,4 +1,4 @@
-"""Engine markers: a test that needs an engine runs where it answers, and is named where it does not.
+"""How tests are selected, spread over workers and summed up.
 
 `@pytest.mark.engine("docker")` probes once per process. Where `CI` is set or with `ENGINES=install` a
 missing engine fails the test; elsewhere the test is left out, and the summary says how many for which
@@ -17,10 +17,11 @@ import structlog
 from hypothesis import HealthCheck, settings
 from xdist.scheduler import LoadGroupScheduling
 
-from tests import parts
 from tests.engines import bring
 from tests.left_out import LEFT_OUT, leave_out
 from tests.loop import Loop
+from tests.resume import Journal
+from tests.tiers import COMMANDS, Tiers
 
 # How fast a loaded machine makes examples is no property of what is tested. `make fuzz` tries many more.
 settings.register_profile(
@@ -30,7 +31,8 @@ settings.load_profile("vacnet")
 
 pytest.register_assert_rewrite("tests.wording")
 
-_LONGEST = "tests/simulation/test_storms.py"
+gc.set_threshold(20_000)  # with Python's 700, the search for garbage takes a twentieth of the time
+
 _TOGETHER = tuple(f"tests/integration/{name}/" for name in ("docker", "libvirt", "openstack", "testbed"))
 
 
@@ -44,22 +46,15 @@ def _missing(engine: str) -> str:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parts.add_option(parser)
+    parser.addoption("--tier", choices=COMMANDS, help="run only the tests of this tier")
+    parser.addoption("--journal", action="store_true", help="note which tests pass, for --resume")
+    parser.addoption("--resume", action="store_true", help="leave out the tests in the journal")
 
 
-def pytest_report_header(config: pytest.Config) -> list[str]:
-    asked = ",".join(map(str, config.getoption("--part")))
-    return [f"slow tests in parts; again: make test-part PART={asked}"] if asked else []
-
-
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Begin with the test that takes longest, so that the other workers do the rest meanwhile."""
-    parts.mark_further_seeds(items)
-    parts.take_turns(items)
-    if asked := config.getoption("--part"):
-        config.hook.pytest_deselected(items=[item for item in items if not parts.belongs(item, asked)])
-        items[:] = [item for item in items if parts.belongs(item, asked)]
-    items.sort(key=lambda item: not item.nodeid.startswith(_LONGEST))
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(Tiers())
+    if config.getoption("--journal") or config.getoption("--resume"):
+        config.pluginmanager.register(Journal(config))
 
 
 def pytest_collection_finish() -> None:
@@ -102,14 +97,14 @@ def _reason(report: pytest.TestReport) -> str:
     return words.removeprefix("Skipped: ")
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     _show_what_was_told(terminalreporter)
     reasons = Counter(_reason(report) for report in terminalreporter.getreports("skipped"))
-    missing = {reason: n for reason, n in reasons.items() if reason.startswith(LEFT_OUT)}
-    if missing:
-        terminalreporter.section("left out for want of an engine (make test ENGINES=install brings them)")
-        for reason, count in missing.items():
-            terminalreporter.line(f"{count} tests: {reason}")
+    for reason, count in reasons.most_common():
+        terminalreporter.line(f"skipped  {count:5}  {reason}")
+    if any(reason.startswith(LEFT_OUT) for reason in reasons):
+        terminalreporter.line("As root on Debian, add ENGINES=install to install the missing engines.")
 
 
 def _show_what_was_told(terminalreporter: pytest.TerminalReporter) -> None:

@@ -9,7 +9,7 @@ import pytest
 from tests.engines.table import wanted
 
 LEFT_OUT = "engine "
-"""How the reason begins, by which the summary counts what was left out."""
+"""How the reason begins, by which the summary knows that an engine is missing."""
 
 
 def leave_out(engine: str, problem: str) -> NoReturn:

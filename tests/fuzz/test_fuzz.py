@@ -29,7 +29,6 @@ ODD = (
 )
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize("seed", [1, 2])
 def test_nothing_that_arrives_is_an_exception(seed):
     target = Target(seed)
@@ -128,6 +127,7 @@ def _theirs(kind, body):
         return None
 
 
+@pytest.mark.medium
 def test_a_seed_repeats_its_run():
     first, second = Target(7), Target(7)
     for target in (first, second):

@@ -142,6 +142,26 @@ def test_bootstrap_installs_the_lock_and_no_newer_release(tmp_path: Path, old_py
     assert {"pip==22.3", "builder==1.0", "screen==1.0", "markdown==1.0", "engine==1.0"} <= set(listed.split())
 
 
+@pytest.mark.medium
 def test_the_lock_has_all_that_its_packages_require() -> None:
     done = subprocess.run([sys.executable, "-m", "pip", "check"], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout
+
+
+def test_an_existing_environment_keeps_its_python(tmp_path):
+    for name in ("tools", "requirements", ".venv/bin"):
+        (tmp_path / name).mkdir(parents=True)
+    shutil.copy(ROOT / "tools/bootstrap", tmp_path / "tools")
+    for name in ("requirements/build.txt", "requirements/run.txt", "pyproject.toml"):
+        shutil.copy(ROOT / name, tmp_path / name)
+    (tmp_path / ".venv/vacnet-place").write_text(str(tmp_path))
+    for name in (".venv/bin/python", "other"):
+        (tmp_path / name).write_text(f'#!/bin/sh\necho "$*" >>{tmp_path / name}.calls\n')
+        (tmp_path / name).chmod(0o755)
+
+    subprocess.run(
+        ["tools/bootstrap", "run"], cwd=tmp_path, env=os.environ | {"PYTHON": "./other"}, check=True
+    )
+
+    assert "-m pip install" in (tmp_path / ".venv/bin/python.calls").read_text()
+    assert not (tmp_path / "other.calls").exists()

@@ -98,6 +98,7 @@ CASES: dict[str, tuple[int, Callable[[World], None], int]] = {
 """By the words of the page: how many hosts, what happens, and for how long the first starts nothing."""
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("case", CASES)
 def test_a_host_loses_no_more_than_the_page_says(case):
     factories, event, lost = CASES[case]
@@ -142,6 +143,7 @@ def test_who_is_left_of_two_does_not_wait_for_the_probe_of_the_dead(seed):
     assert first < died[0] < second <= died[0] + 20  # silence, a second by lot, a claim
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("ends", [1.0, 16.0])
 def test_hosts_that_are_all_cut_off_do_not_probe_all_at_once(ends):
     """Each is alone, as behind a dead switch, and all know the end of one window, even while they settle."""

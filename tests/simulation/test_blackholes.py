@@ -84,7 +84,7 @@ def _upper_limit(alarms):
     return mean
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("base", RATES)
 @pytest.mark.parametrize(
     "days",  # at 10 machines an hour and host, 33 days are 800,000 machines

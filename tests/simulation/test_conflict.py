@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+import pytest
 from msgspec.structs import replace
 
 from tests.simulation.checkers import Checker
@@ -42,6 +43,7 @@ def _clone(world):
     host.boot()
 
 
+@pytest.mark.medium
 def test_both_say_so_both_stop_starting_and_no_machine_is_ended():
     watch = Watch()
     scenario = Scenario(

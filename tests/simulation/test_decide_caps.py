@@ -50,7 +50,7 @@ def _run(capped, seed, *, work=60.0, **more):
     return most, counts
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("cap", [1, 3, CAP])
 def test_machines_in_the_space_never_exceed_the_cap_and_reach_it(cap, seed):

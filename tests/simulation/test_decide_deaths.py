@@ -14,6 +14,8 @@ from tests.simulation.faults import die, power_cut, stop_machines
 from tests.simulation.payloads import Queue, Scripted, says, works
 from vacnet.agent.claims import OwnClaim
 
+pytestmark = pytest.mark.medium
+
 DEAD_SECONDS = 700.0
 """A silent holder holds its tickets for ten minutes; then ranks, a claim and its wait."""
 
@@ -35,7 +37,6 @@ def _past_its_deadline(node):
     stop_machines(node, "its deadline has passed")
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize(
     ("mishap", "within"), [(_drained, 30.0), (_past_its_deadline, 30.0), (die, DEAD_SECONDS)]
 )

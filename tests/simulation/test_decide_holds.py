@@ -61,6 +61,7 @@ def _scenario():
     return counts, world
 
 
+@pytest.mark.medium
 def test_nothing_is_made_of_a_held_target_anywhere_until_it_is_let_go_of():
     counts, world = _scenario()
     starts = [start for start in counts.of("held") if start.at >= HELD_AT + ARRIVAL]

@@ -53,7 +53,7 @@ def test_a_window_costs_one_probe_where_a_tenth_is_lost(factories, windows):
     assert found.none == 0
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize(("jobs", "gain"), [(0, 1), (3, 1), (10, 1), (7, 2)])
 def test_useless_machines_of_a_window_are_bounded_by_its_proofs(jobs, gain, seed):

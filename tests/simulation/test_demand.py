@@ -14,6 +14,8 @@ from vacnet.agent.readiness import Host
 from vacnet.decide.backoff import WindowState
 from vacnet.simulate.payloads import Workload
 
+pytestmark = pytest.mark.medium
+
 SHARE = "target_share = 1\n"
 ONLY_THE_COMMAND = SHARE + 'work_command = "/bin/count"\n'
 

@@ -26,6 +26,7 @@ def edit(run, resource, size):
         node.tell(SettingsChanged(node.settings))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("resource", RESOURCES)
 def test_smaller_machines_start_only_when_the_large_ones_have_ended(resource, restarts):

@@ -7,6 +7,8 @@ import pytest
 from tests.simulation import figures
 from tests.simulation.world import Weather
 
+pytestmark = pytest.mark.medium
+
 
 def test_a_factory_at_rest_among_ten_sends_less_than_a_kilobyte_a_second():
     assert 300 < figures.bytes_at_rest(10) < 1000

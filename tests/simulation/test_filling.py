@@ -4,6 +4,8 @@ import pytest
 
 from tests.simulation.workers import QUICK, Run
 
+pytestmark = pytest.mark.medium
+
 LONG = "work_seconds = 14400\njob_started_seconds = 20"
 SLOW = "work_seconds = 14400\njob_started_seconds = 100"
 EIGHT = "min_processors = 8"

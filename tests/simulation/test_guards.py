@@ -24,7 +24,7 @@ def storm(*faults, guards, factories=6, chaos=300.0):
     return run_plan(Plan(1, factories, frozenset(faults), chaos), guards)
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "faults",
     [
@@ -40,6 +40,7 @@ def test_the_engine_as_it_is_breaks_no_promise(faults):
     assert all(report.did[kind] for kind in faults)
 
 
+@pytest.mark.medium
 def test_a_life_that_takes_the_last_ones_epoch_is_caught(monkeypatch):
     boot = FaultyNode.boot
 
@@ -52,6 +53,7 @@ def test_a_life_that_takes_the_last_ones_epoch_is_caught(monkeypatch):
         storm("crash", guards=lambda: [OneContent()])
 
 
+@pytest.mark.medium
 def test_hearsay_that_lowers_a_counter_is_caught(monkeypatch):
     def gullible(self, known, evidence):
         if evidence.epoch == known.epoch:
@@ -126,6 +128,7 @@ def test_tables_that_stay_apart_are_caught(monkeypatch):
         storm("loss", "partition", guards=list)
 
 
+@pytest.mark.medium
 def test_contents_that_differ_under_one_mark_are_caught(monkeypatch):
     make_room, asked = replication._make_room, itertools.count()
 

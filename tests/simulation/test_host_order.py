@@ -9,6 +9,8 @@ from tests.simulation.workers import ASKS, QUICK, Run
 from vacnet.agent.events import WakeOrdered
 from vacnet.simulate.payloads import Workload
 
+pytestmark = pytest.mark.medium
+
 SHARE = "target_share = 1\n"
 WHOLE = (SHARE + ASKS + "min_processors = 16", jobs((0, 0)))
 

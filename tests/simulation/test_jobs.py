@@ -76,6 +76,7 @@ def test_endless_work_and_an_empty_queue_have_no_wait():
     assert (empty.jobs_arrived, empty.wait_mean_seconds, empty.machines_started) == (0, None, 0)
 
 
+@pytest.mark.medium
 def test_with_one_seed_all_rules_get_the_same_jobs():
     def jobs(rule, seed):
         log = logged(site(ONE, "payloads.q.jobs_per_hour = [[0, 200], [0.03, 0]]"), rule, seed)
@@ -113,6 +114,7 @@ def test_a_free_slot_of_a_worker_that_stays_takes_a_job_as_it_arrives():
     assert (target.machines_started, target.wait_mean_seconds) == (1, BOOT / 8)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("rule", RULES)
 def test_a_machine_ends_at_its_deadline(rule):
     changes = ("targets.q.max_wallclock_seconds = 300", "payloads.q.work_seconds = 9000")
@@ -120,6 +122,7 @@ def test_a_machine_ends_at_its_deadline(rule):
     assert {round(one.ended - one.began) for one in spans if one.ended} == {300}
 
 
+@pytest.mark.medium
 def test_stuck_jobs_are_counted_but_never_taken_and_have_no_wait():
     changes = ("payloads.q.jobs = [[0.1, 1]]", "payloads.q.stuck_jobs = 3")
     misled, knowing = queue_of(*changes, rule="vacnet"), queue_of(*changes)
@@ -134,6 +137,7 @@ def idle(*changes, rule="vacnet"):
     return found(site(ONE, *changes), rule).processors_idle_while_jobs_wait
 
 
+@pytest.mark.medium
 def test_a_job_without_a_machine_counts_its_processors_as_idle_until_one_boots():
     changes = (
         "targets.q.min_processors = 4",
@@ -171,6 +175,7 @@ def test_processors_that_the_waiting_jobs_may_not_use_are_not_idle(limit):
 # --- hosts that fail, and splits ---------------------------------------------------------------------------
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("rule", RULES)
 def test_a_host_that_is_down_loses_its_machines_and_fills_again_when_it_is_back(rule):
     failing = "factories.host = { count = 1, processors = 2, down_hours = [[0.1, 0.15], [0.12, 0.2]] }"
@@ -197,6 +202,7 @@ def askers(of, since, until):
     return asked
 
 
+@pytest.mark.medium
 def test_each_side_of_a_split_asks_the_queue_until_it_heals():
     there = "factories.there = { count = 2, processors = 8, cut_off_hours = [[0.05, 0.15]] }"
     split = site(ONE, there, "payloads.q.jobs = [[0, 0]]")
@@ -204,10 +210,12 @@ def test_each_side_of_a_split_asks_the_queue_until_it_heals():
     assert [len(askers(split, *period)) for period in periods] == [1, 2, 1]
 
 
+@pytest.mark.medium
 def test_the_rule_of_vac_3_says_that_it_cannot_split():
     split = site(ONE, "factories.host.cut_off_hours = [[0, 1]]")
     assert [len(found(split, rule).assumed) for rule in ("vac3", "vacnet")] == [1, 0]
 
 
+@pytest.mark.medium
 def test_endless_work_counts_as_jobs_that_wait():
     assert 16 > idle() > idle(rule="central") == 0

@@ -15,6 +15,8 @@ from vacnet.gossip.anti_entropy import AntiEntropy, Pulls
 from vacnet.outcomes import Kind
 from vacnet.view.space import view_of
 
+pytestmark = pytest.mark.medium
+
 LOSSY = Weather(loss=0.01, delay_seconds=(0.001, 0.1))
 
 
@@ -34,7 +36,6 @@ def idle():
     return {"idle": Always(300)}
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("factories", [1, 3, 10])
 def test_a_target_without_work_is_probed_once_a_window(factories, seed):

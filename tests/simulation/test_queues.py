@@ -10,6 +10,8 @@ from vacnet.agent.readiness import Host
 from vacnet.decide.backoff import WindowState
 from vacnet.simulate.node import Node
 
+pytestmark = pytest.mark.medium
+
 SHARE = "target_share = 1\n"
 LONG_BACK_OFF = "backoff_seconds = 600\nbackoff_max_seconds = 4800\n"
 

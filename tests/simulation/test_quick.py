@@ -40,6 +40,7 @@ def assert_alike(*texts):
     assert busy[0] == pytest.approx(busy[1], abs=0.02 * site_of(*texts).processors)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "change",
     [

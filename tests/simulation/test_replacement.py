@@ -47,7 +47,7 @@ def _plenty():
     return {"worker": Queue(jobs=[(0.0, 100_000)], trial_seconds=1.0, work_seconds=25.0)}
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("factories", [1, 3, 10])
 def test_a_machine_that_ends_is_replaced_within_two_seconds_where_tickets_allow_it(factories, seed):

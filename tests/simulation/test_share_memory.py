@@ -11,6 +11,8 @@ from vacnet.agent.events import SettingsChanged, Stopping
 from vacnet.agent.readiness import Host
 from vacnet.view.space import view_of
 
+pytestmark = pytest.mark.medium
+
 HALF_LIFE = 864.0
 MEMORY = f"target_share = 1\nshare_half_life_days = {HALF_LIFE / 86400}\n"
 

@@ -11,6 +11,8 @@ import pytest
 from tests.simulation.judge import Judge, divide
 from tests.simulation.sites import drawn, judged_site, table
 
+pytestmark = pytest.mark.medium
+
 SITES = table()
 QUICK = (
     "short-jobs-on-a-large-host",

@@ -28,6 +28,7 @@ def test_a_slow_answer_does_not_replace_a_count_that_was_asked_later(monkeypatch
     assert len(run.until(60).machines("t")) == 4
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(3))
 def test_all_jobs_are_served_while_slow_and_quick_answers_overlap(monkeypatch, seed):
     times, rng = range(20, 80, 2), Random(seed)

@@ -10,6 +10,8 @@ from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, SettingsCha
 from vacnet.api.rules import Rule
 from vacnet.outcomes import Kind
 
+pytestmark = pytest.mark.medium
+
 COUNTED = 'proof = "job_started"\nwork_command = "/bin/count"\ntarget_share = 1\n'
 SLOW_BOOT = "boot_seconds = 60\nwork_seconds = 120\n"
 NO_JOBS = "jobs = [[99, 1]]\n"

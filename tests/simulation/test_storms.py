@@ -7,12 +7,13 @@ broken promise comes with the command that replays it.
 
 from __future__ import annotations
 
+import subprocess
 from collections import Counter
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
-from tests.parts import commit
 from tests.simulation.storm import EVENTS, KINDS, Plan, Report, draw, narrower
 from tests.simulation.swarm import Tally, attempt, narrowed
 
@@ -25,6 +26,7 @@ SEEDS_EACH = 1000
 COMMIT_DIGITS = 9
 
 
+@pytest.mark.medium
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("datagrams", DATAGRAMS)
 def test_new_seeds_break_no_promise(datagrams, record_property):
@@ -44,7 +46,9 @@ def test_new_seeds_break_no_promise(datagrams, record_property):
 
 
 def _first_seed():
-    return int(commit()[:COMMIT_DIGITS], 16) * SEEDS_EACH
+    words = ["git", "-C", Path(__file__).parent, "rev-parse", "HEAD"]
+    commit = subprocess.run(words, capture_output=True, text=True, check=False).stdout or "0"  # no checkout
+    return int(commit[:COMMIT_DIGITS], 16) * SEEDS_EACH
 
 
 def test_a_seed_is_the_same_run_every_time():

@@ -10,6 +10,8 @@ from tests.simulation.workers import ASKS, QUICK, Run, at_hour
 from vacnet.agent.events import AskToLeave, WakeOrdered
 from vacnet.simulate.node import Node
 
+pytestmark = pytest.mark.medium
+
 YIELD_SECONDS = 120
 PROMISED_SECONDS = 5 + 30 + YIELD_SECONDS
 """For the queue's answer, the hosts' turns, and the workers to leave."""

@@ -50,7 +50,7 @@ def target(name, share=1.0, **options):
     return Target(name=name, target_share=share, backoff_seconds=600, fizzle_seconds=300, **options)
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("factories", "one_is_silent", "expected", "races"),
     [

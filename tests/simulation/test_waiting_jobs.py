@@ -15,6 +15,8 @@ from vacnet.view.space import view_of
 from vacnet.view.waiting import WaitingJobs
 from vacnet.view.work import failing_targets
 
+pytestmark = pytest.mark.medium
+
 
 def warnings_of(run, seconds, since=5):
     """Look at each host every five seconds; return when each code was first seen, and one of its problems."""

@@ -20,6 +20,8 @@ from vacnet.simulate.result import STEPS, RunLog, Span, course
 from vacnet.simulate.rules import RULES
 from vacnet.simulate.scenario import read_site
 
+pytestmark = pytest.mark.medium
+
 SCENARIOS = Path(__file__).parents[2] / "conf" / "scenarios"
 
 SMALL = """

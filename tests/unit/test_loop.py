@@ -10,6 +10,7 @@ import pytest
 from tests.loop import Loop
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("turns", range(5))
 def test_no_connection_is_left_open(turns):
     async def connect():

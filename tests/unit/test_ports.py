@@ -117,6 +117,7 @@ async def test_a_whole_request_is_admitted_although_its_client_has_left():
     await port.close()
 
 
+@pytest.mark.medium
 async def test_a_crowd_behind_one_address_is_answered_with_few_files(monkeypatch):
     monkeypatch.setattr(resource, "getrlimit", lambda _kind: (128, 128))
 

@@ -11,6 +11,8 @@ from tests.integration.ci_runner.example import Example
 from tests.integration.ci_runner.forge_stand_ins import GitHub
 from tools.space.space import until
 
+pytestmark = pytest.mark.medium
+
 
 def _fails_in_one_line(done) -> bool:
     return (done.returncode, done.stdout, len(done.stderr.splitlines())) == (1, "", 1)

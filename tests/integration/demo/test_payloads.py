@@ -56,6 +56,7 @@ def test_a_worker_without_a_queue_says_that_it_is_transient(tmp_path: Path) -> N
     assert _run("mandelbrot", tmp_path, _worker(gone, "m1")).startswith("700 ")
 
 
+@pytest.mark.medium
 def test_idle_never_has_work(tmp_path: Path) -> None:
     assert _run("idle", tmp_path, {}).startswith("300 ")
 

@@ -13,6 +13,7 @@ from tools.demo.story import Observation
 PROGRESS = Progress(waiting=0, leased=0, done=0, total=4, drained=True, takers=0)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("factories", [1, 3, 9])
 def test_the_table_takes_as_many_lines_as_it_is_given(factories: int) -> None:
     screen = TerminalScreen(Canvas())

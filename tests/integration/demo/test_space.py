@@ -51,6 +51,7 @@ def test_a_space_meets_by_the_one_line_in_the_others_peers_files(space: Space) -
         }
 
 
+@pytest.mark.medium
 def test_a_killed_factory_comes_back_with_its_machines(space: Space) -> None:
     member = space.member(2)
     until(lambda: _machines(member) > 0, 60, "factory 2 runs a machine")

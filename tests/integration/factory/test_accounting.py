@@ -77,6 +77,7 @@ def run(factory, *words):
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("machines", "kills"),
     [

@@ -79,6 +79,7 @@ def restart(factory: Member, machines: int) -> None:
     until(lambda: len(running(factory)) == machines, PATIENCE_SECONDS, "it is back with its machines")
 
 
+@pytest.mark.medium
 def test_nothing_new_starts_while_what_runs_finishes_and_wait_ends_when_nothing_is_seen(
     factory: Member,
 ) -> None:

@@ -32,6 +32,7 @@ def test_a_target_that_is_removed_is_shown_until_its_last_machine_has_ended(make
     until(lambda: _targets(factory) == {}, PATIENCE_SECONDS, "it is forgotten")
 
 
+@pytest.mark.medium
 def test_a_file_that_a_full_disk_emptied_takes_no_target_away_also_after_a_restart(
     make_space: MakeSpace,
 ) -> None:

@@ -67,7 +67,6 @@ def _run(factory: Member, *more: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, timeout=30, check=False)
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize("end", [Member.stop, Member.kill])
 def test_machines_survive_the_factory_and_the_next_start_adopts_them(
     factory: Member, end: Callable[[Member], None]
@@ -91,7 +90,7 @@ def test_what_ended_while_no_factory_ran_is_judged_at_the_next_start(factory: Me
     until(lambda: _ended(factory) == ["200 done", "200 done"], PATIENCE_SECONDS, "both ends are judged")
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 def test_a_log_on_a_full_disk_costs_no_machine(factory: Member) -> None:
     factory.start(["sh", "-c", 'exec "$@" 2>/dev/full', "sh", *COMMAND])
     until(lambda: _answers(factory), PATIENCE_SECONDS, "the factory answers")

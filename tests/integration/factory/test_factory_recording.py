@@ -48,6 +48,7 @@ def test_a_factory_at_work_is_recorded_and_lived_through_again(
     assert key.read_text().split()[-1] not in file.read_bytes().hex()
 
 
+@pytest.mark.medium
 def test_without_its_key_or_file_the_words_say_what_is_missing(directory: Path) -> None:
     missing = _vacnet("replay", directory / "none", "--key", directory / "none")
     assert missing.returncode == 66

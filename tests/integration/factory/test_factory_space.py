@@ -58,7 +58,6 @@ def apart(make_space: MakeSpace) -> Space:
     return space
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize(("edited", "named"), [(0, 1), (1, 0)])
 def test_one_edit_on_either_side_brings_a_factory_in_within_five_seconds(
     apart: Space, edited: int, named: int

@@ -26,6 +26,7 @@ def _factories(member):
     return [(one.name, one.state) for one in space.factories] if space else []
 
 
+@pytest.mark.medium
 def test_a_factory_that_was_begun_as_localhost_goes_on_when_the_host_has_a_name(make_space):
     factory = make_space(1).members[0]
     settings = factory.config / "vacnet.toml"

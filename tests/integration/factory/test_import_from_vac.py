@@ -71,6 +71,7 @@ def _running(factory: Member) -> set[str]:
     return {machine.target for machine in machines if machine.state == "running"}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("fragment", [""])
 def test_the_files_of_a_site_make_a_factory_with_its_targets(make_space: MakeSpace, directory: Path) -> None:
     _write_site(directory)

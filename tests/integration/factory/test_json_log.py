@@ -7,6 +7,8 @@ from collections.abc import Callable
 from datetime import datetime, timedelta
 from typing import Any
 
+import pytest
+
 from tools.pages.events import WORDS
 from tools.space.space import COMMAND, Member, Space, until
 
@@ -18,6 +20,7 @@ def _lines(factory: Member) -> list[dict[str, Any]]:
     return [json.loads(line) for line in factory.log.read_text().splitlines()]
 
 
+@pytest.mark.medium
 def test_each_line_is_an_event_of_the_page(make_space: Callable[[int], Space]) -> None:
     factory = make_space(1).members[0]
     factory.start(command=(*COMMAND[:-1], "--log", "json", COMMAND[-1]))

@@ -140,6 +140,7 @@ def test_what_was_counted_of_machines_outlives_a_kill(factory: Member) -> None:
     assert before["vacnet_machines_ended_total"] >= 1
 
 
+@pytest.mark.medium
 def test_the_page_lists_all_that_is_told_and_no_more(factory: Member) -> None:
     _wait_for_the_queue(factory)
     until(lambda: "vacnet_space_had_ratio{" in _text(factory), 30, "use has been counted")
@@ -332,6 +333,7 @@ def test_the_stack_is_what_the_factory_that_hears_most_sees(tmp_path: Path) -> N
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.medium
 def test_the_list_for_prometheus_has_the_port_of_the_factory_that_was_asked(factory):
     command = [Path(sys.executable).with_name("vacnet"), "factories", "--format", "prometheus-sd"]
     groups = json.loads(subprocess.check_output([*command, "--socket", factory.socket]))

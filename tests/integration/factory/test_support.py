@@ -103,6 +103,7 @@ def _secrets(factory: Member) -> list[str]:
     return [*PLANTED.values(), json.dumps(PLANTED["target"])[1:-1], key, "planted"]
 
 
+@pytest.mark.medium
 def test_no_planted_secret_is_in_it_and_all_else_is(factory: Member, directory: Path) -> None:
     def has_failed() -> bool:
         return any(one.message.startswith("500") for one in factory.client().machines(ended=5).machines)

@@ -20,7 +20,7 @@ AT_ONCE = 4
 """Scenes that are played side by side: most of their time they wait."""
 
 FEW = ("starting-next", "running-over")
-"""Rows that `make test` plays: a start and an end."""
+"""Rows that are not slow: a start and an end."""
 ROWS = tuple(dict.fromkeys(point.split(".", maxsplit=1)[0] for point in fault_points()))
 
 Tell = Callable[[str, object], None]

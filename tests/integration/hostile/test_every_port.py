@@ -18,6 +18,8 @@ from tests.unit.machines.metadata_samples import resident
 from tools.space.space import CHECKOUT, COMMAND, Space, free_ports, until
 from vacnet.ports import REQUEST_BYTES
 
+pytestmark = pytest.mark.medium
+
 PORTS = {
     "control": "factory/control/server.py",
     "metrics": "factory/metrics_server.py",

@@ -95,6 +95,7 @@ def _refuses(member: Member, reason: str, times: int = 1) -> None:
     until(lambda: counter(member, name) >= times, PATIENCE_SECONDS, f"{times} are refused for {reason}")
 
 
+@pytest.mark.medium
 def test_garbage_of_every_length_is_counted_and_changes_nothing(space: Space) -> None:
     first = space.member(1)
     before, lots = _rejected(first), random.Random(1)

@@ -60,6 +60,7 @@ def _peak_bytes(factory: Member) -> int:
     return int(found[1]) << 10
 
 
+@pytest.mark.medium
 def test_a_web_page_in_place_of_a_pipe_is_told_as_one(make_space: MakeSpace, server: PipeServer) -> None:
     server.body, server.kind = b"<!DOCTYPE html><html><body>Please log in</body></html>", "text/html"
     factory = _factory(make_space, server)

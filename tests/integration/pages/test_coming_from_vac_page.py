@@ -13,6 +13,7 @@ from tools.space.space import CHECKOUT, free_ports, until
 *FROM_VAC, FROM_VCYCLE = blocks_of(CHECKOUT / "docs/coming-from-vac.md")
 
 
+@pytest.mark.medium
 def test_a_site_switches_from_vac_as_the_page_says(make_site, home: Path) -> None:
     site = make_site()
     site.words["/etc/vac."] = f"{home}/vac."

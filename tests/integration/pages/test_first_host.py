@@ -26,10 +26,12 @@ def _set_up(site: PageSite) -> str:
     return [site.do(block) for block in blocks][-1]
 
 
+@pytest.mark.medium
 def test_a_first_host_is_set_up_as_the_guide_says(make_site: MakeSite) -> None:
     assert "200 said hello" in _set_up(make_site())
 
 
+@pytest.mark.medium
 def test_a_first_host_is_set_up_by_an_ordinary_user_too(make_site: MakeSite, home: Path) -> None:
     if os.geteuid() != 0:
         # Only root can become somebody else, and the same page was just run by one who is not root.

@@ -8,7 +8,11 @@ from tests.integration.pages.blocks import MANUAL, ROOT, blocks_of, prose_of
 
 NOT_COMMANDS = {"text", "toml", "yaml", "ini", "json"}
 README = ROOT / "README.md"
-PAGES = [README, *sorted(page for top in ("docs", "conf", "protocol") for page in (ROOT / top).rglob("*.md"))]
+PAGES = [
+    README,
+    ROOT / "CONTRIBUTING.md",
+    *sorted(page for top in ("docs", "conf", "protocol") for page in (ROOT / top).rglob("*.md")),
+]
 
 
 def name(page):

@@ -216,6 +216,7 @@ async def test_a_container_command_is_one_program_and_never_a_shells_business(si
             await site.driver().start(site.spec("exit 9", command=command))
 
 
+@pytest.mark.medium
 async def test_usage_grows_while_it_runs_and_counts_children_that_have_ended(site):
     driver = site.driver()
     burn = "sh -c 'ulimit -t 1; while :; do :; done'"  # a second of processor time, however busy the host

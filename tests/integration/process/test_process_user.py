@@ -157,6 +157,7 @@ def _interpreter(root):
 MOST_TELLING = "none and (daemons or exit_code)"
 
 
+@pytest.mark.medium
 @as_root
 @pytest.mark.parametrize("chosen", [MOST_TELLING, pytest.param("", marks=pytest.mark.slow)])
 def test_all_of_this_holds_for_a_factory_that_is_an_ordinary_user(root, chosen):

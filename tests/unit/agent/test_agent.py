@@ -139,6 +139,7 @@ def test_the_age_of_a_machine_that_never_asked_what_to_do_is_no_proof_before_it_
     assert proofs((0, silent), (30, heard), seconds=900)
 
 
+@pytest.mark.medium
 def test_joining_a_space_does_not_list_its_members_once_for_each_of_them(monkeypatch):
     world = World(Scenario(factories=30), 1, ())
     for node in world.nodes[:-1]:

@@ -58,6 +58,7 @@ def imported_by(*words, socket):
     return set(json.loads(done.stdout))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "words",
     [
@@ -81,6 +82,7 @@ def test_help_before_a_command_is_the_whole_help_of_that_command(vacnet):
     assert vacnet("--help", "undrain").stdout == vacnet("undrain", "--help").stdout
 
 
+@pytest.mark.medium
 def test_the_overview_imports_no_command_and_says_what_their_helps_say(daemon):
     imported = imported_by("--help", socket=daemon)
     assert {name for name in imported if name.startswith(("vacnet.cli.", "msgspec"))} == {"vacnet.cli.app"}
@@ -88,6 +90,7 @@ def test_the_overview_imports_no_command_and_says_what_their_helps_say(daemon):
     assert said == {name: line.rstrip(".") for name, (_, line) in COMMANDS.items()}
 
 
+@pytest.mark.medium
 def test_json_needs_no_rich(daemon):
     assert not {name for name in imported_by("machines", "--json", socket=daemon) if name.startswith("rich")}
 
@@ -153,6 +156,7 @@ def test_a_socket_one_may_not_use_gives_the_code_of_no_permission(bound_program,
         assert bound_program("machines", socket=socket).returncode == Exit.NO_PERMISSION
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("command", "setting"), [("key", "key_file"), ("peers", "peers_file")])
 def test_a_file_in_a_closed_directory_is_not_listed_as_empty(bound_program, tmp_path, command, setting):
     closed, config = tmp_path / "closed", tmp_path / "vacnet.toml"
@@ -163,6 +167,7 @@ def test_a_file_in_a_closed_directory_is_not_listed_as_empty(bound_program, tmp_
     assert done.returncode == Exit.NO_PERMISSION
 
 
+@pytest.mark.medium
 def test_a_daemon_of_another_schema_is_named_as_such(program, short_path):
     newer = {"/v1/machines": {"schema": SCHEMA + 1, "factories": "a mesh"}}
     with answering(short_path / "control.sock", newer) as socket:
@@ -171,6 +176,7 @@ def test_a_daemon_of_another_schema_is_named_as_such(program, short_path):
     wording.check(one_line(done.stderr))
 
 
+@pytest.mark.medium
 def test_a_file_that_cannot_be_written_is_named(program, tmp_path):
     (tmp_path / "file").write_text("")
     done = program("key", "new", tmp_path / "file" / "space.key")
@@ -178,6 +184,7 @@ def test_a_file_that_cannot_be_written_is_named(program, tmp_path):
     assert str(tmp_path / "file") in one_line(done.stderr)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("words", [("machines", "--all"), ("--help",), ("key", "--help")])
 def test_a_closed_pipe_ends_a_command_silently(daemon, words):
     program = [sys.executable, "-c", PROGRAM, *words]
@@ -190,6 +197,7 @@ def test_a_closed_pipe_ends_a_command_silently(daemon, words):
     assert (done.returncode, done.stderr) == (Exit.CLOSED_PIPE, b"")
 
 
+@pytest.mark.medium
 def test_output_on_a_full_disk_is_a_failure(program, daemon):
     with Path("/dev/full").open("w") as full:
         done = subprocess.run(
@@ -205,12 +213,14 @@ def test_output_on_a_full_disk_is_a_failure(program, daemon):
     assert one_line(done.stderr).endswith(os.strerror(errno.ENOSPC))
 
 
+@pytest.mark.medium
 def test_a_closed_stdout_is_no_fault(daemon):
     shell = ["sh", "-c", '"$0" -c "$1" machines >&-', sys.executable, PROGRAM]
     done = subprocess.run(shell, capture_output=True, env=_environment(daemon), timeout=30, check=False)
     assert (done.returncode, done.stderr) == (0, b"")
 
 
+@pytest.mark.medium
 def test_ctrl_c_ends_a_command_without_a_traceback(daemon):
     with subprocess.Popen(
         # A shell starts what runs in its background, these tests among it, with the signal ignored.
@@ -234,6 +244,7 @@ def test_ctrl_c_ends_a_command_without_a_traceback(daemon):
         assert following.stderr.read() == b""
 
 
+@pytest.mark.medium
 def test_every_exit_code_has_a_meaning_in_the_one_table(program):
     shown = program("--help").stdout
     assert all(f"{code.value:>4}  {code.meaning}" in shown for code in Exit)
@@ -388,6 +399,7 @@ import rich.console
 """
 
 
+@pytest.mark.medium
 def test_a_factory_loads_no_colours_and_changes_nothing_for_what_is_imported_later():
     done = subprocess.run(
         [sys.executable, "-c", LEAN.format(root=str(ROOT))],

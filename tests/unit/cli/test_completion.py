@@ -20,6 +20,8 @@ from vacnet.cli.app import build
 from vacnet.cli.completion import ManualPage, arguments, pages
 from vacnet.cli.connect import TIMEOUT_SECONDS
 
+pytestmark = pytest.mark.medium
+
 SHELLS = ("bash", "zsh", "fish")
 APP = build()
 PAGES = pages(APP)
@@ -48,7 +50,6 @@ def script(request):
     return request.param, _script(request.param)
 
 
-@pytest.mark.turns
 def test_every_command_and_option_is_completed(script):
     _, text = script
     assert len(LEAVES) > 25

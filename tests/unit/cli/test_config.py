@@ -77,6 +77,7 @@ def test_a_name_for_settings_that_are_there_is_refused_before_anything_is_writte
     assert not (made / "space.key").exists()
 
 
+@pytest.mark.medium
 def test_the_commands_of_init_bring_up_a_second_host(vacnet, made, tmp_path):
     """The commands for a further host, run as printed; both hosts are directories here."""
     output = vacnet("config", "init", "--config", made).stdout.strip().split("\n\n")[-1]
@@ -287,6 +288,7 @@ def _settings(home, section, line):
     return text.replace("HOME", str(home)).replace("PORT", (home / "port").read_text(encoding="utf-8"))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("what", REFUSED)
 def test_what_a_start_refuses_is_found_by_a_check(vacnet, home, capfd, what):
     section, line, expected, value = REFUSED[what]

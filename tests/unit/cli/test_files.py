@@ -119,7 +119,7 @@ def site(vacnet, tmp_path):
     return tmp_path / "etc"
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize(("file", "code"), [("peers.toml", Exit.OK), ("space.key", Exit.BAD_SETTINGS)])
 def test_settings_are_checked_as_far_as_one_may_read(bound_program, site, file, code):
     (site / file).chmod(0)
@@ -129,7 +129,7 @@ def test_settings_are_checked_as_far_as_one_may_read(bound_program, site, file, 
     assert "Traceback" not in done.stderr
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("command", ["config show", "doctor"])
 def test_what_needs_no_peers_file_is_shown_without_it(bound_program, site, command):
     (site / "peers.toml").chmod(0)
@@ -138,7 +138,7 @@ def test_what_needs_no_peers_file_is_shown_without_it(bound_program, site, comma
     assert "peers.toml" in done.stdout + done.stderr
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("command", ["peers add vac02.example.org", "peers check", "key list", "key use 00"])
 def test_what_needs_the_file_says_so_in_one_line(bound_program, site, command):
     (site / "peers.toml").chmod(0)
@@ -155,6 +155,7 @@ def test_a_file_that_comes_with_vacnet_is_printed_by_its_path_or_its_name(vacnet
     assert vacnet("files", "worker").stdout == vacnet("files", "examples/batch/worker").stdout != ""
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("unit", ["vacnet.service", "vacnet-cloud.service"])
 @pytest.mark.parametrize(
     ("folder", "spelt"), [("bin", "{}/bin/vacnet"), ("100% mine", '"{}/100%% mine/vacnet"')]

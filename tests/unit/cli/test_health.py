@@ -76,6 +76,7 @@ def test_a_fault_of_vacnet_is_unknown_on_stdout_with_its_traceback_on_stderr(vac
     assert done.stderr.startswith("Traceback")
 
 
+@pytest.mark.medium
 def test_a_socket_one_may_not_use_and_another_version_are_unknown(bound_program, vacnet, short_path):
     newer = {"/v1/health": {"schema": SCHEMA + 1}}
     with answering(short_path / "control.sock", newer) as socket:

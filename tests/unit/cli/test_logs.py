@@ -107,6 +107,7 @@ def test_what_cannot_be_shown_is_refused(vacnet, daemon, words):
     wording.check(done.stderr)
 
 
+@pytest.mark.medium
 def test_following_shows_what_was_and_goes_on_until_ctrl_c(short_path):
     with answering(short_path / "control.sock", ALL) as socket:
         environment = {**os.environ, "PYTHONPATH": str(ROOT), "VACNET_SOCKET": str(socket)}

@@ -62,6 +62,7 @@ def test_json_carries_its_schema_number_and_nothing_but_json(vacnet, daemon, com
     assert all(json.loads(line)["schema"] == 1 for line in done.stdout.splitlines())
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("command", HELPS)
 def test_every_help_gives_an_example_or_the_first_steps(vacnet, command):
     done = vacnet(*command.split(), "--help", COLUMNS="80")
@@ -82,18 +83,21 @@ def test_with_ascii_no_other_sign_is_printed(vacnet, daemon):
     assert vacnet("space", "--ascii", socket=daemon).stdout.isascii()
 
 
+@pytest.mark.medium
 def test_where_the_terminal_knows_only_ascii_no_other_sign_is_printed(program, daemon):
     done = program("space", socket=daemon, PYTHONIOENCODING="ascii")
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.isascii()
 
 
+@pytest.mark.medium
 def test_characters_outside_the_encoding_are_escaped(program, tmp_path):
     done = program("config", "init", "--config", tmp_path / "Łódź", PYTHONIOENCODING="ascii")
     assert (done.returncode, done.stderr) == (0, "")
     assert "\\u0141" in done.stdout
 
 
+@pytest.mark.medium
 def test_json_is_utf_8_whatever_the_readers_encoding_is(program, short_path):
     named = msgspec.structs.replace(scenes.MACHINES["working"], factory="Łódź")
     with answering(short_path / "control.sock", {"/v1/machines": named}) as socket:
@@ -270,6 +274,7 @@ print("done")
 """
 
 
+@pytest.mark.medium
 def test_a_terminal_shows_a_status_line_while_waiting():
     mine, theirs = pty.openpty()
     with subprocess.Popen(

@@ -111,6 +111,7 @@ def test_mode_and_link_of_the_file_stay(vacnet, config):
     assert (real.stat().st_mode & 0o777, "vac04" in real.read_text()) == (0o640, True)
 
 
+@pytest.mark.medium
 def test_many_editors_at_once_lose_nothing(config):
     names = [f"vac{number}.example.org" for number in range(50, 58)]
     running = [
@@ -174,6 +175,7 @@ def test_a_file_that_is_no_toml_is_reported_with_its_line_and_stays(vacnet, conf
     assert (config / "peers.toml").read_text() == "# ours\npeers [\n"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("heard", [0.4, 372.0, None])
 def test_a_silent_peer_is_reported_with_when_it_was_last_heard(vacnet, short_path, heard):
     (short_path / "space.key").write_text(f"member {bytes(range(32)).hex()}\n")
@@ -199,6 +201,7 @@ def _checked_peer(done):
     return peer
 
 
+@pytest.mark.medium
 def test_a_departed_peer_is_checked_only_if_it_is_in_the_file(vacnet, short_path):
     (short_path / "space.key").write_text(f"member {bytes(range(32)).hex()}\n")
     (short_path / "vacnet.toml").write_text(_settings(short_path))
@@ -228,6 +231,7 @@ peers_file = "{directory}/peers.toml"
 """
 
 
+@pytest.mark.medium
 def test_a_closed_port_counts_more_than_a_recent_heartbeat(vacnet, short_path):
     (short_path / "space.key").write_text(f"member {bytes(range(32)).hex()}\n")
     (short_path / "vacnet.toml").write_text(_settings(short_path))
@@ -297,6 +301,7 @@ def test_the_first_error_is_reported_and_not_what_follows_from_it():
     assert probe.problem.code == "peer.blocked"
 
 
+@pytest.mark.medium
 def test_a_path_that_takes_short_datagrams_only_is_reported():
     probe = _probe(lambda hello, length: messages.Welcome(hello.nonce, name="f1") if length < 1000 else None)
     assert probe.problem.code == "peer.small-mtu"
@@ -313,6 +318,7 @@ def test_without_a_common_version_the_older_side_is_named(lowest):
     wording.check(probe.problem)
 
 
+@pytest.mark.medium
 def test_the_echo_of_another_nonce_is_no_answer():
     assert (
         _probe(lambda hello, _: messages.Welcome(hello.nonce ^ 1, name="f1")).problem.code == "peer.no-answer"

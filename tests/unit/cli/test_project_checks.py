@@ -74,6 +74,7 @@ LACKS = {
 }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("code", LACKS)
 def test_what_the_project_lacks_is_named_at_its_setting(ask, code):
     key, lines = LACKS[code]
@@ -92,6 +93,7 @@ NAMES = {
 }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("key", NAMES)
 def test_a_name_that_the_project_does_not_have_is_found(ask, key):
     line, known, unknown = NAMES[key]

@@ -344,6 +344,7 @@ def open_secrets(vacnet, site):
     return [one["remedy"] for one in problems if one["code"].startswith("secret.")]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("name", "line"), SECRETS)
 def test_a_secret_is_reported_while_every_user_can_read_it(vacnet, site, name, line):
     user_data = f'user_data = "{site}/files/job"\n'
@@ -384,6 +385,7 @@ def test_a_settings_file_that_is_a_link_to_dev_null_is_not_warned_of(check, tmp_
     assert "settings.open" not in {one["code"] for one in check("# nothing\n")}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("option", ["work_command", "token_command"])
 @pytest.mark.parametrize("opened", ["bin/ask", "bin"])
 def test_a_program_that_every_user_can_change_is_reported_and_not_run(
@@ -412,6 +414,7 @@ def test_a_work_command_that_gives_no_answer_is_reported_without_its_arguments(c
     assert "hunter2" not in json.dumps(problems)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("option", ["prolog_command", "epilog_command", "health_command"])
 def test_the_sites_commands_are_looked_at_but_never_run(check, script, tmp_path, option):
     program, key = tmp_path / "program", f"targets.a.{option}"

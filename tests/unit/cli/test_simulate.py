@@ -46,6 +46,7 @@ def scenario(tmp_path):
     return path
 
 
+@pytest.mark.medium
 def test_a_table_a_chart_and_what_the_figures_mean(vacnet, scenario):
     done = vacnet("simulate", scenario)
     assert (done.returncode, done.stderr) == (0, "")
@@ -61,12 +62,14 @@ def test_a_table_a_chart_and_what_the_figures_mean(vacnet, scenario):
     assert LEGEND["wait"] not in done.stdout
 
 
+@pytest.mark.medium
 def test_in_ascii_the_chart_is_drawn_too(vacnet, scenario):
     done = vacnet("simulate", scenario, "--ascii")
     assert done.stdout.isascii()
     assert "####" in done.stdout
 
 
+@pytest.mark.medium
 def test_json_has_every_number_and_is_the_same_for_the_same_seed(vacnet, scenario):
     one, again, other = (
         vacnet("simulate", scenario, "--json", "--seed", seed).stdout for seed in ("1", "1", "2")
@@ -119,6 +122,7 @@ def test_a_trace_beside_the_scenario_gives_waits_also_before_the_changes(vacnet,
     assert re.search(r"^one .* 2 +5s +1m00s +1m00s ", shown, re.MULTILINE)
 
 
+@pytest.mark.medium
 def test_a_site_whose_shares_all_fall_to_nothing_is_shown(vacnet, scenario):
     changes = ("target_shares.one=[[0, 0]]", "target_shares.two=[[0, 0]]")
     done = vacnet("simulate", scenario, *(word for change in changes for word in ("--set", change)))
@@ -255,6 +259,7 @@ def test_a_long_run_tells_how_far_it_is(monkeypatch, stream, patience, last):
     assert stream.getvalue().endswith(last)
 
 
+@pytest.mark.medium
 def test_the_plot_is_saved_beside_json(vacnet, scenario, tmp_path):
     done = vacnet("simulate", scenario, "--json", "--svg", tmp_path / "plot.svg")
     assert json.loads(done.stdout)["processors"] == 8

@@ -16,6 +16,8 @@ from vacnet.console.needs import host_urgencies, needs_of
 from vacnet.simulate.scenario import FACTORIES_MAX
 from vacnet.simulate.site import Hosts, Payload, Periods, Site
 
+pytestmark = pytest.mark.medium
+
 BUSY, EMPTY = "busy", "empty"
 QUICK = {"backoff_seconds": 60, "backoff_max_seconds": 480, "fizzle_seconds": 30, "gain": 2}
 SITE = Site(
@@ -71,7 +73,6 @@ def wait_for_warning(source):
     raise AssertionError("no warning")
 
 
-@pytest.mark.turns
 def test_a_target_with_work_fills_the_space():
     busy = target_of(after(1800.0), BUSY)
     assert busy.state == "open"
@@ -146,7 +147,6 @@ def test_it_runs_to_the_end_of_the_scenario():
     wording.check(source.warnings())
 
 
-@pytest.mark.turns
 def test_the_largest_site_answers_quickly_and_warns_that_it_is_slow(monkeypatch):
     monkeypatch.setattr(simulated_space, "MEASURE_SECONDS", 0.5)
     site = replace(SITE, hosts=(Hosts(name="node", processors=8, count=FACTORIES_MAX),))

@@ -20,6 +20,8 @@ from vacnet.cli import output
 from vacnet.console.dashboard import rows
 from vacnet.exits import Exit
 
+pytestmark = pytest.mark.medium
+
 LAST = scenes.space((make_factory("vac02.example.org", machines_running=1, flags=("draining",)),))
 GONE = scenes.space((make_factory("vac02.example.org", machines_running=0, flags=("draining",)),))
 
@@ -85,7 +87,6 @@ def test_what_cannot_be_waited_for_is_refused(vacnet, daemon, words):
     assert (done.returncode, done.stdout, len(done.stderr.splitlines())) == (Exit.WRONG_USE, "", 1)
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize("way", ["q", "\x03", "SIGTERM", "SIGHUP"])
 def test_quitting_restores_the_screen(daemon, way):
     with terminal(daemon) as shown:
@@ -126,7 +127,6 @@ def test_the_linux_console_gets_only_ascii(daemon):
     assert shown.seen.isascii()
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "<&- >&-", "2>&-", "</dev/null"])
 def test_without_a_screen_or_a_keyboard_it_takes_no_screen(daemon, closed):
     line = f'exec "$0" -c "$1" space {closed}'

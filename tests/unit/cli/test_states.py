@@ -147,6 +147,7 @@ ASKING = (
 )
 
 
+@pytest.mark.medium
 def test_without_a_daemon_each_command_says_in_one_line_what_to_do(vacnet, tmp_path):
     told = []
     for words in ASKING:

@@ -88,6 +88,7 @@ async def test_the_page_fetches_nothing_from_elsewhere():
     assert "static/js/textual.js" in page
 
 
+@pytest.mark.medium
 async def test_a_visitor_sees_the_screen_and_its_process_ends_when_it_leaves():
     words = ("space", "--simulate", "conf/scenarios/queue-empties.toml")
     async with served(*words) as site, ClientSession() as browser, asyncio.timeout(PATIENCE_SECONDS):
@@ -103,6 +104,7 @@ async def test_a_visitor_sees_the_screen_and_its_process_ends_when_it_leaves():
             await asyncio.sleep(0.01)
 
 
+@pytest.mark.medium
 async def test_a_visit_outlasts_the_bounds_of_a_request_and_ends_with_the_server(monkeypatch):
     words = ("space", "--simulate", "conf/scenarios/queue-empties.toml")
     async with ClientSession() as browser, asyncio.timeout(PATIENCE_SECONDS):

@@ -98,6 +98,7 @@ STYLES = [
 ]
 
 
+@pytest.mark.medium
 @given(st.sampled_from(STYLES), st.lists(st.tuples(st.booleans(), HOSTS), max_size=8))
 def test_any_sequence_of_edits_gives_the_expected_list(text, edits):
     expected = peers_of(text)

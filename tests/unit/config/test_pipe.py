@@ -525,6 +525,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.medium
 @given(st.sampled_from([*ENTRY, "tmp_binds", "exit_codes", "user_data_option_x", "gain", "proof"]), JSON)
 def test_any_value_of_an_option_gives_a_target_or_a_reason(key, value):
     parsed = read({**ENTRY, key: value})

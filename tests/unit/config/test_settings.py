@@ -732,6 +732,7 @@ def test_a_misplaced_table_is_reported_without_its_strings(text):
     assert "hunter2" not in shown
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     "line", ["[targets.t{}]\n", '[pipes.p{}]\nvacuum_pipe_url = "/a"\n', "key{} = 1\n"], ids=str.split
 )

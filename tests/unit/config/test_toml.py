@@ -159,6 +159,7 @@ def _inline(draw, writer, path, depth):
     writer.write(" }")
 
 
+@pytest.mark.medium
 @given(documents())
 def test_every_key_of_a_document_is_found_on_the_line_it_was_written_on(document):
     tomllib.loads(document.text)

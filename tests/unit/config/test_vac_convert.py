@@ -156,6 +156,7 @@ LINES = st.one_of(
 )
 
 
+@pytest.mark.medium
 @given(st.lists(LINES, max_size=9))
 def test_whatever_a_file_says_the_result_can_be_read(lines):
     got = made("\n".join(lines))

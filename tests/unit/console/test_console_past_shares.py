@@ -13,6 +13,8 @@ from vacnet.console.why import proof
 from vacnet.console.why_answer import answer
 from vacnet.view.space import view_of
 
+pytestmark = pytest.mark.medium
+
 
 def table(run):
     view = view_of(run.nodes[0].agent, run.clock.now)

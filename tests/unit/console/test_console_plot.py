@@ -60,6 +60,7 @@ def test_one_machine_on_a_large_site_is_visible():
     assert first_column(lines)[0] == ("\N{LOWER ONE EIGHTH BLOCK}", "blue", None)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("depth", Depth)
 @pytest.mark.parametrize(("width", "height"), [(7, 2), (20, 3), (40, 4), (80, 6), (200, 30)])
 def test_every_size_is_filled_exactly(width, height, depth):
@@ -113,6 +114,7 @@ def test_labels_stay_round_when_summer_time_ends():
     assert labels == [(0, "25 Oct"), (7, "06:00"), (13, "12:00"), (19, "18:00"), (25, "26 Oct")]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("size", [(320, 320), (1100, 480)])
 def test_svg_is_well_formed_whatever_the_names_and_the_data(size):
     name = '<b a="&">'

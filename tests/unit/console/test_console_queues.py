@@ -3,6 +3,7 @@
 from random import Random
 
 import msgspec
+import pytest
 from msgspec.structs import replace
 
 from tests import wording
@@ -92,6 +93,7 @@ def test_older_rules_keep_the_command_unused(monkeypatch):
     wording.check(targets(run)["t"].words)
 
 
+@pytest.mark.medium
 def test_taking_back_is_shown_for_both_sides():
     run = three(3, 4).until(340)
     assert sum(one.leaving for one in why(run, "rq").has) == 9
@@ -100,12 +102,14 @@ def test_taking_back_is_shown_for_both_sides():
     wording.check([*(one.words for one in seen), answer(why(run, "dask"), 100), proof(why(run, "rq"), 100)])
 
 
+@pytest.mark.medium
 def test_a_starved_target_is_told_about_yield_seconds():
     run = three(3, 4, yields=0).until(420)
     assert [holder.yield_seconds for holder in why(run, "dask").holders] == [0]
     wording.check(answer(why(run, "dask"), 100))
 
 
+@pytest.mark.medium
 def test_every_number_of_a_proof_with_a_queue_follows_from_the_others():
     payloads = {
         "few": "work_seconds = 30\njobs = [[0.01, 3], [0.03, 40]]",

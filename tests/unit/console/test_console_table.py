@@ -89,6 +89,7 @@ def test_no_line_is_longer_than_the_terminal(width):
         assert max(line.cell_len for line in draw(space_view(state, scenes.NOW), width)) <= width
 
 
+@pytest.mark.medium
 def test_without_a_terminal_nothing_is_cut_and_there_are_no_escape_sequences():
     out = io.StringIO()
     print_view(big_space(1000, 20), Console(file=out, width=80, highlight=False, soft_wrap=True))

@@ -124,6 +124,7 @@ def test_waits_are_two_seconds_apart_up_to_rank_eight_and_grow_slowly_beyond():
     assert [wait_seconds(rank) for rank in (0, 1, 7, 8, 16, 8192)] == [0, 2, 14, 16, 17, 26]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("hosts", "most", "longest"), [(1, 1, 0), (2, 1, 1), (60, 1, 59), (1000, 17, 60)])
 def test_hosts_that_hear_nobody_probe_apart(hosts, most, longest):
     names = {f"f{number}" for number in range(hosts)}

@@ -15,6 +15,7 @@ from vacnet.drivers.base import FailureLog, HangSafeReader, Locks, ThreadPool, s
 from vacnet.machines.driver import UnavailableError
 
 
+@pytest.mark.medium
 async def test_operations_on_one_machine_run_one_at_a_time():
     locks, done = Locks(), list[str]()
 
@@ -143,6 +144,7 @@ async def test_a_place_that_hangs_costs_one_thread_and_no_other_place(gate):
     assert looks == ["nfs"]
 
 
+@pytest.mark.medium
 async def test_abandoned_reads_leave_nothing_behind(gate):
     """Many targets look again every few seconds at a server that is away for days."""
     files = HangSafeReader(0.001)

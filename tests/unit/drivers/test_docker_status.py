@@ -84,6 +84,7 @@ _json = st.recursive(
 )
 
 
+@pytest.mark.medium
 @given(
     st.fixed_dictionaries(
         {"Id": st.text()}, optional={key: _json for key in SHOWN if key not in {"Id", "Mounts"}}

@@ -78,6 +78,7 @@ def test_what_a_domain_carries_is_read_back():
     assert domain.read_labels(ET.tostring(found, encoding="unicode")) == build_labels(plan)
 
 
+@pytest.mark.medium
 @given(
     st.dictionaries(
         st.text("abc.", min_size=1), st.text(st.characters(codec="utf-8", categories=("L", "P", "S")))

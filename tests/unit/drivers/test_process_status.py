@@ -128,6 +128,7 @@ def test_exceeding_the_disk_limit_is_recognised(tmp_path, exit_code, limit, over
     assert status.describe(found).over_disk is told
 
 
+@pytest.mark.medium
 def test_directories_of_ended_machines_cost_little_more_than_to_ask_whether_they_are_there(tmp_path):
     names = [f"{number}_t_00" for number in range(2000)]
     for name in names:

@@ -26,13 +26,13 @@ def _words(count):
     return b"".join(b"%09d\n" % number for number in range(count // 10 + 1))[:count]
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("size", [0, 1, supervisor.BYTES_MAX - 1, supervisor.BYTES_MAX])
 def test_what_fits_is_kept_whole(tmp_path, size):
     assert _feed(tmp_path / "log", _words(size)) == _words(size)
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("size", [supervisor.BYTES_MAX + 1, 2 * supervisor.BYTES_MAX, 37_000_001])
 def test_of_more_the_beginning_and_the_newest_part_are_kept(tmp_path, size):
     said = _words(size)

@@ -89,6 +89,7 @@ def _lines():
     return b"".join(b"line %d\n" % number for number in range(960_000))
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("tail", [0, 10])
 @pytest.mark.parametrize(
     ("cut", "over", "expected"),

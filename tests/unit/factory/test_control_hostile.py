@@ -88,6 +88,7 @@ async def _rest(reader):
     return got
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("said", HALF.values(), ids=HALF)
 async def test_a_client_that_does_not_finish_its_request_is_disconnected(site, said):
     held = [await site.connect(said) for _ in range(FEW)]
@@ -97,6 +98,7 @@ async def test_a_client_that_does_not_finish_its_request_is_disconnected(site, s
         writer.close()
 
 
+@pytest.mark.medium
 async def test_a_client_that_does_not_read_its_answer_is_disconnected(site):
     site.answers.__class__ = _Verbose
     reader, writer = await site.connect(ASK)

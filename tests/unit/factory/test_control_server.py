@@ -268,11 +268,13 @@ async def test_the_log_of_an_unknown_machine_is_refused(client):
     assert caught.value.exit_code == 66
 
 
+@pytest.mark.medium
 async def test_a_record_that_cannot_be_read_is_no_internal_error(client):
     with wording.raises(ClientError, "record.unreadable"):
         await asyncio.to_thread(client.why, "unread")
 
 
+@pytest.mark.medium
 async def test_an_internal_error_is_reported_and_the_next_request_is_answered(client):
     with wording.raises(ClientError, "request.failed"):
         await asyncio.to_thread(client.peers)

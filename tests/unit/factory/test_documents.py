@@ -47,6 +47,7 @@ def test_a_document_that_lacks_only_its_checksum_is_refused():
         documents.unpack([Detail("a.0", documents.pack("x")[:-4])], str)
 
 
+@pytest.mark.medium
 def test_a_document_that_unpacks_too_large_is_refused():
     with pytest.raises(ValueError, match="truncated"):
         documents.unpack([Detail("a.0", documents.pack("x" * documents.UNPACKED_BYTES_MAX))], str)

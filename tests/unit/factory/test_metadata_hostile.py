@@ -117,6 +117,7 @@ async def test_a_part_of_a_file_does_not_pass_for_the_whole(service):
     assert (service.outputs() / "log").read_bytes() == b"whole"
 
 
+@pytest.mark.medium
 async def test_who_never_reads_the_answer_is_closed_all_the_same(service, monkeypatch):
     monkeypatch.setattr(ports, "REQUEST_SECONDS", 0.2)
     (service.machines[FIRST].spec.directory / "user_data").write_bytes(bytes(64 * MIB))
@@ -205,7 +206,7 @@ async def test_strangers_have_one_allowance_between_them_and_machines_are_answer
         writer.close()
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("pause_seconds", [0.0, 0.001, 0.004])
 async def test_what_was_acknowledged_outlives_a_kill_and_the_rest_is_whole_or_not_there(
     tmp_path, pause_seconds

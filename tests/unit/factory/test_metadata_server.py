@@ -115,6 +115,7 @@ async def test_what_is_no_http_ends_in_silence_and_the_next_is_answered(service,
     assert caplog.text == ""
 
 
+@pytest.mark.medium
 async def test_eighty_requests_of_a_machine_at_once_are_answered(service):
     answers = await asyncio.gather(*(service.ask("/latest/meta-data/mac") for _ in range(80)))
     assert {status for status, _ in answers} == {200}
@@ -141,6 +142,7 @@ async def test_who_sends_no_head_is_closed(service, monkeypatch):
     assert await service.raw(b"GET /latest/us") == b""
 
 
+@pytest.mark.medium
 async def test_a_machine_that_asks_without_end_is_slowed_and_others_are_not(service, monkeypatch):
     monkeypatch.setattr(metadata_server, "boot_seconds", lambda: 1000.0)  # so no token is added
     for machine in service.machines.values():
@@ -226,6 +228,7 @@ async def test_an_address_that_cannot_be_had_is_told(service):
     assert await service.server.listen("127.0.0.1", 0) == service.port
 
 
+@pytest.mark.medium
 async def test_a_fault_of_ours_is_told_as_one(service, monkeypatch):
     def broken():
         raise ValueError

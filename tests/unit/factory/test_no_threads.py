@@ -25,6 +25,7 @@ _new_loop().run_until_complete(main())
 """
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("build", ["", "import os; vars(os).pop('pidfd_open', None)"], ids=["own", "conda"])
 def test_jobs_and_child_processes_still_run(pytestconfig, build):
     """In a process of its own, because the loop changes how the whole process waits for children."""

@@ -208,6 +208,7 @@ def test_an_event_that_raises_is_counted_and_the_replay_goes_on(recorded: tuple[
     assert replayed.counts["checks"] == 3
 
 
+@pytest.mark.medium
 def test_a_recording_may_end_anywhere(recorded: tuple[bytes, ...]) -> None:
     whole = b"".join(recorded)
     start = len(recorded[0]) + len(recorded[1])

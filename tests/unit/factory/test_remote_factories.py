@@ -168,6 +168,7 @@ def test_a_machine_with_the_name_of_another_factory_is_looked_for_there(machine,
     wording.check(error)
 
 
+@pytest.mark.medium
 async def test_a_command_reads_the_machines_from_the_first_address_that_answers(monkeypatch):
     monkeypatch.setattr(cli_remote, "SILENCE_SECONDS", 1.0)
     there = There()

@@ -247,6 +247,7 @@ async def test_a_bad_health_check_blocks_from_the_start_until_it_passes(tmp_path
     assert [event.name for event in host.events] == ["health-command.bad", "health-command.good"]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("period", "events"), [(2, []), (6, ["bad", "good", "bad"])])
 async def test_a_flapping_health_check_does_not_fill_the_log(tmp_path, period, events):
     host = Host(tmp_path, f"[ $((($(wc -l <runs) - 1) % {period})) -lt {period // 2} ]")

@@ -78,6 +78,7 @@ def test_snapshots_of_older_and_newer_versions_can_be_read():
     assert {target.outcomes for target in page.space.targets} == {()}
 
 
+@pytest.mark.medium
 def test_a_bomb_is_not_unpacked():
     bomb = zlib.compress(b"\0" * (snapshots.UNPACKED_BYTES_MAX + 1))
     with pytest.raises((msgspec.MsgspecError, zlib.error)):

@@ -59,6 +59,7 @@ async def test_a_subject_that_means_nothing_has_no_document(own, subject):
     assert await own.document(subject) is None
 
 
+@pytest.mark.medium
 async def test_5000_factories_of_256_targets_are_all_counted():
     sums = Sums(tuple(replace(USAGE, target=f"t{number}") for number in range(256)), ())
     found = await added({f"f{number}": sums for number in range(5000)})
@@ -82,6 +83,7 @@ async def test_a_factory_without_a_usable_answer_is_named_and_adds_nothing(answe
     assert (found.missing, found.usage) == ({"other": code}, (USAGE,))
 
 
+@pytest.mark.medium
 async def test_the_rows_of_all_factories_together_are_limited():
     rows = {name: [replace(USAGE, target=f"{name}{n}") for n in range(OWN_ROWS_MAX)] for name in "abcdef"}
     found = await added({name: Sums(tuple(usage), ()) for name, usage in rows.items()})

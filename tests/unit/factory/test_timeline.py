@@ -43,6 +43,7 @@ def in_use(timeline):
     return [point and round(point.in_use) for point in timeline.points]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("age", [0, DAY, 80 * DAY])
 async def test_the_time_in_which_the_factory_was_off_is_a_gap(tmp_path, age):
     store(tmp_path, space({"x": 4}), START, HOUR - 60)
@@ -55,6 +56,7 @@ async def test_the_time_in_which_the_factory_was_off_is_a_gap(tmp_path, age):
     )
 
 
+@pytest.mark.medium
 async def test_many_snapshots_of_an_older_release_are_condensed(tmp_path):
     old = make_view((make_factory("a", processors_free=0),), (make_target("x", processors=20),))
     store(tmp_path, old, START, 6 * HOUR)

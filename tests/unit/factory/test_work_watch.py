@@ -30,6 +30,8 @@ from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import WorkWatch
 from vacnet.outcomes import Ending, Policy, judge
 
+pytestmark = pytest.mark.medium
+
 NO_SQUID = b"600 no squid answers"
 EMPTY = b"300 no work"
 BROKEN_HOST = b"500 no scratch disk"

@@ -83,6 +83,7 @@ Cache(pathlib.Path(sys.argv[1])).write("pipes", address, b"new", Validators(), 2
 """
 
 
+@pytest.mark.medium
 def test_a_kill_between_writing_and_renaming_leaves_the_old_copy_and_no_litter(tmp_path):
     Cache(tmp_path).write("pipes", PIPE, b"old", NONE, 1.0)
     done = subprocess.run([sys.executable, "-c", KILLED, str(tmp_path)], cwd=ROOT, check=False)

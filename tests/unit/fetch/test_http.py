@@ -234,6 +234,7 @@ async def test_gzip_is_unpacked(fetcher):
     assert server.requests[0].headers["accept-encoding"] == "gzip"
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("packed", "encoding", "code"),
     [

@@ -143,6 +143,7 @@ async def test_chunks_that_lie_are_no_image(tmp_path, body):
     assert here.images() == []
 
 
+@pytest.mark.medium
 async def test_sixty_machines_at_once_cost_one_reading(tmp_path, monkeypatch):
     read = []
     file_digest = hashlib.file_digest

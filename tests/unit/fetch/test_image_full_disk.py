@@ -10,7 +10,7 @@ STORY = "tests.unit.fetch.story_full_disk_of_images"
 MOUNTED = 'mount -t tmpfs -o size=8m vacnet-test "$1" && exec "$2" -m "$3" "$4" "$1"'
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("story", ["middle", "rename", "outputs"])
 def test_on_a_small_file_system(story, tmp_path):
     if not can_mount():

@@ -397,6 +397,7 @@ async def test_a_disk_that_fills_during_a_download_is_reported_and_the_part_remo
     assert list((tmp_path / "images").iterdir()) == []
 
 
+@pytest.mark.medium
 async def test_a_factory_killed_in_the_middle_of_a_download_goes_on_with_it(tmp_path):
     source = Source(BODY, gate=asyncio.Event())
     async with serving(source) as server:

@@ -121,7 +121,9 @@ def test_only_what_a_pipe_from_outside_chooses_is_guarded(url, lines, guarded):
     assert target.digest() == replace(target, from_outside=frozenset()).digest()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("proxy", ["", f"http://{OUTSIDE}"])
+@pytest.mark.medium
 async def test_no_spelling_of_a_local_address_is_asked_even_after_a_redirect(asked, fetcher, proxy):
     redirects = [redirect_to(f"http://{host}/") for host in (*LOCAL_HOSTS, *ONLY_IN_REDIRECTS)]
     await fetcher.set_settings(replace(fetcher.settings, proxy=proxy))
@@ -131,18 +133,21 @@ async def test_no_spelling_of_a_local_address_is_asked_even_after_a_redirect(ask
     assert asked == [OUTSIDE] * len(redirects)
 
 
+@pytest.mark.medium
 async def test_an_internal_mirror_is_asked(asked, fetcher):
     await user_data(fetcher, redirect_to("http://mirror.test/"))
     assert asked == [OUTSIDE, MIRROR]
 
 
 @pytest.mark.parametrize("answers", [[[OUTSIDE], ["127.0.0.1"]], [["127.0.0.1", OUTSIDE]]])
+@pytest.mark.medium
 async def test_a_name_with_changing_or_mixed_addresses_is_asked_only_outside(asked, fetcher, dns, answers):
     dns["vo.test"] = iter(answers).__next__
     await user_data(fetcher, "http://vo.test/")
     assert asked == [OUTSIDE]
 
 
+@pytest.mark.medium
 async def test_a_proxy_on_loopback_is_used_even_if_dns_fails_or_hangs(asked, fetcher, dns, monkeypatch):
     monkeypatch.setattr("vacnet.drivers.local_addresses.LOOKUP_SECONDS", 0.05)
     over = threading.Event()
@@ -154,6 +159,7 @@ async def test_a_proxy_on_loopback_is_used_even_if_dns_fails_or_hangs(asked, fet
     assert asked == ["127.0.0.1"] * 3
 
 
+@pytest.mark.medium
 async def test_a_pipe_does_not_get_the_copy_of_the_sites_own_user_data(asked, fetcher):
     url = "http://inside.test/"
     await user_data(fetcher, "start", settings_with(lines=f'user_data = "{url}"'))
@@ -162,6 +168,7 @@ async def test_a_pipe_does_not_get_the_copy_of_the_sites_own_user_data(asked, fe
     assert asked == ["127.0.0.1"]
 
 
+@pytest.mark.medium
 async def test_an_image_that_was_allowed_before_a_restart_is_refused_after_it(asked, tmp_path):
     url = redirect_to(f"http://{LINK_LOCAL}/")
     async with site(tmp_path) as before:
@@ -181,6 +188,7 @@ async def test_an_image_that_was_allowed_before_a_restart_is_refused_after_it(as
     ],
     ids=["redirect", "named by the site"],
 )
+@pytest.mark.medium
 async def test_a_pipe_itself_is_fetched_from_loopback_only_if_the_site_names_that(
     asked, fetcher, wall, url, code, address
 ):

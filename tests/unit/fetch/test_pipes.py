@@ -280,6 +280,7 @@ def test_retries_double_from_ten_seconds_to_ten_minutes(
     assert poller._delay(_source("vo", "http://a/"), None, failures) == seconds
 
 
+@pytest.mark.medium
 async def test_a_fault_in_fetching_one_pipe_costs_no_other(poller, fetcher, updates, monkeypatch):
     async def get(url, **wish):
         if "good" not in url:

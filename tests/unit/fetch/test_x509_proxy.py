@@ -36,6 +36,7 @@ def _verify(tmp_path, proxy, *options):
     return subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.medium
 @pytest.mark.skipif(not shutil.which("openssl"), reason="openssl judges the proxy")
 @pytest.mark.parametrize("curve", [False, True])
 def test_openssl_takes_it_for_a_proxy_and_for_nothing_else(tmp_path, target, curve):

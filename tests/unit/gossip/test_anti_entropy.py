@@ -145,6 +145,7 @@ def test_an_urgent_row_is_not_held_up_by_the_loss_of_the_one_before():
     assert net.equal()  # after one flight, no round trip
 
 
+@pytest.mark.medium
 def test_a_relay_carries_urgent_rows_over_a_broken_link():
     net = space(12)
     net.run(10.0)
@@ -158,7 +159,7 @@ def test_a_relay_carries_urgent_rows_over_a_broken_link():
     assert heard >= 12  # 11 receivers relay to 2 of 10 each: nine in ten hear of it at once
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(6))
 def test_with_a_third_lost_all_tables_become_equal(seed):
     net = Net(seed, Faults(loss=0.3, delay=(0.001, 0.3), duplicate=0.2))
@@ -170,6 +171,7 @@ def test_with_a_third_lost_all_tables_become_equal(seed):
     assert net.run(120.0, until=net.complete) < 60.0
 
 
+@pytest.mark.medium
 def test_with_loss_changes_go_on_and_after_calm_tables_are_equal_within_two_beats():
     net = space(10, faults=Faults(loss=0.3, delay=(0.001, 0.5), duplicate=0.1))
     for step in range(60):
@@ -181,6 +183,7 @@ def test_with_loss_changes_go_on_and_after_calm_tables_are_equal_within_two_beat
     assert net.run(60.0, until=net.complete) < 20.0
 
 
+@pytest.mark.medium
 def test_both_sides_of_a_partition_work_on_and_heal_to_equal_tables():
     net = space(20, targets=3)
     left = {f"f{number}" for number in range(8)}
@@ -204,6 +207,7 @@ def test_a_long_partition_heals_as_fast():
     assert net.run(60.0, until=net.complete) < 20.0
 
 
+@pytest.mark.medium
 def test_a_pair_that_cannot_hear_each_other_lives_for_each_other_by_hearsay():
     net = space(8, targets=2)
     net.faults.cut = lambda sender, receiver: {sender, receiver} == {"f1", "f2"}
@@ -252,6 +256,7 @@ def test_the_agent_hears_of_each_row_once_with_what_stood_before():
     ]
 
 
+@pytest.mark.medium
 def test_a_full_table_of_long_rows_travels_in_pages():
     net = space(2)
     for number in range(256):
@@ -279,6 +284,7 @@ def test_a_page_lost_of_many_is_pulled_again():
     assert net.run(60.0, until=net.complete) < 30.0
 
 
+@pytest.mark.medium
 def test_gone_rows_make_room_for_new_targets_the_same_everywhere():
     net = space(3)
     for number in range(256):

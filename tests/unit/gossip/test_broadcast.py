@@ -1,10 +1,13 @@
 """As many targets as a factory may tell of, while they come and go and some factories do not hear of it."""
 
+import pytest
 from msgspec.structs import replace
 
 from tests.unit.gossip.net import row_of, space
 from vacnet.gossip.broadcast import MEASURED_SECONDS
 from vacnet.gossip.constants import TARGETS_MAX
+
+pytestmark = pytest.mark.medium
 
 AWAY, TELLER = "f2", "f0"
 SPARE = 12

@@ -163,17 +163,20 @@ def _over_the_wire(row):
     return codec.target_from_wire(msgspec.msgpack.decode(sent, type=messages.WireTarget), NOW)
 
 
+@pytest.mark.medium
 @given(ROWS)
 def test_a_targets_row_travels_unchanged_and_its_times_look_no_older(row):
     _assert_travelled(row, _over_the_wire(row))
 
 
+@pytest.mark.medium
 @given(ROWS)
 def test_after_one_trip_every_further_holder_has_the_same_contents(row):
     once = _over_the_wire(row)
     assert compare_target_rows(once, _over_the_wire(once), "f", NOW) is ChangeSize.NONE
 
 
+@pytest.mark.medium
 @given(FACTORIES)
 def test_a_factorys_row_travels_unchanged(row):
     sent = messages.encode(codec.factory_to_wire(row, 7, None, NOW))

@@ -83,6 +83,7 @@ def test_every_single_flipped_bit_is_refused():
     assert gossip.counters.rejects.total() >= 8 * len(good)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("keys", "reason"),
     [(ring(b"w" * 32), Reject.KEY), (ring(space="another"), Reject.TAG)],
@@ -141,6 +142,7 @@ def test_keys_are_rotated_by_three_edits_with_no_gap():
     assert all(node.gossip.counters.rejects[Reject.KEY] == 0 for node in net.running())
 
 
+@pytest.mark.medium
 def test_all_traffic_replayed_changes_nothing_and_wakes_no_dead():
     net = space(5, targets=3)
     for step in range(30):
@@ -162,6 +164,7 @@ def test_all_traffic_replayed_changes_nothing_and_wakes_no_dead():
     assert after == heard
 
 
+@pytest.mark.medium
 def test_a_greeting_replayed_in_a_flood_takes_no_room_from_news():
     net = space(2, targets=1)
     hello = next(data for _, to, data in net.recorded if data[3] == Type.HELLO and to == net.address("f0"))
@@ -291,6 +294,7 @@ def test_rows_of_an_unknown_old_factory_do_not_enter():
     assert net.liveness("f0", "ghost") is Liveness.SILENT
 
 
+@pytest.mark.medium
 def test_what_a_flood_of_strangers_leaves_behind_is_bounded():
     net = space(2)
     gossip, rng = net.gossip("f0"), Random(3)
@@ -324,6 +328,7 @@ def test_the_table_takes_no_more_than_its_bound(monkeypatch):
     assert net.gossip("f0").counters.rejects[Reject.FULL] > 0
 
 
+@pytest.mark.medium
 @settings(max_examples=300, deadline=None)
 @given(st.sampled_from([b"", b"VN\1"]), st.binary(max_size=1300))
 def test_no_bytes_raise_or_change_anything(magic, data):
@@ -335,6 +340,7 @@ def test_no_bytes_raise_or_change_anything(magic, data):
     assert fingerprint(gossip.table) == before
 
 
+@pytest.mark.medium
 @settings(max_examples=600, deadline=None)
 @given(st.data())
 def test_no_resealed_mutation_raises_or_leaves_a_table_that_cannot_be_read(data):

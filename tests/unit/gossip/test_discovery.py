@@ -144,6 +144,7 @@ def test_checked_addresses_are_canonical():
     assert canonical_address("2001:0db8:0::1", 5) == ("2001:db8::1", 5)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(("count", "most"), [(2, 760), (10, 960), (20, 1200)])
 def test_at_rest_a_factory_sends_no_more_than_the_formula(count, most):
     net = space(count, targets=10)

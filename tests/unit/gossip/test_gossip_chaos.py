@@ -80,7 +80,7 @@ class Chaos:
             self.net.set_peers(node.name, [*self.listed[node.name], alive])
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(12))
 def test_after_chaos_and_twenty_seconds_of_calm_all_tables_are_equal(seed):
     chaos = Chaos(seed)
@@ -93,6 +93,7 @@ def test_after_chaos_and_twenty_seconds_of_calm_all_tables_are_equal(seed):
     ] == []
 
 
+@pytest.mark.medium
 def test_the_same_seed_gives_the_same_bytes():
     runs = []
     for _ in range(2):

@@ -48,6 +48,7 @@ def test_one_entry_in_either_list_joins_two(lister):
     assert net.told("b", FactoryLive) == [FactoryLive("a")]
 
 
+@pytest.mark.medium
 def test_a_newcomer_that_lists_one_is_in_every_table_within_three_seconds():
     net = _space_of(20)
     net.add("new", peers=["f7"])
@@ -55,6 +56,7 @@ def test_a_newcomer_that_lists_one_is_in_every_table_within_three_seconds():
     assert net.run(10.0, until=net.complete) < 3.0
 
 
+@pytest.mark.medium
 def test_a_newcomer_listed_by_one_is_in_every_table_within_three_seconds_of_the_edit():
     net = _space_of(20)
     net.add("new")
@@ -74,6 +76,7 @@ def test_a_newcomer_that_starts_long_after_it_was_listed_is_in_within_five_secon
     assert net.run(10.0, until=net.complete) < 5.0
 
 
+@pytest.mark.medium
 def test_a_newcomer_is_in_within_five_seconds_though_a_tenth_is_lost():
     slow = 0
     for seed in range(20):
@@ -83,6 +86,7 @@ def test_a_newcomer_is_in_within_five_seconds_though_a_tenth_is_lost():
     assert slow <= 1
 
 
+@pytest.mark.medium
 def test_two_spaces_become_one_when_one_factory_lists_one_of_the_other():
     net = Net()
     for side in ("a", "b"):
@@ -358,6 +362,7 @@ def test_a_life_whose_rows_nobody_got_leaves_equal_tables():
     assert net.run(60.0, until=net.complete) < 30.0
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("epochs", [(5, 5), (5, 6), (6, 5), (5, 5000)])
 def test_two_running_factories_of_one_name_notice_each_other(epochs):
     net = space(5)
@@ -392,6 +397,7 @@ def test_twins_that_cannot_reach_each_other_slow_down_and_say_so():
     assert all(net.gossip(name)._name_conflict.is_active(net.now) for name in ("one", "two"))
 
 
+@pytest.mark.medium
 def test_a_conflict_ends_when_the_twin_is_stopped():
     net = space(5)
     net.add("one", alias="twin", epoch=6, peers=["f0"])
@@ -506,6 +512,7 @@ def _conflict(net, at, of):
     return known.conflict_address(net.now) if known else None
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", ["f0", "f1", "f2", "f3"])
 def test_every_third_factory_knows_where_both_are(name):
     net = _twins()
@@ -520,6 +527,7 @@ def test_every_third_factory_knows_where_both_are(name):
     assert f"{known.address[0]}:995" in problem.text
 
 
+@pytest.mark.medium
 def test_it_lasts_as_long_as_both_run_and_ends_a_minute_after():
     net = _twins()
     for _ in range(20):
@@ -531,6 +539,7 @@ def test_it_lasts_as_long_as_both_run_and_ends_a_minute_after():
     assert not name_conflict_addresses(net.gossip("f1"), net.now)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("host", ["10.3.3.3", "10.0.0.3"])
 @pytest.mark.parametrize("epoch", [1, 8, 9, 10])
 def test_the_next_incarnation_of_a_factory_is_no_conflict_wherever_it_begins(epoch, host):

@@ -34,7 +34,7 @@ def test_what_a_silent_factory_runs_counts_until_it_is_forgotten_a_day_later():
     assert list(table.factories) == ["f0"]
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("delay", [0.0005, 0.1, 0.4, 0.9])
 def test_a_silent_factory_never_looks_more_than_a_second_younger_than_it_is(delay):
     net = space(12, faults=Faults(delay=(delay, delay * 1.1)), targets=2)
@@ -48,6 +48,7 @@ def test_a_silent_factory_never_looks_more_than_a_second_younger_than_it_is(dela
             assert known.silence(net.now) >= net.now - died - delay - 1.0
 
 
+@pytest.mark.medium
 def test_a_latecomer_is_told_no_younger_an_age():
     net = space(4, faults=Faults(delay=(0.3, 0.5)))
     net.stop("f2")
@@ -102,6 +103,7 @@ def _tell(net, evidence):
     net.gossip("f0")._membership.apply_evidence(core.table.factories["f1"], evidence)
 
 
+@pytest.mark.medium
 def test_goodbye_ends_liveness_at_once_and_counts_for_ten_minutes():
     net = space(5, targets=1)
     net.run(5.0)

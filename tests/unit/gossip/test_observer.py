@@ -65,6 +65,7 @@ class Looking:
         return mine == theirs
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("secret", [LOOK, SECRET], ids=["observe key", "member key"])
 def test_an_observer_has_the_same_table_as_the_factory_it_asks(secret):
     net = space(12, targets=5)

@@ -117,6 +117,7 @@ def test_a_page_that_does_not_fit_is_followed_by_asking_from_its_end():
     assert got == {f"target-{number}" for number in range(60)}
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("kind", "message"),
     [

@@ -2,6 +2,7 @@
 
 from functools import partial, reduce
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -85,6 +86,7 @@ def test_a_target_never_tried_is_past_its_window():
     assert window.identity == (0, "")
 
 
+@pytest.mark.medium
 @given(st.lists(WINDOWS, min_size=1))
 def test_many_windows_come_to_what_they_come_to_one_by_one(windows):
     assert merge_windows("t", windows) == reduce(partial(merge, "t"), windows)

@@ -9,6 +9,7 @@ from vacnet.machines.rows import read_outcome
 from vacnet.outcomes import Kind
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("message", ["390 empty", ""], ids=["written", "exit code"])
 @pytest.mark.parametrize(
     ("proof", "has_file", "seconds", "code", "kind"),

@@ -18,6 +18,7 @@ SEEDS = (0, 1)
 Pair = tuple[State, Event]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("point", fault_points())
 async def test_a_kill_at_any_fault_point_costs_nothing(harness, point, seed):
@@ -25,7 +26,7 @@ async def test_a_kill_at_any_fault_point_costs_nothing(harness, point, seed):
     assert stage.wrong == []
 
 
-@pytest.mark.turns
+@pytest.mark.medium
 @pytest.mark.parametrize("seed", range(12))
 async def test_many_machines_and_one_keeper_killed_after_the_other_cost_nothing(harness, seed):
     stage = await play_at_random(harness, seed)
@@ -101,6 +102,7 @@ MUTANTS = {
 }
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("name", MUTANTS)
 async def test_a_table_with_another_order_is_caught(harness, monkeypatch, name):
     mutant = MUTANTS[name]

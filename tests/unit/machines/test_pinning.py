@@ -90,6 +90,7 @@ def test_small_factories_on_one_host_begin_with_different_cpus(tmp_path):
     assert len({choose(offered(cpus, 1, f"factory{number}"), 1, ()) for number in range(8)}) > 4
 
 
+@pytest.mark.medium
 def test_on_512_cpus_machines_that_come_and_go_never_share_one(tmp_path):
     cpus, lot, machines = offered(host(tmp_path, nodes=8, cores=32), 512, "wn01"), random.Random(1), []
     for _ in range(500):

@@ -51,6 +51,7 @@ async def test_it_outlives_the_grace_period_and_ends_in_its_own_words(harness, r
     assert harness.events_of("uuid-1") == ["MachineStarted", "MachineProved", "MachineEnded"]
 
 
+@pytest.mark.medium
 @IDLE
 @pytest.mark.parametrize("noticed", [True, False])
 @pytest.mark.parametrize(

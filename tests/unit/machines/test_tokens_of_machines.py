@@ -1,5 +1,6 @@
 """A machine has its target's newest token in a directory of its own, whatever factory looks after it."""
 
+import pytest
 from msgspec import structs
 from msgspec.structs import replace
 
@@ -23,6 +24,7 @@ def _gives(harness, token, away=""):
     harness.sources.token = give
 
 
+@pytest.mark.medium
 async def test_it_is_replaced_also_after_a_restart_and_stays_where_there_is_no_newer(harness):
     _gives(harness, b"first")
     async with harness.running() as manager:

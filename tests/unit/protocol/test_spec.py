@@ -12,10 +12,12 @@ from vacnet.gossip import constants
 TEXT = SPEC.read_text()
 
 
+@pytest.mark.medium
 def test_its_tables_are_those_of_the_code():
     assert spec_page() == TEXT, "run: python -m tools.pages"
 
 
+@pytest.mark.medium
 def test_a_drifted_number_is_seen(monkeypatch):
     monkeypatch.setattr(constants, "LIVE_BEATS", 4)
     assert spec_page() != TEXT

@@ -69,6 +69,7 @@ def connection():
     connection.close()
 
 
+@pytest.mark.medium
 def test_a_ring_is_bounded_by_count_and_keeps_the_newest(connection):
     connection.execute("BEGIN")
     added = EVENTS_MAX + 3 * state.PRUNE_EVERY

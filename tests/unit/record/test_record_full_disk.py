@@ -31,6 +31,7 @@ def can_mount():
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("story", ["tmpfs", "eaten", "start", "read_only"])
 def test_on_a_small_file_system(story, tmp_path):
     if not can_mount():
@@ -39,6 +40,7 @@ def test_on_a_small_file_system(story, tmp_path):
     assert told([*shell, str(tmp_path), sys.executable, STORY, story]) == "done"
 
 
+@pytest.mark.medium
 def test_with_a_limit_on_the_size_of_files(tmp_path):
     command = [sys.executable, "-m", STORY, "limit", str(tmp_path)]
     assert told(command) == "done"

@@ -59,6 +59,7 @@ def _readable_by_all(path):
 DAMAGES = (_garbage, _page_overwritten, _cut_short, _another_programs, _directory)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("damage", DAMAGES, ids=lambda damage: damage.__name__.strip("_"))
 async def test_an_unusable_database_is_set_aside_and_a_new_one_begun(clocks, path, damage):
     record = await clocks.open(path)
@@ -184,6 +185,7 @@ def _another_daemon(path):
     return holder
 
 
+@pytest.mark.medium
 async def test_a_daemon_of_another_process_is_named_and_its_death_frees_the_directory(clocks, path):
     holder = _another_daemon(path)
     with pytest.raises(RecordError, match=f"kill {holder.pid}`"):

@@ -76,6 +76,7 @@ def test_the_last_snapshot_at_or_before_a_time_is_found(path):
     }
 
 
+@pytest.mark.medium
 @given(st.integers(1, 12), st.integers(0, 130), st.integers(-15, 15))
 def test_steps_stop_at_the_first_and_the_last_snapshot(count, at, step):
     with ring() as (_, snapshots):
@@ -89,6 +90,7 @@ def test_steps_stop_at_the_first_and_the_last_snapshot(count, at, step):
     assert (found.time if found else None) == expected
 
 
+@pytest.mark.medium
 @given(st.lists(st.integers(0, 120), min_size=1, max_size=40))
 def test_what_is_kept_is_never_more_than_the_ring_holds_and_the_newest_stay(sizes):
     with ring(100) as (path, snapshots):

@@ -31,6 +31,7 @@ def add(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Add:
     return add
 
 
+@pytest.mark.medium
 def test_a_benchmark_that_fails_loses_no_figure(
     add: Add, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:

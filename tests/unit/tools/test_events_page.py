@@ -7,6 +7,8 @@ import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+import pytest
+
 from tools.pages.events import TROUBLES, WORDS
 from vacnet.agent.inbox import MEMBER_NEWS
 from vacnet.factory.health.warnings import INFO_TOPICS
@@ -87,6 +89,7 @@ def _texts(node: ast.expr) -> set[str]:
     return {text} if isinstance(text, str) and _NAME.fullmatch(text) else set()
 
 
+@pytest.mark.medium
 def test_the_page_lists_every_event_of_the_source_and_no_other():
     assert set(WORDS) == names_in_source()
 

@@ -90,6 +90,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, peer: str) -> Path:
     return tmp_path
 
 
+@pytest.mark.medium
 def test_the_table_of_what_is_asked_has_every_command() -> None:
     assert set(ASKED) | ELSEWHERE == set(OF_COMMAND)
     with_json = {

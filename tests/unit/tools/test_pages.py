@@ -34,6 +34,7 @@ def reference() -> str:
     return page[page.index("\n## Options of targets") :]
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("path", PAGES)
 def test_the_page_is_what_its_table_makes(path: str) -> None:
     assert (ROOT / path).read_text() == PAGES[path](), "run: python -m tools.pages"
@@ -58,6 +59,7 @@ def test_every_key_of_the_settings_has_a_meaning_of_its_own() -> None:
         assert len(meaning) > len("Sizes.."), key
 
 
+@pytest.mark.medium
 def test_every_built_in_value_can_be_written_back_so_that_a_site_can_undo_what_a_pipe_sets() -> None:
     sections = {"Top of the file": "", "`[pipes.PREFIX]`": "[pipes.vo]", "Options of targets": "[defaults]"}
     lines = []

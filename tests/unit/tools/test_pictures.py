@@ -22,6 +22,7 @@ def test_no_screen_has_a_gap_a_file_name_or_a_cut_text(path):
     assert re.findall(r"no data|\.toml|…", path.read_text(encoding="utf-8")) == []
 
 
+@pytest.mark.medium
 async def test_the_busy_site_can_still_be_drawn():
     (screen,) = await draw(BUSY_SITE, [Frame(20.0)])
     assert {SPACE, "ci", "celery", "dask", "slurm", "pilot"} <= set(re.findall(r">([^<]+)</text>", screen))

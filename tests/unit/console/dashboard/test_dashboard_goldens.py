@@ -52,6 +52,7 @@ async def test_recorded_screen(scene, width):
         wording.check_named(f"dashboard-{scene}-{width}", shown.text)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("where", WHERE)
 async def test_recorded_screen_after_keys(where):
     async with opened(of(where)) as shown:
@@ -70,11 +71,13 @@ async def test_a_factory_that_goes_leaves_its_last_snapshot_and_says_so():
         wording.check_named("dashboard-no-daemon-machines-80", await shown.press("3"))
 
 
+@pytest.mark.medium
 async def test_a_reason_is_asked_for():
     async with opened(of("healthy"), write=True) as shown:
         wording.check_named("dashboard-reason-80", await shown.press("h", *"new"))
 
 
+@pytest.mark.medium
 async def test_the_answer_to_an_order_is_shown():
     async with opened(of("healthy"), write=True) as shown:
         wording.check_named("dashboard-ordered-80", await shown.press("2", "d", *"new", "enter"))

@@ -13,6 +13,8 @@ from vacnet.api.answers import Machines
 from vacnet.console.factories import NO_FACTORIES
 from vacnet.console.targets import NO_TARGETS
 
+pytestmark = pytest.mark.medium
+
 SIZES = [(1, 1), (1, 3), (2, 40), (250, 2), (10, 3), (20, 7), (20, 10), (79, 23), (300, 90)]
 
 
@@ -74,7 +76,6 @@ async def test_summarize_failure_do_not_act_on_the_terminal_either():
                 await shown.press("escape")
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize(
     ("scene", "size"), [*(("partitioned", size) for size in SIZES), ("empty", (1, 1)), ("empty", (20, 7))]
 )
@@ -118,7 +119,6 @@ async def test_a_space_without_anything_says_what_to_do():
             assert len(shown.app.screen_stack) == 1
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize("odd", [-1e15, 1e15, float("inf"), float("-inf"), float("nan")])
 async def test_ages_and_times_of_nonsense_are_shown_all_the_same(odd):
     garbage = msgspec.structs.replace(scenes.HEALTHY, factories=tuple(_garbage(odd)), warnings=("x",))

@@ -18,6 +18,8 @@ from vacnet.console.dashboard.orders import OrderingScreen
 from vacnet.console.dashboard.pane import LinePopup, TextPopup
 from vacnet.console.dashboard.rows import KINDS
 
+pytestmark = pytest.mark.medium
+
 PLACES = list(itertools.product(KINDS, (False, True)))
 
 
@@ -82,7 +84,6 @@ def read(shown):
     return popup.text
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize(
     ("pane", "past"), [*((pane, False) for pane in KINDS), ("targets", True), ("machines", True)]
 )
@@ -259,7 +260,6 @@ async def test_a_question_on_its_way_holds_up_no_key():
         assert isinstance(shown.app.screen, TextPopup)
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize("question", ["space", "machines", "events", "peers", "decision", "past"])
 async def test_whatever_hangs_the_keys_go_on(question):
     async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:

@@ -9,6 +9,8 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from vacnet.console.dashboard.listing import Listing, SortOrder, matches
 
+pytestmark = pytest.mark.medium
+
 
 @dataclass(frozen=True, slots=True)
 class Thing:

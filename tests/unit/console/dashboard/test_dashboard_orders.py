@@ -17,6 +17,8 @@ from vacnet.api.answers import DrainOrder, HoldOrder, StopOrder
 from vacnet.console.dashboard import keys as dashboard_keys
 from vacnet.console.dashboard.pane import LinePopup, TextPopup
 
+pytestmark = pytest.mark.medium
+
 DRAINING_HERE = scenes.space(
     (msgspec.structs.replace(scenes.VAC01, flags=("draining",)), scenes.VAC02, scenes.VAC03)
 )
@@ -41,7 +43,6 @@ GIVEN = {
 }
 
 
-@pytest.mark.turns
 @pytest.mark.parametrize("order", GIVEN)
 async def test_with_write_an_order_asks_for_a_reason_and_is_given(order):
     source, keys, expected = GIVEN[order]

@@ -38,6 +38,7 @@ def of(site=TROUBLED, **changes):
     return RecordingSource(state=SiteSource(site).space(), **changes)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("scene", scenes.SPACES)
 async def test_recorded_first_screen_of_an_older_factory(scene):
     async with opened(FakeSource(state=scenes.SPACES[scene]), overview=True) as shown:
@@ -51,6 +52,7 @@ async def test_recorded_first_screen_of_sixty_hosts_in_ascii():
         wording.check_named("first-screen-sixty", shown.text)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("size", [(1, 1), (20, 5), (40, 12), SMALL, (60, 50), (200, 50)])
 @pytest.mark.parametrize("hosts", [1, 700])
 async def test_it_fits_any_terminal(size, hosts):
@@ -114,6 +116,7 @@ async def test_the_colours_of_the_plot_reach_the_right_edge():
         assert not shown.app.screen.get_style_at(SMALL[0] - 1, 11).bgcolor.is_default
 
 
+@pytest.mark.medium
 async def test_enter_goes_deeper_and_escape_comes_back():
     async with opened(of(), overview=True) as shown:
         await shown.press("tab", "right", "enter")
@@ -134,6 +137,7 @@ async def test_a_click_selects_a_host_or_a_target():
             assert shown.app.pane.listing.selected.name == name
 
 
+@pytest.mark.medium
 async def test_the_range_goes_from_five_minutes_to_ninety_days():
     async with opened(of(), overview=True) as shown:
         for key, seconds in (

@@ -140,6 +140,7 @@ async def test_large_flavors_lower_the_offer_and_the_quota_is_never_tried(cloud,
     wording.check(offer.no_room["t"])
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize(
     ("quota", "processors"),
     [({"cores": 1}, 9), ({"instances": 1}, 9), ({"ram": 2048}, 9), ({"cores": -1}, 1)],

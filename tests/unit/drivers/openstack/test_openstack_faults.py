@@ -26,6 +26,8 @@ from vacnet.drivers.openstack.driver import OpenStackDriver
 from vacnet.factory.metadata_server import MetadataServer
 from vacnet.outcomes import Blame, Kind
 
+pytestmark = pytest.mark.medium
+
 TARGET = Target(
     name="sim", machine_model=Model.VM, root_image="image:blank", user_data="script", grace_seconds=1
 )

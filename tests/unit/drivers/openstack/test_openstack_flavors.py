@@ -101,6 +101,7 @@ async def test_after_no_valid_host_the_next_flavor_is_used_and_later_the_first_a
     assert flavor_names(cloud) == ["small", "small", "small", "medium", "medium"]
 
 
+@pytest.mark.medium
 async def test_after_no_valid_host_the_other_zone_comes_before_a_larger_flavor(cloud, make):
     cloud.quota["instances"] = -1
     driver = make(availability_zones=("north", "south"))

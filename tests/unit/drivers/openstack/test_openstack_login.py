@@ -46,6 +46,7 @@ def move(cloud, how):
     cloud.tokens.clear()
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 @pytest.mark.parametrize("how", ["project", "named-region", "only-region"])
 async def test_a_factory_with_servers_does_not_go_on_elsewhere(cloud, make, monkeypatch, how, restarts):

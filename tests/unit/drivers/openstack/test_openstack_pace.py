@@ -54,6 +54,7 @@ async def test_a_long_pause_fails_the_requests_of_its_service_and_no_others():
         await pace.wait("image")
 
 
+@pytest.mark.medium
 async def test_a_cloud_that_allows_less_than_the_settings_costs_no_machine(cloud, make):
     cloud.quota = dict.fromkeys(cloud.quota, -1)
     driver = make(requests_per_second=40)
@@ -70,6 +71,7 @@ async def test_a_cloud_that_asks_for_a_long_wait_is_left_alone(cloud, make):
     assert cloud.asked[-1].what == "POST /compute/servers"
 
 
+@pytest.mark.medium
 async def test_the_bytes_for_replacing_a_server_do_not_grow_with_those_that_stay(cloud, make):
     cloud.quota = dict.fromkeys(cloud.quota, -1)
     driver = make()

@@ -31,6 +31,7 @@ async def test_the_volume_that_nova_has_given_up_is_deleted_and_counts_as_left_u
     await delete_once_it_is_copied(cloud, driver, volume)
 
 
+@pytest.mark.medium
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 async def test_a_server_that_is_given_up_stays_until_nova_names_its_volume(cloud, make, restarts):
     cloud.copies_slowly, driver = True, make(volume_gb=10, build_seconds=0)
