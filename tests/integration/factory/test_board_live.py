@@ -6,7 +6,6 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import socket
 import subprocess
 import tempfile
 import urllib.parse
@@ -21,7 +20,7 @@ import pytest
 from tests.integration.factory.conftest import WORK
 from tests.integration.factory.test_monitoring import BOARD, TARGET
 from tools.pages.monitoring import RULES
-from tools.space.space import Member, Space, until
+from tools.space.space import Member, Space, free_ports, until
 
 pytestmark = pytest.mark.engine("promtool")
 
@@ -56,12 +55,6 @@ class _Prometheus:
         return list(self.get("query", query=expression)["result"])
 
 
-def _free_port() -> int:
-    with socket.socket() as free:
-        free.bind(("127.0.0.1", 0))
-        return int(free.getsockname()[1])
-
-
 def _start(directory: Path, space: Space, port: int) -> subprocess.Popen[bytes]:
     targets = json.dumps([f"127.0.0.1:{member.port}" for member in space.members])
     (directory / "prometheus.yml").write_text(CONFIG.format(rules=RULES, targets=targets))
@@ -90,7 +83,7 @@ def prometheus() -> Iterator[_Prometheus]:
         (directory / "work").write_text(WORK)
         (directory / "work").chmod(0o755)
         space = Space.make(directory / "s", 2, fragment=TARGET.format(work=directory / "work"))
-        port = _free_port()
+        (port,) = free_ports(1)
         program = _start(directory, space, port)
         try:
             space.start()

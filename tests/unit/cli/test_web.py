@@ -10,18 +10,13 @@ from aiohttp import ClientSession, WSMsgType
 
 from tests import wording
 from tests.support.canned_factory import answering, answers
+from tools.space.space import free_ports
 from vacnet import ports
 from vacnet.api.client import Client
 from vacnet.cli.web import VISITORS_MAX, DashboardServer, serve
 from vacnet.console.plot.svg import DARK, LIGHT
 
 PATIENCE_SECONDS = 120.0
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
 
 
 @pytest.fixture
@@ -32,7 +27,7 @@ def client(tmp_path):
 
 @asynccontextmanager
 async def served(*words, client=None):
-    site = DashboardServer("127.0.0.1", free_port(), words, client)
+    site = DashboardServer("127.0.0.1", free_ports(1)[0], words, client)
     async with site.listening():
         yield site
 

@@ -138,6 +138,7 @@ async def test_a_place_that_hangs_costs_one_thread_and_no_other_place(gate):
         with codes.raises(UnavailableError, "files.hung", "/nfs/a", "0.05 s"):
             await files.run("/nfs/a", hang)
     assert len(_reading_threads()) == 1
+    files._seconds = base.FILE_SECONDS  # on a busy host, a good read also takes a while
     assert await files.run("/etc/b", lambda: "here") == "here"
     gate.set()
     assert await files.run("/nfs/a", lambda: "back") == "back"
@@ -187,4 +188,5 @@ async def test_reads_beyond_the_thread_limit_wait(monkeypatch, gate):
             await files.run(place, gate.wait)
     assert len(_reading_threads()) == 2
     gate.set()
+    files._seconds = base.FILE_SECONDS
     assert await files.run("/nfs/c", lambda: "back") == "back"

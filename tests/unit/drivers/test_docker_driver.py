@@ -44,6 +44,7 @@ class Store:
         self.stuck = False
         """Whoever asks for the container waits until `gate` is open."""
         self.gate = threading.Event()
+        self.hung_requests = 0
 
     def create(self, asked):
         self.made = asked.body
@@ -56,6 +57,7 @@ class Store:
 
     def inspect(self, _asked):
         if self.stuck:
+            self.hung_requests += 1
             self.gate.wait(60)
         return 200, {
             "Id": ID,
@@ -151,14 +153,13 @@ async def test_an_end_is_reported_also_when_the_engine_cannot_measure(docker, st
 
 async def test_an_unresponsive_container_is_left_alone_and_logged_once(docker, store, spec, monkeypatch):
     """As where its containerd shim is stuck: the engine lists it, and hangs whenever it is named."""
-    monkeypatch.setattr(status, "INSPECT_SECONDS", 0.2)
     await docker.start(spec)
     store.stuck = True
-    with capture_logs() as logs:
+    with capture_logs() as logs, monkeypatch.context() as impatient:
+        impatient.setattr(status, "INSPECT_SECONDS", 0.2)
         assert (await docker.list_machines())[spec.id].running
-        began = time.monotonic()
         assert (await docker.list_machines())[spec.id].running
-        assert time.monotonic() - began < 0.2, "it is not asked for at each look"
+        assert store.hung_requests <= 1, "it is not asked for at each look"
         for act in (docker.stop(spec.id, 1.0), docker._delete((await docker._list_objects())[spec.id])):
             with wording.raises(UnavailableError, "container.unresponsive"):
                 await act

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from urllib.parse import urlsplit
 
 import aiohttp
@@ -11,6 +10,7 @@ import pytest
 
 from tests import wording
 from tests.unit.machines.metadata_samples import resident
+from tools.space.space import free_ports
 from vacnet import ports
 from vacnet.config.sections import MetadataSettings
 from vacnet.factory.metadata_server import MetadataServer
@@ -20,8 +20,7 @@ from vacnet.machines.metadata_secrets import SECRET_FILE
 
 
 def free_address():
-    with socket.create_server(("127.0.0.1", 0)) as found:
-        return f"127.0.0.1:{found.getsockname()[1]}"
+    return f"127.0.0.1:{free_ports(1)[0]}"
 
 
 @pytest.fixture

@@ -1,7 +1,6 @@
 """The metrics and their port: what is answered, and what a client that means no good may do."""
 
 import asyncio
-import socket
 from collections import Counter
 
 import pytest
@@ -9,6 +8,7 @@ from msgspec.structs import replace
 
 from tests import wording
 from tests.support import scenes
+from tools.space.space import free_ports
 from vacnet.factory import metrics
 from vacnet.factory.metrics import RecordCounts, Scrape, decision_histogram
 from vacnet.factory.metrics_server import FactoryCollector, MetricsError, MetricsServer, address_of
@@ -40,9 +40,7 @@ class _Port:
     def __init__(self):
         self.looks = 0
         self.server = MetricsServer(self._look)
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            self.address = free.getsockname()
+        self.address = ("127.0.0.1", *free_ports(1))
 
     async def _look(self):
         self.looks += 1

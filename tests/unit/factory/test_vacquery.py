@@ -11,6 +11,7 @@ from tests import wording
 from tests.builders import make_settings
 from tests.support.answer_builders import NOW, make_machine, make_target
 from tests.unit.factory.vac_client import VacClient
+from tools.space.space import free_ports
 from vacnet.api.space import OutcomeState, SpaceView
 from vacnet.config.model import Target
 from vacnet.factory.health.warnings import Warnings
@@ -145,9 +146,7 @@ class _Factory:
     """What the responder reads, and a free port for it."""
 
     def __init__(self, lines, machines=2):
-        with socket.socket(type=socket.SOCK_DGRAM) as free:
-            free.bind(("127.0.0.1", 0))
-            self.port = free.getsockname()[1]
+        (self.port,) = free_ports(1)
         self.events = []
         self.reads = 0
         self.made = [make_machine(number, "lhcb-prod", "running") for number in range(machines)]

@@ -1,12 +1,12 @@
 """The toy cloud, and drivers that ask it without pauses."""
 
-import socket
 from contextlib import AsyncExitStack
 
 import pytest
 from msgspec.structs import replace
 
 from tests.support.toy_cloud import toy_cloud
+from tools.space.space import free_ports
 from vacnet.config.sections import MetadataSettings, OpenStackSettings
 from vacnet.drivers.openstack.driver import OpenStackDriver
 from vacnet.factory.metadata_server import MetadataServer
@@ -33,8 +33,7 @@ async def make(cloud, tmp_path):
     """Return a function that makes the driver of a factory."""
 
     def make(factory="f", space="s", **values):
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            address = f"127.0.0.1:{free.getsockname()[1]}"
+        address = f"127.0.0.1:{free_ports(1)[0]}"
         metadata = MetadataServer(
             SiteMetadata, settings=MetadataSettings(listen=address, url=f"http://{address}")
         )
