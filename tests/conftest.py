@@ -57,6 +57,11 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(Journal(config))
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Let `-k docker` find every test that needs Docker, wherever it is."""
+    item.extra_keyword_matches.update(marker.args[0] for marker in item.iter_markers("engine"))
+
+
 def pytest_collection_finish() -> None:
     """Keep what was collected out of each later search for garbage: it stays to the end anyway."""
     gc.freeze()

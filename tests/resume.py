@@ -43,6 +43,8 @@ class Journal:
     def pytest_sessionfinish(self, session, exitstatus):
         if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and self.passed_earlier:
             session.exitstatus = pytest.ExitCode.OK
+        if session.exitstatus == pytest.ExitCode.OK and not self.is_worker:
+            self.path.unlink(missing_ok=True)  # or resuming next week would pass without running anything
 
     def pytest_terminal_summary(self, terminalreporter, exitstatus):
         if self.passed_earlier:

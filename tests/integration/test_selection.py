@@ -62,7 +62,7 @@ def test_the_quick_tier_runs_unmarked_tests_and_counts_the_others(tmp_path):
     assert "left out     2  medium: make test-medium\nleft out     2  slow: make test-all\n" in output
 
 
-def test_a_resumed_run_repeats_all_that_did_not_pass_and_a_new_run_everything(tmp_path):
+def test_a_resumed_run_leaves_out_what_passed_until_a_run_is_complete(tmp_path):
     code, _, output = run(tmp_path, TROUBLES, "--journal")
     assert code == pytest.ExitCode.INTERRUPTED
     assert "RESUME=1" in output
@@ -71,5 +71,12 @@ def test_a_resumed_run_repeats_all_that_did_not_pass_and_a_new_run_everything(tm
 
     rest = ["fails", "untidy", "skipped", "interrupted", "last"]
     assert run(tmp_path, TROUBLES, "--resume")[:2] == (0, rest)
-    assert run(tmp_path, TROUBLES, "--resume")[:2] == (0, [])
-    assert run(tmp_path, TROUBLES, "--journal")[:2] == (0, ["passes", *rest])
+    assert run(tmp_path, TROUBLES, "--resume")[:2] == (0, ["passes", *rest])
+
+
+def test_a_run_without_resume_starts_from_the_beginning(tmp_path):
+    assert [run(tmp_path, TROUBLES, "--journal")[1][0] for _ in range(2)] == ["passes"] * 2
+
+
+def test_a_subject_matches_the_engine_of_a_test(tmp_path):
+    assert "test_engine\n" in run(tmp_path, TIERS, "--collect-only", "-q", "-k", "docker")[2]
