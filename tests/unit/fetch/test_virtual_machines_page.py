@@ -66,9 +66,10 @@ def test_the_payload_is_stopped_before_the_network_and_then_leaves_a_message(tmp
     user_data = yaml.safe_load(PAGE.split("```yaml\n")[1].split("```")[0])
     (payload,), (command,) = user_data["write_files"], user_data["runcmd"]
     assert {"systemd-run", "After=network.target", payload["path"]} <= set(command.split())
-    for name, script in {"curl": 'cat "$5"', "sleep": "kill $PPID"}.items():
+    job = "trap 'echo handed back; exit' TERM; kill $PPID; while kill -0 $PPID; do :; done"
+    for name, script in {"curl": 'cat "$5"', "sleep": job}.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)
     environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TMPDIR": str(tmp_path)}
     uploaded = subprocess.check_output(["sh", "-c", payload["content"]], env=environment)
-    assert uploaded.startswith(b"100 ")
+    assert uploaded.startswith(b"handed back\n100 ")
