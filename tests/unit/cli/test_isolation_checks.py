@@ -118,6 +118,7 @@ def test_an_engines_socket_is_reported_only_if_machines_may_open_it(check, short
         ("", "", f"{DOCKER}{PIPE}[defaults]\n{ALLOWED}", ["defaults"]),
         ("1000", "", f'{PIPE}{ALLOWED}[defaults]\nroot_image = "pilot"\n', ["pipes.vo"]),
         ("1000", "", f'{PIPE}{ALLOWED}root_image = "pilot"\n', []),
+        *((root, "", f'{PIPE}{ALLOWED}root_image = "pilot"\n', ["pipes.vo"]) for root in (":0", "+0")),
         ("", "", f"{PIPE}[targets.vo-x]\n{ALLOWED}", ["targets.vo-x"]),
         ("", "", f'{PIPE}{ALLOWED}machine_model = "apptainer"\n', []),
     ],

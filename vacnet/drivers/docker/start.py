@@ -236,8 +236,8 @@ def remaps_users(api: Api) -> bool:
 
 def user_number(image: Mapping[str, Any]) -> int | None:
     """Return the uid of an image's user, or None if it is a name that only the image can resolve."""
-    name = str((image.get("Config") or {}).get("User") or "root").partition(":")[0]
-    return 0 if name == "root" else int(name) if name.isdecimal() else None
+    name = str((image.get("Config") or {}).get("User") or "").partition(":")[0].lstrip("+-")
+    return 0 if name in {"", "root"} else int(name) if name.isdecimal() else None
 
 
 def image_bytes_in_layer(api: Api, image: str) -> int:
