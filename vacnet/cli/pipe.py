@@ -22,6 +22,7 @@ from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.show import effective
 from vacnet.config.toml import SourceFile
+from vacnet.drivers.local_addresses import host_of, is_local_host
 from vacnet.exits import Exit
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import exists
@@ -39,6 +40,11 @@ _NO_SHARE = Problem(
 )
 _PROCESS = Problem(
     "pipe.process", "machine_model: `process` is accepted only by sites that list it in allow_machine_models"
+)
+_LOCAL = Problem(
+    "pipe.local-address",
+    "sites refuse a loopback or link-local address, unless the pipe is on their own host or they set "
+    "allow_local_addresses",
 )
 
 
@@ -195,6 +201,8 @@ def _used_entry(target: Target, settings: Settings, problems: list[str]) -> Entr
         problems.append(str(_NO_SHARE))
     if target.machine_model is Model.PROCESS:
         problems.append(str(_PROCESS))
+    addresses = {"root_image": target.root_image, "user_data": target.user_data}
+    problems += [f"{option}: {_LOCAL}" for option, url in addresses.items() if is_local_host(host_of(url))]
     return EntryChecked(
         suffix=_suffix(target.name),
         taken=True,

@@ -68,16 +68,16 @@ async def refuse_local_image(target: Target, *, look_up: bool) -> None:
     Raises:
         UnavailableError: it is loopback or link-local.
     """
-    if "root_image" in target.from_outside and (host := _image_host(target.root_image)):
+    if "root_image" in target.from_outside and (host := host_of(target.root_image)):
         try:
             await refuse_local_host(host, look_up=look_up)
         except UnavailableError as error:
             raise UnavailableError(error.problem.about(f"{target.name}'s image is refused")) from None
 
 
-def _image_host(image: str) -> str:
-    """Return the host in an image's name or URL; empty for the engine's default registry."""
-    scheme, _, rest = image.partition("://")
+def host_of(address: str) -> str:
+    """Return the host in a URL or an image's name; empty for a file or the engine's default registry."""
+    scheme, _, rest = address.partition("://")
     first, slash, _ = rest.partition("?")[0].partition("/")
     # Docker takes a first part with capitals for a host too, because no repository can have them.
     is_registry = "." in first or ":" in first or first == "localhost" or first != first.lower()

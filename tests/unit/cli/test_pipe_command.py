@@ -53,6 +53,19 @@ def test_a_process_is_accepted_even_if_root_runs_the_check(vacnet, publish):
     wording.check(done.stdout)
 
 
+def test_local_addresses_are_pointed_out_to_the_publisher(vacnet, publish):
+    local = {
+        "machine_model": "docker",
+        "root_image": "docker://localhost:5000/a",
+        "user_data": "http://[::1]/u",
+    }
+    done = vacnet("pipe", "check", publish(GOOD, {**GOOD, **local, "suffix": "b"}), "--json")
+    assert done.returncode == 0
+    good, bad = (entry["problems"] for entry in json.loads(done.stdout)["entries"])
+    assert good == []
+    assert [line.partition(": sites refuse a loopback")[0] for line in bad] == ["root_image", "user_data"]
+
+
 def test_a_remedy_for_sites_does_not_assume_their_prefix(vacnet, publish):
     done = vacnet("pipe", "check", publish({**GOOD, "min_processors": 9}))
     assert "[targets.PREFIX-prod]" in done.stdout

@@ -123,7 +123,6 @@ def test_only_what_a_pipe_from_outside_chooses_is_guarded(url, lines, guarded):
 
 @pytest.mark.medium
 @pytest.mark.parametrize("proxy", ["", f"http://{OUTSIDE}"])
-@pytest.mark.medium
 async def test_no_spelling_of_a_local_address_is_asked_even_after_a_redirect(asked, fetcher, proxy):
     redirects = [redirect_to(f"http://{host}/") for host in (*LOCAL_HOSTS, *ONLY_IN_REDIRECTS)]
     await fetcher.set_settings(replace(fetcher.settings, proxy=proxy))
