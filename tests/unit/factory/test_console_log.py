@@ -133,7 +133,7 @@ async def test_a_reader_inside_the_removed_part_gets_the_line_that_replaces_it(t
 @pytest.mark.parametrize("size", [1, 2, 3, 7, 1000])
 async def test_screen_codes_are_left_out_wherever_the_pieces_end(size):
     written = b"\x1bc\x1b]104\x07\x1b]104\x1b\\\x1b[?7l\x1b[2J\x1b[01;01H"
-    written += b"Booting\r\n[\x1b[0;32m  OK  \x1b[0m] [2J \xff\n"
+    written += b"Booting\r\n[\x1b[0;32m  OK  \x1b[0m] [2J \x1b[\xff\x1b\n"
 
     async def pieces():
         for at in range(0, len(written), size):

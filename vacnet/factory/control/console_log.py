@@ -21,8 +21,8 @@ OVERLAP_BYTES = 1 << 10
 POLL_SECONDS = 0.5
 LEFT_OUT = b"\n[vacnet: "
 """The beginning of the line that replaces the removed middle of a log."""
-_SCREEN_CODE = re.compile(rb"\x1b(?:\[[ -?]{0,32}[@-~]|\][ -~]{0,256}(?:\x07|\x1b\\)|[78Mc])")
-"""Matches codes that clear a screen, move its cursor or change its colours (ECMA-48)."""
+_SCREEN_CODE = re.compile(rb"\x1b(?:\[[ -?]{0,32}[@-~]?|\][ -~]{0,256}(?:\x07|\x1b\\)|[78Mc])?")
+"""Matches codes for a screen, its cursor and colours (ECMA-48), also those that systemd has cut short."""
 _CODE_BEGUN = re.compile(rb"\x1b(?:\[[ -?]{0,32}|\][ -~]{0,256}\x1b?)?\Z")
 
 
