@@ -34,7 +34,7 @@ LIBRARY = TOP / ".venv" / "vm-extra"
 """Where the Python library is built into; gone with `make clean`."""
 PACKAGES = (
     *("libvirt-daemon-system", "libvirt-clients", "qemu-system-x86", "qemu-utils"),
-    *("dnsmasq-base", "iptables", "iproute2"),
+    *("dnsmasq-base", "iptables", "iproute2", "openssh-client"),
     *("libvirt-dev", "pkg-config", "gcc", "libc6-dev", "python3-dev"),  # the Python library is built
     *GUEST_PACKAGES,
 )

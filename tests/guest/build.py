@@ -54,16 +54,13 @@ DRIVE = (
 _BOOT = "default guest\nlabel guest\n kernel kernel\n append initrd=initrd console=ttyS0 quiet panic=0\n"
 
 
-def build(
-    image: Path, *, init: str = "init", modules: Sequence[str] = MODULES, tree: Path | None = None
-) -> None:
+def build(image: Path, *, init: str = "init", modules: Sequence[str] = MODULES) -> None:
     """Make the image; an old one is replaced whole.
 
     Args:
         image: the file.
         init: which script here is the first program.
         modules: of the kernel, in the order in which they are loaded.
-        tree: what stands in the folder `root` of the disc; None: there is none.
 
     Raises:
         OSError: something it takes is unavailable.
@@ -80,8 +77,7 @@ def build(
         for part in (_LOADER, _LOADER_PART):
             shutil.copy(part, disc)
         made = Path(held) / "guest.iso"
-        grafted = ["-graft-points", f"root/={tree}"] if tree else []
-        _run(["genisoimage", "-quiet", "-o", str(made), *_BOOTABLE, *grafted, str(disc)])
+        _run(["genisoimage", "-quiet", "-o", str(made), *_BOOTABLE, str(disc)])
         _run(["isohybrid", str(made)])
         shutil.copy(made, image.with_suffix(".new"))
         image.with_suffix(".new").replace(image)

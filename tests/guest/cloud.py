@@ -1,101 +1,45 @@
-"""A guest with Debian's cloud-init, unmodified: the small guest's kernel and loader, with Python on its disc.
+"""Debian's cloud images, built from Debian's packages: `python -m tests.guest.cloud SUITE`.
 
-The tree is put together of what cloud-init's package and its dependencies have (unpacked, see
-`tests.engines.cloud_init`) and, where those are installed already, of the host's own files; libraries are
-found by `ldd`. A systemd and the rest of a Debian would take a minute to boot without hardware
-virtualisation, and say nothing more of the metadata service: what is tried is cloud-init's own way from the
-SMBIOS serial number to its last stage.
+Like the official "genericcloud" images, they have GRUB, the cloud kernel, cloud-init, netplan and sshd, all
+configured as packaged. Nothing in them is adapted to vacnet. Building needs root, a loop device and some
+minutes, so they are kept in the user's cache (see `debian.cached`).
 """
 
 from __future__ import annotations
 
-import re
-import shutil
-import subprocess
-import tempfile
-from collections.abc import Iterable
+import hashlib
+import sys
 from pathlib import Path
 
-from tests.guest.build import MODULES, build
+from tests.engines.apptainer import mirror
+from tests.guest.debian import cached, run
 
-PYTHON = Path("/usr/bin/python3.11")
-"""Debian 12's, that of its package of cloud-init."""
-STANDARD = Path("/usr/lib/python3.11")
-MORE = Path("/usr/lib/python3/dist-packages")
-FROM_HOST = (
-    *("yaml", "_yaml", "six.py", "oauthlib", "blinker", "jwt", "distro", "jinja2", "markupsafe"),
-    *("requests", "urllib3", "certifi", "chardet", "charset_normalizer", "idna"),
-    *("attr", "attrs", "jsonschema", "pyrsistent", "_pyrsistent_version.py", "configobj", "validate"),
-    *("jsonpatch.py", "jsonpointer.py", "serial"),
+INSTALLED = (
+    *("grub-cloud-amd64", "linux-image-cloud-amd64", "zstd", "e2fsprogs", "fdisk"),
+    *("systemd-sysv", "udev", "dbus", "libpam-systemd", "login", "tzdata"),
+    *("netplan.io", "systemd-resolved", "libnss-myhostname", "iproute2", "netbase"),
+    *("cloud-init", "cloud-guest-utils", "openssh-server", "sudo", "curl"),
 )
-"""Of the host's modules, those that cloud-init needs: what a host has installed is not unpacked."""
-PROGRAMS = ("blkid", "ip", "udevadm")
-"""Of the host's programs, those that cloud-init asks and whose answers busybox has not."""
-LEFT_OUT = shutil.ignore_patterns(
-    "test", "tests", "idlelib", "ensurepip", "lib2to3", "__pycache__", "config-*"
-)
-_LIBRARY = re.compile(r"(?:=> )?(/\S+) \(0x")
-_CONFIG = """datasource_list: [NoCloud]
-cloud_init_modules: [bootcmd, write-files]
-cloud_config_modules: [runcmd]
-cloud_final_modules: [scripts-user]
-"""
+_MAKE_DISK = Path(__file__).with_suffix(".sh")
 
 
-def build_cloud(image: Path, top: Path) -> None:
-    """Make the image; `top` is where cloud-init was unpacked.
+def cloud_image(suite: str) -> Path:
+    """Return the qcow2 file of a release such as `bookworm`; build it if the cache has none.
 
     Raises:
         OSError: something it takes is unavailable.
     """
-    with tempfile.TemporaryDirectory(prefix="vacnet-cloud-") as held:
-        root = Path(held) / "root"
-        shutil.copytree(top, root, symlinks=True)
-        _add_folders(root)
-        _add_python(root)
-        _add_programs(root)
-        (root / "etc/cloud/cloud.cfg.d/99-tests.cfg").write_text(_CONFIG, encoding="utf-8")
-        build(image, init="cloud", modules=(*MODULES, "fs/overlayfs/overlay"), tree=root)
+    digest = hashlib.blake2b(Path(__file__).read_bytes() + _MAKE_DISK.read_bytes(), digest_size=8)
+    return cached(f"{suite}-{digest.hexdigest()}.qcow2", lambda home: _build(home, suite))
 
 
-def _add_folders(root: Path) -> None:
-    for name in ("bin", "lib", "lib64", "sbin"):
-        (root / "usr" / name).mkdir(exist_ok=True, parents=True)
-        (root / name).symlink_to(f"usr/{name}")
-    for name in ("dev", "proc", "sys", "run", "tmp", "root", "var/lib/cloud", "var/log"):
-        (root / name).mkdir(exist_ok=True, parents=True)
-    for name in ("passwd", "group", "os-release", "debian_version"):
-        shutil.copy(f"/etc/{name}", root / "etc" / name)
+def _build(home: Path, suite: str) -> None:
+    root, disk = str(home / "root"), str(home / "disk")
+    options = ("--mode=root", "--variant=apt", "--dpkgopt=force-unsafe-io")
+    run("mmdebstrap", *options, f"--include={','.join(INSTALLED)}", suite, root, mirror())
+    run("unshare", "--mount", "--net", "sh", str(_MAKE_DISK), root, disk)
+    run("qemu-img", "convert", "-f", "raw", "-O", "qcow2", disk, str(home / "image"))
 
 
-def _add_python(root: Path) -> None:
-    for program in (PYTHON, Path("/usr/bin/python3")):
-        shutil.copy(PYTHON, root / program.relative_to("/"))
-    shutil.copytree(STANDARD, root / STANDARD.relative_to("/"), ignore=LEFT_OUT, dirs_exist_ok=True)
-    for name in FROM_HOST:
-        there, here = MORE / name, root / MORE.relative_to("/") / name
-        if there.is_dir() and not here.exists():
-            shutil.copytree(there, here, ignore=LEFT_OUT)
-        elif there.exists() and not here.exists():
-            shutil.copy(there, here)
-    # Where nothing is compiled, an emulated processor compiles for twenty seconds.
-    compiling = ["-m", "compileall", "-q", "--invalidation-mode", "unchecked-hash", str(root / "usr/lib")]
-    subprocess.run([PYTHON, *compiling], check=True)
-
-
-def _add_programs(root: Path) -> None:
-    found = [Path(path) for path in map(shutil.which, PROGRAMS) if path]
-    for program in found:
-        shutil.copy(program, root / "usr/sbin")
-    # What was unpacked has programs too: those of packages that are newer than the host's.
-    unpacked = [path for path in root.glob("usr/*bin/*") if path.is_file()]
-    _add_libraries(root, [*unpacked, *root.rglob("*.so")])
-
-
-def _add_libraries(root: Path, programs: Iterable[Path]) -> None:
-    done = subprocess.run(["ldd", *map(str, programs)], capture_output=True, encoding="utf-8", check=False)
-    for library in set(_LIBRARY.findall(done.stdout)):
-        place = root / library.lstrip("/")
-        place.parent.mkdir(parents=True, exist_ok=True)
-        if not place.exists():
-            shutil.copy(library, place)
+if __name__ == "__main__":
+    sys.stdout.write(f"{cloud_image(sys.argv[1])}\n")

@@ -1,37 +1,31 @@
-#!/bin/busybox sh
-# The first program of a guest that has Debian's cloud-init: its files from the disc, its network, cloud-init, off.
-export PATH=/bin
-/bin/busybox --install -s /bin
-mount -t proc proc /proc
-mount -t sysfs sys /sys
-mount -t devtmpfs dev /dev
-for module in $(cat /modules/order); do insmod "/modules/$module" || echo "no $module"; done
+#!/bin/sh
+# Turns a Debian tree into a bootable raw disk: cloud.sh TREE DISK. Run it in a mount namespace of its own.
+set -eu
+tree=${1:?} disk=${2:?}
 
-mkdir /disc /over /new
-mount -t iso9660 -o ro /dev/vda /disc
-mount -t tmpfs none /over
-mkdir /over/upper /over/work
-mount -t overlay -o lowerdir=/disc/root,upperdir=/over/upper,workdir=/over/work none /new
-ip link set lo up
-if [ -e /sys/class/net/eth0 ]; then
-    ip link set eth0 up
-    udhcpc -i eth0 -n -q -t 20 -T 1 -s /bin/dhcp
-fi
-# Where no serial number leads elsewhere there is a seed disk.
-grep -q http /sys/class/dmi/id/product_serial || { seed=yes && drive; }
-cd /new || exit 1
-cp /bin/busybox bin/busybox
-for name in $(/bin/busybox --list); do [ -e "bin/$name" ] || ln -s busybox "bin/$name"; done
-for place in dev proc sys; do mount --move "/$place" "$place"; done
-mount -t tmpfs none run
-echo "guest: up after $(cut -d' ' -f1 proc/uptime) s"
-cloud_init() {
-    PATH=/usr/sbin:/usr/bin /bin/busybox chroot . /usr/bin/cloud-init "$@"
-}
-# The local stage has only that to find; without one it is left out.
-[ "$seed" ] && cloud_init init --local
-cloud_init init
-cloud_init modules --mode config
-cloud_init modules --mode final
-echo "guest: off after $(cut -d' ' -f1 proc/uptime) s"
-poweroff -f
+# Remove what the tree has taken from this host, and what each machine makes for itself.
+cd "$tree/etc"
+rm -f hostname resolv.conf ssh/ssh_host_* ../var/lib/dbus/machine-id
+: >machine-id
+ln -s /run/systemd/resolve/resolv.conf resolv.conf
+echo '127.0.0.1 localhost' >hosts
+echo 'LANG=C.UTF-8' >default/locale
+echo 'LABEL=root / ext4 defaults 0 1' >fstab
+# GRUB would otherwise name the loop device as the root.
+printf 'GRUB_TIMEOUT=0\nGRUB_DEVICE=LABEL=root\nGRUB_DISABLE_LINUX_UUID=true\n' >>default/grub
+chroot "$tree" systemctl enable systemd-networkd.service
+
+truncate --size=2G "$disk"
+echo 'type=linux, bootable' | chroot "$tree" sh -c 'mount -t proc proc /proc; sfdisk --quiet /proc/self/fd/3' 3<>"$disk"
+umount "$tree/proc"
+loop=$(losetup --show --find --partscan "$disk")
+trap 'losetup --detach "$loop"' EXIT
+partx --update "$loop"
+mkfs.ext4 -q -L root -d "$tree" "${loop}p1"
+mount "${loop}p1" "$tree"
+mount --bind /dev "$tree/dev"
+mount -t proc proc "$tree/proc"
+mount -t sysfs sysfs "$tree/sys"
+chroot "$tree" grub-install --target=i386-pc --modules=part_msdos "$loop"
+chroot "$tree" update-grub
+umount --recursive "$tree"

@@ -1,100 +1,147 @@
-"""A virtual machine with Debian's cloud-init, unmodified: its serial number or a seed disk has its user_data.
+"""Unchanged Debian guests under a real factory, from the manual's user_data to the shutdown message."""
 
-What is tried is the whole way: the serial number that libvirt gives it, the factory's network or user-mode,
-the service's pages, cloud-init's stages, and what the machine PUTs. Its image is made on the spot.
-"""
-
-import asyncio
-import os
+import re
 import shutil
-import tempfile
+import subprocess
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
-from tests.engines.cloud_init import VARIABLE
-from tests.guest.cloud import build_cloud
-from tests.integration.libvirt.vm_site import MIB
-from vacnet.config.model import Metadata, Network
-from vacnet.machines.directory import read_message
-from vacnet.machines.spec import USER_DATA
+from tests.guest.cloud import cloud_image
+from tools.space import Space
+from tools.space.space import until
+from vacnet.api.answers import StopOrder
 
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.engine("libvirt"),
-    pytest.mark.engine("cloud-init"),
-    pytest.mark.timeout(1200),  # `PATIENCE_SECONDS`, and the image is made before
+    pytest.mark.engine("systemd"),  # what building an image takes
+    pytest.mark.timeout(3600),  # minutes to boot, and more if the image has to be built
 ]
 
 PATIENCE_SECONDS = 900.0
-"""Emulated, and beside other tests: half a minute on a host that does nothing else."""
-CLOUD_CONFIG = b"""#cloud-config
-runcmd:
-- - /usr/bin/python3
-  - -c
-  - |
-    from urllib.request import Request, urlopen
-    job = urlopen("http://169.254.169.253/jobfeatures/job_id").read()
-    url = "http://169.254.169.253/joboutputs/shutdown_message"
-    urlopen(Request(url, data=b"200 " + job, method="PUT"))
+PAGE = Path(__file__).parents[3] / "docs/virtual-machines.md"
+USER_DATA = PAGE.read_text().split("```yaml\n")[1].split("```")[0]
+VENDOR_DATA = """#cloud-config
+bootcmd:  # on an unused card, an address as NetworkManager would add it
+- ip link add spare type bridge && ip address add 169.254.7.7/16 scope link dev spare
+ssh_genkeytypes: [ed25519]  # an emulated processor takes a minute for an RSA key
 """
-"""With Vac's own addresses: in user-mode networking the service tells them with its port."""
-
-
-ALONE = b"""#cloud-config
-runcmd:
-- - /usr/bin/python3
-  - -c
-  - |
-    import json
-    told = json.load(open("/run/cloud-init/instance-data.json"))
-    job = told["ds"]["meta_data"]["vacnet"]["jobfeatures"]["job_id"]
-    print("job", job, "by", told["v1"]["subplatform"], file=open("/dev/console", "w"))
+# These two run early, which saves half of the boot.
+PROOF_ALONE = """#cloud-config
+bootcmd:
+- curl --upload-file /etc/hostname http://169.254.169.253/joboutputs/job_started
 """
-"""For a machine without a network: it prints its identity on its console."""
+WITHOUT_NETWORK = """#cloud-config
+bootcmd:
+- grep job_id /run/cloud-init/instance-data.json >/dev/console; poweroff --force
+"""
+SETTINGS = """
+[metadata]
+root_public_key = "{root}/key.pub"
+vendor_data_file = "{root}/vendor_data"
+
+[runtimes.libvirt]
+uri = "{uri}"
+{runtime}
+
+[targets.debian]
+target_share = 1
+machine_model = "vm"
+root_image = "{root}/debian.qcow2"
+user_data = "{root}/user_data"
+disk_gb_per_processor = 5
+{target}
+"""
+BOTH_RELEASES = pytest.mark.parametrize("image", ["bookworm", "trixie"], indirect=True)
 
 
 @pytest.fixture(scope="session")
-def image():
-    """Made once, and before any test steps into a network that has no way to Debian's packages."""
-    home = Path(tempfile.mkdtemp(prefix="vn-"))  # not tmp_path: QEMU's user has to get there
-    home.chmod(0o711)
-    made = home / "cloud.iso"
-    build_cloud(made, Path(os.environ[VARIABLE]))
-    made.chmod(0o644)
-    yield made
-    shutil.rmtree(home)
+def image(request):
+    """Built before a test enters a network that has no way to Debian's packages."""
+    return cloud_image(getattr(request, "param", "bookworm"))
 
 
-async def ended(site, driver, spec):
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while "guest: off" not in site.console(spec):  # noqa: ASYNC110 (QEMU writes it)
-            await asyncio.sleep(0.2)
-    seen = await site.ended(driver, spec)
-    assert (seen.lost, seen.failed) == ("", ""), site.console(spec)
-    assert "Traceback" not in site.console(spec), site.console(spec)
+class Machine:
+    """The first machine of a factory."""
+
+    def __init__(self, factory, key):
+        self.client, self._key = factory.client(), key
+        until(lambda: bool(self.client.machines(1).machines), PATIENCE_SECONDS, "there is a machine")
+        self.id = self.client.machines(1).machines[0].id
+        self._proof = factory.state / "machines" / self.id / "joboutputs/job_started"
+
+    def state(self):
+        return next(one for one in self.client.machines(10).machines if one.id == self.id)
+
+    def log(self, *, follow=False):
+        return b"".join(self.client.log(self.id, tail=None, follow=follow)).decode(errors="replace")
+
+    def wait_for_work(self):
+        until(self._proof.exists, PATIENCE_SECONDS, "its job has started")
+
+    def last_message(self):
+        self.log(follow=True)  # until it has ended
+        return self.state().message
+
+    def as_root(self, command):
+        options = ("BatchMode=yes", "StrictHostKeyChecking=no", "UserKnownHostsFile=/dev/null")
+        ssh = ["ssh", "-F", "none", "-i", self._key, *(f"-o{one}" for one in options), "root@169.254.169.0"]
+        return subprocess.check_output([*ssh, command], stdin=subprocess.DEVNULL, text=True)
 
 
-# What the service tells cloud-init is held in seconds by tests/integration/metadata, and how machines come to
-# the service by the other tests of this folder.
-@pytest.mark.slow
+@pytest.fixture
+def boot(image, inside, root, libvirt):
+    shutil.copy(image, root / "debian.qcow2")
+    (root / "debian.qcow2").chmod(0o644)
+    (root / "vendor_data").write_text(VENDOR_DATA)
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", root / "key"], check=True)
+
+    @contextmanager
+    def booted(user_data=USER_DATA, *, runtime="", target=""):
+        (root / "user_data").write_text(user_data)
+        settings = SETTINGS.format(root=root, uri=libvirt.uri, runtime=runtime, target=target)
+        with Space.make(root / "s", 1, processors=1, fragment=settings) as space:
+            space.start()
+            machine = Machine(space.member(1), root / "key")
+            try:
+                yield machine
+            finally:
+                print(machine.log(), space.member(1).last_words())  # shown if the test fails
+
+    return booted
+
+
+@BOTH_RELEASES
+def test_debian_does_its_work_and_ends_by_itself(boot):
+    with boot() as machine:
+        machine.wait_for_work()
+        said = machine.as_root("hostname -f; ip -4 -brief address show spare scope global; ld.so --help")
+        assert said.split()[0] == machine.state().name
+        assert "169.254.7.7/32" in said
+        assert "x86-64-v2 (supported, searched)" in said
+        assert re.fullmatch("200 had [0-9]+ seconds left", machine.last_message())
+        assert "Linux version" in machine.log()
+        assert "\x1b" not in machine.log()
+
+
+@BOTH_RELEASES
+def test_debian_leaves_its_own_message_when_it_is_stopped(boot):
+    with boot() as machine:
+        machine.wait_for_work()
+        machine.client.stop(machine.id, StopOrder(reason="a test"))
+        assert machine.last_message() == "100 stopped in the middle of a job"
+
+
 @pytest.mark.parametrize(
-    ("network", "metadata"), [("own", Metadata.HTTP), ("user", Metadata.HTTP), ("own", Metadata.SEED)]
+    "options", [{"runtime": 'network = "user"'}, {"target": 'metadata = "seed"'}], ids=["user-mode", "seed"]
 )
-async def test_cloud_init_runs_its_user_data_in_a_virtual_machine(image, site, network, metadata):
-    driver = site.driver(network=network)
-    spec = site.spec(str(image), memory_bytes=384 * MIB, metadata=metadata)
-    (spec.directory / USER_DATA).write_bytes(CLOUD_CONFIG)
-    await driver.start(spec)
-    await ended(site, driver, spec)
-    message = read_message(spec.directory / "joboutputs")
-    assert message == b"200 " + spec.uuid.encode(), site.console(spec)
+def test_debian_starts_its_work_with_a_seed_disk(boot, options):
+    with boot(PROOF_ALONE, **options) as machine:
+        machine.wait_for_work()
 
 
-@pytest.mark.slow  # as those above; a small guest reads a seed disk in `test_vm_seed`
-async def test_cloud_init_runs_its_user_data_from_a_disk_without_a_network(image, site):
-    driver = site.driver()
-    spec = site.spec(str(image), memory_bytes=384 * MIB, network=Network.NONE)
-    (spec.directory / USER_DATA).write_bytes(ALONE)
-    await driver.start(spec)
-    await ended(site, driver, spec)
-    assert f"job {spec.uuid} by config-disk (/dev/sr0)" in site.console(spec), site.console(spec)
+def test_debian_without_a_network_finds_its_features_on_the_seed_disk(boot):
+    with boot(WITHOUT_NETWORK, target='network = "none"') as machine:
+        assert f'"job_id": "{machine.state().uuid}"' in machine.log(follow=True)
