@@ -1,4 +1,4 @@
-"""The disk of the guest with systemd: Debian 13 with Apptainer, Podman and all that vacnet depends on.
+"""The disk of the guest with systemd: Debian 13 with Apptainer, Podman, Docker, and what tests import.
 
 Debian's packages come from the mirror that the host's own come from. The kernel is that of the small guest,
 and so is its first file system, which only finds the disk. Needs root, and some minutes; so what was built
@@ -27,6 +27,7 @@ INSTALLED = (
     *("systemd-sysv", "dbus", "kmod", "procps", "python3-venv", "bubblewrap", "busybox-static"),
     *("ca-certificates", "containernetworking-plugins", "squashfs-tools", "uidmap"),  # what Apptainer needs
     *("podman", "crun", "netavark", "nftables", "passt"),
+    *("docker.io", "docker-cli"),
 )
 MODULES = (
     "drivers/virtio/virtio_ring",
@@ -38,12 +39,12 @@ MODULES = (
     "drivers/char/virtio_console",
 )
 """Of the kernel, in the order in which they are loaded; the others are on the disk."""
-DISK_SIZE = "3G"
+DISK_SIZE = "4G"
 """Only what is written of it takes room."""
 STEP_SECONDS = 1200.0
 """For each step of building, on a busy host with a slow network."""
 _HERE = Path(__file__).parent
-_DEPENDENCIES = _HERE.parents[1] / "requirements" / "run.txt"
+_DEPENDENCIES = _HERE.parents[1] / "requirements" / "dev.txt"
 _AGENT = """[Unit]
 Description=Runs the commands of tests
 
@@ -89,6 +90,8 @@ def _build(home: Path) -> None:
     _add_apptainer(root, home)
     _add_dependencies(root)
     _add_agent(root)
+    # Only the tests that need Docker start it.
+    run("systemctl", f"--root={root}", "disable", "docker.service", "docker.socket", "containerd.service")
     _add_kernel(root, home / "kernel", image)
     run("mke2fs", "-q", "-t", "ext4", "-d", str(root), str(image / "disk"), DISK_SIZE)
 
@@ -102,7 +105,7 @@ def _add_apptainer(root: Path, home: Path) -> None:
 
 
 def _add_dependencies(root: Path) -> None:
-    """Install what vacnet depends on for the guest's Python, by the host's pip."""
+    """Install what vacnet and its tests depend on for the guest's Python, by the host's pip."""
     python = (root / "usr/bin/python3").readlink().name
     words = ("--quiet", "--only-binary=:all:", "--python-version", python.removeprefix("python"))
     place = f"usr/local/lib/{python}/dist-packages"

@@ -5,6 +5,7 @@ import itertools
 import os
 import time
 import uuid
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -15,6 +16,7 @@ from vacnet.config.model import Model, Target
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.docker.driver import DockerDriver
 from vacnet.drivers.host import CVMFS
+from vacnet.machines.reconcile import POLL_SECONDS
 from vacnet.machines.spec import Spec
 
 PATIENCE_SECONDS = 120.0
@@ -119,9 +121,11 @@ class Site:
     async def ended(self, driver, machine_id):
         """Wait for the end of a machine and return it."""
         async with asyncio.timeout(PATIENCE_SECONDS):
-            changes = driver.events()
             while (seen := (await driver.list_machines())[machine_id]).running:
-                await anext(changes)
+                # Poll too, as a factory does: no event follows an inspection that a slow engine missed.
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(POLL_SECONDS):
+                        await anext(driver.events())
         return seen
 
     async def close(self):
