@@ -80,7 +80,6 @@ def _image_of_user(api, user):
     return f"{TINY_IMAGE}:user-{user}"
 
 
-@pytest.mark.slow
 @pytest.mark.engine("docker")
 @pytest.mark.parametrize(("user", "is_open"), [("0", True), ("65534", False)])
 async def test_config_check_warns_exactly_where_proc_sys_is_writable(root, image, user, is_open):

@@ -39,7 +39,7 @@ def _wait_for(factory: Member, message: str) -> MachineState:
     return found()[0]
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_the_pilots_do_what_is_in_the_queue_and_say_when_it_is_empty(
     start: StartExample, service: Service, directory: Path
 ) -> None:
@@ -55,7 +55,7 @@ def test_the_pilots_do_what_is_in_the_queue_and_say_when_it_is_empty(
     assert Path(done.directory, "joboutputs", "heartbeat").exists()
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_a_pilot_without_a_payload_reports_no_work_and_the_target_is_left_alone(
     start: StartExample, service: Service
 ) -> None:
@@ -66,7 +66,7 @@ def test_a_pilot_without_a_payload_reports_no_work_and_the_target_is_left_alone(
     assert service.jobs == []
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_a_pilot_that_is_asked_to_end_says_so(start: StartExample, service: Service) -> None:
     service.jobs = ["sleep 600"]
     factory = start("pilot")
@@ -89,7 +89,7 @@ def tasks(directory: Path) -> Path:
     return made
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_a_batch_of_tasks_is_done_once_each(start: StartExample, tasks: Path) -> None:
     for number in range(20):
         (tasks / "new" / f"task-{number:02d}").write_text(f"echo {number} >>{tasks}/done/log\nsleep 0.1\n")
@@ -103,7 +103,7 @@ def test_a_batch_of_tasks_is_done_once_each(start: StartExample, tasks: Path) ->
     assert list((tasks / "taken").iterdir()) == []
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_a_task_that_is_cut_off_goes_back(start: StartExample, tasks: Path) -> None:
     (tasks / "new" / "long").write_text("sleep 600\n")
     factory = start("batch")

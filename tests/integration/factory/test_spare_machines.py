@@ -21,7 +21,7 @@ echo "200 done" >"$JOBOUTPUTS/shutdown_message"
 """
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_a_spare_machine_takes_the_job_is_replaced_and_gives_way_to_another_target(directory):
     ready, other = Queue(directory, "ready", WAITS), Queue(directory, "other", ONE_JOB)
     fragment = f"{NO_SANDBOX}{ready.asked}spare_machines = 2\n{other.asked}"

@@ -70,7 +70,7 @@ def test_a_web_page_in_place_of_a_pipe_is_told_as_one(make_space: MakeSpace, ser
     goes_on(factory)
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_a_pipe_of_100_megabytes_is_refused_before_it_takes_memory(
     make_space: MakeSpace, server: PipeServer
 ) -> None:
@@ -82,7 +82,7 @@ def test_a_pipe_of_100_megabytes_is_refused_before_it_takes_memory(
     goes_on(factory)
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_a_pipe_that_becomes_bad_leaves_the_targets_of_the_last_good_one(
     make_space: MakeSpace, server: PipeServer
 ) -> None:
@@ -116,7 +116,7 @@ BAD: dict[str, tuple[dict[str, Any], tuple[str, ...]]] = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_each_bad_entry_is_left_out_with_its_reason_and_the_good_one_stands(
     make_space: MakeSpace, server: PipeServer
 ) -> None:
@@ -145,7 +145,7 @@ root_image = "image;reboot"
 """
 
 
-@pytest.mark.slow
+@pytest.mark.medium
 def test_the_same_in_the_sites_own_files_changes_nothing_that_runs_and_is_told_by_line(
     make_space: MakeSpace, server: PipeServer
 ) -> None:

@@ -116,7 +116,6 @@ async def test_a_second_factory_of_a_host_gets_user_mode_networking(site):
         await start_and_end(site, "f3", network="own")
 
 
-@pytest.mark.slow
 async def test_a_machine_with_a_spoofed_address_is_blocked(site):
     """It asks who it is under another's address: the filter lets nothing of that out of its card."""
     driver = site.driver(network="own")

@@ -79,7 +79,6 @@ def run(home: Path, source: str, user_data: str, program: str) -> subprocess.Com
         )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("source", SOURCES)
 def test_it_takes_its_user_data_and_what_it_puts_is_a_proof(tmp_path: Path, source: str) -> None:
     ran = run(tmp_path, source, USER_DATA, SHOWN)
