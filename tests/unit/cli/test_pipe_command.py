@@ -63,7 +63,8 @@ def test_local_addresses_are_pointed_out_to_the_publisher(vacnet, publish):
     assert done.returncode == 0
     good, bad = (entry["problems"] for entry in json.loads(done.stdout)["entries"])
     assert good == []
-    assert [line.partition(": sites refuse a loopback")[0] for line in bad] == ["root_image", "user_data"]
+    assert [line.partition(":")[0] for line in bad] == ["root_image", "user_data"]
+    wording.check(bad)
 
 
 def test_a_remedy_for_sites_does_not_assume_their_prefix(vacnet, publish):
