@@ -37,6 +37,7 @@ FUZZ ?=
 LAWS := tests/unit/gossip/test_replication.py tests/unit/gossip/test_rows.py tests/unit/gossip/test_codec.py
 STYLE_TESTS := tests/test_tidy.py tests/test_words.py tests/test_names.py
 PYTEST = $(PYTHON_BIN) -m pytest -n $(WORKERS) --dist loadgroup -k "$(SUBJECT)"
+COMPILE := $(PYTHON_BIN) -m pytest --collect-only --tier quick >/dev/null 2>&1
 WITH_ENGINES := $(PYTHON_BIN) -m tests.engines run --
 
 .DEFAULT_GOAL := help
@@ -53,11 +54,11 @@ testbed: ## five hypervisors on this machine, each with its own engine; TESTBED=
 	@tools/bootstrap run
 	@$(PYTHON_BIN) -m tools.testbed $(TESTBED)
 
-# In a new checkout, every worker would compile the same tests.
+# In a new checkout, every worker would compile all tests. Two processes compile half each instead.
 test: ## the quick tests: three minutes at most, with no engine and no root
 	@tools/bootstrap dev
 	@[ -d tests/unit/gossip/__pycache__ ] || { echo "vacnet: compiling the tests (once)"; \
-		$(PYTHON_BIN) -m pytest --collect-only tests >/dev/null 2>&1 || true; }
+		$(COMPILE) tests/unit/[d-z]*/ & $(COMPILE) --ignore-glob='tests/unit/[d-z]*' tests; wait; }
 	@$(PYTEST) -q --tier quick $(addprefix --ignore=,$(STYLE_TESTS)) $(TESTS)
 
 test-medium: ## longer tests and those with engines; ENGINES=install installs missing engines

@@ -5,16 +5,17 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
+from hypothesis import is_hypothesis_test
 
 COMMANDS = {"quick": "make test", "medium": "make test-medium", "slow": "make test-all"}
 
 
 def tier_of(item: pytest.Item) -> str:
-    """Return a test's tier. None that needs an engine is quick, so `make test` is the same on every host."""
+    """Return a test's tier. No quick one needs an engine or Hypothesis, so `make test` is always the same."""
     markers = {marker.name for marker in item.iter_markers()}
     if "slow" in markers:
         return "slow"
-    return "medium" if markers & {"medium", "engine"} else "quick"
+    return "medium" if markers & {"medium", "engine"} or is_hypothesis_test(item.obj) else "quick"
 
 
 def _mark_further_seeds(items: list[pytest.Item]) -> None:
@@ -34,10 +35,9 @@ class Tiers:
     def __init__(self) -> None:
         self.left_out: dict[str, int] = {}
 
-    @pytest.hookimpl(wrapper=True)
+    @pytest.hookimpl(tryfirst=True)  # before Hypothesis, which parses all the source if it finds a test
     def pytest_collection_modifyitems(self, config, items):
         _mark_further_seeds(items)
-        yield  # -k and -m select here, so that only tests of the same subject are counted
         if tier := config.getoption("--tier"):
             others = [item for item in items if tier_of(item) != tier]
             items[:] = [item for item in items if tier_of(item) == tier]

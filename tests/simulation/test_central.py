@@ -12,11 +12,12 @@ from vacnet.decide import placement
 from vacnet.simulate.central.scheduler import CentralSpace
 from vacnet.simulate.site import Arrival, Payload
 
+pytestmark = pytest.mark.medium
+
 SITES = table()
 BOOT = 5.2
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(
     "name",
     [
@@ -33,7 +34,6 @@ def test_with_room_to_spare_jobs_wait_only_for_their_machine_to_boot(name):
     assert result.machines_useless == 0
 
 
-@pytest.mark.medium
 def test_two_jobs_a_second_leave_no_processor_idle():
     assert found(SITES["two-jobs-a-second"].site(), "central").processors_idle_while_jobs_wait == 0
 
@@ -105,14 +105,12 @@ payloads.large = { work_seconds = 600, empty_hours = [[0, 0.1]] }
 """
 
 
-@pytest.mark.medium
 def test_hosts_are_emptied_for_a_large_target_until_it_has_its_share():
     result = found(site(FULL), "central")
     assert [target.processors for target in result.targets] == [32, 32]
     assert result.targets[0].reached_seconds < 360 + 900 + BOOT
 
 
-@pytest.mark.medium
 def test_no_room_is_kept_for_a_target_whose_gpus_are_all_in_use():
     gpus = ("factories.host.gpus = 1", "targets.large = { min_processors = 2, gpus = 1 }")
     assert found(site(FULL, *gpus), "central").processors_idle == 0
@@ -151,7 +149,6 @@ def test_room_that_cannot_come_free_for_hours_is_lent_to_short_jobs():
 STAYING = ("payloads.small = { stays = true, work_seconds = 20 }", "hours = 0.5")
 
 
-@pytest.mark.medium
 def test_only_willing_machines_are_asked_to_leave_and_no_more_than_the_share_needs():
     willing = by_target(site(FULL, *STAYING, "targets.small.yield_seconds = 60"), "central")
     assert (willing["small"].machines_asked_to_leave, willing["large"].processors) == (32, 32)
@@ -201,7 +198,6 @@ def test_another_worker_is_asked_when_one_does_not_leave_in_time():
     assert (targets["slow"].machines_asked_to_leave > 0, targets["ci"].jobs_started) == (True, 1)
 
 
-@pytest.mark.medium
 def test_a_group_with_an_empty_member_sends_nobody_away_again_and_again():
     text = """
     hours = 1
@@ -220,7 +216,6 @@ def test_a_group_with_an_empty_member_sends_nobody_away_again_and_again():
 QUICK = {name: one for name, one in drawn(1).items() if counted_targets(one.site())}
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(
     "judged",
     [

@@ -17,6 +17,8 @@ from vacnet.gossip.discovery import AddressValidation
 from vacnet.gossip.membership import Membership
 from vacnet.gossip.security import Key, KeyRing, Role
 
+pytestmark = pytest.mark.medium
+
 Patch = pytest.MonkeyPatch
 
 
@@ -24,7 +26,6 @@ def storm(*faults, guards, factories=6, chaos=300.0):
     return run_plan(Plan(1, factories, frozenset(faults), chaos), guards)
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(
     "faults",
     [
@@ -40,7 +41,6 @@ def test_the_engine_as_it_is_breaks_no_promise(faults):
     assert all(report.did[kind] for kind in faults)
 
 
-@pytest.mark.medium
 def test_a_life_that_takes_the_last_ones_epoch_is_caught(monkeypatch):
     boot = FaultyNode.boot
 
@@ -53,7 +53,6 @@ def test_a_life_that_takes_the_last_ones_epoch_is_caught(monkeypatch):
         storm("crash", guards=lambda: [OneContent()])
 
 
-@pytest.mark.medium
 def test_hearsay_that_lowers_a_counter_is_caught(monkeypatch):
     def gullible(self, known, evidence):
         if evidence.epoch == known.epoch:
@@ -128,7 +127,6 @@ def test_tables_that_stay_apart_are_caught(monkeypatch):
         storm("loss", "partition", guards=list)
 
 
-@pytest.mark.medium
 def test_contents_that_differ_under_one_mark_are_caught(monkeypatch):
     make_room, asked = replication._make_room, itertools.count()
 

@@ -17,6 +17,8 @@ import pytest
 from tests.simulation.storm import EVENTS, KINDS, Plan, Report, draw, narrower
 from tests.simulation.swarm import Tally, attempt, narrowed
 
+pytestmark = pytest.mark.medium
+
 DATAGRAMS = (75_000, pytest.param(1_500_000, marks=pytest.mark.slow))
 """A core takes 80 us for each."""
 LEFT_OVER = 21_000
@@ -26,7 +28,6 @@ SEEDS_EACH = 1000
 COMMIT_DIGITS = 9
 
 
-@pytest.mark.medium
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("datagrams", DATAGRAMS)
 def test_new_seeds_break_no_promise(datagrams, record_property):

@@ -12,6 +12,8 @@ from vacnet.cli.config.example import EXAMPLES, examples
 from vacnet.cli.load_config import load_config
 from vacnet.exits import Exit
 
+pytestmark = pytest.mark.medium
+
 
 @pytest.fixture
 def etc(vacnet, tmp_path):

@@ -11,6 +11,8 @@ from tests.support.toy_cloud import toy_cloud
 from vacnet.cli.errors import UsageError
 from vacnet.exits import Exit
 
+pytestmark = pytest.mark.medium
+
 PASSWORD, SECRET = "aHVudGVyMg==", "Zq7-credential"
 SPACE = f"""\
 [space cloud.example.org]
@@ -87,7 +89,6 @@ def run_import(vacnet, tmp_path, cloud):
     return run
 
 
-@pytest.mark.medium
 def test_a_space_becomes_a_project_with_its_targets_and_pipes(run_import):
     done, settings = run_import(SPACE)
     assert done.returncode == 0, done.stderr
@@ -127,7 +128,6 @@ def test_of_several_spaces_one_has_to_be_chosen(run_import, flags):
     wording.check(done.stderr)
 
 
-@pytest.mark.medium
 def test_the_other_spaces_are_named_and_left_out(run_import):
     done, settings = run_import(SPACE + OTHER, "--space", "cloud.example.org", "--json")
     assert set(settings["targets"]) == {"sim", "cernvm"}
@@ -142,7 +142,6 @@ def test_a_space_of_another_cloud_is_refused(run_import, cloud):
     wording.check(done.stderr)
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize(
     ("slip", "code"),
     [
@@ -164,7 +163,6 @@ def test_an_invalid_value_is_reported_with_its_line(run_import):
     assert "processors" not in settings["runtimes"]["openstack"]
 
 
-@pytest.mark.medium
 def test_servers_at_cern_keep_the_metadata_that_vcycle_gave_them(run_import):
     _, settings = run_import(SPACE.replace("keystone.example.org:5000", "keystone.cern.ch"))
     assert settings["runtimes"]["openstack"]["server_metadata"] == {"cern-services": "false"}

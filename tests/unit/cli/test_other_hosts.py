@@ -17,6 +17,8 @@ from vacnet.cli.hosts.ranges import expand
 from vacnet.cli.hosts.relay import Wanted
 from vacnet.cli.hosts.ssh import host_for
 
+pytestmark = pytest.mark.medium
+
 MACHINE = "vac01-03.example.org"
 RELAY = shlex.join((sys.executable, "-c", PROGRAM, "relay"))
 
@@ -106,7 +108,6 @@ def test_a_log_comes_unchanged_through_a_login_shell_that_prints_something(vacne
     assert (done.returncode, done.stdout.encode()) == (0, LOG)
 
 
-@pytest.mark.medium
 def test_several_requests_share_one_login(vacnet, ssh, here, tmp_path):
     path = ssh(f"echo login >>{tmp_path}/logins; exec {RELAY}")
     done = vacnet("events", "--factory", "vac01", "--json", socket=here, **path)

@@ -14,6 +14,8 @@ from tests.support.toy_cloud import SECRET, toy_cloud
 from tools.space.space import free_ports
 from vacnet.machines.spec import LABEL_PREFIX
 
+pytestmark = pytest.mark.medium
+
 SPACE = answers()["/v1/space"]
 WAY_BACK = '[metadata]\nlisten = "127.0.0.1:8995"\nurl = "https://factory.example.org"\n'
 VM = '[targets.sim]\nmachine_model = "vm"\nroot_image = "image:blank"\n'
@@ -74,7 +76,6 @@ LACKS = {
 }
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("code", LACKS)
 def test_what_the_project_lacks_is_named_at_its_setting(ask, code):
     key, lines = LACKS[code]
@@ -93,7 +94,6 @@ NAMES = {
 }
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("key", NAMES)
 def test_a_name_that_the_project_does_not_have_is_found(ask, key):
     line, known, unknown = NAMES[key]

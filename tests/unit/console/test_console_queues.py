@@ -22,6 +22,8 @@ from vacnet.simulate.site import SPACE
 from vacnet.view.space import ObserverView, view_of
 from vacnet.view.why import why_of
 
+pytestmark = pytest.mark.medium
+
 OPTIONS = "target_share = 1\n" + ASKS
 EMPTY = {"t": (OPTIONS, "jobs = [[0, 0]]")}
 
@@ -93,7 +95,6 @@ def test_older_rules_keep_the_command_unused(monkeypatch):
     wording.check(targets(run)["t"].words)
 
 
-@pytest.mark.medium
 def test_taking_back_is_shown_for_both_sides():
     run = three(3, 4).until(340)
     assert sum(one.leaving for one in why(run, "rq").has) == 9
@@ -102,14 +103,12 @@ def test_taking_back_is_shown_for_both_sides():
     wording.check([*(one.words for one in seen), answer(why(run, "dask"), 100), proof(why(run, "rq"), 100)])
 
 
-@pytest.mark.medium
 def test_a_starved_target_is_told_about_yield_seconds():
     run = three(3, 4, yields=0).until(420)
     assert [holder.yield_seconds for holder in why(run, "dask").holders] == [0]
     wording.check(answer(why(run, "dask"), 100))
 
 
-@pytest.mark.medium
 def test_every_number_of_a_proof_with_a_queue_follows_from_the_others():
     payloads = {
         "few": "work_seconds = 30\njobs = [[0.01, 3], [0.03, 40]]",

@@ -11,6 +11,8 @@ from vacnet.api.conditions import CRASH_WAIT_SECONDS, FACTORY_STABLE_SECONDS, HO
 from vacnet.factory.health.crashes import NOTE, CrashWatch
 from vacnet.factory.health.warnings import Warnings
 
+pytestmark = pytest.mark.medium
+
 
 class Host:
     """A host with a record on disk that lasts from boot to boot."""

@@ -12,6 +12,8 @@ from tests import wording
 from vacnet.factory import repositories
 from vacnet.factory.repositories import Repositories
 
+pytestmark = pytest.mark.medium
+
 NAME = "a.example.org"
 
 

@@ -22,6 +22,8 @@ from vacnet.machines.spec import NEVER_ASKED
 from vacnet.machines.worker import DEADLINE_REASON
 from vacnet.outcomes import Kind, Message
 
+pytestmark = pytest.mark.medium
+
 TICKET = Ticket(7, "wn02.example.org", 3)
 
 

@@ -13,6 +13,8 @@ from vacnet.machines import directory, expiry
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.expiry import DAY_SECONDS, Expiry
 
+pytestmark = pytest.mark.medium
+
 HOUR = 3600.0
 
 
@@ -253,7 +255,6 @@ def deep_homes(harness):
     subprocess.run(["rm", "-rf", *homes], check=True)
 
 
-@pytest.mark.medium
 async def test_folders_nested_deeper_than_a_path_can_say_keep_no_directory(harness, deep_homes):
     await _expire(harness)
     harness.clock.boot += 4 * DAY_SECONDS

@@ -12,6 +12,8 @@ from vacnet.machines.driver import UnavailableError
 from vacnet.machines.lifecycle import GRACE_SECONDS
 from vacnet.outcomes import Kind
 
+pytestmark = pytest.mark.medium
+
 LIFE = 3600.0
 
 

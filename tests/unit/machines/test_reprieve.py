@@ -12,6 +12,8 @@ from vacnet.config.model import Proof
 from vacnet.machines.rows import read_outcome
 from vacnet.outcomes import FOUND_NO_WORK, SPARE_NOT_NEEDED, Kind
 
+pytestmark = pytest.mark.medium
+
 TARGET = replace(PROCESS, proof=Proof.JOB_STARTED, exit_codes={0: 200, 143: 200})
 IDLE = pytest.mark.parametrize("reason", [FOUND_NO_WORK, SPARE_NOT_NEEDED])
 
@@ -51,7 +53,6 @@ async def test_it_outlives_the_grace_period_and_ends_in_its_own_words(harness, r
     assert harness.events_of("uuid-1") == ["MachineStarted", "MachineProved", "MachineEnded"]
 
 
-@pytest.mark.medium
 @IDLE
 @pytest.mark.parametrize("noticed", [True, False])
 @pytest.mark.parametrize(

@@ -18,6 +18,8 @@ from vacnet.machines.rows import ended_machine_state
 from vacnet.outcomes import Kind, Message
 from vacnet.record.rows import RecordError
 
+pytestmark = pytest.mark.medium
+
 WINDOW = BackoffWindow(7, "wn02.example.org", 400.0, 60.0, 1)
 HOUR = 3600.0
 AWAY = "docker: connection refused"
@@ -334,7 +336,6 @@ async def test_what_no_record_has_and_never_ran_is_dropped_and_told_to_nobody(ha
 # --- files that are not what we wrote -------------------------------------------------------------
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("lost", [False, True])
 @pytest.mark.parametrize("put", ["a FIFO", "other bytes"])
 async def test_what_stands_in_place_of_a_machines_files_keeps_no_factory_from_starting(harness, put, *, lost):

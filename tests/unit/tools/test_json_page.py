@@ -20,6 +20,8 @@ from vacnet.cli.app import build
 from vacnet.cli.completion import arguments, pages
 from vacnet.gossip.security import key_id
 
+pytestmark = pytest.mark.medium
+
 documented = cache(answers)
 KEY, OTHER = bytes(range(32)), bytes(range(1, 33))
 KEY_ID = key_id(KEY).hex()
@@ -90,7 +92,6 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, peer: str) -> Path:
     return tmp_path
 
 
-@pytest.mark.medium
 def test_the_table_of_what_is_asked_has_every_command() -> None:
     assert set(ASKED) | ELSEWHERE == set(OF_COMMAND)
     with_json = {

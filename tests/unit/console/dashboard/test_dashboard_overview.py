@@ -21,6 +21,8 @@ from vacnet.console.needs import Urgency, needs_of
 from vacnet.console.plot.colours import Depth
 from vacnet.console.space import space_view, unused
 
+pytestmark = pytest.mark.medium
+
 TROUBLED = Site(name="vac{}.example.org", troubles={3: DRAINING, 40: SILENT, 12: OVERLOADED})
 
 
@@ -38,7 +40,6 @@ def of(site=TROUBLED, **changes):
     return RecordingSource(state=SiteSource(site).space(), **changes)
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("scene", scenes.SPACES)
 async def test_recorded_first_screen_of_an_older_factory(scene):
     async with opened(FakeSource(state=scenes.SPACES[scene]), overview=True) as shown:
@@ -52,7 +53,6 @@ async def test_recorded_first_screen_of_sixty_hosts_in_ascii():
         wording.check_named("first-screen-sixty", shown.text)
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("size", [(1, 1), (20, 5), (40, 12), SMALL, (60, 50), (200, 50)])
 @pytest.mark.parametrize("hosts", [1, 700])
 async def test_it_fits_any_terminal(size, hosts):
@@ -116,7 +116,6 @@ async def test_the_colours_of_the_plot_reach_the_right_edge():
         assert not shown.app.screen.get_style_at(SMALL[0] - 1, 11).bgcolor.is_default
 
 
-@pytest.mark.medium
 async def test_enter_goes_deeper_and_escape_comes_back():
     async with opened(of(), overview=True) as shown:
         await shown.press("tab", "right", "enter")
@@ -137,7 +136,6 @@ async def test_a_click_selects_a_host_or_a_target():
             assert shown.app.pane.listing.selected.name == name
 
 
-@pytest.mark.medium
 async def test_the_range_goes_from_five_minutes_to_ninety_days():
     async with opened(of(), overview=True) as shown:
         for key, seconds in (

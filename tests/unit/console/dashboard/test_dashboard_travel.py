@@ -13,6 +13,8 @@ from vacnet.console.dashboard import screen
 from vacnet.console.dashboard.data import TimeTravel
 from vacnet.console.dashboard.pane import LinePopup, TextPopup
 
+pytestmark = pytest.mark.medium
+
 AGO = [7_200.0, 1_200.0, 610.0, 10.0]
 
 
@@ -28,7 +30,6 @@ async def test_t_goes_to_the_newest_snapshot_and_back_to_now():
         assert "LIVE" in await shown.press("t")
 
 
-@pytest.mark.medium
 async def test_brackets_step_through_the_snapshots_and_stop_at_both_ends():
     async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t")
@@ -39,7 +40,6 @@ async def test_brackets_step_through_the_snapshots_and_stop_at_both_ends():
         assert seen == [610.0, 1_200.0, 7_200.0, 7_200.0, 1_200.0, 610.0, 10.0, 10.0]
 
 
-@pytest.mark.medium
 async def test_braces_jump_ten_minutes_and_say_where_the_record_begins():
     async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t", "left_curly_bracket")
@@ -53,7 +53,6 @@ async def test_braces_jump_ten_minutes_and_say_where_the_record_begins():
         assert ago(shown) == 1_200.0, "no snapshot was kept for so long: the next one"
 
 
-@pytest.mark.medium
 async def test_g_goes_to_a_time_and_says_what_is_no_time():
     async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t", "g", *"yesterdey", "enter")
@@ -65,7 +64,6 @@ async def test_g_goes_to_a_time_and_says_what_is_no_time():
         assert ago(shown) == 1_200.0
 
 
-@pytest.mark.medium
 async def test_playing_shows_one_after_the_other_and_stops_at_the_newest(monkeypatch):
     monkeypatch.setattr(screen, "REFRESH_SECONDS", 1e6)  # the test asks, and no timer does
     async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
@@ -80,7 +78,6 @@ async def test_playing_shows_one_after_the_other_and_stops_at_the_newest(monkeyp
         assert "PAST" in shown.text
 
 
-@pytest.mark.medium
 async def test_the_past_is_whole_and_nothing_of_now_is_mixed_into_it():
     source = FakeSource(
         snapshots=SNAPSHOTS, happened=(event(1, 9_000, "one.before"), event(2, 60, "one.later"))
@@ -108,7 +105,6 @@ async def test_the_present_is_as_new_as_ever_after_a_long_look_at_the_past(monke
         assert "PAST" in shown.text
 
 
-@pytest.mark.medium
 async def test_nothing_is_ordered_in_the_past():
     async with opened(FakeSource(snapshots=SNAPSHOTS), write=True) as shown:
         await shown.press("t", "h", "2", "d", "3", "x")
@@ -124,7 +120,6 @@ async def test_why_shows_the_past_decision():
         assert shown.source.asked["decision"] >= 2
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("trouble", ["", "no factory is listening"])
 async def test_without_snapshots_the_present_stays(trouble):
     source = FakeSource()
@@ -181,7 +176,6 @@ async def test_an_unreadable_snapshot_is_reported_and_skipped():
         assert ago(shown) == 1_200.0
 
 
-@pytest.mark.medium
 async def test_two_steps_asked_for_at_once_are_two_steps():
     async with opened(FakeSource(snapshots=SNAPSHOTS)) as shown:
         await shown.press("t")

@@ -8,6 +8,8 @@ from tests.unit.drivers.openstack.samples import VM, flavor_names, list_until, m
 from vacnet.config.sections import GIB, MIB
 from vacnet.drivers.openstack.flavors import count_gpus
 
+pytestmark = pytest.mark.medium
+
 CREATE = "POST /compute/servers$"
 WITH_GPU = replace(VM, name="gpu", gpus=1)
 
@@ -101,7 +103,6 @@ async def test_after_no_valid_host_the_next_flavor_is_used_and_later_the_first_a
     assert flavor_names(cloud) == ["small", "small", "small", "medium", "medium"]
 
 
-@pytest.mark.medium
 async def test_after_no_valid_host_the_other_zone_comes_before_a_larger_flavor(cloud, make):
     cloud.quota["instances"] = -1
     driver = make(availability_zones=("north", "south"))

@@ -11,6 +11,8 @@ from tests.support.toy_cloud import PROJECT
 from tests.unit.drivers.openstack.samples import VM, machine, refusal
 from vacnet.config.pipe import read_pipe
 
+pytestmark = pytest.mark.medium
+
 UPLOADED = replace(VM, root_image="disk")
 
 
@@ -68,7 +70,6 @@ async def test_refused_uploads_use_one_image_until_they_are_allowed(cloud, make)
     assert (cloud.count("POST /image"), cloud.deleted_ids) == (1, set())
 
 
-@pytest.mark.medium
 async def test_an_image_is_uploaded_with_its_properties_and_again_when_they_change(cloud, make):
     for number, firmware in enumerate(("", "uefi", "uefi", "bios", "")):
         driver = make(image_properties={"hw_firmware_type": firmware} if firmware else {})

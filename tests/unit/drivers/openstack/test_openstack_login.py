@@ -12,6 +12,8 @@ from tests.unit.drivers.openstack.samples import finish, list_until, machine
 from vacnet.drivers.openstack import login
 from vacnet.machines.driver import UnavailableError
 
+pytestmark = pytest.mark.medium
+
 LOGIN = "POST /identity"
 
 
@@ -46,7 +48,6 @@ def move(cloud, how):
     cloud.tokens.clear()
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 @pytest.mark.parametrize("how", ["project", "named-region", "only-region"])
 async def test_a_factory_with_servers_does_not_go_on_elsewhere(cloud, make, monkeypatch, how, restarts):

@@ -14,6 +14,8 @@ from vacnet.drivers.openstack.pace import Pace
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
+pytestmark = pytest.mark.medium
+
 BUSY = Problem("openstack.busy", "busy")
 
 
@@ -54,7 +56,6 @@ async def test_a_long_pause_fails_the_requests_of_its_service_and_no_others():
         await pace.wait("image")
 
 
-@pytest.mark.medium
 async def test_a_cloud_that_allows_less_than_the_settings_costs_no_machine(cloud, make):
     cloud.quota = dict.fromkeys(cloud.quota, -1)
     driver = make(requests_per_second=40)
@@ -71,7 +72,6 @@ async def test_a_cloud_that_asks_for_a_long_wait_is_left_alone(cloud, make):
     assert cloud.asked[-1].what == "POST /compute/servers"
 
 
-@pytest.mark.medium
 async def test_the_bytes_for_replacing_a_server_do_not_grow_with_those_that_stay(cloud, make):
     cloud.quota = dict.fromkeys(cloud.quota, -1)
     driver = make()

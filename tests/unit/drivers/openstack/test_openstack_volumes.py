@@ -10,6 +10,8 @@ from tests.unit.drivers.openstack.samples import finish, list_until, machine, re
 from tests.unit.machines.harness import until
 from vacnet.drivers.openstack import sweep
 
+pytestmark = pytest.mark.medium
+
 DELETE = "DELETE /volume"
 
 
@@ -31,7 +33,6 @@ async def test_the_volume_that_nova_has_given_up_is_deleted_and_counts_as_left_u
     await delete_once_it_is_copied(cloud, driver, volume)
 
 
-@pytest.mark.medium
 @pytest.mark.parametrize("restarts", [False, True], ids=["running", "restarted"])
 async def test_a_server_that_is_given_up_stays_until_nova_names_its_volume(cloud, make, restarts):
     cloud.copies_slowly, driver = True, make(volume_gb=10, build_seconds=0)
