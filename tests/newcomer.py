@@ -40,7 +40,6 @@ VARIABLES = {
     "USER": USER,
     "PATH": f"{CONDA_HOME}/bin:/usr/local/bin:/usr/bin:/bin",
     "LANG": "C.UTF-8",
-    "TILES": "12",  # a short demo
 }
 
 
