@@ -13,6 +13,7 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 
 LOCK = Path("/run/vacnet-engines.lock")
@@ -36,9 +37,22 @@ def install(packages: Sequence[str]) -> str:
         return "this host has no apt-get: install the engine by its own tools"
     if os.geteuid() != 0:
         return f"only root installs packages: sudo apt-get install {' '.join(packages)}"
-    sys.stderr.write(f"engines: installing {' '.join(packages)}\n")
     with locked():
-        return _apt_get("update") or _apt_get("install", "--yes", "--no-install-recommends", *packages)
+        if _are_installed(packages):
+            return ""
+        sys.stderr.write(f"engines: installing {' '.join(packages)}\n")
+        return _update() or _apt_get("install", "--yes", "--no-install-recommends", *packages)
+
+
+def _are_installed(packages: Sequence[str]) -> bool:
+    words = ["dpkg-query", "--show", "--showformat=${db:Status-Status}\n", *packages]
+    done = subprocess.run(words, capture_output=True, encoding="utf-8", check=False)
+    return done.returncode == 0 and set(done.stdout.split()) == {"installed"}
+
+
+@cache
+def _update() -> str:
+    return _apt_get("update")
 
 
 def _apt_get(*words: str) -> str:

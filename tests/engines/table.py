@@ -62,7 +62,12 @@ class Engine:
 ENGINES: Mapping[str, Engine] = {
     engine.name: engine
     for engine in (
-        Engine(name="ansible", probe=probe_ansible, packages=("ansible-core", "python3-venv", "systemd")),
+        Engine(
+            name="ansible",
+            probe=probe_ansible,
+            packages=("ansible-core", "python3-venv", "systemd"),
+            on_demand=True,
+        ),
         Engine(
             name="apptainer", probe=probe_apptainer, packages=APPTAINER_PACKAGES, start=installed_apptainer
         ),
@@ -91,14 +96,14 @@ ENGINES: Mapping[str, Engine] = {
             on_demand=True,
         ),
         Engine(name="libvirt", probe=probe_libvirt, packages=LIBVIRT_PACKAGES, start=means_of_libvirt),
-        Engine(name="lintian", probe=probe_lintian, packages=("lintian",)),
+        Engine(name="lintian", probe=probe_lintian, packages=("lintian",), on_demand=True),
         Engine(
             name="nftables",
             probe=probe_nftables,
             packages=("nftables", "dnsmasq-base", "busybox-static"),
             on_demand=True,
         ),
-        Engine(name="node", probe=probe_node, packages=("nodejs", "npm")),
+        Engine(name="node", probe=probe_node, packages=("nodejs", "npm"), on_demand=True),
         Engine(
             name="nomad", probe=probe_nomad, packages=("iproute2",), start=installed_nomad, on_demand=True
         ),
@@ -115,9 +120,9 @@ ENGINES: Mapping[str, Engine] = {
             start=unpacked_openstack,
             on_demand=True,
         ),
-        Engine(name="promtool", probe=probe_promtool, packages=("prometheus",)),
+        Engine(name="promtool", probe=probe_promtool, packages=("prometheus",), on_demand=True),
         Engine(name="redis", probe=probe_redis, packages=("redis-server",), on_demand=True),
-        Engine(name="rpm", probe=probe_rpm, packages=("rpm",)),
+        Engine(name="rpm", probe=probe_rpm, packages=("rpm",), on_demand=True),
         Engine(
             name="slurm",
             probe=probe_slurm,

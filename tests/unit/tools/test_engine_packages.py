@@ -26,7 +26,9 @@ def test_two_that_bring_the_same_wait_for_each_other(tmp_path: Path, monkeypatch
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     monkeypatch.setenv("PLACE", str(tmp_path))
     monkeypatch.setattr(packages, "LOCK", tmp_path / "lock")
+    monkeypatch.setattr(packages, "_are_installed", lambda _packages: False)  # this host may have no dpkg
     monkeypatch.setattr(os, "geteuid", lambda: 0)  # the program needs no root
     with ThreadPoolExecutor() as workers:
         told = list(workers.map(packages.install, [["one"], ["two"], ["three"]]))
+    packages._update.cache_clear()  # the real lists have not been updated
     assert told == ["", "", ""]
