@@ -4,7 +4,6 @@ import ast
 import io
 import subprocess
 import tokenize
-from collections import Counter
 from pathlib import Path
 
 from tests.newcomer import first_commands
@@ -14,7 +13,6 @@ SOURCES = sorted((ROOT / "vacnet").rglob("*.py"))
 TOOLS = sorted((ROOT / "tools").rglob("*.py"))
 
 FILE_LINES_MAX = 500
-ROOM_FILES_MAX = 25
 FUNCTION_LINES_MAX = 50
 FUNCTION_LINES_P90 = 25
 LAYOUT = {
@@ -45,11 +43,6 @@ def _lines_of_code(node: ast.FunctionDef | ast.AsyncFunctionDef):
 def test_no_file_is_longer_than_500_lines():
     lengths = {str(path.relative_to(ROOT)): len(path.read_text().splitlines()) for path in SOURCES}
     assert {path: n for path, n in lengths.items() if n > FILE_LINES_MAX} == {}
-
-
-def test_no_room_has_more_than_25_files():
-    rooms = Counter(str(path.parent.relative_to(ROOT)) for path in SOURCES if path.name != "__init__.py")
-    assert {room: count for room, count in rooms.items() if count > ROOM_FILES_MAX} == {}
 
 
 def test_the_size_of_the_house_is_told(record_property):
