@@ -41,7 +41,9 @@ def install(packages: Sequence[str]) -> str:
         if _are_installed(packages):
             return ""
         sys.stderr.write(f"engines: installing {' '.join(packages)}\n")
-        return _update() or _apt_get("install", "--yes", "--no-install-recommends", *packages)
+        if problem := _update() or _apt_get("install", "--yes", "--no-install-recommends", *packages):
+            _update.cache_clear()
+        return problem
 
 
 def _are_installed(packages: Sequence[str]) -> bool:
