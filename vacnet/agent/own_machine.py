@@ -231,7 +231,7 @@ def _count_tickets(
     taken = {
         machine.ticket.number
         for machine in on_tickets
-        if machine.used_ticket or (machine.unfinished and now - machine.created_at < proof_seconds)
+        if machine.used_ticket or (machine.unfinished and now < machine.created_at + proof_seconds)
     }
     return TargetRow(
         target="",
