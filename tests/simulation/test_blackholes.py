@@ -7,7 +7,7 @@ a hundred hosts, one of them a black hole, each with its ledger.
 from __future__ import annotations
 
 import math
-from collections import Counter
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -33,7 +33,7 @@ def _peers(rng, base, an_hour):
 
 @pytest.mark.parametrize("base", RATES)
 @pytest.mark.parametrize("local_back_off", [0.0, 80.0, 4800.0])
-def test_a_black_hole_spends_at_most_ten_machines_in_a_day(base, local_back_off):
+def test_a_black_hole_spends_at_most_ten_machines_and_then_two_an_hour(base, local_back_off):
     rng, now, spent, streak, failed, at = Random(1), 0.0, 0, 0, 0.0, 0.0
     suspicion = NOT_SUSPECTED
     while now < DAY:
@@ -44,7 +44,7 @@ def test_a_black_hole_spends_at_most_ten_machines_in_a_day(base, local_back_off)
         if confirmed or is_suspect(streak, failed, failed, rate):
             suspicion = suspected(suspicion, failed, failed, rate, now)
         now = max(suspicion.until, now + 5 + local_back_off)
-    assert spent <= 10
+    assert spent <= 10 + 2 * 24
 
 
 @pytest.mark.slow
@@ -101,9 +101,8 @@ def test_a_black_hole_is_found_by_itself_and_nobody_else_in_the_same_run(base, d
     space = Hosts(
         target("work", backoff=60), PEERS + 1, PLACES, course, days * DAY, seed=3, steady_from=HOUR
     ).run()
-    wasted = Counter(int((at - BROKEN_AT) // DAY) for at in space.failures[0] if at > BROKEN_AT)
-    assert 1 <= wasted.pop(0) <= 10
-    assert max(wasted.values(), default=0) <= 2  # one machine is tried from time to time
+    wasted = [at for at in space.failures[0] if at > BROKEN_AT]
+    assert 1 <= sum(later - at < HOUR / 2 for at, later in pairwise(wasted)) < 10  # then one each half hour
     alarms = sum(space.alarms.values()) - space.alarms[0]
     assert space.alarms[0] == 1
     assert alarms == 0 if days < 1 else _upper_limit(alarms) / (PEERS * days) < 1e-3
@@ -124,11 +123,11 @@ def test_a_host_that_fails_half_of_what_others_do_is_found_though_never_often_in
     assert found <= 20
 
 
-def test_a_suspicion_grows_to_a_day_and_keeps_its_begin():
+def test_a_suspicion_pauses_for_half_an_hour_each_time_and_keeps_its_beginning():
     suspicion, lengths, now = NOT_SUSPECTED, [], 0.0
     for _ in range(5):
         suspicion = suspected(suspicion, 9.0, 9.0, 0.2, now)
         lengths.append((suspicion.until - now) / HOUR)
         now = suspicion.until
-    assert lengths == [6, 18, 24, 24, 24]
+    assert lengths == [0.5] * 5
     assert suspicion.since == 0.0

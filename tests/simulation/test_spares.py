@@ -9,6 +9,7 @@ from tests.simulation.workers import HOUR, Run, at_hour
 from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, SettingsChanged
 from vacnet.api.rules import Rule
 from vacnet.outcomes import Kind
+from vacnet.simulate.payloads import Workload
 
 pytestmark = pytest.mark.medium
 
@@ -98,6 +99,15 @@ def test_jobs_that_nobody_can_take_are_set_aside_and_do_not_keep_the_site_full()
     run = Run(3, 4, {"ci": (spare(2, "find_work_seconds = 60"), jobs)}).until(HOUR)
     assert (run.status("ci").jobs_set_aside, max(waits(run)) < 1) == (50, True)
     assert len(run.machines("ci", since=HOUR / 2)) <= 10
+
+
+def test_a_job_that_was_set_aside_is_tried_again_although_no_spare_machine_fits_the_share(monkeypatch):
+    options = spare(1, "min_processors = 4\nfind_work_seconds = 60")
+    run = Run(1, 4, {"ci": (options, "jobs = [[0, 1]]"), "other": (COUNTED, NO_JOBS)})
+    with monkeypatch.context() as hanging:
+        hanging.setattr(Workload, "_look", lambda *_: None)
+        assert run.until(90).status("ci").jobs_set_aside == 1
+    assert max(waits(run.until(600))) < 200
 
 
 def test_spare_machines_that_fail_are_replaced_slowly():

@@ -73,7 +73,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
             _AGO,
             "age at which a machine counts as proven; 0 if the target's definition sets it",
         ),
-        "nowork_life": (_AGO, "the longest time that a machine ran before it found no work"),
+        "nowork_life": (_AGO, "the longest time that a recent machine ran before it found no work"),
         "error_code": ("code", "code of the last error that was this host's fault; 0 if none"),
         "error_age": (_AGO, "time since that error"),
         "verdict_age": (_AGO, "time since a machine last did well here"),

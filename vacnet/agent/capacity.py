@@ -105,7 +105,7 @@ class ScheduledTarget(msgspec.Struct):
         """Return whether a machine of it should end before the room that is kept for `other` is complete."""
         if not other.reservation.processors or other.claim.processors or other.awaited.processors:
             return False
-        life = 0.0 if self.definition.yield_seconds else self.local.usual_life_seconds
+        life = 0.0 if self.definition.yield_seconds else self.local.times.usual_life_seconds
         return life > 0 and now + BORROW_LIVES * life <= other.reservation.likely_at < math.inf
 
     def contender(self, extra: float = 0.0) -> Contender:
@@ -181,7 +181,7 @@ class Capacity(msgspec.Struct):
         Infinity if that depends on a target whose usual life is not known.
         """
         taken = [
-            Allocation(one.definition, one.processors, other.local.likely_end(one, now))
+            Allocation(one.definition, one.processors, other.local.times.likely_end(one, now))
             for other in self.targets.values()
             for one in other.local.unfinished()
         ]

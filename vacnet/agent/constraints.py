@@ -17,6 +17,7 @@ from vacnet.agent.readiness import Host
 from vacnet.api.rules import Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
+from vacnet.decide.host_failures import TRIAL_SECONDS
 from vacnet.decide.placement import Resources
 from vacnet.decide.target_status import Claim
 
@@ -101,7 +102,8 @@ def _is_suspect(check: StartCheck) -> bool:
 def _is_paused_here(check: StartCheck) -> bool:
     local = check.local
     return check.now < local.back_off.until or (
-        (local.failed_last() or local.back_off.no_work) and local.on_trial()
+        (local.failed_last() or local.back_off.no_work)
+        and local.on_trial(local.back_off.until + TRIAL_SECONDS)
     )
 
 

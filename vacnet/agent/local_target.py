@@ -15,6 +15,7 @@ import math
 import msgspec
 from msgspec import structs
 
+from vacnet.agent.learned_times import LearnedTimes
 from vacnet.agent.own_machine import (
     GOOD_VERDICT_SECONDS,
     REVOKE_FACTOR,
@@ -33,17 +34,10 @@ from vacnet.decide.host_failures import LocalBackOff
 from vacnet.gossip.rows import NO_HOLD, Asking, BackoffWindow, Hold, TargetRow, initial_window, merge_windows
 from vacnet.outcomes import Kind, Outcome
 
-PROOF_SECONDS_MAX = 7200.0
-PROOF_AGE_FACTOR = 1.5
-NOWORK_LIFE_FACTOR = 2.0
 LIFE_SECONDS_MIN = 1e-3
 """A machine that never ran proves nothing by its age, even if `fizzle_seconds` is 0."""
 NOWORKS_KEPT = 256
 """Enough for the next window of any open target."""
-LIFE_GAIN = 0.2
-"""The weight of the last machine in the usual life."""
-OVERRUN_PART = 0.25
-"""A machine that has outlived the usual life is expected to go on for this part of its age."""
 VACANCY_LIVES = 2.0
 """How long the place of a machine that had found work stays vacant, as a multiple of that machine's life."""
 
@@ -75,10 +69,7 @@ class LocalTarget(msgspec.Struct):
     message_at: float | None = None
     proof_at: float | None = None
     proof_started_at: float | None = None
-    proof_age_seconds: float = 0.0
-    nowork_life_seconds: float = 0.0
-    usual_life_seconds: float = 0.0
-    """How long machines with work have lately lived here; 0 if none has ended."""
+    times: LearnedTimes = msgspec.field(default_factory=LearnedTimes)
     error_code: int = 0
     error_at: float | None = None
     verdict_at: float | None = None
@@ -117,17 +108,24 @@ class LocalTarget(msgspec.Struct):
             newest_start: When the youngest machine that found work was started.
             now: The time.
         """
-        before = (self.proof_age_seconds, self.nowork_life_seconds, len(self.nowork_ends))
-        self.proof_age_seconds = max(self.proof_age_seconds, proof_age_seconds)
-        self.nowork_life_seconds = max(self.nowork_life_seconds, nowork_life_seconds)
+        has_learned = self.times.learn(self.target, proof_age_seconds, nowork_life_seconds)
+        noworks = len(self.nowork_ends)
         if newest_start is not None:
             self.nowork_ends = [end for end in self.nowork_ends if end >= newest_start]
             if self.self_check.note_success_elsewhere(newest_start) and self.back_off.no_work:
                 self.back_off = host_failures.after_work_returned(self.target, self.back_off, now)
-        if before == (self.proof_age_seconds, self.nowork_life_seconds, len(self.nowork_ends)):
+        if not has_learned and noworks == len(self.nowork_ends):
             return False
         self._invalidate_counts()
         return True
+
+    def forget_nowork_life(self, news_at: float) -> bool:
+        """Forget an old life without work after news of the queue; return whether there was one."""
+        before = self.times.own_nowork_life.seconds
+        self.times.own_nowork_life.note(0.0, news_at)
+        if is_forgotten := before != self.times.own_nowork_life.seconds:
+            self._invalidate_counts()
+        return is_forgotten
 
     def adopt(self, window: BackoffWindow) -> None:
         """Merge a window into this factory's, and forget machines that ended under an older one."""
@@ -141,13 +139,13 @@ class LocalTarget(msgspec.Struct):
             self.vacancies = []
             self.jobs.set_aside.begin(0, merged.opened_at)
             if merged.is_woken:
-                self.end_pauses()
+                self.end_pauses(merged.opened_at)
             self._invalidate_counts()
         self.window = merged
 
-    def end_pauses(self) -> None:
+    def end_pauses(self, now: float) -> None:
         """Try the target again on this host. A suspicion stays, because hooks may call this often."""
-        self.back_off = structs.replace(self.back_off, until=0.0)
+        self.back_off = structs.replace(self.back_off, until=min(self.back_off.until, now))
         self.not_made_until = 0.0
         self.emptied_until, self.nowork_ends = 0.0, []
 
@@ -162,23 +160,10 @@ class LocalTarget(msgspec.Struct):
         return before != (self.window, self.nowork_ends)
 
     def age_needed(self) -> float:
-        """Return the age in seconds at which a machine counts as proven."""
-        most = float(REVOKE_FACTOR * self.target.fizzle_seconds)
-        return min(most, max(float(self.target.fizzle_seconds), self.proof_age_seconds))
+        return self.times.age_needed(self.target)
 
     def proof_seconds(self) -> float:
-        """Return how long a machine may go without a verdict before its ticket is free again."""
-        if self.target.proof_seconds:
-            return float(self.target.proof_seconds)
-        needed = max(self.age_needed(), NOWORK_LIFE_FACTOR * self.nowork_life_seconds)
-        return max(float(self.target.fizzle_seconds), min(PROOF_SECONDS_MAX, needed))
-
-    def likely_end(self, machine: OwnMachine, now: float) -> float:
-        """Return when a machine will probably end. One that is older than usual goes on for a while."""
-        if not self.usual_life_seconds:
-            return math.inf
-        age = now - machine.created_at
-        return min(machine.deadline_at, now + max(self.usual_life_seconds - age, OVERRUN_PART * age))
+        return self.times.proof_seconds(self.target)
 
     # --- what happens to machines -----------------------------------------------------------------------
 
@@ -262,7 +247,7 @@ class LocalTarget(msgspec.Struct):
         elif kind is EndKind.EMPTIED:
             self._end_emptied(machine, now)
         elif kind is EndKind.NOWORK:
-            self._end_without_work(machine, outcome, lived_seconds)
+            self._end_without_work(machine, outcome, lived_seconds, now)
         elif kind in (EndKind.LOCAL_ERROR, EndKind.SILENT):
             self._end_badly(machine, outcome, now)
         if outcome.kind is Kind.ERROR and machine.is_counted:
@@ -283,8 +268,7 @@ class LocalTarget(msgspec.Struct):
         if has_successor and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
             self.open_vacancies(now).append(now + VACANCY_LIVES * lived_seconds)
         self.self_check.failures_after_work.note_end(outcome.kind, lived_seconds, now)
-        usual = self.usual_life_seconds or lived_seconds
-        self.usual_life_seconds = usual + LIFE_GAIN * (lived_seconds - usual)
+        self.times.note_life_with_work(lived_seconds)
 
     def open_vacancies(self, now: float) -> list[float]:
         """Return the vacancies that have not expired, and forget the others."""
@@ -312,19 +296,14 @@ class LocalTarget(msgspec.Struct):
         if by_age and lived_seconds < self.target.fizzle_seconds:
             self._unprove(machine)
         elif by_age and outcome.unreadable and lived_seconds < REVOKE_FACTOR * self.target.fizzle_seconds:
-            self._revoke_proof(machine, lived_seconds)
+            self._unprove(machine)
+            self.times.note_revoked_proof(self.target, lived_seconds, now)
         elif self._is_of_age(machine, lived_seconds):
             self.prove(machine, now, by_age=True)
 
     def _is_of_age(self, machine: OwnMachine, lived_seconds: float) -> bool:
         by_age = self.target.proof is Proof.FIZZLE and not machine.silent
         return by_age and lived_seconds >= max(self.age_needed(), LIFE_SECONDS_MIN)
-
-    def _revoke_proof(self, machine: OwnMachine, lived_seconds: float) -> None:
-        """Revoke a proof by age, and require a higher age from the next machines."""
-        self._unprove(machine)
-        most = float(REVOKE_FACTOR * self.target.fizzle_seconds)
-        self.proof_age_seconds = max(self.proof_age_seconds, min(most, PROOF_AGE_FACTOR * lived_seconds))
 
     def _unprove(self, machine: OwnMachine) -> None:
         if machine.proved_at is not None:
@@ -340,11 +319,14 @@ class LocalTarget(msgspec.Struct):
         if not machine.is_counted:
             self.emptied_until = now + pause
 
-    def _end_without_work(self, machine: OwnMachine, outcome: Outcome, lived_seconds: float) -> None:
+    def _end_without_work(
+        self, machine: OwnMachine, outcome: Outcome, lived_seconds: float, now: float
+    ) -> None:
         if machine.proved_at is not None:
-            self._revoke_proof(machine, lived_seconds)
+            self._unprove(machine)
+            self.times.note_revoked_proof(self.target, lived_seconds, now)
             machine.jobs = 0
-        self.nowork_life_seconds = max(self.nowork_life_seconds, lived_seconds)
+        self.times.own_nowork_life.note(lived_seconds, now)
         self.jobs.has_target_error = outcome.kind is not Kind.NOWORK
         if machine.is_counted and outcome.kind is Kind.NOWORK:
             self.jobs.unjudged.append(machine)
@@ -419,10 +401,10 @@ class LocalTarget(msgspec.Struct):
         """Return whether the newest verdict on this host is a local error."""
         return self.error_at is not None and self.error_at > (self.verdict_at or -math.inf)
 
-    def on_trial(self) -> bool:
-        """Return whether a machine created since the newest local error has yet to find work."""
+    def on_trial(self, until: float = math.inf) -> bool:
+        """Return whether a machine created between the last local error and `until` has yet to find work."""
         since = -math.inf if self.error_at is None else self.error_at
-        return any(m.proved_at is None and m.created_at >= since for m in self.unfinished())
+        return any(one.proved_at is None and since <= one.created_at < until for one in self.unfinished())
 
     def next_change(self, now: float) -> float:
         """Return when the row or the window's state changes next if nothing else happens."""
@@ -471,8 +453,8 @@ class LocalTarget(msgspec.Struct):
             proof_at=self.proof_at,
             proof_started_at=self.proof_started_at,
             uncontradicted=len(self.nowork_ends),
-            proof_age_seconds=self.proof_age_seconds,
-            nowork_life_seconds=self.nowork_life_seconds,
+            proof_age_seconds=self.times.proof_age_seconds,
+            nowork_life_seconds=self.times.own_nowork_life.seconds,
             error_code=self.error_code,
             error_at=self.error_at,
             verdict_at=self.verdict_at,

@@ -93,7 +93,7 @@ class SpaceTarget(msgspec.Struct):
 
     def edited(self, now: float) -> None:
         """End the back-off after an edit of the target, on the first and on the last host that gets it."""
-        self.local.end_pauses()
+        self.local.end_pauses(now)
         self.local.queue.restart(now)
         has_it = {report.row.digest == self.local.digest for report in self.others() if report.live}
         if self.status.state is WindowState.BACK_OFF and len(has_it) <= 1:
@@ -219,11 +219,13 @@ class SpaceTarget(msgspec.Struct):
         if self.counted:
             self._read_answer(self.counted, settings, now)
         status = self._count(settings, now)
+        if local.forget_nowork_life(_news_at(status)):
+            status = self._count(settings, now)
         if self._learn(status, now):
             status = self._count(settings, now)
         if woken := self._orders.carry_out(status, self.factory, now):
             self._open(woken, status.jobs_set_aside, now)
-            local.end_pauses()
+            local.end_pauses(now)
             status = self._count(settings, now)
         if status.waiting is None:
             status = self._open_if_due(status, now)
@@ -318,6 +320,12 @@ class SpaceTarget(msgspec.Struct):
         local = self.local
         failed_here = local.error_at is not None and local.error_at > local.window.opened_at
         return failed_here and fails_on_most_hosts(local.target, (own, *self.others()), now)
+
+
+def _news_at(status: TargetStatus) -> float:
+    """Return when machines last closed the target, or its queue answered while no probe was needed."""
+    closed_at = -math.inf if status.window.is_woken else status.window.opened_at
+    return closed_at if status.needs_probe else max(closed_at, status.answered_at)
 
 
 def _processors_freed(old: TargetRow, new: TargetRow) -> float:

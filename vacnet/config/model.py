@@ -234,8 +234,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """What shows that a running machine has found work. The file `$JOBOUTPUTS/job_started` always does; with
     `heartbeat`, so does `heartbeat_file`; with `fizzle`, so does outliving `fizzle_seconds`."""
     proof_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
-    """How long to wait for a machine to find work before another may try. 0: twice the longest run of a
-    machine that found none, up to 2 hours, but at least `fizzle_seconds`."""
+    """How long to wait for a machine to find work before another may try. 0: twice the longest recent run
+    of a machine that found none, up to 2 hours, but at least `fizzle_seconds`."""
     find_work_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """A machine that has shown no `proof` after this long is stopped, and counts as having found no work; 0:
     never. It needs a `proof` other than `fizzle`."""

@@ -17,7 +17,7 @@ an error of the target, while later machines elsewhere find some. It is tested i
 in a row that happened. Noworks come in clusters, so all that fall between two proofs elsewhere count once.
 
 `tests/simulation/test_blackholes.py` has the figures: among 100 hosts, a black hole uses up at most 10
-machines a day.
+machines, and then one every half hour.
 
 Sources: Chernoff 1952; Wilson 1927; Wald 1945 on sequential tests; black-hole hosts in HTCondor's manual.
 """
@@ -37,6 +37,10 @@ SHORT_SECONDS = 60
 """The longest first back-off after a transient fault or an end without a message."""
 DOUBLINGS_MAX = 3
 """The back-off doubles this many times, so it grows to 8 times the first."""
+PAUSE_SECONDS_MAX = 1800.0
+"""The pause of a suspect host, and where a back-off ceases to double: the host may have been mended."""
+TRIAL_SECONDS = 900.0
+"""For so long after a back-off, a host first tries one machine. A suspect host always does."""
 VERDICT_SECONDS = 600.0
 """A verdict counts for at least this long."""
 VOTES = 3
@@ -57,7 +61,7 @@ def after_failure(target: Target, before: LocalBackOff, *, short: bool, now: flo
     `short` is for transient faults and ends without a message.
     """
     first = min(target.backoff_seconds, SHORT_SECONDS) if short else target.backoff_seconds
-    length = first * 2 ** min(before.count, DOUBLINGS_MAX)
+    length = max(first, min(PAUSE_SECONDS_MAX, first * 2 ** min(before.count, DOUBLINGS_MAX)))
     return LocalBackOff(before.count + 1, max(before.until, now + length))
 
 
@@ -104,9 +108,6 @@ TRIES_AN_HOUR_MIN = 4.0
 """A host that tries fewer machines is tested as if it tried this many."""
 DEVIATIONS = 2.0
 """Half the width of Wilson's interval, in standard deviations."""
-FIRST_SECONDS = 21_600.0
-LONGER = 3
-SECONDS_MAX = 86_400.0
 NO_WORK_SECONDS = 900.0
 """Short, because new work may suit this host too, and a test costs the others at most one back-off."""
 
@@ -166,9 +167,8 @@ def is_suspect(streak: int, failed: float, tried: float, rate: float) -> bool:
 
 def suspected(before: Suspicion, failed: float, tried: float, rate: float, now: float) -> Suspicion:
     """Return the suspicion, new or confirmed once more."""
-    seconds = min(SECONDS_MAX, FIRST_SECONDS * LONGER ** min(before.count, 8))
     since = before.since if before.count else now
-    return Suspicion(before.count + 1, since, now + seconds, failed, tried, rate)
+    return Suspicion(before.count + 1, since, now + PAUSE_SECONDS_MAX, failed, tried, rate)
 
 
 def suspected_of_no_work(before: Suspicion, in_row: int, rate: float, now: float) -> Suspicion:

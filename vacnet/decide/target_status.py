@@ -30,6 +30,8 @@ CLAIM_TAIL_SECONDS = 30.0
 """How long a claim lasts after its wait if the factory that made it sends no newer row."""
 RESERVATION_SECONDS_MAX = 86_400.0
 """How long a factory keeps room for one machine at most. Most machines there have ended by then."""
+LOOK_SECONDS_MAX = 300.0
+"""Counted jobs wait for a multiple of this, so a machine that hung must not set it."""
 NEVER = -math.inf
 _greater: Callable[[Any, Any], Any] = max
 
@@ -343,6 +345,11 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """How many more of those `spare_machines` asks for; 0 while jobs need machines."""
     is_for_spares: bool = False
     """Whether `jobs_unserved` and `wanted` stand for spare machines, which this host has found room for."""
+
+    @property
+    def look_seconds(self) -> float:
+        """How long a machine may take to look into its queue and leave without work."""
+        return min(LOOK_SECONDS_MAX, self.nowork_life_seconds)
 
     @property
     def has_known_jobs(self) -> bool:

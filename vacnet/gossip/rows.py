@@ -265,7 +265,7 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     proof_age_seconds: float = 0.0
     """Age at which machines count as proven; 0 if the definition of the target sets it."""
     nowork_life_seconds: float = 0.0
-    """How long a machine has run at most before it found no work: the default of `proof_seconds`."""
+    """The longest recent run here that found no work. Releases before 0.27 repeat that of any factory."""
     error_code: int = 0
     error_at: float | None = None
     """Code and time of the last error that was this host's fault."""

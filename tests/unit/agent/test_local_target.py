@@ -42,6 +42,13 @@ def test_a_running_machine_holds_its_ticket_and_is_unproven():
     assert (row(local).tickets, row(local).unproven, row(local).machines_running) == (1, 1, 1)
 
 
+def test_a_machine_that_hangs_frees_its_ticket_when_the_timer_is_due_despite_rounding():
+    for created_at in (1000 + tenths / 10 for tenths in range(10)):
+        local, _ = target_with()
+        local.add(OwnMachine("hangs", TARGET, 1, Ticket(0, "", 0), created_at), created_at)
+        assert row(local, local.next_change(created_at)).tickets == 0
+
+
 def test_a_proof_counts_once_and_its_ticket_stays_used_however_it_ends():
     local, (machine,) = target_with(2)
     local.prove(machine, 5.0)
@@ -226,14 +233,14 @@ def test_a_host_on_which_all_fails_suspects_itself_and_tries_again_with_one():
         local.self_check.review(local.target, lambda: peers, 10.0 + number)
         failed_until = failed_until or (number + 1 if local.self_check.suspicion.count else 0)
     assert failed_until == 4
-    assert local.self_check.suspicion.until == 10.0 + 3 + 6 * HOUR
+    assert local.self_check.suspicion.until == 10.0 + 3 + HOUR / 2
     trial = OwnMachine("trial", local.target, 1, machines[0].ticket, 8 * HOUR)
     local.add(trial, 8 * HOUR)
     local.end(trial, outcome(500), 10.0, 8 * HOUR + 10.0)
     local.self_check.review(local.target, lambda: peers, 8 * HOUR + 10.0)
     assert (local.self_check.suspicion.count, local.self_check.suspicion.until) == (
         2,
-        8 * HOUR + 10.0 + 18 * HOUR,
+        8 * HOUR + 10.0 + HOUR / 2,
     )
 
 
@@ -269,6 +276,31 @@ def test_after_a_failure_one_machine_is_on_trial_until_it_has_lived_for_a_while(
     assert local.failed_last()
     local.pass_time(130.0)
     assert not local.failed_last()
+
+
+def test_the_life_without_work_on_other_hosts_is_used_but_not_repeated():
+    local, _ = target_with()
+    local.learn(0.0, 100.0, None, 10.0)
+    assert (local.proof_seconds(), row(local).nowork_life_seconds) == (200, 0)
+    local.learn(0.0, 0.0, None, 20.0)
+    assert local.proof_seconds() == 60
+
+
+def test_a_long_life_without_work_is_forgotten_by_news_that_is_half_an_hour_later():
+    local, (hung,) = target_with(0)
+    local.end(hung, outcome(300), 200.0, 201.0)
+    assert not local.forget_nowork_life(200.0 + HOUR / 2)
+    assert row(local).nowork_life_seconds == 200
+    assert local.forget_nowork_life(202.0 + HOUR / 2)
+    assert row(local).nowork_life_seconds == 0
+
+
+@pytest.mark.parametrize(("nowork_life", "age"), [(0, 300), (70, 300), (59, 60)])
+def test_the_age_for_a_proof_falls_only_when_machines_without_work_leave_in_time(nowork_life, age):
+    local, _ = target_with(target=replace(TARGET, proof=Proof.FIZZLE))
+    local.learn(300.0, 200.0, None, 10.0)
+    local.learn(300.0, nowork_life, None, HOUR)
+    assert local.age_needed() == age
 
 
 def test_a_proof_that_is_learned_of_late_puts_none_back():

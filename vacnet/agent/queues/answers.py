@@ -11,6 +11,7 @@ import math
 import msgspec
 from msgspec.structs import replace
 
+from vacnet.agent.learned_times import Longest
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.demand import USUAL_SECONDS, Demand
@@ -44,8 +45,8 @@ class CountedQueue(msgspec.Struct):
 
     None until the first answer.
     """
-    _boot_seconds: float = 0.0
-    """The longest time from a start to its `job_started`; 0 if there was none yet."""
+    _boot: Longest = msgspec.field(default_factory=Longest)
+    """The time from a start to its `job_started`; 0 if there was none yet."""
 
     def read_answer(self, status: TargetStatus, now: float) -> None:
         """Draw the conclusions from a new answer."""
@@ -58,6 +59,7 @@ class CountedQueue(msgspec.Struct):
         for machine in [one for one in own.unjudged if (one.ended_at or now) <= status.answer.asked_at]:
             self._judge(machine, status, now)
         if local.target.spare_machines:  # its machines may wait, and `spares.py` ends them
+            self.spares.review_retry(status, now)
             return
         if local.target.proof is Proof.JOB_STARTED:
             self._give_up_late_machines(status, now)
@@ -101,12 +103,12 @@ class CountedQueue(msgspec.Struct):
     def _give_up_late_machines(self, status: TargetStatus, now: float) -> None:
         """Cease to expect jobs of machines that hang, or that must have found the queue empty."""
         local, asked_at = self.local, status.answer.asked_at
-        longest = max(LOST_SECONDS, local.proof_seconds())
+        longest = max(LOST_SECONDS, local.target.proof_seconds or local.target.fizzle_seconds)
         if status.proof_at is not None and status.proof_started_at is not None:
             seconds = max(1.0, status.proof_at - status.proof_started_at)
-            self._boot_seconds = max(self._boot_seconds, min(longest, seconds))
-        boot = self._boot_seconds
-        patience = max(LOST_SECONDS_MIN, LOST_FACTOR * boot, LATE_FACTOR * status.nowork_life_seconds)
+            self._boot.note(min(longest, seconds), status.proof_at)
+        boot = self._boot.seconds
+        patience = max(LOST_SECONDS_MIN, LOST_FACTOR * boot, LATE_FACTOR * status.look_seconds)
         if not boot:
             patience = max(patience, longest)
         elif not status.answer.waiting:
@@ -133,8 +135,10 @@ class CountedQueue(msgspec.Struct):
         if not waiting:
             return replace(status, waiting=0, jobs_unserved=0, state=WindowState.EMPTY, available=0)
         aside = min(waiting, status.jobs_set_aside)
-        may_retry = not (status.needs_probe or target.spare_machines)  # spare machines try anyway
-        retried = 1 if aside and self._retries.is_due and may_retry else 0
+        is_due = (
+            self.spares.retried if target.spare_machines else self._retries.is_due and not status.needs_probe
+        )
+        retried = 1 if aside and is_due else 0
         jobs = max(0, waiting - aside + retried - self.demand.jobs_expected(target, status.jobs_unproven))
         has_failed = status.needs_probe and not aside  # the back-off is for errors, so it holds for all jobs
         if has_failed or self.demand.is_emptied:

@@ -52,7 +52,7 @@ class SetAside(msgspec.Struct):
             self._counts.clear()
         self._counts.append(_Count(now, waiting, tried))
         self._zero_since = math.inf if waiting else min(self._zero_since, asked_at)
-        has_lasted = asked_at > self._zero_since + ZERO_LIVES * status.nowork_life_seconds
+        has_lasted = asked_at > self._zero_since + ZERO_LIVES * status.look_seconds
         if waiting < self.stayed and (waiting or has_lasted or has_found_work(status, self._missed_at)):
             self.release(RELEASED_PER_JOB * (self.stayed - waiting))
             self.stayed = waiting
@@ -108,7 +108,7 @@ class Retries(msgspec.Struct):
         if nowork_at > self._released_at:
             self._released = 1
         since = max(nowork_at + pause, self._released_at, self._set_aside_since)
-        is_quiet = now > since + status.nowork_life_seconds + 2 * target.work_seconds
+        is_quiet = now > since + status.look_seconds + 2 * target.work_seconds
         if status.needs_probe or not (is_quiet and has_found_work(status, since)):
             return 0
         self._released_at, self._released = now, min(status.jobs_set_aside, RELEASED_PER_JOB * self._released)

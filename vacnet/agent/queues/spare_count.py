@@ -29,6 +29,8 @@ class SpareCount(msgspec.Struct):
     """Machines that fail or leave at once would otherwise be replaced as fast as they end."""
     stuck_since: float = math.inf
     """Since when jobs have waited and none was taken; infinity if none waits."""
+    retried: int = 0
+    """1 while a job that was set aside counts as waiting, because no spare machine was there to try it."""
     _waiting: int = 0
 
     def read_row(self, target: Target, before: TargetRow, after: TargetRow) -> None:
@@ -36,17 +38,27 @@ class SpareCount(msgspec.Struct):
         if after.message_at is None or after.message_at == before.message_at:
             return
         if means(after.message_code, Kind.NOWORK):
+            self.retried = 0
             self.paused_until = max(self.paused_until, after.message_at + target.backoff_seconds)
         elif means(after.message_code, Kind.ERROR) and after.jobs_unproven < before.jobs_unproven:
+            self.retried = 0
             self.paused_until = max(self.paused_until, after.message_at + target.backoff_max_seconds)
 
     def note_no_answer(self, now: float) -> None:
         """Without a count, jobs may wait: idle machines then end after a while, as probes do."""
         self.stuck_since = min(self.stuck_since, now)
 
+    def review_retry(self, status: TargetStatus, now: float) -> None:
+        """Retry a job that was set aside, if there has been no room or share for a spare machine."""
+        if not status.jobs_set_aside:
+            self.retried = 0
+        elif not status.jobs_unproven and now > self.paused_until + status.target.backoff_max_seconds:
+            self.retried = 1
+
     def apply(self, status: TargetStatus, jobs_expected: int, now: float) -> TargetStatus:
         """Return the status with its spare machines; it must have the queue's answer already."""
-        target, waiting = status.target, max(0, (status.waiting or 0) - status.jobs_set_aside)
+        target, counted = status.target, status.waiting or 0
+        waiting = min(counted, max(0, counted - status.jobs_set_aside) + self.retried)
         if not waiting or waiting < self._waiting or self.stuck_since == math.inf:
             self.stuck_since = now if waiting else math.inf
         self.stuck_since, self._waiting = max(self.stuck_since, status.proof_at or -math.inf), waiting
