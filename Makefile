@@ -33,6 +33,8 @@ BASE ?=
 JSON ?=
 # make fuzz FUZZ="--inputs 10000000 --seconds 600 --seed 7"
 FUZZ ?=
+# make fuzz STORMS="--seconds 3600"
+STORMS ?=
 # Properties that hypothesis tries longer with make fuzz: round trips, and that merging has no order.
 LAWS := tests/unit/gossip/test_replication.py tests/unit/gossip/test_rows.py tests/unit/gossip/test_codec.py
 STYLE_TESTS := tests/test_tidy.py tests/test_words.py tests/test_names.py
@@ -82,8 +84,9 @@ wording: ## record what vacnet says in tests/wording/ again; read the difference
 	rm -f tests/wording/*.txt
 	RECORD_WORDING=1 $(PYTHON_BIN) -m pytest -q -n 2 -m "not slow" tests/unit
 
-fuzz: ## feed a factory what nobody should send: 200,000 inputs, or FUZZ="--inputs N --seconds S --seed X"
+fuzz: ## ten minutes of storms, then 200,000 bad datagrams; STORMS="--seconds S", FUZZ="--inputs N --seed X"
 	@tools/bootstrap dev
+	@$(PYTHON_BIN) -m tests.simulation.site_storms $(STORMS)
 	@$(PYTHON_BIN) -m coverage run --branch --data-file=.coverage.fuzz --include='vacnet/gossip/*' -m tests.fuzz --inputs 30000 --seed 1
 	@$(PYTHON_BIN) -m coverage report --data-file=.coverage.fuzz
 	@$(PYTHON_BIN) -m pytest -q --hypothesis-profile=fuzz --timeout=1200 tests/fuzz $(LAWS)

@@ -1,0 +1,98 @@
+"""What must hold throughout a storm. Machines are counted on the hosts, never in an agent's own books."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from random import Random
+
+from msgspec.structs import astuple
+
+from tests.simulation.checkers import BrokenPromiseError
+from tests.simulation.judge import needs_of
+from vacnet.agent import events
+from vacnet.agent.agent import Agent
+from vacnet.agent.readiness import STALL_SECONDS
+from vacnet.outcomes import Blame
+from vacnet.view.reasons import explain_decision
+from vacnet.view.space import view_of
+from vacnet.view.why import why_of
+
+WAKES_A_SECOND_MAX = 1000
+NEWS_SECONDS = 5.0
+"""Starts under other settings need not have been announced at once."""
+
+
+def require(holds, promise, details):
+    if not holds:
+        raise BrokenPromiseError(f"{promise}: {details}")
+
+
+class Checks:
+    """Watches one site."""
+
+    def __init__(self, storm):
+        self.storm = storm
+        self.edited_at = -math.inf
+        self._second, self._wakes = 0, Counter()
+
+    def see(self, node, what):
+        """Check an effect before it is carried out."""
+        if isinstance(what, events.StartMachine):
+            self._check_room(node, what)
+            self._check_caps(node, what)
+        elif isinstance(what, events.Decided):
+            explain_decision(node.agent.scheduler, what.decision)  # as the daemon does
+            for row in node.agent.gossip.table.me.targets.values():
+                require(0 <= row.failed <= row.tried, "more failures than tries", row)
+        elif isinstance(what, events.PersistSuspicion) and what.suspicion.failed:
+            ends = (
+                one.outcome for one in node.machines.values() if one.target == what.target and one.outcome
+            )
+            require(
+                sum(end.blame is Blame.FACTORY for end in ends) > 1, "suspect after one failure", node.name
+            )
+
+    def _check_room(self, node, order):
+        free = node.whole
+        for machine in node.running():
+            free = free.less(needs_of(machine.definition, machine.processors))
+        target, size = order.target, order.processors
+        require(
+            target.min_processors <= size <= target.max_processors, "wrong size", f"{size} for {target.name}"
+        )
+        needs = needs_of(target, size)
+        require(
+            free.hold(needs), "overbooked", f"{node.name} has {astuple(free)}, and gives {astuple(needs)}"
+        )
+
+    def _check_caps(self, node, order):
+        target, nodes, now = order.target, self.storm.nodes.values(), self.storm.clock.now
+        uses = {"max_machines_per_factory": len(node.running(target.name)) + 1}
+        defined = [one for other in nodes for one in other.settings.targets if one.name == target.name]
+        is_agreed = all(one == defined[0] for one in defined) and now > self.edited_at + NEWS_SECONDS
+        if is_agreed and now >= self.storm.whole_from:
+            sizes = [
+                order.processors,
+                *(one.processors for other in nodes for one in other.running(target.name)),
+            ]
+            uses |= {"max_machines_running": len(sizes), "max_processors_running": sum(sizes)}
+        for option, use in uses.items():
+            cap = getattr(target, option) or math.inf
+            require(use <= cap, "cap passed", f"{node.name} brings {target.name} to {use}; {option} is {cap}")
+
+    def woken(self, node, due):
+        require(node.now - due <= STALL_SECONDS, "timer in the past", f"{node.name}, by {node.now - due} s")
+        if (second := int(self.storm.clock.now)) != self._second:
+            self._second, self._wakes = second, Counter()
+        self._wakes[node.name] += 1
+        require(self._wakes[node.name] <= WAKES_A_SECOND_MAX, "busy loop", node.name)
+
+    def look(self):
+        """Check that each factory could restart now, and that an admin's questions raise no exception."""
+        for node in self.storm.nodes.values():
+            Agent(node.settings, node.restore(self.storm.clock.now), node.keys, Random(0), node.now)
+        for node in self.storm.up():
+            view_of(node.agent, node.now)
+            for target in node.settings.targets:
+                why_of(node.agent, target.name, node.now)

@@ -1,0 +1,94 @@
+"""What can go wrong on a site. A fault is only data, so simulated and real factories can both suffer it."""
+
+from __future__ import annotations
+
+import enum
+from typing import Any
+
+import msgspec
+
+from vacnet.agent.events import EVERY_TARGET
+from vacnet.api.rules import Rule
+from vacnet.config.model import Model
+
+
+class Kind(enum.StrEnum):
+    """The kinds of faults."""
+
+    SLOW_QUEUE = "slow-queue"
+    """Each answer takes its own time, so answers overtake each other."""
+    FAILING_QUEUE = "failing-queue"
+    SILENT_QUEUE = "silent-queue"
+    COUNTS_ZERO = "counts-zero"
+    STUCK_JOBS = "stuck-jobs"
+
+    NOT_MADE = "not-made"
+    FAILS_BEFORE_JOB = "fails-before-job"
+    FAILS_AFTER_JOB = "fails-after-job"
+    HANGS_BEFORE_JOB = "hangs-before-job"
+    HANGS_AFTER_JOB = "hangs-after-job"
+    OLDEST_JOB_FAILS = "oldest-job-fails"
+    STOPS = "stops"
+    """An admin stops new machines within seconds."""
+
+    WAKES = "wakes"
+    EDIT = "edit"
+    TARGET_REMOVED = "target-removed"
+    HOST_RESIZED = "host-resized"
+    HOLD = "hold"
+    HOLD_HERE = "hold-here"
+    DRAIN = "drain"
+    UNHEALTHY = "unhealthy"
+    HOST_TROUBLE = "host-trouble"
+    """One of `troubles`."""
+
+    KILL = "kill"
+    POWER_CUT = "power-cut"
+    SPLIT = "split"
+    LOSS = "loss"
+    OLD_RULES = "old-rules"
+
+
+class Fault(msgspec.Struct, frozen=True):
+    """One fault, which lasts from `at` to `until`."""
+
+    kind: Kind
+    at: float
+    until: float
+    hosts: tuple[int, ...]
+    target: str
+    detail: Any = None
+    """Depends on the kind: a shutdown code, new options, a version of the rules."""
+
+
+REPOSITORY = "software.example.org"
+
+
+def troubles(target, until):
+    """Return, by name, the fields of `HostFacts` for each trouble that a host can report."""
+    return {
+        "load": {"load": 100.0, "processors": 64},
+        "memory": {"memory_free_bytes": 1},
+        "disk": {"disk_free_bytes": 1},
+        "read-only": {"disk_unusable": "read-only"},
+        "deadline": {"deadline_at": until},
+        "engine": {"engines_away": {Model.PROCESS: "no answer"}},
+        "cvmfs": {"repositories": {REPOSITORY: "no answer"}},
+        "not-now": {"blocked": {Rule.HEALTH_NOT_HERE: {target: "it is day"}}},
+        "health": {"blocked": {Rule.HEALTH_FAILED: {EVERY_TARGET: "exit code 1"}}},
+        "credentials": {"blocked": {Rule.CREDENTIALS_AWAY: {target: "expired"}}},
+        "small-flavours": {"processors_max": {target: 1}},
+        "crashes": {"crashes": "three in a row", "trouble": "crashes"},
+        "settings": {"settings_bad": "a typing error"},
+    }
+
+
+def facts_of(fault, until):
+    """Return the fields of `HostFacts` that a fault sets; `until` is its end on the host's clock."""
+    if fault.kind is Kind.HOST_TROUBLE:
+        return troubles(fault.target, until)[fault.detail]
+    return {
+        Kind.DRAIN: {"draining": "new fans"},
+        Kind.HOLD_HERE: {"holds": {fault.target: "held"}},
+        Kind.UNHEALTHY: {"blocked": {Rule.HEALTH_FAILED: {fault.target: "exit code 1"}}},
+    }.get(fault.kind, {})

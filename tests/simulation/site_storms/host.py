@@ -1,0 +1,193 @@
+"""A simulated factory and its workers, which suffer the faults of a storm."""
+
+from __future__ import annotations
+
+import math
+from contextlib import contextmanager
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from tests.simulation.judge import Needs
+from tests.simulation.site_storms.faults import Kind
+from tests.simulation.world import FaultyNode
+from vacnet.agent import events, members, readiness
+from vacnet.agent.agent import Agent
+from vacnet.agent.members import RULE_VERSION
+from vacnet.agent.queues.asking import TIMEOUT_SECONDS
+from vacnet.gossip.rows import initial_window
+from vacnet.machines.machine import RETRY_SECONDS_MAX, RETRY_SECONDS_MIN
+from vacnet.outcomes import FOUND_NO_WORK
+from vacnet.simulate.jobs import LONGEST, SHORTEST
+from vacnet.simulate.node import ASK_SECONDS
+from vacnet.simulate.payloads import START_SECONDS, Workload
+from vacnet.simulate.quick.direct_gossip import DirectGossip
+
+
+class DirectAgent(Agent):
+    """Reads the rows of others without datagrams, but never puts off a decision as quick simulations do."""
+
+    gossip_type = DirectGossip
+
+
+class StormNode(FaultyNode, kw_only=True):
+    """One host."""
+
+    storm: Any
+    facts: events.HostFacts = events.HostFacts()
+    rule_version: int = RULE_VERSION
+    retry_seconds: dict[str, float] = msgspec.field(default_factory=dict)
+
+    @property
+    def whole(self):
+        host = self.settings
+        return Needs(host.processors, host.memory_bytes, host.disk_bytes, host.gpus)
+
+    @contextmanager
+    def _as_its_release(self):
+        """Let it announce and follow older rules. The version is a constant of each release."""
+        members.RULE_VERSION = readiness.RULE_VERSION = self.rule_version
+        try:
+            yield
+        finally:
+            members.RULE_VERSION = readiness.RULE_VERSION = RULE_VERSION
+
+    def boot(self):
+        with self._as_its_release():
+            super().boot()
+
+    def tell(self, event):
+        with self._as_its_release():
+            super().tell(events.HostChanged(self.facts) if isinstance(event, events.HostChanged) else event)
+
+    def wake(self, agent, due):
+        if agent is self.agent and due == self.timer.due:
+            self.storm.checks.woken(self, due)
+        super().wake(agent, due)
+
+    def restore(self, wall_seconds):
+        """Return what the record would: of ended machines only those of the newest window."""
+        ended = sorted((one for one in self.machines.values() if one.outcome), key=lambda one: one.ended_at)
+        ends = [
+            events.PastEnd(target=one.target, code=one.outcome.wire_code, at=one.ended_at) for one in ended
+        ]
+        machines = [replace(one, definition=None) for one in ended if self._is_in_newest_window(one)]
+        for uuid, worker in self.workers.items():
+            machines.append(replace(self.machines[uuid], is_leaving=worker.leave_by < math.inf))
+        return replace(super().restore(wall_seconds), machines=tuple(machines), ends=tuple(ends))
+
+    def _is_in_newest_window(self, machine):
+        window = self.disk.windows.get(machine.target, initial_window(0.0))
+        return window.identity == (machine.ticket.window_number, machine.ticket.window_opener)
+
+    def running(self, target=None):
+        """Return the unfinished machines, oldest first."""
+        return [self.machines[uuid] for uuid in self.workers if target in (None, self.machines[uuid].target)]
+
+    def end(self, uuid, message, stopped=""):
+        self.end_machine(uuid, message, self.machines[uuid].definition.fizzle_seconds, stopped)
+
+    def do(self, effect):
+        if isinstance(effect, events.AskQueue):
+            self._ask(effect.target.name)
+        elif isinstance(effect, events.StartMachine):
+            self._make(effect)
+        else:
+            super().do(effect)
+
+    def _tell_later(self, seconds, event):
+        """Tell the present agent. What it has asked for dies with it."""
+        agent = self.agent
+        self.clock.after(seconds, lambda: agent is self.agent and self.tell(event))
+
+    def _ask(self, name):
+        def has(kind):
+            return self.storm.suffer(kind, self.name, name)
+
+        seconds = (
+            self.rng.choice((0.1, self.rng.uniform(0, TIMEOUT_SECONDS)))
+            if has(Kind.SLOW_QUEUE)
+            else ASK_SECONDS
+        )
+        stuck = self.storm.suffer(Kind.STUCK_JOBS, target=name)
+        count = (
+            0 if has(Kind.COUNTS_ZERO) else self.workloads[name].counted() + (stuck.detail if stuck else 0)
+        )
+        if not has(Kind.SILENT_QUEUE):
+            self._tell_later(seconds, events.QueueAnswered(name, None if has(Kind.FAILING_QUEUE) else count))
+
+    def _make(self, order):
+        uuid, target = order.uuid, order.target
+        last_retry = self.retry_seconds.pop(target.name, 0.0)
+        if self.storm.suffer(Kind.NOT_MADE, self.name, target.name):
+            retry = self.retry_seconds[target.name] = min(
+                RETRY_SECONDS_MAX, 2 * last_retry or RETRY_SECONDS_MIN
+            )
+            self._tell_later(START_SECONDS, events.MachineNotMade(uuid, "its prolog failed", retry))
+            return
+        super().do(order)
+        self.clock.at(self.run_time(order.deadline_at), self.end, uuid, "", "its time is up")
+        if target.find_work_seconds and not target.spare_machines:
+            self.clock.after(
+                target.find_work_seconds, self._stop_if_idle, events.StopMachine(uuid, FOUND_NO_WORK)
+            )
+        if self.storm.suffer(Kind.STOPS, self.name, target.name, times=8):
+            self.clock.after(self.rng.uniform(0, 20), self.end, uuid, "", "stopped by an admin")
+
+
+class Queue(msgspec.Struct):
+    """A queue that a storm fills and empties while it runs."""
+
+    rng: Any
+    job_seconds: float
+    """Infinity if jobs run until they are told to end."""
+    jobs: int = 0
+
+    def waiting(self, _now):
+        return self.jobs
+
+    def longest_seconds(self):
+        return LONGEST * self.job_seconds
+
+    def take(self, _now):
+        self.jobs -= 1
+        return self.rng.uniform(SHORTEST, LONGEST) * self.job_seconds
+
+
+class StormWorkload(Workload):
+    """The workers of one target."""
+
+    def __init__(self, storm, target, payload):
+        super().__init__(target, payload, storm.clock, 0.0, storm.plan.seed)
+        self.storm, self.queue = storm, Queue(self._rng, payload.work_seconds)
+        self.next_one_hangs = False
+
+    def submit(self, jobs):
+        self.queue.jobs += jobs
+        self._queue_changed()
+
+    def _look(self, worker):
+        if self.next_one_hangs:
+            self.next_one_hangs = False
+        elif not self._goes_wrong(worker, Kind.FAILS_BEFORE_JOB, Kind.HANGS_BEFORE_JOB):
+            super()._look(worker)
+
+    def _run_job(self, worker):
+        if self._goes_wrong(worker, Kind.FAILS_AFTER_JOB, Kind.HANGS_AFTER_JOB):
+            worker.jobs += 1
+            self.queue.take(self.clock.now)
+        else:
+            super()._run_job(worker)
+
+    def _goes_wrong(self, worker, fails, hangs):
+        """Return whether a fault hits a worker. It then ends in two seconds, or when the fault does."""
+        for kind in (fails, hangs):
+            if fault := self.storm.suffer(kind, worker.factory, self.target.name):
+                node = self.storm.nodes[worker.factory]
+                uuid = next(uuid for uuid, one in node.workers.items() if one is worker)
+                self.clock.at(
+                    fault.until if kind is hangs else self.clock.now + 2, node.end, uuid, fault.detail
+                )
+                return True
+        return False

@@ -1,0 +1,230 @@
+"""Draws a site with its jobs and faults from a seed.
+
+Each seed uses only some kinds of faults, because all at once hide what a few of them show.
+"""
+
+from __future__ import annotations
+
+import math
+from random import Random
+from typing import Any
+
+import msgspec
+import tomlkit
+
+from tests.simulation.site_storms.faults import REPOSITORY, Fault, Kind, troubles
+from vacnet.agent.members import RULE_VERSION
+from vacnet.config.sections import GIB
+from vacnet.config.toml import SourceFile
+from vacnet.decide.placement import GB
+from vacnet.simulate.scenario import read_site
+from vacnet.simulate.site import Payload
+
+HOUR, DAY = 3600, 86400
+DATAGRAM_HOSTS_MAX = 4
+JOBS_MAX = 150
+"""For each target."""
+STOP_ALL_WORK = {
+    Kind.NOT_MADE, Kind.TARGET_REMOVED, Kind.HOLD, Kind.HOLD_HERE, Kind.DRAIN, Kind.UNHEALTHY,
+    Kind.HOST_TROUBLE, Kind.KILL, Kind.POWER_CUT,
+}  # fmt: skip
+"""These are mostly short, or the other faults would find no machines."""
+
+
+class Pace(msgspec.Struct, frozen=True, kw_only=True):
+    """The ranges from which sizes and times in seconds are drawn."""
+
+    hosts: tuple[int, int]
+    storm: tuple[int, int]
+    life: tuple[int, int]
+    boot: tuple[int, int]
+    work_seconds: tuple[int, int]
+    backoff: tuple[int, int]
+
+
+MINUTES = Pace(
+    hosts=(1, 8), storm=(300, 1800), life=(2, 900), boot=(1, 90), work_seconds=(4, 60), backoff=(5, 60)
+)
+DAYS = Pace(
+    hosts=(1, 4),
+    storm=(4 * HOUR, 2 * DAY),
+    life=(600, 3 * DAY),
+    boot=(5, 300),
+    work_seconds=(120, 600),
+    backoff=(120, 600),
+)
+
+
+class PlannedTarget(msgspec.Struct, frozen=True):
+    """A target and its work."""
+
+    options: dict[str, Any]
+    """As in a settings file."""
+    payload: Payload
+    arrivals: tuple[tuple[float, int], ...]
+    """When how many jobs come during the storm."""
+    hosts: tuple[int, ...]
+    """Those whose settings have it."""
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """One storm."""
+
+    seed: int
+    seconds: float
+    hosts: tuple[dict[str, Any], ...]
+    """Fields of `AgentSettings`."""
+    targets: dict[str, PlannedTarget]
+    faults: tuple[Fault, ...]
+    has_datagrams: bool
+    """If not, factories read each other's rows directly, which makes days affordable."""
+
+
+def draw(seed, pace=None):
+    """Return the plan of a seed."""
+    rng = Random(f"site storm {seed}")
+    pace = pace or rng.choice((MINUTES, MINUTES, DAYS))
+    seconds = between(rng, *pace.storm)
+    hosts = tuple(_host(rng) for _ in range(between(rng, *pace.hosts)))
+    targets = {name: _target(rng, pace, hosts, seconds) for name in "abcd"[: between(rng, 1, 4)]}
+    part = rng.choice((0.15, 0.3, 0.6))
+    kinds = [kind for kind in Kind if rng.random() < part for _ in range(between(rng, 1, 3))]
+    faults = [_fault(rng, pace, kind, len(hosts), targets, seconds) for kind in kinds]
+    return Plan(
+        seed=seed,
+        seconds=seconds,
+        hosts=hosts,
+        targets=targets,
+        faults=tuple(sorted(faults, key=lambda fault: fault.at)),
+        has_datagrams=pace is not DAYS and len(hosts) <= DATAGRAM_HOSTS_MAX and rng.random() < 1 / 3,
+    )
+
+
+def definition(name, options):
+    """Return a target as the reader of settings makes it, so that no storm has options that it refuses."""
+    scenario = tomlkit.dumps({"factories": {"host": {"processors": 1}}, "targets": {name: options}})
+    reading = read_site([SourceFile("storm.toml", scenario.encode())])
+    assert not reading.problems, reading.problems
+    return reading.site.targets[0]
+
+
+def between(rng, least, most):
+    """Draw a whole number; each order of magnitude is as likely."""
+    return round(math.exp(rng.uniform(math.log(least), math.log(most))))
+
+
+def _some(rng, chance, values):
+    return {key: value for key, value in values.items() if rng.random() < chance}
+
+
+def _some_hosts(rng, count):
+    return tuple(sorted(rng.sample(range(count), rng.choice((1, rng.randint(1, count), count)))))
+
+
+def _host(rng):
+    processors = between(rng, 2, 24)
+    rare = {
+        "disk_bytes": processors * 10 * GB,
+        "gpus": rng.choice((1, 4)),
+        "weight": rng.choice((0.5, 3.0)),
+        "processors_per_superslot": min(processors, 4),
+        "starting_max": rng.choice((1, 4)),
+        "overload_per_processor": 2.0,
+        "memory_free_bytes_min": GIB,
+        "disk_free_bytes_min": GB,
+    }
+    memory_bytes = processors * rng.choice((2, 2, 8)) * GIB
+    return {"processors": processors, "memory_bytes": memory_bytes} | _some(rng, 0.25, rare)
+
+
+def _target(rng, pace, hosts, seconds):
+    boot, life = between(rng, *pace.boot), between(rng, *pace.life)
+    options = _options(rng, pace, boot, life)
+    payload = Payload(
+        work_seconds=life,
+        boot_seconds=(boot, boot * rng.choice((1, 1.5))),
+        empty_seconds=between(rng, 1, boot + 10),
+        job_started_seconds=1 if "proof" in options or rng.random() < 0.2 else None,
+        jobs_per_processor=options.get("jobs_per_processor", 0),
+        stays=rng.random() < 0.3,
+        drained_code=rng.choice((200, 290, 390)),
+    )
+    places = sum(host["processors"] for host in hosts) / options["min_processors"]
+    jobs = min(JOBS_MAX, rng.uniform(0.2, 1.5) * places * (1 + seconds / (boot + life)))
+    each = rng.choice((1, 1, 5, 30))
+    arrivals = sorted((rng.uniform(0, seconds), each) for _ in range(math.ceil(jobs / each)))
+    offered = _some_hosts(rng, len(hosts)) if rng.random() < 0.3 else tuple(range(len(hosts)))
+    return PlannedTarget(options, payload, tuple(arrivals), offered)
+
+
+def _options(rng, pace, boot, life):
+    """Draw options that suit a worker with these times."""
+    size, backoff, patience = rng.choice((1, 1, 1, 2, 4, 8)), between(rng, *pace.backoff), 3 * boot + 20
+    wallclock = max(HOUR, 2 * life) * rng.choice((1, 8))
+    options = {
+        "target_share": rng.randint(1, 10),
+        "min_processors": size,
+        "backoff_seconds": backoff,
+        "max_wallclock_seconds": wallclock,
+        "fizzle_seconds": rng.choice((patience, max(patience, 600))),
+    }
+    rare = {
+        "share_half_life_days": rng.choice((0.01, 7)) if pace is not DAYS else 7,
+        "group": "experiment",
+        "max_processors": 2 * size,
+        "memory_per_processor": rng.choice(("1 GiB", "4 GiB", "8 GiB")),
+        "disk_gb_per_processor": rng.choice((5, 20)),
+        "grace_seconds": rng.choice((0, 300)),
+        "min_wallclock_seconds": wallclock // 2,
+        "backoff_max_seconds": 2 * backoff,
+        "proof_seconds": 2 * options["fizzle_seconds"],
+        "gain": rng.choice((2, 16)),
+        "claim_wait_seconds": rng.choice((0.5, 3)),
+        "yield_seconds": min(DAY, 2 * life),
+        "max_machines_running": between(rng, 1, 20),
+        "max_processors_running": 2 * size * between(rng, 1, 10),
+        "max_machines_per_factory": between(rng, 1, 8),
+        "cvmfs_repositories": [REPOSITORY],
+    }
+    options |= _some(rng, 0.15, rare) | _some(rng, 0.05, {"gpus": 1})
+    options |= rng.choice(
+        ({"machine_model": "process"}, {"machine_model": "docker", "root_image": "docker://a:b"})
+    )
+    if rng.random() < 0.5:
+        options |= {"proof": "job_started"} | _some(rng, 0.25, {"find_work_seconds": patience})
+    elif rng.random() < 0.15:
+        options |= {"proof": "heartbeat", "heartbeat_file": "heartbeat"}
+    if rng.random() < 0.75:
+        options |= {"work_command": "/bin/count", "work_seconds": between(rng, *pace.work_seconds)}
+        options |= _some(rng, 0.2, {"jobs_per_processor": rng.choice((0.5, 1, 2))})
+        if options.get("proof") == "job_started":
+            options |= _some(rng, 0.3, {"spare_machines": rng.randint(1, 4)})
+    return options
+
+
+def _fault(rng, pace, kind, hosts, targets, seconds):
+    at, name = rng.uniform(1, seconds), rng.choice(list(targets))
+    is_long = rng.random() < (0.1 if kind in STOP_ALL_WORK else 0.6)
+    length = rng.uniform(1, seconds) if is_long else between(rng, 1, seconds / 3)
+    detail = _detail(rng, pace, kind, targets[name])
+    return Fault(kind, at, min(seconds, at + length), _some_hosts(rng, hosts), name, detail)
+
+
+def _detail(rng, pace, kind, target):
+    if kind is Kind.EDIT:
+        resized = target.options | {"memory_per_processor": rng.choice(("512 MiB", "8 GiB"))}
+        boot, life = target.payload.boot_seconds[0], target.payload.work_seconds
+        return rng.choice((resized, _options(rng, pace, boot, life)))
+    if kind is Kind.HOST_RESIZED:
+        return _host(rng)
+    choices = {
+        Kind.STUCK_JOBS: (1, 30),
+        Kind.FAILS_BEFORE_JOB: ("", "100", "300", "500", "600", "700", "no code"),
+        Kind.FAILS_AFTER_JOB: ("", "300", "500", "600", "700"),
+        Kind.HANGS_BEFORE_JOB: ("", "300", "300", "700"),
+        Kind.HANGS_AFTER_JOB: ("200", "300", "700"),
+        Kind.OLDEST_JOB_FAILS: ("500", "600", "700"),
+        Kind.HOST_TROUBLE: tuple(troubles("", 0)),
+        Kind.OLD_RULES: range(1, RULE_VERSION),
+    }
+    return rng.choice(choices.get(kind, (None,)))

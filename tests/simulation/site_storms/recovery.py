@@ -1,0 +1,119 @@
+"""An hour after the last fault, new jobs wait no longer than on a fresh site.
+
+Each target in turn gets as many jobs as the site surely has room for. They run until the last one is taken,
+so a host that still holds back is noticed. Then comes one job whose machine hangs, which shows whether the
+site has become too patient.
+"""
+
+from __future__ import annotations
+
+import math
+
+from tests.simulation.judge import needs_of
+from tests.simulation.site_storms.checks import require
+from tests.simulation.site_storms.plan import HOUR
+from tests.simulation.site_storms.storm import Storm
+from vacnet.decide.host_failures import NOT_SUSPECTED
+
+FRESH_SECONDS = 1200
+"""The age of the fresh site."""
+TRICKLE_SECONDS = 300
+"""In half of the storms, a short job comes this often while the site is calm."""
+WAIT_SECONDS_MAX = 6 * HOUR
+CHANCE_PART, CHANCE_SECONDS = 0.25, 30
+HANG_BOOTS = 4
+"""A site that knows how long machines boot waits that often for one. A fresh site just starts too many."""
+
+
+def check_recovery(storm):
+    """Let a site be calm for an hour, and compare it with a fresh one."""
+    fresh = Storm(storm.plan, lambda now, where, what: storm.trace(now, f"fresh {where}", what))
+    has_trickle = storm.plan.seed % 2
+    _be_calm(fresh, FRESH_SECONDS, has_trickle)
+    _be_calm(storm, HOUR, has_trickle)
+    for target in storm.targets.values():
+        if machines := room_for(storm, target):
+            _compare(
+                storm, fresh, target, machines * target.jobs_per_machine(target.min_processors), hangs=False
+            )
+    for target in storm.targets.values():
+        if room_for(storm, target) > 1:
+            _compare(storm, fresh, target, 1, hangs=True)
+
+
+def _compare(storm, fresh, target, jobs, *, hangs):
+    name = target.name
+    load = f"{jobs} of {name}" + " with a machine that hangs" * hangs
+    usual = _wait(fresh, name, jobs, hangs, WAIT_SECONDS_MAX + 1)
+    require(usual <= WAIT_SECONDS_MAX, "jobs wait on a fresh site", load)
+    limit = usual + _chance_seconds(storm, target, usual) + _trial_seconds(storm, target)
+    limit += hangs * HANG_BOOTS * storm.workloads[name].payload.boot_seconds[1]
+    wait = _wait(storm, name, jobs, hangs, 2 * limit + HOUR)
+    require(wait <= limit, "no recovery", f"{load}: {wait:.0f} s, fresh {usual:.0f} s, limit {limit:.0f} s")
+
+
+def _be_calm(site, seconds, has_trickle):
+    for workload in site.workloads.values():
+        workload.queue.job_seconds = 10
+        if has_trickle and room_for(site, workload.target):
+            for after in range(TRICKLE_SECONDS, seconds, TRICKLE_SECONDS):
+                site.clock.after(after, workload.submit, 1)
+    site.clock.run_until(site.clock.now + seconds)
+    site.finish_jobs()
+
+
+def room_for(site, target):
+    """Return how many machines of a target the empty site runs, even if all have the largest size."""
+    needs, most = needs_of(target, target.max_processors), target.max_machines_per_factory or math.inf
+    nodes = [node for node in site.nodes.values() if target in node.settings.targets]
+    # Superslots keep processors idle on purpose, depending on which machines started together.
+    machines = sum(
+        min(one.whole.hold(needs), most) for one in nodes if one.settings.processors_per_superslot == 1
+    )
+    for other in site.targets.values():
+        if other is not target and not other.work_command:  # a host may keep room for its probe
+            probe = needs_of(other, other.min_processors)
+            machines -= max(one.whole.hold(needs) - one.whole.less(probe).hold(needs) for one in nodes)
+    caps = target.max_machines_running, target.max_processors_running // target.max_processors
+    return min([max(int(any(one.whole.hold(needs) for one in nodes)), machines), *filter(None, caps)])
+
+
+def _wait(site, name, jobs, hangs, most):
+    """Submit jobs, and return after how many seconds the last one was taken, or `most`."""
+    workload, began = site.workloads[name], site.clock.now
+    site.trace(began, name, f"{jobs} new jobs")
+    workload.queue.job_seconds, workload.next_one_hangs = math.inf, hangs
+    workload.submit(jobs)
+    while workload.queue.jobs and site.clock.run_next(began + most):
+        pass
+    wait, workload.next_one_hangs = site.clock.now - began, False
+    site.finish_jobs()
+    for node in site.nodes.values():
+        for machine in node.running(name):
+            node.end(machine.uuid, "", "its jobs are done")
+    site.clock.run_until(site.clock.now + 2 * _look_seconds(site, name))
+    return wait
+
+
+def _look_seconds(site, name):
+    """Return the life of a machine that finds no work."""
+    payload = site.workloads[name].payload
+    return payload.boot_seconds[1] + payload.empty_seconds
+
+
+def _chance_seconds(site, target, usual):
+    """Return by how much two sound sites may differ.
+
+    Jobs may just miss a question to the queue or a probe, and machines that only look may be in the way.
+    """
+    phase = 2 * target.work_seconds if target.work_command else target.backoff_max_seconds
+    in_the_way = max(_look_seconds(site, name) for name in site.targets)
+    return phase + in_the_way + CHANCE_PART * usual + CHANCE_SECONDS
+
+
+def _trial_seconds(site, target):
+    """Return how long the machine takes that a suspect host tries first, however long ago it failed."""
+    if not any(node.disk.suspicions.get(target.name, NOT_SUSPECTED).count for node in site.nodes.values()):
+        return 0
+    payload = site.workloads[target.name].payload
+    return payload.boot_seconds[1] + (payload.job_started_seconds or target.fizzle_seconds)

@@ -1,0 +1,80 @@
+"""Storms with fixed seeds, and tests that storms draw everything."""
+
+import ast
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import vacnet
+from tests.simulation.site_storms.faults import Kind, facts_of
+from tests.simulation.site_storms.plan import draw
+from tests.simulation.site_storms.run import COMMAND, failure_of
+from vacnet.agent.events import AgentSettings, HostFacts
+from vacnet.config.model import Target
+from vacnet.config.values import declared_in
+
+QUICK = (58, 879, 1417)
+SOURCE = Path(vacnet.__file__).parent
+ONLY_FOR_GOSSIP = {
+    "space",
+    "factory",
+    "advertise",
+    "exclude",
+    "settings_digest",
+    "software_version",
+    "conditions",
+}
+
+
+@pytest.mark.parametrize("number", QUICK)
+def test_a_site_survives_a_storm(number):
+    assert failure_of(draw(number)) == ""
+
+
+def test_those_storms_have_every_kind_of_fault_on_sites_where_it_matters():
+    plans = [draw(seed) for seed in QUICK]
+    assert {fault.kind for plan in plans for fault in plan.faults} == set(Kind)
+    assert min(len(plan.hosts) for plan in plans) > 1
+    assert max(len(plan.targets) for plan in plans) > 1
+    assert any(plan.has_datagrams for plan in plans)
+    assert any("spare_machines" in one.options for plan in plans for one in plan.targets.values())
+
+
+def attributes(tree):
+    return {node.attr for node in ast.walk(tree) if isinstance(node, ast.Attribute)}
+
+
+def options_that_decisions_read():
+    files = [file for room in ("agent", "decide") for file in (SOURCE / room).rglob("*.py")]
+    read = {name for file in files for name in attributes(ast.parse(file.read_text()))} - {"digest"}
+    for node in ast.walk(ast.parse((SOURCE / "config/model.py").read_text())):
+        if isinstance(node, ast.FunctionDef) and node.name in read:
+            read |= attributes(node)
+    return read & {option.field for option in declared_in(Target).values()}
+
+
+@pytest.mark.medium
+def test_every_option_of_a_target_that_decisions_read_is_drawn():
+    drawn = {key for seed in range(100) for target in draw(seed).targets.values() for key in target.options}
+    read = options_that_decisions_read()
+    assert {"spare_machines", "cvmfs_repositories"} < read
+    assert read - {declared_in(Target)[key].field for key in drawn} == set()
+
+
+def test_every_setting_and_fact_of_a_host_is_drawn():
+    plans = [draw(seed) for seed in range(100)]
+    settings = {name for plan in plans for host in plan.hosts for name in host}
+    facts = {name for plan in plans for fault in plan.faults for name in facts_of(fault, 0)}
+    assert set(AgentSettings.__struct_fields__) - ONLY_FOR_GOSSIP == settings | {"targets"}
+    assert set(HostFacts.__struct_fields__) - ONLY_FOR_GOSSIP == facts
+
+
+@pytest.mark.medium
+def test_a_seed_gives_the_same_storm_in_every_process():
+    words = [sys.executable, *COMMAND.split()[1:], "25", "--trace"]
+    first, second = (subprocess.check_output(words, env=os.environ | {"PYTHONHASHSEED": one}) for one in "12")
+    assert first == second
+    assert b" starts " in first

@@ -1,0 +1,72 @@
+"""Small storms with fixed plans. Each passes, and fails once the rule that it needs is broken."""
+
+import math
+
+import pytest
+
+from tests.simulation.site_storms.faults import Fault, Kind
+from tests.simulation.site_storms.plan import HOUR, Plan, PlannedTarget
+from tests.simulation.site_storms.run import COMMAND, failure_of, narrowed
+from vacnet.config.sections import GIB
+from vacnet.simulate.site import Payload
+
+pytestmark = pytest.mark.medium
+
+BOTH = (0, 1)
+OPTIONS = {"target_share": 1, "proof": "job_started", "work_command": "/bin/count", "work_seconds": 60}
+
+
+def plan(*faults, jobs=8, seconds=300, life=600, **options):
+    target = PlannedTarget(
+        OPTIONS | options, Payload(work_seconds=life, job_started_seconds=1), ((5, jobs),), BOTH
+    )
+    hosts = ({"processors": 4, "memory_bytes": 8 * GIB},) * 2
+    return Plan(
+        seed=2, seconds=seconds, hosts=hosts, targets={"a": target}, faults=faults, has_datagrams=False
+    )
+
+
+EDIT = Fault(Kind.EDIT, 1, 200, BOTH, "a", OPTIONS | {"memory_per_processor": "8 GiB"})
+SIZED_BY_TODAY = (
+    "vacnet.agent.own_machine.OwnMachine.guess_definition",
+    lambda machine, target: setattr(machine, "definition", target),
+)
+CASES = {
+    "an edit of memory": (plan(EDIT), SIZED_BY_TODAY, "overbooked"),
+    "a cap": (
+        plan(max_processors_running=3),
+        ("vacnet.decide.tickets.processors_left", lambda *_: 100),
+        "cap passed",
+    ),
+    "a machine that hung for four hours": (
+        plan(Fault(Kind.HANGS_BEFORE_JOB, 1, 4 * HOUR, BOTH, "a", "300"), jobs=1, seconds=4 * HOUR),
+        ("vacnet.agent.learned_times.MEMORY_SECONDS", math.inf),
+        "no recovery",
+    ),
+    "a black hole that was mended": (
+        plan(Fault(Kind.FAILS_BEFORE_JOB, 1, 900, (0,), "a", "500"), jobs=200, seconds=900, life=20),
+        ("vacnet.decide.host_failures.PAUSE_SECONDS_MAX", 6 * HOUR),
+        "no recovery",
+    ),
+    "one job that fails": (
+        plan(Fault(Kind.OLDEST_JOB_FAILS, 200, 201, BOTH, "a", "700")),
+        ("vacnet.decide.host_failures.is_suspect", lambda *_: True),
+        "suspect after one failure",
+    ),
+    "a restart": (plan(), ("vacnet.agent.agent._history", lambda *_: 1 / 0), "ZeroDivisionError"),
+}
+
+
+@pytest.mark.parametrize(("storm", "bug", "failure"), CASES.values(), ids=CASES)
+def test_a_storm_passes_and_finds_a_bug_that_is_put_in(monkeypatch, storm, bug, failure):
+    assert failure_of(storm) == ""
+    monkeypatch.setattr(*bug)
+    found = failure_of(storm)
+    assert found.partition(":")[0] == failure
+    assert found.endswith(f"{COMMAND} {storm.seed}")
+
+
+def test_narrowing_keeps_only_the_faults_that_a_failure_needs(monkeypatch):
+    monkeypatch.setattr(*SIZED_BY_TODAY)
+    storm = plan(EDIT, Fault(Kind.WAKES, 2, 9, BOTH, "a"), Fault(Kind.KILL, 20, 30, (0,), "a"))
+    assert narrowed(storm).faults == (EDIT,)
