@@ -1,5 +1,7 @@
 """Quick simulations give what full ones give."""
 
+from statistics import fmean
+
 import pytest
 from msgspec.structs import replace
 
@@ -26,17 +28,20 @@ def site_of(*texts):
     return reading.site
 
 
-def simulated(*texts, rule="vacnet", is_quick=True):
+def simulated(*texts, rule="vacnet", is_quick=True, seed=1):
     site = replace(site_of(*texts), is_quick=is_quick)
-    result = build_result(site, RULES[rule](site, 1, lambda _part: None), rule, 1, changes=(), assumed=())
+    result = build_result(
+        site, RULES[rule](site, seed, lambda _part: None), rule, seed, changes=(), assumed=()
+    )
     return {target.name: target for target in result.targets}
 
 
-def assert_alike(*texts):
-    quick, full = simulated(*texts), simulated(*texts, is_quick=False)
-    for name, target in full.items():
-        assert quick[name].got_in_all == pytest.approx(target.got_in_all, abs=0.02)
-    busy = [sum(sum(one.over_time) / len(one.over_time) for one in run.values()) for run in (quick, full)]
+def assert_alike(*texts, seeds=(1,)):
+    both = [[simulated(*texts, is_quick=is_quick, seed=seed) for seed in seeds] for is_quick in (True, False)]
+    for target in site_of(*texts).targets:
+        quick, full = (fmean(run[target.name].got_in_all for run in runs) for runs in both)
+        assert quick == pytest.approx(full, abs=0.02)
+    busy = [fmean(sum(fmean(one.over_time) for one in run.values()) for run in runs) for runs in both]
     assert busy[0] == pytest.approx(busy[1], abs=0.02 * site_of(*texts).processors)
 
 
@@ -45,7 +50,6 @@ def assert_alike(*texts):
     "change",
     [
         "payloads.a.empty_hours = [[0.2, 0.5]]",
-        "factories.fast.down_hours = [[0.2, 0.5]]",
         "factories.fast.cut_off_hours = [[0.2, 0.5]]",
         "target_shares.a = [[0.5, 3]]",
         'targets.a.work_command = "/bin/count"\npayloads.a.jobs_per_hour = 40',
@@ -53,6 +57,13 @@ def assert_alike(*texts):
 )
 def test_parts_and_idle_processors_are_those_of_the_full_simulation(change):
     assert_alike(SMALL, "factories.fast.benchmark.HEPscore23 = 1", change)
+
+
+@pytest.mark.medium
+def test_after_a_power_cut_parts_are_alike_on_average():
+    """From seed to seed, a part on this site varies by 0.025."""
+    change = "factories.fast.down_hours = [[0.2, 0.5]]"
+    assert_alike(SMALL, "factories.fast.benchmark.HEPscore23 = 1", change, seeds=range(4))
 
 
 @pytest.mark.slow

@@ -79,7 +79,8 @@ def test_a_new_target_is_due_its_plain_share():
     for node in run.nodes:
         new = replace(node.settings.targets[0], name="new", min_processors=99, max_processors=99)
         node.tell(SettingsChanged(replace(node.settings, targets=(*node.settings.targets, new))))
-    assert all(one.is_even and one.promised < 0.01 for one in past(run.until(304), "new"))
+    run.until(306)  # two seconds until its rows are sent, and two more until a decision adds them up
+    assert all(one.is_even and one.promised < 0.01 for one in past(run, "new"))
 
 
 def test_with_an_older_factory_shares_are_plain_but_use_is_counted(monkeypatch):
