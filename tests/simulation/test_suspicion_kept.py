@@ -1,4 +1,4 @@
-"""A host that suspects itself still does after a restart of its factory, and tries nothing."""
+"""A host that suspects itself still does after a restart of its factory, and sits out its pause."""
 
 from __future__ import annotations
 
@@ -57,4 +57,5 @@ def test_a_restart_forgets_no_suspicion():
     assert (told[0][0].split()[0], told[0][1]) == ("work", ("suspect",))
     assert [flags for _, flags in told_to_another] == [("suspect",)] * 2
     assert all(sent and sent in note for sent, (note, _) in zip(notes_sent, told_to_another, strict=True))
-    assert [start.at for start in counts.starts if start.factory == BROKEN and start.at > HOUR] == []
+    (trial,) = [start.at for start in counts.starts if start.factory == BROKEN and start.at > HOUR]
+    assert trial >= before.until
