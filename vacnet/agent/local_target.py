@@ -296,14 +296,17 @@ class LocalTarget(msgspec.Struct):
         if by_age and lived_seconds < self.target.fizzle_seconds:
             self._unprove(machine)
         elif by_age and outcome.unreadable and lived_seconds < REVOKE_FACTOR * self.target.fizzle_seconds:
-            self._unprove(machine)
-            self.times.note_revoked_proof(self.target, lived_seconds, now)
+            self._revoke_proof(machine, lived_seconds, now)
         elif self._is_of_age(machine, lived_seconds):
             self.prove(machine, now, by_age=True)
 
     def _is_of_age(self, machine: OwnMachine, lived_seconds: float) -> bool:
         by_age = self.target.proof is Proof.FIZZLE and not machine.silent
         return by_age and lived_seconds >= max(self.age_needed(), LIFE_SECONDS_MIN)
+
+    def _revoke_proof(self, machine: OwnMachine, lived_seconds: float, now: float) -> None:
+        self._unprove(machine)
+        self.times.note_revoked_proof(self.target, lived_seconds, now)
 
     def _unprove(self, machine: OwnMachine) -> None:
         if machine.proved_at is not None:
@@ -323,8 +326,7 @@ class LocalTarget(msgspec.Struct):
         self, machine: OwnMachine, outcome: Outcome, lived_seconds: float, now: float
     ) -> None:
         if machine.proved_at is not None:
-            self._unprove(machine)
-            self.times.note_revoked_proof(self.target, lived_seconds, now)
+            self._revoke_proof(machine, lived_seconds, now)
             machine.jobs = 0
         self.times.own_nowork_life.note(lived_seconds, now)
         self.jobs.has_target_error = outcome.kind is not Kind.NOWORK

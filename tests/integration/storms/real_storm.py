@@ -61,7 +61,7 @@ class RealStorm:
         """Go through all faults in real time, and return when all factories hear each other again."""
         self.began, last = time.time(), 0.0
         while last <= self.plan.seconds:
-            time.sleep(STEP_SECONDS)
+            time.sleep(STEP_SECONDS)  # jobs and faults come at the times of the plan, not on a condition
             now = time.time() - self.began
             for name, target in self.plan.targets.items():
                 self.submit(name, sum(jobs for at, jobs in target.arrivals if last <= at < now))

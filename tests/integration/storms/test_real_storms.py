@@ -13,13 +13,13 @@ from tests.simulation.site_storms.faults import Kind
 from tests.simulation.site_storms.plan import Pace, definition, draw
 from tests.simulation.site_storms.storm import HEAL_SECONDS, NOT_WHOLE
 from tools.space.space import Space, until
+from vacnet.api.answers import ENDED_MAX
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("nftables"), pytest.mark.timeout(1500)]
 
 SECONDS = Pace(hosts=(3, 3), storm=(120, 180), life=(3, 30), boot=(1, 3), work_seconds=(2, 5), backoff=(2, 5))
 SEEDS = (15, 22)
 RECOVERY_SECONDS = 900
-ENDED_MAX = 1000
 
 
 def faults_around(storm, machine, kinds):

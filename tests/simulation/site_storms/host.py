@@ -1,4 +1,4 @@
-"""A simulated factory and its workers, which suffer the faults of a storm."""
+"""A simulated factory, which suffers the faults of a storm."""
 
 from __future__ import annotations
 
@@ -19,9 +19,8 @@ from vacnet.agent.queues.asking import TIMEOUT_SECONDS
 from vacnet.gossip.rows import initial_window
 from vacnet.machines.machine import RETRY_SECONDS_MAX, RETRY_SECONDS_MIN
 from vacnet.outcomes import FOUND_NO_WORK
-from vacnet.simulate.jobs import LONGEST, SHORTEST
 from vacnet.simulate.node import ASK_SECONDS
-from vacnet.simulate.payloads import START_SECONDS, Workload
+from vacnet.simulate.payloads import START_SECONDS
 from vacnet.simulate.quick.direct_gossip import DirectGossip
 
 
@@ -134,60 +133,3 @@ class StormNode(FaultyNode, kw_only=True):
             )
         if self.storm.suffer(Kind.STOPS, self.name, target.name, times=8):
             self.clock.after(self.rng.uniform(0, 20), self.end, uuid, "", "stopped by an admin")
-
-
-class Queue(msgspec.Struct):
-    """A queue that a storm fills and empties while it runs."""
-
-    rng: Any
-    job_seconds: float
-    """Infinity if jobs run until they are told to end."""
-    jobs: int = 0
-
-    def waiting(self, _now):
-        return self.jobs
-
-    def longest_seconds(self):
-        return LONGEST * self.job_seconds
-
-    def take(self, _now):
-        self.jobs -= 1
-        return self.rng.uniform(SHORTEST, LONGEST) * self.job_seconds
-
-
-class StormWorkload(Workload):
-    """The workers of one target."""
-
-    def __init__(self, storm, target, payload):
-        super().__init__(target, payload, storm.clock, 0.0, storm.plan.seed)
-        self.storm, self.queue = storm, Queue(self._rng, payload.work_seconds)
-        self.next_one_hangs = False
-
-    def submit(self, jobs):
-        self.queue.jobs += jobs
-        self._queue_changed()
-
-    def _look(self, worker):
-        if self.next_one_hangs:
-            self.next_one_hangs = False
-        elif not self._goes_wrong(worker, Kind.FAILS_BEFORE_JOB, Kind.HANGS_BEFORE_JOB):
-            super()._look(worker)
-
-    def _run_job(self, worker):
-        if self._goes_wrong(worker, Kind.FAILS_AFTER_JOB, Kind.HANGS_AFTER_JOB):
-            worker.jobs += 1
-            self.queue.take(self.clock.now)
-        else:
-            super()._run_job(worker)
-
-    def _goes_wrong(self, worker, fails, hangs):
-        """Return whether a fault hits a worker. It then ends in two seconds, or when the fault does."""
-        for kind in (fails, hangs):
-            if fault := self.storm.suffer(kind, worker.factory, self.target.name):
-                node = self.storm.nodes[worker.factory]
-                uuid = next(uuid for uuid, one in node.workers.items() if one is worker)
-                self.clock.at(
-                    fault.until if kind is hangs else self.clock.now + 2, node.end, uuid, fault.detail
-                )
-                return True
-        return False

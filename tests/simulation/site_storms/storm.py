@@ -8,8 +8,9 @@ from random import Random
 
 from tests.simulation.site_storms.checks import Checks
 from tests.simulation.site_storms.faults import Kind, facts_of
-from tests.simulation.site_storms.host import DirectAgent, StormNode, StormWorkload
+from tests.simulation.site_storms.host import DirectAgent, StormNode
 from tests.simulation.site_storms.plan import definition
+from tests.simulation.site_storms.workers import StormWorkload
 from tests.simulation.world import BASE_SECONDS_MAX, KEYS
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
