@@ -196,7 +196,7 @@ def test_a_space_with_an_older_factory_claims_machines_as_before(monkeypatch):
     monkeypatch.setattr(Host, "row", lambda *given, **more: replace(row(*given, **more), rule_version=3))
     run = Run(3, 4, {"t": (SHARE + ASKS + "work_seconds = 600", jobs((100, 3), seconds=600))}).until(100)
     run.nodes[0].tell(WakeOrdered("t"))
-    assert (run.until(101).machines("t"), run.status("t").jobs_unserved) == ([], None)
+    assert (run.until(101).machines("t"), run.status("t").demand.is_dealt) == ([], False)
     assert len(run.until(110).machines("t")) == 3
 
 

@@ -24,7 +24,7 @@ def test_a_slow_answer_does_not_replace_a_count_that_was_asked_later(monkeypatch
     monkeypatch.setattr(node, "ASK_SECONDS", 0.1)
     run.nodes[1].tell(WakeOrdered("t"))
     run.until(40.7)
-    assert [run.status("t", host).waiting for host in (0, 1)] == [0, 0]
+    assert [run.status("t", host).demand.is_empty for host in (0, 1)] == [True, True]
     assert len(run.until(60).machines("t")) == 4
 
 
@@ -46,5 +46,5 @@ def test_a_slow_answer_with_an_older_count_still_shows_that_the_queue_works(monk
         run.nodes[host].tell(WakeOrdered("t"))
         run.until(run.clock.now + 1.5)
     monkeypatch.setattr(node, "ASK_SECONDS", 100)
-    assert run.until(47).status("t").waiting == 0
-    assert run.until(52).status("t").waiting is None
+    assert run.until(47).status("t").demand.is_empty
+    assert not run.until(52).status("t").demand.is_known

@@ -35,7 +35,8 @@ def now_running(run, target="ci"):
 def test_exactly_the_spare_machines_wait_and_are_neither_jobs_nor_useless(hosts, processors):
     run = Run(hosts, processors, {"ci": (spare(3), SLOW_BOOT + NO_JOBS)}).until(HOUR / 2)
     status = run.status("ci")
-    assert (len(run.machines("ci")), len(now_running(run)), status.spare, status.waiting) == (3, 3, 3, 0)
+    assert len(run.machines("ci")) == len(now_running(run)) == status.demand.spare == 3
+    assert status.demand.is_empty
 
 
 def test_jobs_start_at_once_although_machines_need_a_minute_to_boot():

@@ -17,6 +17,7 @@ from vacnet.agent.space_target import SpaceTarget
 from vacnet.api.rules import Reason
 from vacnet.config.model import Target
 from vacnet.decide import placement
+from vacnet.decide.demand import Demand
 from vacnet.decide.placement import Allocation, Placement, Resources, Superslot
 from vacnet.decide.share_factors import BEHIND_FACTOR
 from vacnet.decide.shares import Contender
@@ -89,12 +90,18 @@ class ScheduledTarget(msgspec.Struct):
     @property
     def may_have_work(self) -> bool:
         status = self.space.status
-        return self.has_share and not (self.local.hold.held or status.is_paused or status.is_for_spares)
+        return self.has_share and not (
+            self.local.hold.held or status.is_paused or status.demand.is_for_spares
+        )
 
     @property
     def status(self) -> TargetStatus:
         """Return how it is doing across the space."""
         return self.space.status_with_us if self.is_candidate else self.space.status
+
+    @property
+    def demand(self) -> Demand:
+        return self.space.status.demand
 
     @property
     def processors_claimed(self) -> int:

@@ -170,7 +170,7 @@ class OwnClaim(msgspec.Struct):
         """Return why no machine is started yet."""
         name = status.target.name
         if status.state is WindowState.EMPTY:
-            return Reason(name, Rule.QUEUE_UNANSWERED if status.waiting is None else Rule.QUEUE_EMPTY)
+            return Reason(name, Rule.QUEUE_EMPTY if status.demand.is_known else Rule.QUEUE_UNANSWERED)
         if status.state is WindowState.BACK_OFF:
             left = max(0.0, status.window.ends_at() - now)
             return Reason(name, Rule.WINDOW_BACK_OFF, numbers={"left_seconds": round(left, 1)})

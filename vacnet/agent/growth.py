@@ -31,7 +31,7 @@ class RoomToGrow(msgspec.Struct, frozen=True):
 
         There is no limit for counted jobs, nor where room is kept for the target.
         """
-        if not target.is_candidate or target.processors_kept or target.space.status.waiting is not None:
+        if not target.is_candidate or target.processors_kept or target.demand.is_known:
             return NO_CAP
         smaller = [
             other

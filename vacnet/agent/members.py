@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
+from vacnet.decide.rule_version import Rules
 from vacnet.decide.shares import free_soon
 from vacnet.decide.target_status import TICKET_KEEP_SECONDS, TargetReport
 from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS, FORGET_SECONDS
@@ -53,8 +54,8 @@ class CountedMembers(msgspec.Struct, frozen=True):
     """How many of them are live."""
     changes_at: float
     """When a silent factory next loses its tickets, or stops counting at all."""
-    rule_version: int
-    """The version of the rules that the space follows: the lowest that a live factory announces."""
+    rules: Rules
+    """Those that the space follows: the lowest version that a live factory announces."""
 
     @property
     def silent(self) -> frozenset[str]:
@@ -108,7 +109,7 @@ def members_of(table: Table, now: float) -> CountedMembers:
     ends = (end for one in found.values() if not one.live for end in _ends(one.member))
     changes_at = min((end for end in ends if end > now), default=math.inf)
     versions = [one.rule_version for one in found.values() if one.live]
-    return CountedMembers(found, len(versions), changes_at, min([RULE_VERSION, *versions]))
+    return CountedMembers(found, len(versions), changes_at, Rules(min([RULE_VERSION, *versions])))
 
 
 def rule_version_of(member: Member) -> int:

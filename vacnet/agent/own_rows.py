@@ -31,10 +31,10 @@ def row_of(scheduler: Scheduler, target: ScheduledTarget, now: float) -> TargetR
 def is_urgent(scheduler: Scheduler, target: ScheduledTarget, row: TargetRow) -> bool:
     """Return whether the others need a row at once, because it changes which machines fall to them."""
     status, before = target.space.status, scheduler.table.me.targets.find(target.name)
-    if before is None or status.jobs_unserved is None:
+    if before is None or not status.demand.is_dealt:
         return False
     room = scheduler.space_free + BACKLOG_PART * scheduler.space_processors
-    has_backlog = status.wanted * target.definition.min_processors > room
-    is_answer = before.waiting_at != row.waiting_at and status.wanted > 0 and bool(status.candidates)
+    has_backlog = status.demand.wanted * target.definition.min_processors > room
+    is_answer = before.waiting_at != row.waiting_at and status.demand.wanted > 0 and bool(status.candidates)
     is_start = before.jobs_served != row.jobs_served and not has_backlog
     return is_answer or is_start or before.jobs_set_aside != row.jobs_set_aside

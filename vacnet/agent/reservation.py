@@ -82,7 +82,7 @@ class KeepRoom(msgspec.Struct, frozen=True):
     def _is_expected_back(self, target: ScheduledTarget) -> bool:
         status = target.space.status
         had_work = status.proof_at is not None and self.now < status.proof_at + GAP_SECONDS_MAX
-        return target.is_behind and status.needs_probe and status.waiting is None and had_work
+        return target.is_behind and status.needs_probe and not status.demand.is_known and had_work
 
     def _room_in(self, target: ScheduledTarget) -> float | None:
         """Return the seconds until there is room if this factory keeps it; None if keeping it is no use."""

@@ -19,6 +19,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from operator import attrgetter
 from random import Random
 
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ from msgspec.structs import replace
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation
 from vacnet.agent.constraints import StartCheck
+from vacnet.agent.draws import Draws
 from vacnet.agent.events import AgentSettings, Effect
 from vacnet.agent.growth import RoomToGrow
 from vacnet.agent.local_target import LocalTarget, new_local_target
@@ -44,13 +46,12 @@ from vacnet.api.rules import LACKS_ROOM, Decision, Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import host_order, placement, tickets
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
-from vacnet.decide.shares import KNOWN_SECONDS, Choice, draw, free_soon
+from vacnet.decide.rule_version import FIRST_RULES, Rules
+from vacnet.decide.shares import KNOWN_SECONDS, Choice
 from vacnet.gossip.table import Member, Table
 
 TOTALS_SECONDS = 1.0
-_DEMAND = ("state", "waiting", "wanted", "jobs_set_aside", "spare", "spare_wanted")
-WORKERS_VERSION = 3
-DEMAND_VERSION = 4
+_need_of = attrgetter("state", "demand", "jobs_set_aside")
 
 
 @dataclass(slots=True)
@@ -67,12 +68,8 @@ class Scheduler:
     """Targets that smaller machines could starve: this factory may keep room for them."""
     saved_targets: dict[str, SavedTarget] = field(default_factory=dict)
     """What is remembered of targets that are not offered at the moment."""
-    by_size: bool = False
-    """Whether starts and growth depend on the size of hosts and space: from version 2 of the rules."""
-    knows_workers: bool = False
-    """Whether queues are asked and processors are taken back: from version 3."""
-    knows_demand: bool = False
-    """Whether counted jobs are served by demand, and in the order of hosts: from version 4."""
+    rules: Rules = FIRST_RULES
+    """Those of the last decision."""
     space_processors: int = 0
     """Processors of all factories; added up only once a second, because there may be thousands."""
     space_free: int = 0
@@ -205,9 +202,7 @@ class Scheduler:
     def schedule(self, now: float) -> Decision:
         """Look at every target, and start or claim machines of at most one; actions go to `effects`."""
         members = self.members(now)
-        self.wake_at, self.by_size = math.inf, members.rule_version > 1
-        self.knows_workers = members.rule_version >= WORKERS_VERSION
-        self.knows_demand = members.rule_version >= DEMAND_VERSION
+        self.wake_at, self.rules = math.inf, members.rules
         self._total_processors(now)
         self._forget_ended(now)
         for target in self.targets.values():
@@ -225,7 +220,7 @@ class Scheduler:
             self.keep_room(now).review(self.targets[name])
             self.wake(self.targets[name].reservation.next_change(now))
         growing = [
-            one for one in self.targets.values() if self.knows_demand and one.space.growth.goes_on(now)
+            one for one in self.targets.values() if self.rules.knows_demand and one.space.growth.goes_on(now)
         ]
         growth = RoomToGrow(self.capacity, growing, self.space_capacity, now)
         ready = [target for target in self.targets.values() if self._advance_claim(target, growth, now)]
@@ -242,7 +237,7 @@ class Scheduler:
         before = space.status
         self.effects += space.update(self.settings, self.members(now), self._scale(target), now)
         after = space.status
-        is_same = all(getattr(before, name) == getattr(after, name) for name in _DEMAND)
+        is_same = _need_of(before) == _need_of(after)
         self.wake(space.next_update(now) if is_same else now)
         self._plan_asking()
 
@@ -254,14 +249,14 @@ class Scheduler:
         if not (target.definition.work_command or target.local.queue.since is not None):
             return False
         facts, local = self.host.facts, target.local
-        asks = self.knows_workers and target.offered and bool(target.definition.work_command)
+        asks = self.rules.knows_workers and target.offered and bool(target.definition.work_command)
         switched = local.queue.enable(
             now,
             is_enabled=asks and not self.host.is_settling,
             is_held=local.hold.held or target.name in facts.holds,
-            asks_last=self.knows_demand and bool(facts.draining),
+            asks_last=self.rules.knows_demand and bool(facts.draining),
         )
-        return target.space.follow_demand(is_enabled=asks and self.knows_demand) or switched
+        return target.space.follow_demand(is_enabled=asks and self.rules.knows_demand) or switched
 
     def _total_processors(self, now: float) -> None:
         if now >= self._totalled_at + TOTALS_SECONDS or self.members(now) is not self._totalled:
@@ -271,7 +266,7 @@ class Scheduler:
             self.space_capacity = self.settings.processors * self.settings.weight + self._totalled.capacity()
 
     def _scale(self, target: ScheduledTarget) -> Scale:
-        if not self.by_size:
+        if not self.rules.by_size:
             return ANY_SCALE
         if self.space_free >= 2 * target.definition.min_processors:  # room for the last probe and one more
             return Scale(self.space_processors)
@@ -283,10 +278,7 @@ class Scheduler:
     @property
     def pause(self) -> float:
         """Return the seconds between two choices of this factory."""
-        return self._choice_seconds(self.settings.processors)
-
-    def _choice_seconds(self, processors: int) -> float:
-        return tickets.choice_seconds(processors) if self.by_size else tickets.DRAW_SECONDS
+        return self.rules.choice_seconds(self.settings.processors)
 
     def _review_spares(self, members: CountedMembers, now: float) -> None:
         """Stop idle machines that are not needed, and let the missing spare machines count as demand."""
@@ -302,7 +294,7 @@ class Scheduler:
     def _take_back(self, members: CountedMembers, now: float) -> None:
         """Ask machines to leave for targets that are below their share."""
         targets = self.targets.values()
-        takes_back = self.knows_workers and any(
+        takes_back = self.rules.knows_workers and any(
             one.definition.yield_seconds or one.has_spares for one in targets
         )
         keeps_room = bool(self.large) and any(target.space.counted for target in targets)
@@ -311,16 +303,16 @@ class Scheduler:
                 announce_possible(target, self.capacity, now)
             if not takes_back:
                 target.awaited.reset()
-            elif self.knows_demand and target.local.count_as_staying(now - placement.MARGIN_SECONDS, now):
+            elif self.rules.knows_demand and target.local.count_as_staying(
+                now - placement.MARGIN_SECONDS, now
+            ):
                 target.space.mark_changed()
                 self.effects += target.space.update(self.settings, members, self._scale(target), now)
         if not takes_back:
             return
         found = standings(self.targets, self.space_capacity, self.settings.weight)
         factories = members.live + 1
-        look = TakeBack(
-            self.capacity, found, self.space_processors, factories, self.rng, now, self.knows_demand
-        )
+        look = TakeBack(self.capacity, found, self.space_processors, factories, self.rng, now, self.rules)
         for target in targets:
             self.effects += look.review(target)
             self.wake(target.awaited.due)
@@ -372,7 +364,7 @@ class Scheduler:
 
     def _has_turn(self, target: ScheduledTarget, now: float) -> bool:
         """Return whether the order of hosts lets this one start machines of an open target."""
-        if target.status.jobs_unserved is not None:
+        if target.demand.is_dealt:
             has_turn = self.turns(now).for_counted_jobs(target)
         else:
             has_turn = not self.packs or self.turns(now).for_open_target(target)
@@ -382,7 +374,7 @@ class Scheduler:
     @property
     def packs(self) -> bool:
         """Return whether even machines without a count follow the order of hosts, to leave others room."""
-        return self.knows_demand and bool(self.large)
+        return self.rules.knows_demand and bool(self.large)
 
     def turns(self, now: float) -> Turns:
         """Return a look at the order of hosts."""
@@ -393,7 +385,7 @@ class Scheduler:
             capacity=self.capacity,
             effects=self.effects,
             rng=self.rng,
-            by_size=self.by_size,
+            rules=self.rules,
             pause=self.pause,
             space_processors=self.space_processors,
             space_free=self.space_free,
@@ -404,8 +396,9 @@ class Scheduler:
 
     def _choose(self, ready: Sequence[ScheduledTarget], members: CountedMembers, now: float) -> Choice | None:
         """Pick one of the targets that are ready, at random by share, and claim or start it."""
+        draws = Draws(self.capacity, members, self.rng, self.pause, self.space_processors, now)
         if self._has_room_for_all(ready):
-            return self._start_turn(ready, members, now)
+            return self._start_turn(ready, draws, now)
         if now < self.next_choice_at:
             self.wake(self.next_choice_at)
             _pass_over(ready, Rule.CHOICE_PAUSE)
@@ -414,13 +407,13 @@ class Scheduler:
         reserved = [target for target in ready if target.processors_kept]
         if reserved:
             _pass_over(ready, Rule.CHOICE_KEPT)
-        drawn = [target for target in reserved or ready if self._draws(target, now)]
+        drawn = [target for target in reserved or ready if draws.takes_part(target)]
         if not drawn:
-            self.wake(now + min(self._seconds_to_start(target) for target in ready))
+            self.wake(now + min(draws.seconds_to_start(target) for target in ready))
             return None
         self.wake(self.next_choice_at)
         _pass_over(drawn, Rule.SHARE_OTHER)
-        self.choice, self.chosen_at = self._draw_by_share(drawn, members, now), now
+        self.choice, self.chosen_at = draws.by_share(drawn), now
         chosen = self.targets[self.choice.chosen]
         self._starts(now).claim_or_start(chosen)
         self.wake(now if chosen.claim.claimed_at is None else chosen.claim.due)
@@ -431,58 +424,16 @@ class Scheduler:
         if not all(one.status.has_known_jobs and not tickets.is_capped(one.definition) for one in ready):
             return False
         wanting = (target for target in self.targets.values() if target.is_candidate)
-        return sum(one.status.wanted * one.definition.min_processors for one in wanting) <= self.space_free
+        return sum(one.demand.wanted * one.definition.min_processors for one in wanting) <= self.space_free
 
-    def _start_turn(self, ready: Sequence[ScheduledTarget], members: CountedMembers, now: float) -> Choice:
+    def _start_turn(self, ready: Sequence[ScheduledTarget], draws: Draws, now: float) -> Choice:
         """Start all machines of one target without a pause; those that are hardest to place first."""
         chosen = max(ready, key=lambda one: (one.processors_kept, placement.needs(one.definition)))
         _pass_over(ready, Rule.SHARE_OTHER)
-        self.choice, self.chosen_at = self._draw_by_share([chosen], members, now), now
+        self.choice, self.chosen_at = draws.by_share([chosen]), now
         self._starts(now).start_turn(chosen)
         self.wake(now)
         return self.choice
-
-    def _draws(self, target: ScheduledTarget, now: float) -> bool:
-        """Return whether a target takes part in this choice: always with a ticket, at random if open."""
-        status = target.status
-        if status.state is not WindowState.OPEN or status.jobs_unserved is not None:
-            return True
-        if status.waiting is not None and not tickets.jobs_left(status, status.claims):
-            target.reason = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.waiting})
-            return False
-        if status.waiting is None and self.by_size and target.local.open_vacancies(now):
-            return True
-        seconds, target.drawn_at = min(tickets.DRAW_SECONDS, now - target.drawn_at), now
-        numbers = {"chance": self._chance(target, tickets.DRAW_SECONDS)}
-        target.reason = Reason(target.name, Rule.OPEN_NOT_DRAWN, numbers=numbers)
-        return self.rng.random() < self._chance(target, seconds)
-
-    def _chance(self, target: ScheduledTarget, seconds: float) -> float:
-        """Return the chance of a start within `seconds`. Hosts at the front also draw for those behind."""
-        in_turn = min(1.0, target.turn.machines * seconds / tickets.DRAW_SECONDS)
-        return max(in_turn, tickets.chance(target.status, self.space_processors, seconds))
-
-    def _seconds_to_start(self, target: ScheduledTarget) -> float:
-        """Return the seconds until an open target is likely to take part in a choice, at most one."""
-        likely = self._chance(target, self.pause)
-        return min(tickets.DRAW_SECONDS, self.pause / likely) if likely else tickets.DRAW_SECONDS
-
-    def _draw_by_share(
-        self, targets: Sequence[ScheduledTarget], members: CountedMembers, now: float
-    ) -> Choice:
-        contenders = [target.contender() for target in targets]
-        size = max(target.definition.max_processors for target in targets)
-        own = free_soon(self.capacity.free(now).processors, size, self.pause) * self.settings.weight
-        running = sum(contender.running for contender in contenders)
-        free = members.free_work(size, self._choice_seconds) + own
-        return draw(contenders, running, free, self.rng, self._ending(targets, now))
-
-    def _ending(self, targets: Sequence[ScheduledTarget], now: float) -> dict[str, float]:
-        """Credit a surge of ends on other hosts to the target whose machine has just ended here."""
-        at, name = max((target.local.message_at or -math.inf, target.name) for target in targets)
-        if now >= at + KNOWN_SECONDS:
-            return {}
-        return {name: round(sum(target.space.turnover.surge(now) for target in targets), 1)}
 
 
 def _pass_over(targets: Sequence[ScheduledTarget], rule: Rule) -> None:

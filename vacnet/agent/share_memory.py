@@ -18,8 +18,6 @@ from vacnet.decide.share_factors import Balance, Terms, add_up, factors, terms_o
 from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.rows import PastUse
 
-MEMORY_VERSION = 5
-"""The version of the rules from which shares have a memory."""
 REVIEW_HALF_LIVES, REVIEW_SECONDS = 0.002, (1.0, 60.0)
 """How often a decision adds up the rows of all factories, and the limits of that."""
 SAVE_REVIEWS = 10
@@ -64,7 +62,7 @@ class ShareMemory(msgspec.Struct):
         self._members, self._review_at = members, now + self._review_seconds
         targets, parts, found = self.capacity.targets, self._terms.parts, {}
         self.balances = {}
-        if self.half_life_seconds and members.rule_version >= MEMORY_VERSION:
+        if self.half_life_seconds and members.rules.remembers_shares:
             self._count_machines(now)
             self.balances = add_up({name: self._uses_in_space(targets[name]) for name in parts}, parts, now)
             has = {name: targets[name].contender().running for name in parts}

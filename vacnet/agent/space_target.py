@@ -110,7 +110,7 @@ class SpaceTarget(msgspec.Struct):
     def has_started(self, factory: str) -> bool:
         """Return whether a factory has started or claimed machines for the newest answer of the queue."""
         return factory in self.totals.claims or bool(
-            self.counted and self.counted.demand.has_started(factory)
+            self.counted and self.counted.on_the_way.has_started(factory)
         )
 
     def others(self) -> list[TargetReport]:
@@ -119,7 +119,7 @@ class SpaceTarget(msgspec.Struct):
 
     def machines_excusing(self, status: TargetStatus, now: float) -> int:
         """Return how many machines excuse noworks: all where strays are usual, else those without a proof."""
-        are_usual = self._strays.are_known(now) or status.waiting is not None  # workers race for counted jobs
+        are_usual = self._strays.are_known(now) or status.demand.is_known  # workers race for counted jobs
         return (
             status.machines_running + status.machines_starting - (0 if are_usual else status.proven_running)
         )
@@ -197,11 +197,11 @@ class SpaceTarget(msgspec.Struct):
 
     def _put(self, report: TargetReport, now: float) -> None:
         if self.counted and (before := self.totals.reports.get(report.factory)):
-            self.counted.demand.read_row(self.local.target, report.factory, before.row, report.row, now)
+            self.counted.on_the_way.read_row(self.local.target, report.factory, before.row, report.row, now)
             if self.local.target.spare_machines:
                 self.counted.spares.read_row(self.local.target, before.row, report.row)
         elif self.counted and report.factory != self.factory:
-            self.counted.demand.read_first_row(self.local.target, report.factory, report.row, now)
+            self.counted.on_the_way.read_first_row(self.local.target, report.factory, report.row, now)
         self.totals.put(report)
 
     def _merge_hold(self, report: TargetReport) -> None:
@@ -227,7 +227,7 @@ class SpaceTarget(msgspec.Struct):
             self._open(woken, status.jobs_set_aside, now)
             local.end_pauses(now)
             status = self._count(settings, now)
-        if status.waiting is None:
+        if not status.demand.is_known:
             status = self._open_if_due(status, now)
         own = own_report(local, settings, now)
         fails = not status.is_paused and self._fails_on_most_hosts(own, now)
@@ -259,7 +259,7 @@ class SpaceTarget(msgspec.Struct):
 
     def _another_host_tries(self, status: TargetStatus, own: TargetRow) -> bool:
         """Return whether only this host has missed counted jobs, and another one is ahead of it in line."""
-        if status.jobs_unserved is None or status.state is not WindowState.OPEN:
+        if not status.demand.is_dealt or status.state is not WindowState.OPEN:
             return False
         others = (self.totals.reports[factory].row for factory in status.candidates)
         return status.uncontradicted == own.uncontradicted and not all(row.doubted for row in others)
@@ -294,10 +294,10 @@ class SpaceTarget(msgspec.Struct):
         local, status = self.local, self._add_up(settings, now)
         local.nowork_ends = [end for end in local.nowork_ends if end > local.window.opened_at]
         if not local.queue.has_answer(status, now):
-            counted.demand.pause(now)
+            counted.on_the_way.pause(now)
             counted.spares.note_no_answer(now)
             local.count_unjudged()
-        elif counted.demand.is_new(status.answer):
+        elif counted.on_the_way.is_new(status.answer):
             counted.read_answer(status, now)
 
     def _learn(self, status: TargetStatus, now: float) -> bool:
@@ -309,9 +309,9 @@ class SpaceTarget(msgspec.Struct):
         passed = local.pass_time(now)
         if not status.jobs_set_aside:  # jobs above those say nothing about them
             local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)
-        if status.waiting and status.answer.at > local.emptied_until - local.target.work_seconds:
+        if status.demand.waiting and status.answer.at > local.emptied_until - local.target.work_seconds:
             local.emptied_until = 0.0  # the queue has filled again
-        is_empty = status.waiting == 0 and not status.jobs_set_aside
+        is_empty = status.demand.is_empty and not status.jobs_set_aside
         excused = is_empty and local.excuse_noworks(status.answer.at)
         return learned or passed or excused or local.window is not window
 
@@ -339,7 +339,7 @@ def _finds_no_work(status: TargetStatus, own: TargetRow, nowork_ends: Sequence[f
     if status.state is WindowState.OPEN:
         limit = backoff.uncontradicted_limit(status.unproven, excusing)
         # Running workers may have taken the jobs that were counted. Only a later answer shows a real fault.
-        counts_until = math.inf if status.waiting is None else status.answer.at
+        counts_until = status.answer.at if status.demand.is_known else math.inf
         return bool(nowork_ends) and nowork_ends[0] < counts_until and status.uncontradicted >= limit
     return (
         not status.is_paused and own.noworks > 0 and backoff.too_many_noworks(status.proofs, status.noworks)
@@ -351,7 +351,7 @@ def _only_here(status: TargetStatus, own: TargetRow) -> bool:
     if status.state is not WindowState.OPEN and status.proofs + status.noworks >= status.available:
         return False  # the answer of the last ticket counts, whoever has it, and so does the probe's
     others_work = status.proven_running > own.proven_running
-    if status.jobs_unserved is not None:  # machines that took counted jobs need no proof to show it
+    if status.demand.is_dealt:  # machines that took counted jobs need no proof to show it
         others_work = status.machines_running > own.machines_running
     return others_work and (status.noworks, status.uncontradicted) == (own.noworks, own.uncontradicted)
 

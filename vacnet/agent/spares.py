@@ -79,7 +79,10 @@ class Spares(msgspec.Struct):
     def allowed(self, target: ScheduledTarget) -> int:
         """Return how many more spare machines the space has room and share for; 0 if none can start here."""
         status, definition = target.space.status, target.definition
-        if not status.spare_wanted or StartCheck(target, self.capacity, self.now).first_unmet() is not None:
+        if (
+            not status.demand.spare_wanted
+            or StartCheck(target, self.capacity, self.now).first_unmet() is not None
+        ):
             return 0
         self._has_passed(self.now + LOOK_SECONDS)
         if self._keeps_room(target):
@@ -94,7 +97,7 @@ class Spares(msgspec.Struct):
         room = max(0, self.space_free + target.claim.processors - needed) // size
         in_share = self._share(target, others, size)
         target.is_at_share = in_share <= 0
-        return max(0, min(status.spare_wanted, room, in_share))
+        return max(0, min(status.demand.spare_wanted, room, in_share))
 
     def _processors_needed(self, target: ScheduledTarget) -> int:
         """Return what to leave free for a target that has work, and fits somewhere."""
@@ -110,7 +113,7 @@ class Spares(msgspec.Struct):
         shares = sum(one.definition.target_share for one in self.capacity.targets.values() if one.has_share)
         own = self.space_capacity * target.definition.target_share / shares
         left = deficit(target.name, [one.contender() for one in (target, *with_work)], self.space_capacity)
-        return math.floor(min(own / work - target.space.status.spare, left / work) + ROUNDING)
+        return math.floor(min(own / work - target.demand.spare, left / work) + ROUNDING)
 
     # --- stopping ---------------------------------------------------------------------------------------
 
@@ -138,7 +141,7 @@ class Spares(msgspec.Struct):
         if facts.draining or any(CONSTRAINTS[rule](check) for rule in NOT_WANTED):
             return False
         has_time = placement.has_time(target.definition, self.capacity.whole(), self.now)
-        return not target.space.status.spare or (has_time and not self._keeps_room(target))
+        return not target.demand.spare or (has_time and not self._keeps_room(target))
 
     def _keeps_room(self, target: ScheduledTarget) -> bool:
         return any(one.reservation.processors for one in self.capacity.targets.values() if one is not target)
@@ -151,7 +154,7 @@ class Spares(msgspec.Struct):
         is_old = machine.replaced_at == math.inf and self._has_passed(
             machine.created_at + may_wait - handover
         )
-        if is_old and target.space.status.spare:  # else it is for a job that waits, and may still be booting
+        if is_old and target.demand.spare:  # else it is for a job that waits, and may still be booting
             replace_machine(target, machine, self.now)
         return self._has_passed(machine.replaced_at + handover)
 
@@ -171,12 +174,12 @@ class Spares(msgspec.Struct):
         Hosts go in a fixed order, so that together they stop no more than that.
         """
         status, definition, own = target.space.status, target.definition, tickets.lot(target.claim.factory)
-        if status.waiting is None or status.spare <= definition.spare_machines:
+        if not status.demand.is_known or status.demand.spare <= definition.spare_machines:
             return 0
         ahead = (one for one in target.space.others() if one.live and one.row.jobs_unproven)
         jobs = sum(one.row.jobs_unproven for one in ahead if tickets.lot(one.factory) < own)
         each = definition.jobs_per_machine(definition.min_processors)
-        return max(0, status.spare - definition.spare_machines - jobs // each)
+        return max(0, status.demand.spare - definition.spare_machines - jobs // each)
 
     def _has_passed(self, at: float) -> bool:
         if self.now < at:

@@ -95,5 +95,7 @@ def _more_machines(target: ScheduledTarget) -> float:
     if not target.may_have_work:
         return 0
     if status.state is WindowState.PROBING:
-        return int((status.window.is_woken or bool(status.waiting)) and not status.taken)
-    return min(placement.allowed_by_limits(status), math.inf if status.waiting is None else status.wanted)
+        return int((status.window.is_woken or bool(status.demand.waiting)) and not status.taken)
+    return min(
+        placement.allowed_by_limits(status), status.demand.wanted if status.demand.is_known else math.inf
+    )

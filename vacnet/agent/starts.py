@@ -16,6 +16,7 @@ from vacnet.agent.own_machine import OwnMachine
 from vacnet.api.rules import Reason, Rule
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.rule_version import Rules
 
 OPEN_TICKET = -1
 """Ticket number of a machine started on an open target."""
@@ -27,7 +28,7 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
     capacity: Capacity
     effects: list[Effect]
     rng: Random
-    by_size: bool
+    rules: Rules
     pause: float
     space_processors: int
     space_free: int
@@ -36,7 +37,7 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
     def claim_or_start(self, target: ScheduledTarget) -> None:
         """Start a machine if the target is open and all hosts together cannot start too many; else claim."""
         claim, status = target.claim, target.status
-        processors = self._size(target, _jobs_of_turn(target) or status.jobs_unserved)
+        processors = self._size(target, _jobs_of_turn(target) or status.demand.unserved)
         is_open = status.state is WindowState.OPEN
         if is_open and not (tickets.is_capped(target.definition) or self._has_few_jobs(target)):
             self._start(target, OPEN_TICKET, processors)
@@ -76,24 +77,24 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
             self._start(target, number, size)
         return machines > 0
 
-    def _size(self, target: ScheduledTarget, jobs: int | None) -> int:
+    def _size(self, target: ScheduledTarget, jobs: int) -> int:
         """Return the processors of the next machine, which is for so many jobs if that is known."""
         definition, status = target.definition, target.status
         most = min(
             self.capacity.machine_size(target, self.now), tickets.processors_left(status, status.claims)
         )
-        if jobs is None or not definition.jobs_per_processor:
+        if not status.demand.is_dealt or not definition.jobs_per_processor:
             return most
-        if status.is_for_spares:
+        if status.demand.is_for_spares:
             return min(most, definition.min_processors)
-        needed = math.ceil(round((jobs or status.waiting or 1) / definition.jobs_per_processor, 6))
+        needed = math.ceil(round((jobs or status.demand.waiting or 1) / definition.jobs_per_processor, 6))
         return min(most, max(definition.min_processors, needed))
 
     def _has_few_jobs(self, target: ScheduledTarget) -> bool:
         """Return whether hosts would compete for jobs, in a space whose rules have no order of hosts."""
         status = target.status
         processors = tickets.jobs_left(status, status.claims) * target.definition.min_processors
-        return status.jobs_unserved is None and processors < self.space_free
+        return not status.demand.is_dealt and processors < self.space_free
 
     def _claimable(self, target: ScheduledTarget, processors: int) -> int:
         """Return how many machines of an open target with a cap or few jobs to claim at once.
@@ -102,7 +103,7 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         part of the machines that the cap still allows.
         """
         definition, status = target.definition, target.status
-        if not self.by_size or processors < definition.max_processors:
+        if not self.rules.by_size or processors < definition.max_processors:
             return 1
         allowed = placement.startable(status, self.space_processors, target.claim.factory)
         left = min(tickets.machines_left(status), allowed)
@@ -128,8 +129,10 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         deadline_at = self.capacity.deadline_of(target, processors, now)
         machine = OwnMachine(uuid, local.target, processors, ticket, now, deadline_at=deadline_at)
         is_open = number == OPEN_TICKET
-        machine.is_successor = self.by_size and is_open and status.waiting is None and local.fill_vacancy(now)
-        machine.is_counted = status.jobs_unserved is not None
+        machine.is_successor = (
+            self.rules.by_size and is_open and not status.demand.is_known and local.fill_vacancy(now)
+        )
+        machine.is_counted = status.demand.is_dealt
         if target.space.counted and (is_open or not status.jobs_set_aside):  # a probe is for those set aside
             machine.jobs = local.target.jobs_per_machine(processors)
         definition = local.target
@@ -155,4 +158,4 @@ def _fitting(target: ScheduledTarget, processors: int, free: placement.Resources
 def _jobs_of_turn(target: ScheduledTarget) -> int:
     """Return how many counted jobs fall to this factory now."""
     each = target.definition.jobs_per_machine(target.definition.min_processors)
-    return min(target.status.jobs_unserved or 0, target.turn.machines * each)
+    return min(target.demand.unserved, target.turn.machines * each)

@@ -28,6 +28,7 @@ from vacnet.api.rules import LACKS_ROOM
 from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.placement import Allocation
+from vacnet.decide.rule_version import Rules
 from vacnet.gossip.rows import TICKETS
 from vacnet.outcomes import SPARE_NOT_NEEDED
 
@@ -43,8 +44,7 @@ class TakeBack(msgspec.Struct, frozen=True):
     factories: int
     rng: Random
     now: float
-    knows_demand: bool
-    """Whether the space follows version 4 of the rules."""
+    rules: Rules
 
     def review(self, target: ScheduledTarget) -> Iterator[AskToLeave | StopMachine]:
         """Move the room that this host awaits for a target one step on."""
@@ -55,7 +55,7 @@ class TakeBack(msgspec.Struct, frozen=True):
         if short <= 0 or check.first_unmet() not in {None, *LACKS_ROOM}:
             room.reset()
         elif room.asked_at is not None:
-            room.wait_for_starts(short * size, now, has_room=check.fits, asks_again=self.knows_demand)
+            room.wait_for_starts(short * size, now, has_room=check.fits, asks_again=self.rules.knows_demand)
         elif (patience := self._patience_seconds(target)) < room.patience_seconds:
             room.patience_seconds, room.due = patience, max(min(room.due, now + patience), room.rest_until)
         elif now >= room.due:
@@ -72,23 +72,17 @@ class TakeBack(msgspec.Struct, frozen=True):
 
     def _wait_seconds(self, target: ScheduledTarget, leavers: list[Leaver]) -> float:
         """Return how long other hosts may go first. One that needs to ask no working machine waits least."""
-        asks_nobody = self.knows_demand and all(one.is_leaving or one.is_idle for _, one in leavers)
+        asks_nobody = self.rules.knows_demand and all(one.is_leaving or one.is_idle for _, one in leavers)
         soonest = 0 if asks_nobody else min(other.definition.yield_seconds for other, _ in leavers)
         wait = placement.reservation_wait_seconds(soonest, self.factories, self.rng)
-        if not asks_nobody and any(one.space.status.spare for one in self.capacity.targets.values()):
+        if not asks_nobody and any(one.demand.spare for one in self.capacity.targets.values()):
             wait += placement.SPREAD_SECONDS_MAX
         return wait * placement.haste(target.space.status)
 
     def _spare_machines(self, taker: ScheduledTarget) -> list[Leaver]:
         """Return this host's spare machines of other targets."""
-        givers = (
-            one for one in self.capacity.targets.values() if one.space.status.spare and one is not taker
-        )
-        return [
-            (giver, one)
-            for giver in givers
-            for one in spares.idle_machines(giver)[: giver.space.status.spare]
-        ]
+        givers = (one for one in self.capacity.targets.values() if one.demand.spare and one is not taker)
+        return [(giver, one) for giver in givers for one in spares.idle_machines(giver)[: giver.demand.spare]]
 
     def _for_spares(self, target: ScheduledTarget) -> int:
         """Return for how many machines of a target spare machines give way."""
@@ -98,13 +92,13 @@ class TakeBack(msgspec.Struct, frozen=True):
     def _machines_short(self, target: ScheduledTarget) -> int:
         standing = self.standings[target.name]
         short = standing.machines_short(target.definition.min_processors * self.capacity.host.settings.weight)
-        has_none = self.knows_demand and standing.has <= ROUNDING < standing.fair
+        has_none = self.rules.knows_demand and standing.has <= ROUNDING < standing.fair
         return max(short, int(has_none))
 
     def _patience_seconds(self, target: ScheduledTarget) -> float:
         """Return how long a target goes without room. It doubles while its machines find nothing."""
         status = target.space.status
-        if not self.knows_demand:
+        if not self.rules.knows_demand:
             return placement.PATIENCE_SECONDS
         failures = status.window.streak if status.state is WindowState.PROBING else status.uncontradicted
         if failures > 1:
@@ -134,7 +128,7 @@ class TakeBack(msgspec.Struct, frozen=True):
         wanted = min(short, placement.startable(status, self.space_processors, factory))
         needed = wanted - awaited - sum(report.row.can_start for report in others)
         announced = target.awaited.processors // target.definition.min_processors
-        return min(needed, announced) if announced and self.knows_demand else needed
+        return min(needed, announced) if announced and self.rules.knows_demand else needed
 
     def _choose(self, target: ScheduledTarget, needed: int) -> tuple[int, list[Leaver]]:
         """Return for how many machines this host can make room, and which must leave for it.
@@ -194,9 +188,9 @@ class TakeBack(msgspec.Struct, frozen=True):
         soon.has += elsewhere + machines * size
         group = [self.standings[one.name] for one in targets if one.group == giver.group]
         is_same_group = taker.group == giver.group
-        if self.knows_demand and left.is_beyond_own(work, soon, size):
+        if self.rules.knows_demand and left.is_beyond_own(work, soon, size):
             return is_same_group or sum(one.has - one.own for one in group if one.has) > ROUNDING
-        rounds = self.knows_demand and self.standings[giver.name].surplus > ROUNDING
+        rounds = self.rules.knows_demand and self.standings[giver.name].surplus > ROUNDING
         gives = left.can_spare(work) or (rounds and left.rounds_down(work, soon, size))
         return gives and (is_same_group or sum(one.surplus for one in group) > ROUNDING)
 

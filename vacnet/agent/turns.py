@@ -38,7 +38,7 @@ class Turns(msgspec.Struct, frozen=True):
         row = replace(row, doubted=row.doubted or self.now < target.local.jobs.doubted_until)
         own = TargetReport(factory, live=True, keeps_tickets=True, row=row)
         reports = (own, *(space.totals.reports[name] for name in space.status.candidates))
-        is_counted = space.status.jobs_unserved is not None
+        is_counted = space.status.demand.is_dealt
         return {
             one.factory: host_order.place_of(one, has_started=is_counted and space.has_started(one.factory))
             for one in reports
@@ -50,7 +50,7 @@ class Turns(msgspec.Struct, frozen=True):
         wanted = min(tickets.jobs_left(status, status.claims), tickets.machines_left(status))
         if not wanted:
             turn.reset()
-            target.reason = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.waiting or 0})
+            target.reason = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.demand.waiting})
             return False
         places = self.places(target)
         own, room = places[target.claim.factory], self.capacity.can_start(target, self.now)

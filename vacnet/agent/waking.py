@@ -55,5 +55,5 @@ class WakeOrders(msgspec.Struct):
         ):
             return window
         # With a streak, a probe goes first even if the queue counts jobs, and lasting failures stay visible.
-        streak = window.streak if again else min(window.streak, int(bool(status.waiting)))
+        streak = window.streak if again else min(window.streak, int(bool(status.demand.waiting)))
         return BackoffWindow(window.number + 1, factory, now, length_seconds=0.0, streak=streak)

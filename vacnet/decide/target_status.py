@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Target
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState, gain_of, state_of, tickets_available
+from vacnet.decide.demand import Demand
 from vacnet.gossip.rows import NO_CLAIM, RESERVATION, BackoffWindow, TargetRow
 
 TICKET_KEEP_SECONDS = 600.0
@@ -333,18 +334,7 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Counted jobs whose machines have no verdict yet."""
     jobs_set_aside: int = 0
     """The part of the count that machines could not take."""
-    waiting: int | None = None
-    """How many jobs wait; None if that is not known."""
-    jobs_unserved: int | None = None
-    """How many of those need a machine; None also before version 4 of the rules."""
-    wanted: int = 0
-    """How many more machines of the smallest size the jobs need."""
-    spare: int = 0
-    """Machines that wait ready, or boot, beyond those for the waiting jobs."""
-    spare_wanted: int = 0
-    """How many more of those `spare_machines` asks for; 0 while jobs need machines."""
-    is_for_spares: bool = False
-    """Whether `jobs_unserved` and `wanted` stand for spare machines, which this host has found room for."""
+    demand: Demand = Demand()
 
     @property
     def look_seconds(self) -> float:
@@ -354,7 +344,7 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def has_known_jobs(self) -> bool:
         """Whether counted jobs wait for a machine, so that nothing is gained by patience."""
-        return bool(self.jobs_unserved) and self.state is WindowState.OPEN
+        return bool(self.demand.unserved) and self.state is WindowState.OPEN
 
     @property
     def needs_probe(self) -> bool:

@@ -198,13 +198,14 @@ def proven(status: TargetStatus) -> int:
 
 def looking(status: TargetStatus) -> int:
     """Return how many machines count against the allowance, because they are still looking for work."""
-    return status.unproven - status.successors if status.waiting is None else status.waiting - status.wanted
+    demand = status.demand
+    return demand.waiting - demand.wanted if demand.is_known else status.unproven - status.successors
 
 
 def allowance(status: TargetStatus, processors: int) -> float:
     """Return how many unproven machines an open target may have in a space of `processors`."""
-    if status.waiting is not None:
-        return status.waiting
+    if status.demand.is_known:
+        return status.demand.waiting
     return max(ALLOWANCE_MIN, ALLOWANCE_PART * processors, status.gain * proven(status))
 
 
@@ -222,7 +223,7 @@ class Growth(msgspec.Struct):
     def note(self, status: TargetStatus, now: float) -> None:
         """Expect another round after the first probe, and whenever more machines have work than before."""
         size = max(status.proofs, proven(status))
-        if status.waiting is not None or status.is_paused or status.needs_probe:
+        if status.demand.is_known or status.is_paused or status.needs_probe:
             self._most, self._until = None, -math.inf
         elif status.state is WindowState.PROBING:
             if self._most is None and status.unproven:
@@ -239,19 +240,19 @@ class Growth(msgspec.Struct):
 def jobs_left(status: TargetStatus, claims: Iterable[Claim]) -> int:
     """Return for how many waiting jobs there is neither a machine nor one of these claims."""
     target = status.target
-    if status.waiting is None:
+    if not status.demand.is_known:
         return NO_CAP
-    if target.jobs_per_processor and status.jobs_unserved is not None:  # in machines of the smallest size
+    if target.jobs_per_processor and status.demand.is_dealt:  # in machines of the smallest size
         claimed = sum(target.jobs_per_machine(claim.processors) for claim in claims)
         return math.ceil(
-            max(0, status.jobs_unserved - claimed) / target.jobs_per_machine(target.min_processors)
+            max(0, status.demand.unserved - claimed) / target.jobs_per_machine(target.min_processors)
         )
-    return max(0, status.wanted - claimed_machines(target, claims))
+    return max(0, status.demand.wanted - claimed_machines(target, claims))
 
 
 def chance(status: TargetStatus, processors: int, seconds: float = DRAW_SECONDS) -> float:
     """Return the chance, 0 to 1, that a candidate starts a machine within `seconds`."""
-    if status.waiting is None:
+    if not status.demand.is_known:
         room = allowance(status, processors) - looking(status)
     else:
         room = CANDIDATES_PER_JOB * jobs_left(status, status.claims)

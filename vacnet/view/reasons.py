@@ -236,7 +236,7 @@ def _emptied(check: StartCheck) -> str:
 
 
 def _served(check: StartCheck) -> str:
-    jobs = plural(check.target.status.waiting or 0, "job")
+    jobs = plural(check.target.demand.waiting, "job")
     return f"work_command counted {jobs}, and enough machines have been started"
 
 

@@ -51,7 +51,7 @@ from vacnet.quantities import duration, plural
 from vacnet.view.failing import fails_everywhere
 from vacnet.view.notices import differences, name_conflict
 from vacnet.view.past_shares import factor_for_due, past_share_of
-from vacnet.view.queues import as_observed, queue_of, waiting_seconds
+from vacnet.view.queues import as_observed, jobs_waiting, queue_of, waiting_seconds
 from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
 from vacnet.view.why import first_in_line
@@ -216,10 +216,10 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             last_factory=last.factory if last else "",
             outcomes=outcomes,
             failing=state == status.state and self._is_failing(target, last),
-            waiting=status.waiting,
+            waiting=jobs_waiting(status),
             waiting_seconds=waiting_seconds(target, self.now),
-            set_aside=min(status.jobs_set_aside, status.waiting or 0),
-            spare=status.spare,
+            set_aside=min(status.jobs_set_aside, status.demand.waiting),
+            spare=status.demand.spare,
             past=past_share_of(self.scheduler, target),
         )
 
@@ -294,7 +294,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         if self._has_no_engine(target):
             away = f"no live factory has a working engine for machine_model {model}"
             return Unscheduled.NO_SHARE, f"{away}, so other targets get this target's share"
-        queue = queue_of(target, self.scheduler.members(self.now).rule_version, self.now)
+        queue = queue_of(target, self.scheduler.members(self.now).rules, self.now)
         parts = (describe_queue(queue) if queue else "", self._explain_window(target), _taking_back(target))
         state, words = target.status.state.value, "; ".join(filter(None, parts))
         held = self.scheduler.host.facts.holds.get(target.name, "")
@@ -316,7 +316,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             words = f"{plural(status.proofs, 'machine')} found work; each that does lets more start"
         elif not status.machines_running + status.machines_starting:
             words = "no machine is running"
-        elif status.waiting is not None:  # most have a job, although their age does not prove it yet
+        elif status.demand.is_known:  # most have a job, although their age does not prove it yet
             words = f"{plural(status.machines_running + status.machines_starting, 'machine')} running"
         else:
             found = plural(status.proven_running, "running machine")
@@ -328,7 +328,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         failed = outcomes and outcomes[-1].kind == Kind.ERROR
         if failed:
             return f"machines fail with code {outcomes[-1].code}"
-        return "machines find no work" if target.status.waiting else "no work"
+        return "machines find no work" if target.demand.waiting else "no work"
 
 
 def _taking_back(target: ScheduledTarget) -> str:
@@ -411,7 +411,7 @@ class ObserverView(msgspec.Struct):
             window = merge_windows(name, [initial_window(now), *(report.row.window for report in reports)])
             status = status_of(target.definition, window, reports, now)
             target.space.totals = TargetTotals(window.identity, reports)
-            target.space.status = as_observed(status, reports, scheduler.members(now).rule_version)
+            target.space.status = as_observed(status, reports, scheduler.members(now).rules)
         scheduler.memory.review(scheduler.members(now), scheduler.members(now).capacity(), now)
         view = ViewBuilder(scheduler, self.activity, now).view()
         factories = tuple(factory for factory in view.factories if not factory.itself)

@@ -84,15 +84,15 @@ class WaitingJobs:
 
 def _is_untaken(agent: Agent, target: ScheduledTarget) -> bool:
     status = target.status
-    if status.waiting is None or status.jobs_set_aside:
-        return status.waiting is not None
+    if not status.demand.is_known or status.jobs_set_aside:
+        return status.demand.is_known
     ends = agent.activity.ends.get(target.name)  # under older rules, nothing is set aside
-    return bool(status.waiting and status.needs_probe and ends and means(ends[-1].code, Kind.NOWORK))
+    return bool(status.demand.waiting and status.needs_probe and ends and means(ends[-1].code, Kind.NOWORK))
 
 
 def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
     """Return whether jobs wait that this host has room for, or that are too large for every host."""
-    if not target.status.waiting or target.reason is None or _is_untaken(agent, target):
+    if not target.demand.waiting or target.reason is None or _is_untaken(agent, target):
         return False
     if target.reason.rule in NEVER_FITS:
         others = (one for one in agent.gossip.table.counted(now) if not one.itself)

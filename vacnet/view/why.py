@@ -69,7 +69,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         holders=_holders(scheduler, name, now) if lacks_room else (),
         room_in=scheduler.capacity.room_in(target, now) if lacks_room else None,
         room_likely_in=likely if math.isfinite(likely) else None,
-        queue=queue_of(target, scheduler.members(now).rule_version, now),
+        queue=queue_of(target, scheduler.members(now).rules, now),
         past=past_share_of(scheduler, target),
     )
 
@@ -160,7 +160,7 @@ def _candidates(name: str, status: TargetStatus, counts: Sequence[FactoryCounts]
 
 def _host_order(scheduler: Scheduler, target: ScheduledTarget, now: float) -> tuple[str, ...]:
     status = target.status
-    is_counted = status.jobs_unserved is not None and status.state is WindowState.OPEN
+    is_counted = status.demand.is_dealt and status.state is WindowState.OPEN
     is_packed = scheduler.packs and status.state in {WindowState.GROWING, WindowState.OPEN}
     places = scheduler.turns(now).places(target) if is_counted or is_packed else {}
     return tuple(sorted(places.keys() & status.candidates, key=places.__getitem__))

@@ -109,7 +109,7 @@ class UselessTargets:
             started = local.self_check.starts
             ended = started - running.machines_running
             at, started_then = before.get(name, (now, started))
-            is_ready = target.status.spare > 0 and not means(local.message_code, Kind.ERROR)
+            is_ready = target.demand.spare > 0 and not means(local.message_code, Kind.ERROR)
             if running.proven_running or is_ready or _did_well(local, at):
                 at, started_then = now, started
             self._useful[name] = at, started_then

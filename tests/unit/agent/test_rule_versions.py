@@ -41,7 +41,7 @@ def scheduler_of(net, settings=SETTINGS):
 
 
 def followed(net):
-    return scheduler_of(net).members(net.now).rule_version
+    return scheduler_of(net).members(net.now).rules.version
 
 
 def view(net):
@@ -103,7 +103,7 @@ def test_an_agent_changes_its_rules_when_another_announces_a_new_version():
         there.carry_out()
         world.clock.run_until(world.clock.now + 10.0)
         assert here.agent.gossip.table.me.row.rule_version == RULE_VERSION
-        assert here.agent.scheduler.by_size is (version == 2)
+        assert here.agent.scheduler.rules.by_size is (version == 2)
 
 
 @pytest.mark.parametrize(("version", "seconds"), [(0, 1.0), (1, 1.0), (2, 1 / 32)])

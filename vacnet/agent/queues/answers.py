@@ -1,6 +1,6 @@
 """What follows from each answer of a target's queue: for this factory's machines, and for the status.
 
-`asking` decides who asks. `demand` follows the machines that are on their way, `set_aside` the jobs that no
+`asking` decides who asks. `on_the_way` follows the machines that are booting, `set_aside` the jobs that no
 machine can take.
 """
 
@@ -14,11 +14,12 @@ from msgspec.structs import replace
 from vacnet.agent.learned_times import Longest
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.queues.demand import USUAL_SECONDS, Demand
+from vacnet.agent.queues.on_the_way import USUAL_SECONDS, OnTheWay
 from vacnet.agent.queues.set_aside import Retries, has_found_work
 from vacnet.agent.queues.spare_count import SpareCount
 from vacnet.config.model import Proof
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.target_status import TargetStatus, WindowIdentity
 from vacnet.outcomes import Kind, means
 
@@ -36,7 +37,7 @@ class CountedQueue(msgspec.Struct):
 
     local: LocalTarget
     factory: str
-    demand: Demand = msgspec.field(default_factory=Demand)
+    on_the_way: OnTheWay = msgspec.field(default_factory=OnTheWay)
     spares: SpareCount = msgspec.field(default_factory=SpareCount)
     _retries: Retries = msgspec.field(default_factory=Retries)
     _set_aside: int = 0
@@ -50,11 +51,11 @@ class CountedQueue(msgspec.Struct):
 
     def read_answer(self, status: TargetStatus, now: float) -> None:
         """Draw the conclusions from a new answer."""
-        local, demand, own = self.local, self.demand, self.local.jobs
-        tried = status.jobs_set_aside + demand.jobs_expected(local.target, status.jobs_unproven)
-        demand.read_answer(local.target, status.answer, status.jobs_unproven, now)
+        local, on_the_way, own = self.local, self.on_the_way, self.local.jobs
+        tried = status.jobs_set_aside + on_the_way.jobs_expected(local.target, status.jobs_unproven)
+        on_the_way.read_answer(local.target, status.answer, status.jobs_unproven, now)
         if self._window is None and status.candidates:  # just started; those who saw the starts know better
-            demand.assume_booting(local.target, status.jobs_unproven, now)
+            on_the_way.assume_booting(local.target, status.jobs_unproven, now)
         self._review_set_aside(status, tried, now)
         for machine in [one for one in own.unjudged if (one.ended_at or now) <= status.answer.asked_at]:
             self._judge(machine, status, now)
@@ -63,19 +64,19 @@ class CountedQueue(msgspec.Struct):
             return
         if local.target.proof is Proof.JOB_STARTED:
             self._give_up_late_machines(status, now)
-        elif demand.is_late(self.factory, LATE_FACTOR * (demand.usual_seconds or USUAL_SECONDS)):
+        elif on_the_way.is_late(self.factory, LATE_FACTOR * (on_the_way.usual_seconds or USUAL_SECONDS)):
             own.doubt(now)
 
     def _review_set_aside(self, status: TargetStatus, tried: int, now: float) -> None:
         own, in_space = self.local.jobs.set_aside, status.jobs_set_aside
         if in_space > self._set_aside:  # machines that could take nothing seemed slow
-            self.demand.forget_boot_time()
+            self.on_the_way.forget_boot_time()
         if not in_space and (forgotten := self._forgotten(status)):
             own.begin(forgotten, now)
         self._set_aside, self._window = in_space, status.window.identity
         had_jobs = own.jobs > 0
         own.read_answer(status, tried, now)
-        own.release(self._retries.review(status, self.demand.nowork_at))
+        own.release(self._retries.review(status, self.on_the_way.nowork_at))
         if had_jobs and not own.jobs and own.stayed:
             self.local.excuse_noworks(now)
 
@@ -126,28 +127,26 @@ class CountedQueue(msgspec.Struct):
         status = self._with_jobs(status)
         if not status.target.spare_machines:
             return status
-        return self.spares.apply(status, self.demand.jobs_expected(status.target, status.jobs_unproven), now)
+        return self.spares.apply(
+            status, self.on_the_way.jobs_expected(status.target, status.jobs_unproven), now
+        )
 
     def _with_jobs(self, status: TargetStatus) -> TargetStatus:
         """Return the status with what the queue says: open while jobs need machines, even in a back-off."""
         target, waiting = status.target, status.answer.waiting
         self._retries.note(status)
         if not waiting:
-            return replace(status, waiting=0, jobs_unserved=0, state=WindowState.EMPTY, available=0)
+            return replace(status, demand=Demand(DemandKind.COUNTED), state=WindowState.EMPTY, available=0)
         aside = min(waiting, status.jobs_set_aside)
         is_due = (
             self.spares.retried if target.spare_machines else self._retries.is_due and not status.needs_probe
         )
         retried = 1 if aside and is_due else 0
-        jobs = max(0, waiting - aside + retried - self.demand.jobs_expected(target, status.jobs_unproven))
+        jobs = max(0, waiting - aside + retried - self.on_the_way.jobs_expected(target, status.jobs_unproven))
         has_failed = status.needs_probe and not aside  # the back-off is for errors, so it holds for all jobs
-        if has_failed or self.demand.is_emptied:
+        if has_failed or self.on_the_way.is_emptied:
             jobs = 0
         is_open = jobs > 0 or not status.needs_probe
-        return replace(
-            status,
-            state=WindowState.OPEN if is_open else status.state,
-            waiting=waiting,
-            jobs_unserved=jobs,
-            wanted=math.ceil(jobs / target.jobs_per_machine(target.min_processors)),
-        )
+        wanted = math.ceil(jobs / target.jobs_per_machine(target.min_processors))
+        demand = Demand(DemandKind.COUNTED, waiting, unserved=jobs, wanted=wanted)
+        return replace(status, state=WindowState.OPEN if is_open else status.state, demand=demand)

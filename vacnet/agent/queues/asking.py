@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Target
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.target_status import TargetReport, TargetStatus
 from vacnet.decide.tickets import lot
 from vacnet.gossip.rows import Asking
@@ -163,7 +164,9 @@ class QueueWatch(msgspec.Struct):
             self._seen_at, self._verdicts_then = at, verdicts
         # A machine with a verdict since the answer has taken a job that was counted, or found it gone.
         served = status.unproven + max(0, verdicts - self._verdicts_then)
-        status = replace(status, waiting=waiting, wanted=max(0, waiting - served))
+        status = replace(
+            status, demand=Demand(DemandKind.VERSION_3, waiting, wanted=max(0, waiting - served))
+        )
         if not waiting:
             return replace(status, state=WindowState.EMPTY, available=0)
         return status if status.needs_probe else replace(status, state=WindowState.OPEN)

@@ -19,9 +19,9 @@ class Backlog(msgspec.Struct):
 
     def note(self, status: TargetStatus) -> None:
         """Note the newest answer. A time without answers changes nothing."""
-        if status.waiting is None:
+        if not status.demand.is_known:
             return
-        if status.waiting < self._waiting:
+        if status.demand.waiting < self._waiting:
             self.fell_at = status.answer.at
-        self.since = min(self.since, status.answer.at) if status.waiting else math.inf
-        self._waiting = status.waiting
+        self.since = min(self.since, status.answer.at) if status.demand.waiting else math.inf
+        self._waiting = status.demand.waiting

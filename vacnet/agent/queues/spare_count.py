@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Target
 from vacnet.decide.backoff import WindowState
+from vacnet.decide.demand import DemandKind
 from vacnet.decide.target_status import TargetStatus
 from vacnet.gossip.rows import TargetRow
 from vacnet.outcomes import Kind, means
@@ -57,7 +58,7 @@ class SpareCount(msgspec.Struct):
 
     def apply(self, status: TargetStatus, jobs_expected: int, now: float) -> TargetStatus:
         """Return the status with its spare machines; it must have the queue's answer already."""
-        target, counted = status.target, status.waiting or 0
+        target, counted = status.target, status.demand.waiting
         waiting = min(counted, max(0, counted - status.jobs_set_aside) + self.retried)
         if not waiting or waiting < self._waiting or self.stuck_since == math.inf:
             self.stuck_since = now if waiting else math.inf
@@ -66,18 +67,16 @@ class SpareCount(msgspec.Struct):
         # Machines that have taken a job since the answer may have taken one that it did not count.
         spare = max(0, min(status.jobs_unproven, jobs_expected - waiting)) // each
         fails = status.needs_probe and not status.jobs_set_aside
-        may_start = not (status.wanted or fails or now < self.paused_until)
-        return replace(
-            status,
-            state=WindowState.OPEN if status.waiting and status.jobs_set_aside else status.state,  # no probes
-            spare=spare,
-            spare_wanted=max(0, target.spare_machines - spare) if may_start else 0,
-        )
+        may_start = not (status.demand.wanted or fails or now < self.paused_until)
+        missing = max(0, target.spare_machines - spare) if may_start else 0
+        state = WindowState.OPEN if counted and status.jobs_set_aside else status.state  # no probes
+        return replace(status, state=state, demand=replace(status.demand, spare=spare, spare_wanted=missing))
 
 
 def with_spares_as_demand(status: TargetStatus, allowed: int) -> TargetStatus:
     """Return the status as if jobs waited for the missing spare machines, to start them in the same way."""
-    if not (machines := min(status.spare_wanted, allowed)):
+    if not (machines := min(status.demand.spare_wanted, allowed)):
         return status
     jobs = machines * status.target.jobs_per_machine(status.target.min_processors)
-    return replace(status, state=WindowState.OPEN, jobs_unserved=jobs, wanted=machines, is_for_spares=True)
+    demand = replace(status.demand, kind=DemandKind.SPARE, unserved=jobs, wanted=machines)
+    return replace(status, state=WindowState.OPEN, demand=demand)

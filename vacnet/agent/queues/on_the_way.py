@@ -1,4 +1,4 @@
-"""Demand: how many of the counted jobs have no machine yet.
+"""Machines that are on their way to the queue, so that some of the counted jobs need no other.
 
     demand = jobs counted - jobs set aside (`set_aside`) - jobs that machines will still take
 
@@ -59,7 +59,7 @@ class _Ledger(msgspec.Struct):
         return removed
 
 
-class Demand(msgspec.Struct):
+class OnTheWay(msgspec.Struct):
     """The machines of one target that are on their way to the queue, across the space."""
 
     answer: QueueAnswer = QueueAnswer()

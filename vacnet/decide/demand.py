@@ -1,0 +1,54 @@
+"""Demand: what is known about a target's waiting jobs, and how many machines they call for."""
+
+from __future__ import annotations
+
+import enum
+
+import msgspec
+
+
+class DemandKind(enum.Enum):
+    """Where a target's demand comes from, which decides how its machines are started."""
+
+    UNKNOWN = enum.auto()
+    """No answer of a queue counts. Machines look for work, on tickets or within the allowance."""
+    VERSION_3 = enum.auto()
+    """Jobs are counted, but the space has factories without an order of hosts. Hosts race for each job."""
+    COUNTED = enum.auto()
+    """Jobs are counted, and their machines are dealt out in the order of hosts."""
+    SPARE = enum.auto()
+    """Every job has a machine. Missing spare machines are dealt out as if jobs waited for them."""
+
+
+class Demand(msgspec.Struct, frozen=True, gc=False):
+    """The demand of one target across the space. All numbers are 0 while it is unknown."""
+
+    kind: DemandKind = DemandKind.UNKNOWN
+    waiting: int = 0
+    """The jobs that the queue has counted."""
+    unserved: int = 0
+    """The jobs that need a machine, if machines are dealt out."""
+    wanted: int = 0
+    """How many more machines of the smallest size are needed."""
+    spare: int = 0
+    """Machines that wait ready, or boot, beyond those for the waiting jobs."""
+    spare_wanted: int = 0
+    """How many more of those `spare_machines` asks for; 0 while jobs need machines."""
+
+    @property
+    def is_known(self) -> bool:
+        return self.kind is not DemandKind.UNKNOWN
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the queue says that no job waits."""
+        return self.is_known and not self.waiting
+
+    @property
+    def is_dealt(self) -> bool:
+        """Whether machines are dealt out in the order of hosts."""
+        return self.kind is DemandKind.COUNTED or self.kind is DemandKind.SPARE
+
+    @property
+    def is_for_spares(self) -> bool:
+        return self.kind is DemandKind.SPARE
