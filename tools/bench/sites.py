@@ -23,8 +23,9 @@ import msgspec
 from tests.simulation.judge import Judge, Verdict
 from tests.simulation.sites import JudgedSite, drawn, table
 from tools.bench.figure import Figure
-from tools.space.space import CHECKOUT
 
+CHECKOUT = Path(__file__).resolve().parents[2]
+"""Not imported from `tools.space`, which needs modules that older commits lack."""
 Verdicts = Mapping[str, Verdict]
 MEMORY = "vacnet/agent/share_memory.py"
 """A commit without this file is not judged on sites whose shares have a memory."""

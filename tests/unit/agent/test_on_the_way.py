@@ -1,4 +1,4 @@
-"""OnTheWay, when answers of a queue come in any order."""
+"""Machines on their way, when answers of a queue come in any order."""
 
 from hypothesis import example, given
 from hypothesis import strategies as st
