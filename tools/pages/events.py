@@ -13,6 +13,8 @@ TROUBLES = tuple(topic for topic in TOPICS if topic not in INFO_TOPICS)
 WORDS: Mapping[str, str] = {
     "control.failed": "a request on the control socket caused an internal error; with its traceback",
     "datagram.broke": "a datagram caused an internal error and was dropped; with its traceback",
+    "decision.failed": "an internal error pauses new machines of a target for a minute; with its traceback",
+    "decision.unexplained": "explaining a decision caused an internal error; with its traceback",
     "docker.abandoned": "a container could not be finished and is to be removed",
     "docker.abandoned-removed": "an abandoned container was removed",
     "docker.console-later": "the output of a container could not be read now",
@@ -113,6 +115,7 @@ WORDS: Mapping[str, str] = {
     "process.means": "user, cgroups and sandbox of process machines",
     "query.failed": "a request of another factory caused an internal error; with its traceback",
     "record.no-pictures": "the snapshots of the past cannot be stored; `why` has the reason",
+    "record.not-replayed": "an internal error made a start skip part of a target's past; with its traceback",
     "recording.failed": "a recording of gossip ended early; with its traceback",
     "target.held": "somebody held a target, here or in the space",
     "vacquery.unanswered": "a query from Vac 3 got no answer; `why` has the reason, once an hour",

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import re
 import secrets
 import shutil
 import socket
@@ -34,6 +35,7 @@ from vacnet.fetch.fetcher import Fetcher
 from vacnet.machines.driver import UnavailableError
 
 CHECKOUT = Path(__file__).parents[2]
+_BUG = re.compile(rb"(decision\.failed|decision\.unexplained|record\.not-replayed).{0,4000}", re.DOTALL)
 COMMAND = (sys.executable, "-c", "from vacnet.cli import main; main()", "run", "--config")
 POLL_SECONDS = 0.05
 STOP_SECONDS = 15.0
@@ -307,10 +309,18 @@ class Space:
             member.stop()
 
     def down(self) -> int:
-        """Stop all, end their machines, remove the directory; return how many machines still ran."""
+        """Stop all, end their machines, remove the directory; return how many machines still ran.
+
+        Raises:
+            SpaceError: a factory has outlived a bug, which no test may pass over.
+        """
         self.stop()
+        logs = (member.log.read_bytes() for member in self.members if member.log.exists())
+        bugs = [found[0].decode(errors="replace") for log in logs if (found := _BUG.search(log))]
         running = sum(_end_machines(member) for member in self.members)
         shutil.rmtree(self.directory)
+        if bugs:
+            raise SpaceError("\n".join(bugs))
         return running
 
 

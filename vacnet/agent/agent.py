@@ -14,28 +14,26 @@ inputs always give the same outputs, byte for byte; recordings and the simulatio
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Sequence
 from random import Random
 from typing import ClassVar, assert_never
 
 from vacnet.agent import events
+from vacnet.agent.bugs import ReportBug, raise_bug
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.events import AgentSettings, Effect, Notify, Restored
 from vacnet.agent.inbox import URGENT_DELAY_SECONDS, GossipInbox
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.own_rows import is_urgent, row_of
+from vacnet.agent.own_rows import is_urgent, row_of, without_offers
 from vacnet.agent.readiness import Host
-from vacnet.agent.saved_target import SavedTarget
+from vacnet.agent.restore import replay, restore
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Decision
-from vacnet.config.model import Target
-from vacnet.decide.host_failures import NOT_SUSPECTED
 from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.core import Datagram, GossipConfig
 from vacnet.gossip.protocol import Gossip
-from vacnet.gossip.rows import NO_HOLD, TargetRow, next_hold
+from vacnet.gossip.rows import TargetRow, next_hold
 from vacnet.gossip.security import KeyRing
 
 
@@ -46,10 +44,17 @@ class Agent:
     """Quick simulations have another."""
 
     def __init__(
-        self, settings: AgentSettings, restored: Restored, keys: events.KeysChanged, rng: Random, now: float
+        self,
+        settings: AgentSettings,
+        restored: Restored,
+        keys: events.KeysChanged,
+        rng: Random,
+        now: float,
+        report_bug: ReportBug = raise_bug,
     ) -> None:
         """Start from what the record has kept; `now` is in monotonic seconds."""
         self.host = Host(settings, listening_since=now)
+        self.report_bug = report_bug
         self._instance = restored.instance
         row = self.host.row(restored.instance, settings.processors)
         self.gossip = self.gossip_type(
@@ -63,7 +68,7 @@ class Agent:
         self._last_rules: tuple[tuple[str, str], ...] = ()
         self.decision = Decision(now, "", ())
         self.scheduler.set_settings(settings, now)
-        restore(self.scheduler, restored, now)
+        restore(self.scheduler, restored, now, report_bug)
         for end in restored.ends:
             self.activity.add_end(end.target, settings.factory, end.code, end.at)
         self._follow_up(now)
@@ -83,7 +88,7 @@ class Agent:
             self._machine_changed(event, now)
         elif isinstance(event, events.MachineAdopted):
             if self._find(event.machine.uuid) is None:
-                _replay(_history(self.scheduler, event.machine, now))
+                replay(self.scheduler, [event.machine], now, self.report_bug)
                 self.scheduler.target_changed(event.machine.target, now)
         else:
             self._control(event, now)
@@ -114,6 +119,16 @@ class Agent:
         if (found := self._find(event.uuid)) is None:
             return
         local, machine = found
+        try:
+            self._record_news(local, machine, event, now)
+        except Exception as error:  # noqa: BLE001 (other targets carry on)
+            self._pause(local.target.name, error, now)
+            if isinstance(event, events.MachineEnded | events.MachineNotMade):
+                local.release(event.uuid)
+
+    def _record_news(
+        self, local: LocalTarget, machine: OwnMachine, event: events.MachineNews, now: float
+    ) -> None:
         match event:
             case events.MachineStarted() if machine.started_at is None:
                 machine.silent = event.silent
@@ -209,7 +224,10 @@ class Agent:
         """Ask queues or take their answers. Most answers change nothing, and so need no decision."""
         self._inbox.read_rows()
         for target in targets:
-            self.scheduler.refresh(target, now)
+            try:
+                self.scheduler.refresh(target, now)
+            except Exception as error:  # noqa: BLE001 (other targets carry on)
+                self._pause(target.name, error, now)
         if now < self._next_decision_at():
             for target in targets:
                 self._publish_row(target, now)
@@ -239,7 +257,7 @@ class Agent:
             words = "the other factory with this name has been silent for a minute"
             fields = {"factory": self.settings.factory, "words": words}
             self._effects.append(Notify("factory.conflict-over", fields))
-        self.decision = self.scheduler.schedule(now)
+        self.decision = self._schedule(now)
         self._publish(now)
         for name, target in self.scheduler.targets.items():
             check = target.local.self_check
@@ -251,6 +269,26 @@ class Agent:
             self._effects.append(events.Decided(self.decision))
         self._last_rules = rules
         self._take_effects()
+
+    def _schedule(self, now: float) -> Decision:
+        """Decide, and do so again without a target that meets a bug. One in a common step pauses all."""
+        scheduler = self.scheduler
+        while True:
+            try:
+                return scheduler.schedule(now)
+            except Exception as error:
+                paused = [scheduler.deciding_for] if scheduler.deciding_for else list(scheduler.in_turn())
+                if not paused:
+                    raise
+                for target in paused:
+                    self._pause(target.name, error, now)
+
+    def _pause(self, name: str, error: Exception, now: float) -> None:
+        """Report a bug and pause its target, unless that is paused already."""
+        if not (target := self.scheduler.targets[name]).has_bug:
+            self.report_bug("decision.failed", error, name)
+            target.pause_after_bug(now)
+            self.scheduler.wake(now)
 
     def _publish(self, now: float) -> None:
         """Hand this factory's rows to gossip."""
@@ -265,8 +303,13 @@ class Agent:
         self.gossip.set_factory_row(self.host.row(self._instance, free, suspect=suspect), now)
 
     def _publish_row(self, target: ScheduledTarget, now: float) -> None:
-        row = row_of(self.scheduler, target, now)
-        self.gossip.set_target_row(row, now, at_once=is_urgent(self.scheduler, target, row))
+        try:
+            row = row_of(self.scheduler, target, now)
+            self.gossip.set_target_row(row, now, at_once=is_urgent(self.scheduler, target, row))
+        except Exception as error:  # noqa: BLE001 (other targets carry on)
+            self._pause(target.name, error, now)
+            if last := self.gossip.table.me.targets.find(target.name):
+                self.gossip.set_target_row(without_offers(last), now)
 
     def _collect(self) -> None:
         """Turn what gossip has to send into effects. A new epoch is stored before anything after it."""
@@ -281,64 +324,3 @@ class Agent:
 
 def _gossip_config(settings: AgentSettings) -> GossipConfig:
     return GossipConfig(settings.factory, settings.exclude)
-
-
-# --- what the record kept ---------------------------------------------------------------------------------
-
-_PastEvent = tuple[float, Callable[[float], object]]
-"""When something happened, and the function that records it."""
-
-
-def restore(scheduler: Scheduler, restored: Restored, now: float) -> None:
-    """Restore the state of a factory, as if it had never stopped."""
-    scheduler.memory.ledger = restored.use
-    last = {end.target: end for end in restored.ends}
-    for name in {*restored.windows, *restored.suspicions, *restored.holds, *last}:
-        saved = SavedTarget(
-            window=restored.windows.get(name),
-            suspicion=restored.suspicions.get(name, NOT_SUSPECTED),
-            hold=restored.holds.get(name, NO_HOLD),
-            message_code=last[name].code if name in last else 0,
-            message_at=last[name].at if name in last else None,
-        )
-        scheduler.restore(name, saved, now)
-    _replay(event for machine in restored.machines for event in _history(scheduler, machine, now))
-
-
-def _replay(steps: Iterable[_PastEvent]) -> None:
-    """Record events in the order in which they happened, because a proof clears only earlier errors."""
-    for at, enter in sorted(steps, key=lambda step: step[0]):
-        enter(at)
-
-
-def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) -> Iterator[_PastEvent]:
-    """Yield what happened to a machine. A proof by age is worked out from the age that it reached."""
-    definition = saved.definition or Target(name=saved.target)
-    local = scheduler.target_of_machine(definition, now)
-    machine = OwnMachine(
-        uuid=saved.uuid,
-        definition=definition,
-        processors=saved.processors,
-        ticket=saved.ticket,
-        created_at=saved.created_at,
-        started_at=saved.started_at,
-        deadline_at=saved.deadline_at,
-        over=saved.over,
-        silent=saved.silent,
-        is_leaving=saved.is_leaving,
-        leave_by=now + local.target.yield_seconds if saved.is_leaving else None,
-        jobs=local.target.jobs_per_machine(saved.processors) if local.target.work_command else 0,
-        waits=bool((saved.definition or local.target).spare_machines),
-    )
-    machine.guess_definition(local.target)
-    scheduler.targets[local.target.name].has_spares |= machine.waits
-    began = saved.created_at if saved.started_at is None else saved.started_at
-    until = max(saved.created_at, now if saved.ended_at is None else saved.ended_at)
-    of_age = math.inf if saved.started_at is None else began + local.age_needed()
-    yield saved.created_at, lambda at: local.add(machine, at)
-    if saved.proved_at is not None:
-        yield min(max(saved.created_at, saved.proved_at), until), lambda at: local.prove(machine, at)
-    if saved.created_at <= of_age <= until:
-        yield of_age, lambda at: local.prove_by_age(machine, at)
-    if (outcome := saved.outcome) is not None:
-        yield until, lambda at: local.end(machine, outcome, until - began, at)

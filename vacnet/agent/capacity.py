@@ -10,11 +10,12 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
+from vacnet.agent import bugs
 from vacnet.agent.claims import AwaitedRoom, OwnClaim, OwnReservation, OwnTurn
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.readiness import Host
-from vacnet.agent.space_target import SpaceTarget
-from vacnet.api.rules import Reason
+from vacnet.agent.space_target import SpaceTarget, new_space_target
+from vacnet.api.rules import Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.demand import Demand
@@ -55,6 +56,26 @@ class ScheduledTarget(msgspec.Struct):
     """Whether this factory could start a machine of it now."""
     reason: Reason | None = None
     """What the last decision said about it."""
+    resume_at: float = math.inf
+    """When decisions take it up again after a bug."""
+
+    @property
+    def has_bug(self) -> bool:
+        return self.resume_at < math.inf
+
+    def pause_after_bug(self, now: float) -> None:
+        """Leave it out of decisions for a while, and give up its claims, its room and its turn to ask."""
+        self.resume_at, self.is_candidate = now + bugs.PAUSE_SECONDS, False
+        self.reason = Reason(self.name, Rule.TARGET_BUG)
+        self.claim.withdraw()
+        self.reservation.withdraw()
+        self.awaited.reset()
+        self.turn.reset()
+        self.local.queue.enable(now, is_enabled=False, is_held=False, asks_last=True)
+
+    def resume(self, now: float) -> None:
+        """Begin again from the rows, because what was learned from them may have caused the bug."""
+        self.resume_at, self.space = math.inf, new_space_target(self.local, self.claim.factory, now)
 
     @property
     def name(self) -> str:
@@ -90,9 +111,8 @@ class ScheduledTarget(msgspec.Struct):
     @property
     def may_have_work(self) -> bool:
         status = self.space.status
-        return self.has_share and not (
-            self.local.hold.held or status.is_paused or status.demand.is_for_spares
-        )
+        is_stopped = self.local.hold.held or self.has_bug
+        return self.has_share and not (is_stopped or status.is_paused or status.demand.is_for_spares)
 
     @property
     def status(self) -> TargetStatus:

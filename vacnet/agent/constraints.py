@@ -127,6 +127,7 @@ def _room_is_kept(check: StartCheck) -> bool:
 
 
 CONSTRAINTS: Mapping[Rule, Callable[[StartCheck], object]] = {
+    Rule.TARGET_BUG: lambda check: check.target.has_bug,
     Rule.SHARE_NONE: lambda check: not check.target.has_share,
     Rule.HOLD_SPACE: lambda check: check.local.hold.held,
     Rule.HOLD_HERE: lambda check: check.host.facts.holds.get(check.target.name),

@@ -190,6 +190,12 @@ class LocalTarget(msgspec.Struct):
         self.not_made, self.not_made_until = reason, now + retry_seconds
         self.not_made_seconds = retry_seconds
 
+    def release(self, uuid: str) -> None:
+        """Free the room of a machine whose end could not be recorded."""
+        if uuid in self.machines and self.machines[uuid].unfinished:
+            del self.machines[uuid]
+        self._invalidate_counts()
+
     def begin(self, machine: OwnMachine, now: float) -> None:
         """Record that a machine has started to run."""
         machine.started_at, self.not_made_seconds = now, 0.0

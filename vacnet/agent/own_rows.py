@@ -38,3 +38,10 @@ def is_urgent(scheduler: Scheduler, target: ScheduledTarget, row: TargetRow) -> 
     is_answer = before.waiting_at != row.waiting_at and status.demand.wanted > 0 and bool(status.candidates)
     is_start = before.jobs_served != row.jobs_served and not has_backlog
     return is_answer or is_start or before.jobs_set_aside != row.jobs_set_aside
+
+
+def without_offers(row: TargetRow) -> TargetRow:
+    """Return a row that lets the others take this factory's turns, for when no new one can be made."""
+    return replace(
+        row, can_start=0, claim=NO_CLAIM, processors_claimed=0, processors_awaited=0, asks_last=True
+    )

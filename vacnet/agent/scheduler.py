@@ -16,7 +16,7 @@ shorter the pause (`tickets.choice_seconds`).
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
@@ -86,6 +86,8 @@ class Scheduler:
     """When the next decision is due."""
     ask_at: float = math.inf
     """When it may next be this factory's turn to ask a queue."""
+    deciding_for: ScheduledTarget | None = None
+    """The target that the decision is at, so that a bug can be put down to it."""
     _members: CountedMembers | None = None
     _totalled: CountedMembers | None = None
     _totalled_at: float = -math.inf
@@ -201,44 +203,62 @@ class Scheduler:
 
     def schedule(self, now: float) -> Decision:
         """Look at every target, and start or claim machines of at most one; actions go to `effects`."""
-        members = self.members(now)
-        self.wake_at, self.rules = math.inf, members.rules
-        self._total_processors(now)
+        self.wake_at, self.deciding_for = math.inf, None
         self._forget_ended(now)
         for target in self.targets.values():
-            target.is_candidate = False
-            switched = self._switch_queue(target, now)
-            if switched or now >= min(target.space.next_update(now), target.local.queue.due):
-                self.effects += target.space.update(self.settings, members, self._scale(target), now)
+            if now >= target.resume_at:
+                target.resume(now)
+            self.wake(target.resume_at)
+        are_all_paused = self.targets and all(target.has_bug for target in self.targets.values())
+        choice = None if are_all_paused else self._decide(self.members(now), now)
         self._plan_asking()
-        self.memory.review(members, self.space_capacity, now)
-        self._review_spares(members, now)
-        self._take_back(members, now)
-        updates = (target.space.next_update(now) for target in self.targets.values())
-        self.wake(min(updates, default=members.changes_at))
-        for name in self.large:
-            self.keep_room(now).review(self.targets[name])
-            self.wake(self.targets[name].reservation.next_change(now))
-        growing = [
-            one for one in self.targets.values() if self.rules.knows_demand and one.space.growth.goes_on(now)
-        ]
-        growth = RoomToGrow(self.capacity, growing, self.space_capacity, now)
-        ready = [target for target in self.targets.values() if self._advance_claim(target, growth, now)]
-        choice = self._choose(ready, members, now) if ready else None
-        self.effects += self.memory.record(now)
-        self.wake(self.memory.save_at)
         vetoes = (Reason("", veto) for veto in self.host.vetoes)
         reasons = (target.reason for target in self.targets.values() if target.reason)
         return Decision(now, choice.chosen if choice else "", (*vetoes, *reasons), choice)
 
+    def in_turn(self, targets: Iterable[ScheduledTarget] | None = None) -> Iterator[ScheduledTarget]:
+        """Yield these targets or all, except those that a bug has paused, and keep `deciding_for`."""
+        for target in self.targets.values() if targets is None else targets:
+            if not target.has_bug:
+                self.deciding_for = target
+                yield target
+        self.deciding_for = None
+
+    def _decide(self, members: CountedMembers, now: float) -> Choice | None:
+        self.rules = members.rules
+        self._total_processors(now)
+        for target in self.in_turn():
+            target.is_candidate = False
+            switched = self._switch_queue(target, now)
+            if switched or now >= min(target.space.next_update(now), target.local.queue.due):
+                self._update(target, now)
+        self.memory.review(members, self.space_capacity, now)
+        self._review_spares(now)
+        self._take_back(members, now)
+        updates = (target.space.next_update(now) for target in self.in_turn())
+        self.wake(min(updates, default=members.changes_at))
+        for target in self.in_turn(self.targets[name] for name in self.large):
+            self.keep_room(now).review(target)
+            self.wake(target.reservation.next_change(now))
+        growing = [one for one in self.in_turn() if one.space.growth.goes_on(now) and self.rules.knows_demand]
+        growth = RoomToGrow(self.capacity, growing, self.space_capacity, now)
+        ready = [target for target in self.in_turn() if self._advance_claim(target, growth, now)]
+        choice = self._choose(ready, members, now) if ready else None
+        self.deciding_for = None
+        self.effects += self.memory.record(now)
+        self.wake(self.memory.save_at)
+        return choice
+
+    def _update(self, target: ScheduledTarget, now: float) -> None:
+        self.effects += target.space.update(self.settings, self.members(now), self._scale(target), now)
+
     def refresh(self, target: ScheduledTarget, now: float) -> None:
         """Update one target after news of its queue, and decide again only if its demand has changed."""
-        space = target.space
-        before = space.status
-        self.effects += space.update(self.settings, self.members(now), self._scale(target), now)
-        after = space.status
-        is_same = _need_of(before) == _need_of(after)
-        self.wake(space.next_update(now) if is_same else now)
+        if target.has_bug:
+            return
+        space, before = target.space, _need_of(target.space.status)
+        self._update(target, now)
+        self.wake(space.next_update(now) if _need_of(space.status) == before else now)
         self._plan_asking()
 
     def _plan_asking(self) -> None:
@@ -280,16 +300,16 @@ class Scheduler:
         """Return the seconds between two choices of this factory."""
         return self.rules.choice_seconds(self.settings.processors)
 
-    def _review_spares(self, members: CountedMembers, now: float) -> None:
+    def _review_spares(self, now: float) -> None:
         """Stop idle machines that are not needed, and let the missing spare machines count as demand."""
-        for target in [one for one in self.targets.values() if one.has_spares]:
+        for target in self.in_turn(one for one in self.targets.values() if one.has_spares):
             look = Spares(self.capacity, self.space_processors, self.space_free, self.space_capacity, now)
             stops, allowed = list(look.review(target)), look.allowed(target)
             self.effects += stops
             self.wake(look.due)
             if stops or allowed != target.space.spares_allowed:
                 target.space.spares_allowed = allowed
-                self.effects += target.space.update(self.settings, members, self._scale(target), now)
+                self._update(target, now)
 
     def _take_back(self, members: CountedMembers, now: float) -> None:
         """Ask machines to leave for targets that are below their share."""
@@ -298,7 +318,7 @@ class Scheduler:
             one.definition.yield_seconds or one.has_spares for one in targets
         )
         keeps_room = bool(self.large) and any(target.space.counted for target in targets)
-        for target in targets:
+        for target in self.in_turn():
             if takes_back or keeps_room:
                 announce_possible(target, self.capacity, now)
             if not takes_back:
@@ -307,13 +327,13 @@ class Scheduler:
                 now - placement.MARGIN_SECONDS, now
             ):
                 target.space.mark_changed()
-                self.effects += target.space.update(self.settings, members, self._scale(target), now)
+                self._update(target, now)
         if not takes_back:
             return
         found = standings(self.targets, self.space_capacity, self.settings.weight)
         factories = members.live + 1
         look = TakeBack(self.capacity, found, self.space_processors, factories, self.rng, now, self.rules)
-        for target in targets:
+        for target in self.in_turn():
             self.effects += look.review(target)
             self.wake(target.awaited.due)
 
@@ -407,14 +427,14 @@ class Scheduler:
         reserved = [target for target in ready if target.processors_kept]
         if reserved:
             _pass_over(ready, Rule.CHOICE_KEPT)
-        drawn = [target for target in reserved or ready if draws.takes_part(target)]
+        drawn = [target for target in self.in_turn(reserved or ready) if draws.takes_part(target)]
         if not drawn:
             self.wake(now + min(draws.seconds_to_start(target) for target in ready))
             return None
         self.wake(self.next_choice_at)
         _pass_over(drawn, Rule.SHARE_OTHER)
         self.choice, self.chosen_at = draws.by_share(drawn), now
-        chosen = self.targets[self.choice.chosen]
+        chosen = self.deciding_for = self.targets[self.choice.chosen]
         self._starts(now).claim_or_start(chosen)
         self.wake(now if chosen.claim.claimed_at is None else chosen.claim.due)
         return self.choice
@@ -431,6 +451,7 @@ class Scheduler:
         chosen = max(ready, key=lambda one: (one.processors_kept, placement.needs(one.definition)))
         _pass_over(ready, Rule.SHARE_OTHER)
         self.choice, self.chosen_at = draws.by_share([chosen]), now
+        self.deciding_for = chosen
         self._starts(now).start_turn(chosen)
         self.wake(now)
         return self.choice

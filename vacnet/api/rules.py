@@ -31,6 +31,7 @@ class Rule(enum.StrEnum):
     HOST_ISOLATED = "host.isolated"
 
     # Constraints: the target cannot start on this host.
+    TARGET_BUG = "target.bug"
     SHARE_NONE = "share.none"
     HOLD_SPACE = "hold.space"
     HOLD_HERE = "hold.here"
@@ -171,6 +172,7 @@ ADVICE: Mapping[Rule, Advice] = {
         "stop a machine that fills it; or enlarge the disk, or lower disk_free_min",
     ),
     Rule.HOST_ISOLATED: Advice(_SOON),
+    Rule.TARGET_BUG: Advice(NO_START, "please report it, with the traceback from `journalctl -u vacnet`"),
     Rule.SHARE_NONE: Advice(NO_START),
     Rule.HOLD_SPACE: Advice(NO_START, "run `vacnet target release {target} --space`"),
     Rule.HOLD_HERE: Advice(NO_START, "run `vacnet target release {target}`"),

@@ -7,7 +7,8 @@
 - Before a timer event, all datagrams in the kernel's buffer are read. So after a stall the agent knows what
   other factories have sent meanwhile, and does not take them for silent because the clock jumped.
 - A datagram that crashes the agent is counted, reported and dropped, so that nobody outside can stop a
-  factory. Any other error ends the daemon; after its restart it adopts all machines.
+  factory. A bug in a decision pauses its target (`agent/bugs.py`).
+- Any other error ends the daemon; after its restart it adopts all machines.
 """
 
 from __future__ import annotations
@@ -188,12 +189,15 @@ class ObservedAgent:
 
 
 def explained_effects(agent: Agent) -> list[Effect]:
-    return [
-        events.Decided(explain_decision(agent.scheduler, effect.decision))
-        if isinstance(effect, events.Decided)
-        else effect
-        for effect in agent.effects()
-    ]
+    return [_explained(agent, one) if isinstance(one, events.Decided) else one for one in agent.effects()]
+
+
+def _explained(agent: Agent, decided: events.Decided) -> events.Decided:
+    try:
+        return events.Decided(explain_decision(agent.scheduler, decided.decision))
+    except Exception as error:  # noqa: BLE001 (the decision holds without its words)
+        agent.report_bug("decision.unexplained", error, "")
+        return decided
 
 
 async def restore(

@@ -122,9 +122,9 @@ def log_event(name: str, fields: Mapping[str, object], *, warning: bool = False)
     write(name, **{_RENAMED_FIELDS.get(key, key): value for key, value in fields.items()})
 
 
-def log_failure(name: str, error: BaseException) -> None:
+def log_failure(name: str, error: BaseException, **fields: str) -> None:
     """Log an unexpected error with its traceback."""
-    structlog.get_logger().error(name, error=repr(error), exc_info=error)
+    structlog.get_logger().error(name, **fields, error=repr(error), exc_info=error)
 
 
 def _as_text(out: LogStream) -> list[Processor]:

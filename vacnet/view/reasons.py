@@ -276,6 +276,9 @@ def _chosen(check: StartCheck) -> str:
 
 EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     **{rule: test for rule, test in CONSTRAINTS.items() if isinstance(test, Blocked)},
+    Rule.TARGET_BUG: lambda check: (
+        f"a decision met a bug in vacnet; next attempt in {_until(check, check.target.resume_at)}"
+    ),
     Rule.SHARE_NONE: lambda check: why_no_share(check.target),
     Rule.HOLD_SPACE: lambda check: describe_hold(check.local.hold, check.now),
     Rule.HOLD_HERE: lambda check: check.host.facts.holds[check.target.name],

@@ -23,6 +23,7 @@ INTENDED = frozenset(
 """The admin has said that no more machines should start."""
 REPORTED = frozenset(
     {
+        Rule.TARGET_BUG,
         Rule.HOST_VETO,
         Rule.HEALTH_FAILED,
         Rule.ENGINE_AWAY,

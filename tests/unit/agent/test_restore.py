@@ -10,7 +10,7 @@ import pytest
 from msgspec import structs
 from msgspec.structs import replace
 
-from vacnet.agent.agent import Agent, restore
+from vacnet.agent.agent import Agent
 from vacnet.agent.events import (
     AgentSettings,
     KeysChanged,
@@ -22,6 +22,7 @@ from vacnet.agent.events import (
 )
 from vacnet.agent.local_target import new_local_target
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.restore import restore
 from vacnet.config.model import Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.gossip.rows import BackoffWindow

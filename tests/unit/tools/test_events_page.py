@@ -24,6 +24,7 @@ LOGGERS = frozenset(
         "_warn",
         "log_event",
         "log_failure",
+        "report_bug",
         "_notify_of",
         "_tell",
         "info",

@@ -25,6 +25,8 @@ class FaultKind(msgspec.Struct, frozen=True):
 
 
 FAULTS: Mapping[str, FaultKind] = {
+    "decision.failed": FaultKind("a bug in vacnet has paused new {target} machines on this host: {error}"),
+    "decision.unexplained": FaultKind("a decision cannot be explained, because of a bug in vacnet: {error}"),
     "engine.round-failed": FaultKind("{engine} machines: vacnet could not {doing}: {error}"),
     "keeper.round-failed": FaultKind("this host's machines could not be checked: {error}"),
     "loop.stalled": FaultKind(
@@ -39,6 +41,9 @@ FAULTS: Mapping[str, FaultKind] = {
         "virtual machines may get no user_data, because of a bug in vacnet: {error}"
     ),
     "metadata.site-unreadable": FaultKind("{file}: {why}"),
+    "record.not-replayed": FaultKind(
+        "part of {target}'s past was skipped at the start, because of a bug in vacnet: {error}"
+    ),
 }
 """The fault for each log event. Other warnings in the log have their own conditions, or need no action."""
 
