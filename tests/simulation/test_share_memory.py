@@ -74,12 +74,14 @@ def test_a_restart_of_all_factories_forgets_nothing(says_goodbye):
     assert after == pytest.approx(before, rel=0.05)
 
 
-def test_a_new_target_is_due_its_plain_share():
+@pytest.mark.parametrize("hosts", [1, 3])
+def test_a_new_target_is_due_its_plain_share(hosts):
     run = one_is_late().until(300)
+    del run.nodes[hosts:]  # the others run on without it
     for node in run.nodes:
         new = replace(node.settings.targets[0], name="new", min_processors=99, max_processors=99)
         node.tell(SettingsChanged(replace(node.settings, targets=(*node.settings.targets, new))))
-    run.until(306)  # two seconds until its rows are sent, and two more until a decision adds them up
+    run.until(304)
     assert all(one.is_even and one.promised < 0.01 for one in past(run, "new"))
 
 

@@ -91,12 +91,13 @@ class ShareMemory(msgspec.Struct):
         least, most = REVIEW_SECONDS
         return min(most, max(least, REVIEW_HALF_LIVES * self.half_life_seconds))
 
-    def _uses_in_space(self, target: ScheduledTarget) -> Iterator[tuple[PastUse, float]]:
-        """Yield what each factory says, with the processors x weight that the target has had there since."""
-        yield self._uses[target.name], self._has[target.name]
-        for report in target.space.others():
-            if (row := report.row).use:
-                yield row.use, (row.processors_running + row.processors_starting) * report.weight
+    def _uses_in_space(self, target: ScheduledTarget) -> dict[str, tuple[PastUse, float]]:
+        """Return what each factory says, with the processors x weight that the target has had there since."""
+        uses = {target.space.factory: (self._uses[target.name], self._has[target.name])}
+        for one in target.space.others():
+            if (row := one.row).use:
+                uses[one.factory] = row.use, (row.processors_running + row.processors_starting) * one.weight
+        return uses
 
     def _count_machines(self, now: float) -> None:
         targets, parts, weight = self.capacity.targets, self._terms.parts, self.capacity.host.settings.weight

@@ -10,7 +10,8 @@ between them. So what they had is first scaled, until those that have used the s
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -74,23 +75,32 @@ def terms_of(targets: Collection[Target]) -> Terms:
 
 
 def add_up(
-    uses: Mapping[str, Iterable[tuple[PastUse, float]]], parts: Mapping[str, float], now: float
+    uses: Mapping[str, Mapping[str, tuple[PastUse, float]]], parts: Mapping[str, float], now: float
 ) -> dict[str, Balance]:
     """Return the balances of a space.
 
+    Hosts that lack a target cannot say how new it is, so the corrections of the others stand for them too.
+
     Args:
-        uses: By target, what each factory says, and the processors x weight that the target has there.
+        uses: By target and factory, what it says, and the processors x weight that the target has there.
         parts: The fraction of the space that each of these targets is promised now.
         now: The time.
     """
     had, corrections = dict.fromkeys(parts, 0.0), dict.fromkeys(parts, 0.0)
+    on_host: defaultdict[str, float] = defaultdict(float)
     for name in parts:
-        for use, has in uses[name]:
+        for factory, (use, has) in uses[name].items():
             kept = 0.5 ** (max(0.0, now - use.at) / use.half_life_seconds)
-            had[name] += has + kept * (use.had - has)
+            had_there = has + kept * (use.had - has)
+            had[name] += had_there
+            on_host[factory] += had_there
             corrections[name] += kept * use.correction
-    total = sum(had.values())
-    return {name: Balance(had[name], max(0.0, parts[name] * total + corrections[name])) for name in parts}
+    total, balances = sum(had.values()), {}
+    for name, part in parts.items():
+        covered = sum(on_host[factory] for factory in uses[name])
+        promised = total * (part + corrections[name] / covered) if covered else 0.0
+        balances[name] = Balance(had[name], max(0.0, promised))
+    return balances
 
 
 class _Party(NamedTuple):
