@@ -44,7 +44,7 @@ def test_each_blocked_constraint_reads_its_own_rule():
 
 def test_constraints_are_tried_in_the_order_of_the_rules():
     rules = list(Rule)
-    assert list(CONSTRAINTS) == rules[rules.index(Rule.SHARE_NONE) : rules.index(Rule.WINDOW_BACK_OFF)]
+    assert list(CONSTRAINTS) == rules[rules.index(Rule.TARGET_BUG) : rules.index(Rule.WINDOW_BACK_OFF)]
 
 
 def test_every_condition_has_a_status_and_a_meaning():

@@ -138,7 +138,7 @@ class Hosts:
     def _start(self, host):
         self.tried += 1
         machine = OwnMachine(str(self.tried), self.target, 1, OPEN, self.now, started_at=self.now)
-        host.local.add(machine, self.now)
+        host.local.add(machine)
         host.stale = True
         code, proves_after, ends_after = self.course(host.number, self.now, self._rng)
         if proves_after < ends_after:
@@ -166,6 +166,6 @@ class Hosts:
         peers = [one.peer(self.now) for one in self._all]
         others = [peer for one, peer in zip(self._all, peers, strict=True) if one is not host]
         before = host.local.self_check.suspicion.count
-        host.local.self_check.review(self.target, lambda: others, self.now)
+        host.local.self_check.review(self.target, len(host.local.unfinished()), lambda: others, self.now)
         self.alarms[host.number] += not before and host.local.self_check.suspicion.count > 0
         self.blamed += self.now >= self.steady_from and fails_on_most_hosts(self.target, peers, self.now)

@@ -19,7 +19,6 @@ from random import Random
 from typing import ClassVar, assert_never
 
 from vacnet.agent import events
-from vacnet.agent.bugs import ReportBug, raise_bug
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.events import AgentSettings, Effect, Notify, Restored
 from vacnet.agent.inbox import URGENT_DELAY_SECONDS, GossipInbox
@@ -50,11 +49,15 @@ class Agent:
         keys: events.KeysChanged,
         rng: Random,
         now: float,
-        report_bug: ReportBug = raise_bug,
+        *,
+        outlives_bugs: bool = False,
     ) -> None:
-        """Start from what the record has kept; `now` is in monotonic seconds."""
+        """Start from what the record has kept; `now` is in monotonic seconds.
+
+        Only the daemon's agent `outlives_bugs`. Others raise them, so that no test passes over one.
+        """
         self.host = Host(settings, listening_since=now)
-        self.report_bug = report_bug
+        self._outlives_bugs = outlives_bugs
         self._instance = restored.instance
         row = self.host.row(restored.instance, settings.processors)
         self.gossip = self.gossip_type(
@@ -68,7 +71,7 @@ class Agent:
         self._last_rules: tuple[tuple[str, str], ...] = ()
         self.decision = Decision(now, "", ())
         self.scheduler.set_settings(settings, now)
-        restore(self.scheduler, restored, now, report_bug)
+        restore(self.scheduler, restored, now, self._report_bug)
         for end in restored.ends:
             self.activity.add_end(end.target, settings.factory, end.code, end.at)
         self._follow_up(now)
@@ -88,7 +91,7 @@ class Agent:
             self._machine_changed(event, now)
         elif isinstance(event, events.MachineAdopted):
             if self._find(event.machine.uuid) is None:
-                replay(self.scheduler, [event.machine], now, self.report_bug)
+                replay(self.scheduler, [event.machine], now, self._report_bug)
                 self.scheduler.target_changed(event.machine.target, now)
         else:
             self._control(event, now)
@@ -283,10 +286,15 @@ class Agent:
                 for target in paused:
                     self._pause(target.name, error, now)
 
+    def _report_bug(self, event: str, error: Exception, target: str) -> None:
+        if not self._outlives_bugs:
+            raise error
+        self._effects.append(events.ReportBug(event, error, target))
+
     def _pause(self, name: str, error: Exception, now: float) -> None:
         """Report a bug and pause its target, unless that is paused already."""
         if not (target := self.scheduler.targets[name]).has_bug:
-            self.report_bug("decision.failed", error, name)
+            self._report_bug("decision.failed", error, name)
             target.pause_after_bug(now)
             self.scheduler.wake(now)
 

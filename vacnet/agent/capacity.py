@@ -10,7 +10,6 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from vacnet.agent import bugs
 from vacnet.agent.claims import AwaitedRoom, OwnClaim, OwnReservation, OwnTurn
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.readiness import Host
@@ -19,12 +18,14 @@ from vacnet.api.rules import Reason, Rule
 from vacnet.config.model import Target
 from vacnet.decide import placement
 from vacnet.decide.demand import Demand
+from vacnet.decide.host_order import Fitness, processors_possible
 from vacnet.decide.placement import Allocation, Placement, Resources, Superslot
 from vacnet.decide.share_factors import BEHIND_FACTOR
 from vacnet.decide.shares import Contender
 from vacnet.decide.target_status import TargetStatus
 from vacnet.decide.tickets import NO_CAP
 
+BUG_PAUSE_SECONDS = 60.0
 BORROW_LIVES = 1.5
 """Kept room is lent to a machine if it is not needed for so many of its usual lives (backfill)."""
 
@@ -65,13 +66,14 @@ class ScheduledTarget(msgspec.Struct):
 
     def pause_after_bug(self, now: float) -> None:
         """Leave it out of decisions for a while, and give up its claims, its room and its turn to ask."""
-        self.resume_at, self.is_candidate = now + bugs.PAUSE_SECONDS, False
+        self.resume_at, self.is_candidate = now + BUG_PAUSE_SECONDS, False
         self.reason = Reason(self.name, Rule.TARGET_BUG)
         self.claim.withdraw()
         self.reservation.withdraw()
         self.awaited.reset()
         self.turn.reset()
-        self.local.queue.enable(now, is_enabled=False, is_held=False, asks_last=True)
+        self.local.queue.enable(now, is_enabled=False, is_held=False)
+        self.local.fitness = Fitness.UNFIT
 
     def resume(self, now: float) -> None:
         """Begin again from the rows, because what was learned from them may have caused the bug."""
@@ -162,6 +164,11 @@ class Capacity(msgspec.Struct):
         return Resources(
             settings.processors, settings.memory_bytes, settings.disk_bytes, settings.gpus, until
         )
+
+    def processors_possible(self, target: ScheduledTarget) -> int:
+        """Return how many processors this host could give to a target if it had no other machines."""
+        is_unfit = target.local.fitness is Fitness.UNFIT
+        return 0 if is_unfit else processors_possible(target.definition, self.whole())
 
     def _claimed(self, except_target: str, now: float) -> Iterator[Allocation]:
         """Yield what other targets claim. Of two that await room, the one that asked first gets it first."""

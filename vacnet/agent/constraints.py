@@ -68,6 +68,11 @@ class StartCheck(msgspec.Struct, frozen=True, dict=True):
         )
 
     @property
+    def paused_until(self) -> float:
+        """Return until when failures pause the target on this host."""
+        return max(self.local.back_off.until, self.local.self_check.paused_until(self.definition))
+
+    @property
     def kept_for(self) -> list[str]:
         """Return the other targets for which this host keeps room."""
         others = (target for target in self.capacity.targets.values() if target is not self.target)
@@ -96,15 +101,13 @@ class Blocked(msgspec.Struct, frozen=True):
 
 def _is_suspect(check: StartCheck) -> bool:
     suspicion = check.local.self_check.suspicion
-    return suspicion.count > 0 and (check.now < suspicion.until or check.local.on_trial())
+    return suspicion.count > 0 and (check.now < suspicion.until or check.local.on_trial(check.now))
 
 
 def _is_paused_here(check: StartCheck) -> bool:
-    local = check.local
-    return check.now < local.back_off.until or (
-        (local.failed_last() or local.back_off.no_work)
-        and local.on_trial(local.back_off.until + TRIAL_SECONDS)
-    )
+    local, until = check.local, check.paused_until
+    is_wary = local.failed_last() or local.back_off.no_work or local.self_check.is_singled_out
+    return check.now < until or (is_wary and local.on_trial(check.now, until + TRIAL_SECONDS))
 
 
 def _is_at_host_cap(check: StartCheck) -> bool:

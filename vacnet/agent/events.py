@@ -124,6 +124,14 @@ class Decided(msgspec.Struct, frozen=True):
     decision: Decision
 
 
+class ReportBug(msgspec.Struct, frozen=True):
+    """An exception that the agent has outlived, with the name of its event."""
+
+    name: str
+    error: Exception
+    target: str
+
+
 class GatherAnswer(msgspec.Struct, frozen=True):
     """A query that only the daemon can answer. It may do so with `QuestionAnswered`."""
 
@@ -144,6 +152,7 @@ Effect = (
     | PersistMembers
     | Notify
     | Decided
+    | ReportBug
     | GatherAnswer
 )
 

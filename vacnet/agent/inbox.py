@@ -66,6 +66,7 @@ class GossipInbox(msgspec.Struct):
         match event:
             case core.RowsChanged():
                 self._keep_rows(event, now)
+                self._note_targets_elsewhere(event, now)
             case core.FactoryChanged():
                 member = self.scheduler.table.factories.get(event.factory)
                 return member is not None and self.scheduler.factory_changed(member)
@@ -97,6 +98,15 @@ class GossipInbox(msgspec.Struct):
         self._unread.append((event, now))
         if not all(self._is_still_empty(name, change, now) for name, change in event.rows.items()):
             self.scheduler.wake(now + (URGENT_DELAY_SECONDS if event.urgent else self._routine_delay()))
+
+    def _note_targets_elsewhere(self, event: core.RowsChanged, now: float) -> None:
+        """Look again for targets that this host lacks, if one has come or gone."""
+        for name, change in event.rows.items():
+            if (target := self.scheduler.targets.get(name)) and target.has_share:
+                continue
+            if bool(change.before and change.before.share) != bool(change.after.share):
+                self.scheduler.only_elsewhere = None
+                self.scheduler.wake(now + self._routine_delay())
 
     def _is_still_empty(self, name: str, change: RowChange, now: float) -> bool:
         """Return whether a row only says once more that no job waits; it is read when that expires."""

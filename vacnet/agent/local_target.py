@@ -31,6 +31,7 @@ from vacnet.agent.self_check import SelfCheck
 from vacnet.config.model import Proof, Target
 from vacnet.decide import host_failures
 from vacnet.decide.host_failures import LocalBackOff
+from vacnet.decide.host_order import Fitness
 from vacnet.gossip.rows import NO_HOLD, Asking, BackoffWindow, Hold, TargetRow, initial_window, merge_windows
 from vacnet.outcomes import Kind, Outcome
 
@@ -78,6 +79,8 @@ class LocalTarget(msgspec.Struct):
     """Until when this host starts no machine, because one has found the queue empty after its work."""
     processors_possible: int = 0
     """How many processors this host could give to the target; only known if it takes any back."""
+    fitness: Fitness = Fitness.FIT
+    starts: int = 0
     queue: QueueWatch = msgspec.field(default_factory=QueueWatch)
     jobs: OwnJobs = msgspec.field(default_factory=OwnJobs)
     self_check: SelfCheck = msgspec.field(default_factory=SelfCheck)
@@ -174,13 +177,13 @@ class LocalTarget(msgspec.Struct):
         """Return the machines that take room."""
         return [machine for machine in self.machines.values() if machine.unfinished]
 
-    def add(self, machine: OwnMachine, now: float) -> None:
+    def add(self, machine: OwnMachine) -> None:
         """Add a machine that is about to be created, or one from before a restart."""
         self.machines[machine.uuid] = machine
         self.jobs.served += machine.jobs
         self._invalidate_counts()
         if machine.started_at is not None:
-            self.self_check.start(now)
+            self.starts += 1
 
     def drop(self, uuid: str, reason: str, retry_seconds: float, now: float) -> None:
         """Remove a machine that could not be created, and start no other until the retry."""
@@ -189,6 +192,7 @@ class LocalTarget(msgspec.Struct):
         self._invalidate_counts()
         self.not_made, self.not_made_until = reason, now + retry_seconds
         self.not_made_seconds = retry_seconds
+        self.self_check.doubt(self.not_made_until)
 
     def release(self, uuid: str) -> None:
         """Free the room of a machine whose end could not be recorded."""
@@ -200,7 +204,7 @@ class LocalTarget(msgspec.Struct):
         """Record that a machine has started to run."""
         machine.started_at, self.not_made_seconds = now, 0.0
         self._invalidate_counts()
-        self.self_check.start(now)
+        self.starts += 1
 
     def mark_booted(self, machine: OwnMachine) -> None:
         """Record that a silent machine has asked for its user_data."""
@@ -237,9 +241,7 @@ class LocalTarget(msgspec.Struct):
         self.proof_started_at = max(started, self.proof_started_at or started)
         self.verdict_at = max(now, self.verdict_at or now)
         self.back_off = LocalBackOff()
-        if not by_age:
-            self.jobs.doubted_until = -math.inf
-        self.self_check.record_success(machine.created_at, now)
+        self.self_check.note_proof(machine, now)
 
     def end(self, machine: OwnMachine, outcome: Outcome, lived_seconds: float, now: float) -> EndKind:
         """Record how a machine ended, and return what that means for the window."""
@@ -256,12 +258,10 @@ class LocalTarget(msgspec.Struct):
             self._end_without_work(machine, outcome, lived_seconds, now)
         elif kind in (EndKind.LOCAL_ERROR, EndKind.SILENT):
             self._end_badly(machine, outcome, now)
-        if outcome.kind is Kind.ERROR and machine.is_counted:
-            self.jobs.doubt(now)
+        if outcome.kind is Kind.ERROR:
+            self.self_check.note_error(machine, outcome, now)
         if machine.proved_at is not None:
             self._end_after_work(machine, outcome, lived_seconds, now)
-        if machine.is_inconclusive(lived_seconds):
-            self.self_check.forget_start()
         if not (machine.used_ticket and machine.under(self.window.identity)):
             del self.machines[machine.uuid]
         self._invalidate_counts()
@@ -273,7 +273,8 @@ class LocalTarget(msgspec.Struct):
         has_successor = machine.end_kind is not EndKind.EMPTIED and machine.leave_by is None
         if has_successor and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
             self.open_vacancies(now).append(now + VACANCY_LIVES * lived_seconds)
-        self.self_check.failures_after_work.note_end(outcome.kind, lived_seconds, now)
+        if outcome.kind is not Kind.ERROR and not outcome.stopped:  # a pilot says 300 after its last job
+            self.self_check.note_success(machine)
         self.times.note_life_with_work(lived_seconds)
 
     def open_vacancies(self, now: float) -> list[float]:
@@ -316,7 +317,7 @@ class LocalTarget(msgspec.Struct):
 
     def _unprove(self, machine: OwnMachine) -> None:
         if machine.proved_at is not None:
-            self.self_check.revoke_success()
+            self.self_check.verdicts.add(machine.proved_at, found=-1)
         machine.proved_at, machine.proved_by_age = None, False
 
     def _end_emptied(self, machine: OwnMachine, now: float) -> None:
@@ -349,7 +350,7 @@ class LocalTarget(msgspec.Struct):
     def count_nowork(self, machine: OwnMachine) -> None:
         """Count a machine that ended without work towards the next window, and against this host."""
         ended_at = machine.ended_at or machine.created_at
-        self.self_check.record_no_work(machine.created_at, ended_at)
+        self.self_check.note_no_work(machine.created_at, ended_at)
         self.nowork_ends = [*self.nowork_ends, ended_at][-NOWORKS_KEPT:]
 
     def pause_here(self, now: float) -> None:
@@ -364,13 +365,12 @@ class LocalTarget(msgspec.Struct):
 
     def _end_badly(self, machine: OwnMachine, outcome: Outcome, now: float) -> None:
         if machine.started_at is None:  # its engine refused it
-            self.self_check.start(now)
+            self.starts += 1
         short = outcome.transient or machine.end_kind is EndKind.SILENT
         self.back_off = host_failures.after_failure(self.target, self.back_off, short=short, now=now)
         self.back_off_code = outcome.message.code
         if machine.end_kind is EndKind.LOCAL_ERROR:
             self.error_code, self.error_at = outcome.message.code, now
-            self.self_check.fail(machine.created_at, now)
             if machine.proved_at is None and now < machine.created_at + GOOD_VERDICT_SECONDS:
                 self.jobs.take_back(machine)
 
@@ -378,6 +378,7 @@ class LocalTarget(msgspec.Struct):
 
     def pass_time(self, now: float) -> bool:
         """Record proofs by age and good verdicts that are due; return whether there were any."""
+        self.self_check.note_survivor(self.machines.values(), now)
         if not self.counts(now).is_due:
             return False
         due = [machine for machine in self.unfinished() if self._is_due(machine, now)]
@@ -409,20 +410,28 @@ class LocalTarget(msgspec.Struct):
         """Return whether the newest verdict on this host is a local error."""
         return self.error_at is not None and self.error_at > (self.verdict_at or -math.inf)
 
-    def on_trial(self, until: float = math.inf) -> bool:
-        """Return whether a machine created between the last local error and `until` has yet to find work."""
-        since = -math.inf if self.error_at is None else self.error_at
-        return any(one.proved_at is None and since <= one.created_at < until for one in self.unfinished())
+    def on_trial(self, now: float, until: float = math.inf) -> bool:
+        """Return whether a machine created between the last failure and `until` has yet to do better."""
+        return now < self._trial_ends_at(until)
+
+    def _trial_ends_at(self, until: float = math.inf) -> float:
+        failed = self.self_check.failed_jobs
+        since = max(failed.last_at, -math.inf if self.error_at is None else self.error_at)
+        trials = [one for one in self.unfinished() if since <= one.created_at < until]
+        if not failed.count:
+            return math.inf if any(one.proved_at is None for one in trials) else -math.inf
+        seconds = min(host_failures.TRIAL_SECONDS, failed.outlived_seconds)
+        return min(
+            (one.busy_since + seconds if one.has_work else math.inf for one in trials), default=-math.inf
+        )
 
     def next_change(self, now: float) -> float:
         """Return when the row or the window's state changes next if nothing else happens."""
-        due = [
-            self.not_made_until,
-            self.back_off.until,
-            self.self_check.suspicion.until,
-            self.window.ends_at(),
-        ]
-        due += [self.counts(now).changes_at, self.emptied_until, self.jobs.doubted_until]
+        check = self.self_check
+        due = [self.not_made_until, self.back_off.until, self.emptied_until, self.window.ends_at()]
+        due += [self.counts(now).changes_at, check.suspicion.until, check.doubted_until]
+        if check.failed_jobs.count:
+            due += [check.paused_until(self.target), self._trial_ends_at()]
         return min((at for at in due if at > now), default=math.inf)
 
     # --- the row ----------------------------------------------------------------------------------------
@@ -466,24 +475,24 @@ class LocalTarget(msgspec.Struct):
             error_code=self.error_code,
             error_at=self.error_at,
             verdict_at=self.verdict_at,
-            starts=self.self_check.starts,
-            tried=self.self_check.tried,
-            failed=self.self_check.failed,
-            found=self.self_check.found,
+            starts=self.starts,
+            tried=self.self_check.verdicts.tried,
+            failed=self.self_check.verdicts.failed,
+            found=self.self_check.verdicts.found,
             asking=self.queue.asking if self.target.work_command else Asking.NO_COMMAND,
             processors_possible=self.processors_possible,
             waiting=self.queue.waiting,
             waiting_at=self.queue.answered_at,
             asking_seconds=self.queue.asking_seconds,
-            asks_last=self.queue.asks_last,
+            asks_last=self.fitness is Fitness.UNFIT,
             jobs_served=jobs.served,
             jobs_unproven=counted.jobs_unproven + sum(machine.jobs for machine in jobs.unjudged),
             jobs_set_aside=jobs.set_aside.jobs,
             unneeded=jobs.unneeded,
-            doubted=now < jobs.doubted_until,
+            doubted=self.fitness is not Fitness.FIT,
         )
 
 
 def new_local_target(target: Target, now: float) -> LocalTarget:
     """Return the state of a target that this factory has never tried."""
-    return LocalTarget(target, initial_window(now), target.digest(), self_check=SelfCheck(now))
+    return LocalTarget(target, initial_window(now), target.digest())

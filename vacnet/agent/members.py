@@ -73,6 +73,13 @@ class CountedMembers(msgspec.Struct, frozen=True):
             if row is not None and not row.gone
         ]
 
+    def targets_except(self, names: set[str]) -> frozenset[str]:
+        """Return the other targets that have a share on a live factory."""
+        found: set[str] = set()
+        for rows in (one.member.targets for one in self.by_name.values() if one.live):
+            found.update([name for name in rows.data.keys() - names - found if rows[name].share])
+        return frozenset(found)
+
     def free_work(self, size: int, choice_seconds: Callable[[int], float]) -> float:
         """Return how much live factories can soon fill with machines of `size`, in processors x weight.
 

@@ -93,6 +93,15 @@ class OwnMachine(msgspec.Struct):
         return self.started_at is not None and self.ended_at is None
 
     @property
+    def has_work(self) -> bool:
+        return self.proved_at is not None and self.ended_at is None and not self.over
+
+    @property
+    def busy_since(self) -> float:
+        """Return when it was created, or if it waited as a spare machine, when it took a job."""
+        return self.proved_at if self.waits and self.proved_at is not None else self.created_at
+
+    @property
     def ages(self) -> bool:
         """Return whether its age can prove that it found work."""
         return not (self.over or self.silent)
@@ -110,11 +119,6 @@ class OwnMachine(msgspec.Struct):
     def used_ticket(self) -> bool:
         """Return whether it has used up its ticket, by finding work or none."""
         return self.proved_at is not None or self.end_kind is EndKind.NOWORK
-
-    def is_inconclusive(self, lived_seconds: float) -> bool:
-        """Return whether it ended too early to say anything about this host, for example stopped at once."""
-        has_no_verdict = self.end_kind in {EndKind.NEUTRAL, EndKind.SILENT} and self.proved_at is None
-        return has_no_verdict and self.started_at is not None and lived_seconds < GOOD_VERDICT_SECONDS
 
 
 def end_kind_of(machine: OwnMachine, outcome: Outcome, lived_seconds: float, target: Target) -> EndKind:

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from vacnet.agent import events
-from vacnet.agent.bugs import ReportBug, raise_bug
 from vacnet.agent.events import Restored
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.saved_target import SavedTarget
@@ -16,11 +15,12 @@ from vacnet.config.model import Target
 from vacnet.decide.host_failures import NOT_SUSPECTED
 from vacnet.gossip.rows import NO_HOLD
 
+_Report = Callable[[str, Exception, str], None]
 _Step = tuple[float, Callable[[float], object]]
 """When something happened to a machine, and the function that records it."""
 
 
-def restore(scheduler: Scheduler, restored: Restored, now: float, report_bug: ReportBug = raise_bug) -> None:
+def restore(scheduler: Scheduler, restored: Restored, now: float, report_bug: _Report) -> None:
     """Restore the state of a factory, as if it had never stopped."""
     scheduler.memory.ledger = restored.use
     last = {end.target: end for end in restored.ends}
@@ -38,7 +38,7 @@ def restore(scheduler: Scheduler, restored: Restored, now: float, report_bug: Re
 
 
 def replay(
-    scheduler: Scheduler, machines: Sequence[events.RestoredMachine], now: float, report_bug: ReportBug
+    scheduler: Scheduler, machines: Sequence[events.RestoredMachine], now: float, report_bug: _Report
 ) -> None:
     """Record events in the order in which they happened, because a proof clears only earlier errors."""
     steps = [(*step, saved) for saved in machines for step in _history(scheduler, saved, now)]
@@ -51,7 +51,7 @@ def replay(
 
 
 @contextmanager
-def _skipped_on_error(target: str, report_bug: ReportBug) -> Iterator[None]:
+def _skipped_on_error(target: str, report_bug: _Report) -> Iterator[None]:
     try:
         yield
     except Exception as error:  # noqa: BLE001 (the same record would stop every start)
@@ -82,7 +82,7 @@ def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) ->
     began = saved.created_at if saved.started_at is None else saved.started_at
     until = max(saved.created_at, now if saved.ended_at is None else saved.ended_at)
     of_age = math.inf if saved.started_at is None else began + local.age_needed()
-    yield saved.created_at, lambda at: local.add(machine, at)
+    yield saved.created_at, lambda _at: local.add(machine)
     if saved.proved_at is not None:
         yield min(max(saved.created_at, saved.proved_at), until), lambda at: local.prove(machine, at)
     if saved.created_at <= of_age <= until:

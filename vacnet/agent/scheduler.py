@@ -29,6 +29,7 @@ from vacnet.agent.claims import ClaimStep, OwnClaim, OwnReservation
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.draws import Draws
 from vacnet.agent.events import AgentSettings, Effect
+from vacnet.agent.fitness import announce_need, fitness_of
 from vacnet.agent.growth import RoomToGrow
 from vacnet.agent.local_target import LocalTarget, new_local_target
 from vacnet.agent.members import CountedMembers, members_of, rule_version_of
@@ -44,7 +45,7 @@ from vacnet.agent.take_back import TakeBack
 from vacnet.agent.turns import Turns
 from vacnet.api.rules import LACKS_ROOM, Decision, Reason, Rule
 from vacnet.config.model import Target
-from vacnet.decide import host_order, placement, tickets
+from vacnet.decide import placement, tickets
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState
 from vacnet.decide.rule_version import FIRST_RULES, Rules
 from vacnet.decide.shares import KNOWN_SECONDS, Choice
@@ -86,6 +87,8 @@ class Scheduler:
     """When the next decision is due."""
     ask_at: float = math.inf
     """When it may next be this factory's turn to ask a queue."""
+    only_elsewhere: frozenset[str] | None = None
+    """Targets that have a share only on other hosts; None if they have to be looked for again."""
     deciding_for: ScheduledTarget | None = None
     """The target that the decision is at, so that a bug can be put down to it."""
     _members: CountedMembers | None = None
@@ -127,8 +130,7 @@ class Scheduler:
         self.large = tuple(one.name for one in settings.targets if placement.is_large(one, settings.targets))
         for name in self.targets.keys() - {*self.large}:
             self.targets[name].reservation.withdraw()
-        for name, tenths in host_order.unneeded_by_others(settings.targets, self.capacity.whole()).items():
-            self.targets[name].local.jobs.unneeded = tenths
+        self.only_elsewhere = None
 
     def _add(self, definition: Target, now: float) -> ScheduledTarget:
         name, factory = definition.name, self.settings.factory
@@ -181,7 +183,7 @@ class Scheduler:
 
     def members_changed(self) -> None:
         """Drop the cached list of factories, and update every target."""
-        self._members = None
+        self._members = self.only_elsewhere = None
         for target in self.targets.values():
             target.space.mark_changed()
 
@@ -232,6 +234,7 @@ class Scheduler:
             switched = self._switch_queue(target, now)
             if switched or now >= min(target.space.next_update(now), target.local.queue.due):
                 self._update(target, now)
+        self._review_fitness(members, now)
         self.memory.review(members, self.space_capacity, now)
         self._review_spares(now)
         self._take_back(members, now)
@@ -248,6 +251,20 @@ class Scheduler:
         self.effects += self.memory.record(now)
         self.wake(self.memory.save_at)
         return choice
+
+    def _review_fitness(self, members: CountedMembers, now: float) -> None:
+        has_changed = self.only_elsewhere is None
+        if self.only_elsewhere is None:
+            self.only_elsewhere = members.targets_except(
+                {one.name for one in self.targets.values() if one.has_share}
+            )
+        for target in self.in_turn():
+            fitness = fitness_of(StartCheck(target, self.capacity, now))
+            if fitness is not target.local.fitness:
+                target.local.fitness, has_changed = fitness, True
+                self._update(target, now)
+        if has_changed:
+            announce_need(self.capacity, self.only_elsewhere)
 
     def _update(self, target: ScheduledTarget, now: float) -> None:
         self.effects += target.space.update(self.settings, self.members(now), self._scale(target), now)
@@ -274,7 +291,6 @@ class Scheduler:
             now,
             is_enabled=asks and not self.host.is_settling,
             is_held=local.hold.held or target.name in facts.holds,
-            asks_last=self.rules.knows_demand and bool(facts.draining),
         )
         return target.space.follow_demand(is_enabled=asks and self.rules.knows_demand) or switched
 
@@ -320,7 +336,7 @@ class Scheduler:
         keeps_room = bool(self.large) and any(target.space.counted for target in targets)
         for target in self.in_turn():
             if takes_back or keeps_room:
-                announce_possible(target, self.capacity, now)
+                announce_possible(target, self.capacity)
             if not takes_back:
                 target.awaited.reset()
             elif self.rules.knows_demand and target.local.count_as_staying(

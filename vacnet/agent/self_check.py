@@ -1,150 +1,165 @@
-"""How machines of one target do on this host, and whether the host suspects itself.
+"""What a target's machines have shown about this host: whether it is in doubt, or even suspect.
 
-Each factory sends its sums to the others, so that all can compare themselves. `decide.host_failures` has the
-tests, and the reason why a faulty host has to find out by itself.
+`decide.host_failures` has the comparisons with other hosts, and `fitness` what follows for decisions.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
+from vacnet.agent.own_machine import OwnMachine
 from vacnet.config.model import Target
 from vacnet.decide import host_failures
-from vacnet.decide.host_failures import Suspicion
+from vacnet.decide.host_failures import NOT_SUSPECTED, FailedJobs, Suspicion
 from vacnet.decide.target_status import TargetReport
-from vacnet.outcomes import Kind
+from vacnet.outcomes import Blame, Outcome
 
 DECAY_SECONDS = 3600.0
+DOUBT_SECONDS = 600.0
 
 
-class FailureRun(msgspec.Struct):
-    """The last machines that failed after they had found work, with none between that ended well."""
+class Verdicts(msgspec.Struct):
+    """How machines have done here, for other hosts to compare with. The counts decay over an hour."""
 
-    count: int = 0
-    longest_seconds: float = 0.0
-    last_at: float = 0.0
+    found: float = 0.0
+    failed: float = 0.0
+    no_work: float = 0.0
+    _at: float = -math.inf
 
-    def note_end(self, kind: Kind, lived_seconds: float, now: float) -> None:
-        if kind is Kind.ERROR:
-            self.count, self.last_at = self.count + 1, now
-            self.longest_seconds = max(self.longest_seconds, lived_seconds)
-        elif kind in {Kind.OK, Kind.NOWORK}:  # a pilot says 300 after its last job
-            self.count, self.longest_seconds = 0, 0.0
+    @property
+    def tried(self) -> float:
+        return self.found + self.failed + self.no_work
+
+    def add(self, now: float, *, found: int = 0, failed: int = 0, no_work: int = 0) -> None:
+        kept, self._at = math.exp(min(0.0, self._at - now) / DECAY_SECONDS), max(now, self._at)
+        self.found = max(0.0, kept * self.found + found)
+        self.failed = kept * self.failed + failed
+        self.no_work = kept * self.no_work + no_work
 
 
 class SelfCheck(msgspec.Struct):
-    """The counts of one target here; `tried`, `failed` and `found` decay over an hour."""
+    """One target on this host."""
 
-    counted_at: float = 0.0
-    starts: int = 0
-    tried: float = 0.0
-    """At least `failed`, although the start of a machine that fails after hours has long decayed."""
-    failed: float = 0.0
-    """Machines that ended with a local error."""
-    found: float = 0.0
-    """Machines that found work."""
-    errors_in_row: int = 0
-    """Local errors since a machine last ran properly, whether it found work or not."""
-    noworks_in_row: int = 0
-    """How often in a row machines found no work here, while a later machine elsewhere found some."""
+    verdicts: Verdicts = msgspec.field(default_factory=Verdicts)
+    doubted_until: float = -math.inf
+    failed_jobs: FailedJobs = FailedJobs()
+    is_singled_out: bool = False
+    """Whether jobs keep failing here while other hosts do well."""
+    strikes: int = 0
+    """Rounds in a row that went wrong only here. Machines that ran side by side are one round."""
     nowork_at: float | None = None
-    """When the first machine without work ended since `noworks_in_row` last grew."""
-    suspicion: Suspicion = host_failures.NOT_SUSPECTED
-    saved_suspicion: Suspicion = host_failures.NOT_SUSPECTED
+    """When a machine found no work. That is a strike once a later machine elsewhere finds some."""
+    suspicion: Suspicion = NOT_SUSPECTED
+    saved_suspicion: Suspicion = NOT_SUSPECTED
     """The suspicion as it is stored in the record."""
-    has_new_error: bool = False
-    """Whether there was a local error since the last review; `has_new_nowork` likewise."""
-    has_new_nowork: bool = False
-    failures_after_work: FailureRun = msgspec.field(default_factory=FailureRun)
-    """Only for warnings."""
+    _struck_at: float = -math.inf
+    _has_new_error: bool = False
+    _has_new_nowork: bool = False
 
     def restore(self, suspicion: Suspicion) -> None:
-        """Restore the suspicion from the record."""
         self.suspicion = self.saved_suspicion = suspicion
-        self.noworks_in_row = round(suspicion.tried) if suspicion.no_work else 0
+        self.strikes = round(min(host_failures.STRIKES_MAX, suspicion.tried))
 
-    def start(self, now: float) -> None:
-        """Count a machine that was started."""
-        self.starts += 1
-        self._count(now, tried=1.0)
+    def doubt(self, now: float) -> None:
+        """Go to the end of the order of hosts for a while, or until a machine does well here."""
+        self.doubted_until = max(self.doubted_until, now + DOUBT_SECONDS)
 
-    def forget_start(self) -> None:
-        """Uncount a machine that ended too early to say anything about this host."""
-        self.tried = max(self.failed, self.tried - 1.0)
+    # --- what speaks for this host ----------------------------------------------------------------------
 
-    def record_success(self, created_at: float, now: float) -> None:
-        """Count a machine that found work. It clears a suspicion only if it was created after that began."""
-        self._count(now, found=1.0)
-        self.errors_in_row = self.noworks_in_row = 0
+    def note_proof(self, machine: OwnMachine, now: float) -> None:
+        """Note that a machine found work. That is not enough where jobs have failed after it."""
+        self.verdicts.add(now, found=1)
         self.nowork_at = None
-        if created_at >= self.suspicion.since:
-            self.suspicion = host_failures.NOT_SUSPECTED
+        if not self.failed_jobs.count:
+            self.note_success(machine)
 
-    def revoke_success(self) -> None:
-        """Uncount a machine that seemed to have found work, but was only waiting for some."""
-        self.found = max(0.0, self.found - 1.0)
+    def note_success(self, machine: OwnMachine) -> None:
+        """Note that a machine did well. One from before the failures says nothing about them."""
+        if self.failed_jobs.count and machine.busy_since < self.failed_jobs.since:
+            return
+        self.failed_jobs, self.is_singled_out, self.strikes = FailedJobs(), False, 0
+        if not machine.proved_by_age:  # it may hang
+            self.doubted_until = -math.inf
+        if machine.created_at >= self.suspicion.since:
+            self.suspicion = NOT_SUSPECTED
 
-    def record_no_work(self, created_at: float, now: float) -> None:
-        """Record that a machine ran but found no work.
+    def note_survivor(self, machines: Iterable[OwnMachine], now: float) -> None:
+        """Count it as a success if a machine with work has outlived the jobs that failed."""
+        if (failed := self.failed_jobs).count:
+            for machine in machines:
+                if (
+                    machine.has_work
+                    and failed.since <= machine.busy_since
+                    and now >= machine.busy_since + failed.outlived_seconds
+                ):
+                    self.note_success(machine)
 
-        That clears a suspicion of local errors, but can confirm one of finding no work.
-        """
-        self.errors_in_row = 0
+    # --- what speaks against it -------------------------------------------------------------------------
+
+    def note_no_work(self, created_at: float, now: float) -> None:
+        """Note a machine that ran but found no work. That clears a suspicion that machines do not run."""
+        self.verdicts.add(now, no_work=1)
         self.nowork_at = now if self.nowork_at is None else self.nowork_at
         if self.suspicion.no_work:
-            self.has_new_nowork |= created_at >= self.suspicion.until
-        elif created_at >= self.suspicion.since:
-            self.suspicion = host_failures.NOT_SUSPECTED
+            self._has_new_nowork |= created_at >= self.suspicion.until
+        elif self.suspicion.count and created_at >= self.suspicion.since and not self.failed_jobs.count:
+            self.suspicion, self.strikes = NOT_SUSPECTED, 0
 
     def note_success_elsewhere(self, newest_start: float) -> bool:
-        """Record that a machine started at `newest_start` found work, here or on another host.
-
-        Return whether a machine had found no work here before that.
-        """
+        """Note the start of the newest machine with work; return whether one had found none here before."""
         if self.nowork_at is None or newest_start <= self.nowork_at:
             return False
-        self.noworks_in_row += 1
-        self.nowork_at = None
-        self.has_new_nowork = True
+        self._strike(self.nowork_at)
+        self.nowork_at, self._has_new_nowork = None, True
         return True
 
-    def fail(self, created_at: float, now: float) -> None:
-        """Count a local error."""
-        self._count(now, failed=1.0)
-        self.errors_in_row += 1
-        self.has_new_error |= created_at >= self.suspicion.until  # older ones say nothing new
+    def note_error(self, machine: OwnMachine, outcome: Outcome, now: float) -> None:
+        """Note an error. After a proof, the job may be to blame, unless this host is singled out."""
+        self.doubt(now)
+        if machine.proved_at is not None:
+            self.failed_jobs = self.failed_jobs.with_one_more(machine.busy_since, outcome, now)
+            self.verdicts.add(now, found=-1, failed=1)
+            if not (self.is_singled_out or self.suspicion.count):
+                return
+        elif outcome.blame is Blame.FACTORY:
+            self.verdicts.add(now, failed=1)
+        else:
+            return  # it counts as a machine without work
+        if machine.created_at >= max(self._struck_at, self.suspicion.until):
+            self._strike(now)
+            self._has_new_error = True
 
-    def review(self, target: Target, others: Callable[[], Sequence[TargetReport]], now: float) -> None:
-        """Compare new failures with those of other factories, to find out if this host is to blame."""
-        has_new_error, self.has_new_error = self.has_new_error, False
-        has_new_nowork, self.has_new_nowork = self.has_new_nowork, False
+    def _strike(self, at: float) -> None:
+        self.strikes, self._struck_at = min(host_failures.STRIKES_MAX, self.strikes + 1), at
+
+    def review(
+        self, target: Target, machines: int, others: Callable[[], Sequence[TargetReport]], now: float
+    ) -> None:
+        """Compare this host, which has so many machines of the target, with the others."""
+        failed = self.failed_jobs
+        self.is_singled_out = failed.outnumber(machines) and host_failures.is_singled_out(
+            failed, others(), now
+        )
+        has_new_error, self._has_new_error = self._has_new_error, False
+        has_new_nowork, self._has_new_nowork = self._has_new_nowork, False
         if now < self.suspicion.until:
             return
         if has_new_error:
             rate = host_failures.failure_rate(target, others(), now)
-            if self.suspicion.count or host_failures.is_suspect(
-                self.errors_in_row, self.failed, self.tried, rate
-            ):
-                self.suspicion = host_failures.suspected(self.suspicion, self.failed, self.tried, rate, now)
+            if self.suspicion.count or host_failures.is_suspect(self.strikes, rate):
+                self.suspicion = host_failures.suspected(self.suspicion, self.strikes, rate, now)
         elif has_new_nowork:
-            self._review_noworks(host_failures.nowork_rate(others()), now)
+            rate = host_failures.nowork_rate(others())
+            if host_failures.is_suspect(self.strikes, rate):
+                self.suspicion = host_failures.suspected_of_no_work(self.suspicion, self.strikes, rate, now)
+            elif self.suspicion.no_work:  # others find as little by now
+                self.suspicion = NOT_SUSPECTED
 
-    def _review_noworks(self, rate: float, now: float) -> None:
-        if host_failures.is_suspect(self.noworks_in_row, 0.0, self.tried, rate):
-            self.suspicion = host_failures.suspected_of_no_work(
-                self.suspicion, self.noworks_in_row, rate, now
-            )
-        elif self.suspicion.no_work:  # others find as little by now
-            self.suspicion = host_failures.NOT_SUSPECTED
-
-    def _count(self, now: float, *, tried: float = 0.0, failed: float = 0.0, found: float = 0.0) -> None:
-        """Add to the sums that decay over an hour; `now` may be older than the last count."""
-        fade = math.exp(-max(0.0, now - self.counted_at) / DECAY_SECONDS)
-        weight = math.exp(-max(0.0, self.counted_at - now) / DECAY_SECONDS)
-        self.failed = self.failed * fade + failed * weight
-        self.tried = max(self.failed, self.tried * fade + tried * weight)
-        self.found = self.found * fade + found * weight
-        self.counted_at = max(now, self.counted_at)
+    def paused_until(self, target: Target) -> float:
+        """Return until when failed jobs pause the target here."""
+        if not self.is_singled_out:
+            return -math.inf
+        return self.failed_jobs.last_at + host_failures.pause_seconds(target, self.strikes, short=True)

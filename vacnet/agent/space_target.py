@@ -132,7 +132,7 @@ class SpaceTarget(msgspec.Struct):
         local, window, hold = self.local, self.local.window, self.local.hold
         self._read_rows(members, now)
         status = self._update_window(settings, now)
-        local.self_check.review(local.target, self.others, now)
+        local.self_check.review(local.target, local.counts(now).unfinished, self.others, now)
         if not members.live:
             status = replace(status, taken=self.totals.tickets_taken(except_factories=members.silent))
         self.status = status = with_spares_as_demand(status, self.spares_allowed)

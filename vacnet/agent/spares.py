@@ -18,6 +18,7 @@ from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.standing import ROUNDING
 from vacnet.api.rules import Rule
 from vacnet.decide import placement, tickets
+from vacnet.decide.host_order import Fitness
 from vacnet.decide.shares import deficit
 from vacnet.outcomes import FOUND_NO_WORK, SPARE_NOT_NEEDED
 
@@ -171,13 +172,17 @@ class Spares(msgspec.Struct):
     def _own_surplus(self, target: ScheduledTarget) -> int:
         """Return how many of the machines beyond `spare_machines` are this host's to stop.
 
-        Hosts go in a fixed order, so that together they stop no more than that.
+        Hosts go in a fixed order, so that together they stop no more than that; fit ones go last. While jobs
+        wait, nobody knows which machines will take them.
         """
-        status, definition, own = target.space.status, target.definition, tickets.lot(target.claim.factory)
-        if not status.demand.is_known or status.demand.spare <= definition.spare_machines:
+        status, definition, demand = target.space.status, target.definition, target.demand
+        if demand.spare <= definition.spare_machines or demand.waiting > status.jobs_set_aside:
             return 0
+        own = target.local.fitness is Fitness.FIT, tickets.lot(target.claim.factory)
         ahead = (one for one in target.space.others() if one.live and one.row.jobs_unproven)
-        jobs = sum(one.row.jobs_unproven for one in ahead if tickets.lot(one.factory) < own)
+        jobs = sum(
+            one.row.jobs_unproven for one in ahead if (not one.row.doubted, tickets.lot(one.factory)) < own
+        )
         each = definition.jobs_per_machine(definition.min_processors)
         return max(0, status.demand.spare - definition.spare_machines - jobs // each)
 

@@ -12,11 +12,8 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.agent.capacity import Capacity, ScheduledTarget
-from vacnet.agent.constraints import StartCheck
-from vacnet.api.rules import LASTING
 from vacnet.decide import placement
 from vacnet.decide.backoff import WindowState
-from vacnet.decide.host_order import processors_possible
 from vacnet.decide.shares import fair_shares
 
 ROUNDING = 1e-6
@@ -80,10 +77,9 @@ def standings(targets: Mapping[str, ScheduledTarget], capacity: float, weight: f
     }
 
 
-def announce_possible(target: ScheduledTarget, capacity: Capacity, now: float) -> None:
+def announce_possible(target: ScheduledTarget, capacity: Capacity) -> None:
     """Put into this factory's row how much it could give to a target, which limits its fair share."""
-    is_able = StartCheck(target, capacity, now).first_unmet() not in LASTING
-    possible = processors_possible(target.definition, capacity.whole()) * is_able
+    possible = capacity.processors_possible(target)
     if possible != target.local.processors_possible:
         target.local.processors_possible = possible
         target.space.mark_changed()

@@ -139,7 +139,7 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         if definition.spare_machines and not target.space.counted:  # older rules would not count idle ones
             definition = replace(definition, spare_machines=0)
         machine.waits = definition.spare_machines > 0
-        local.add(machine, now)
+        local.add(machine)
         order = StartMachine(
             uuid=uuid, target=definition, processors=processors, deadline_at=deadline_at, ticket=ticket
         )

@@ -35,7 +35,7 @@ class Turns(msgspec.Struct, frozen=True):
         """Return the places of all candidates, and that of this factory."""
         space, factory = target.space, target.claim.factory
         row = self.announced.get(target.name) or target.local.row(self.now)
-        row = replace(row, doubted=row.doubted or self.now < target.local.jobs.doubted_until)
+        row = replace(row, doubted=row.doubted or target.local.fitness is not host_order.Fitness.FIT)
         own = TargetReport(factory, live=True, keeps_tickets=True, row=row)
         reports = (own, *(space.totals.reports[name] for name in space.status.candidates))
         is_counted = space.status.demand.is_dealt

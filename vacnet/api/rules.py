@@ -94,19 +94,6 @@ LACKS_ROOM = frozenset(
 """Only room is missing, so a factory may keep some or take some back. With `FIT_NONE`, machines have it."""
 HOST_IN_USE = frozenset({Rule.FIT_NONE, Rule.SHARE_OTHER})
 """Other machines use the host. All is well with that if the target has its share."""
-LASTING = frozenset(
-    {
-        Rule.HOLD_HERE,
-        Rule.HEALTH_FAILED,
-        Rule.HEALTH_NOT_HERE,
-        Rule.ENGINE_AWAY,
-        Rule.CLOUD_UNFIT,
-        Rule.CVMFS_AWAY,
-        Rule.CREDENTIALS_AWAY,
-        Rule.LOCAL_SUSPECT,
-    }
-)
-"""The target will not start on this host for a while, so its share does not count here."""
 NO_JOB_KNOWN = frozenset({Rule.QUEUE_UNANSWERED, Rule.QUEUE_EMPTY, Rule.QUEUE_SERVED})
 """The queue has named no job that lacks a machine."""
 

@@ -42,6 +42,8 @@ class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Processors that the factory is taking back from other targets for this one."""
     leaving: int = 0
     """Processors of this target's machines that were asked to leave."""
+    doubted: bool = False
+    """Whether the factory is not fit for the target, or a machine has lately failed or hung there."""
 
 
 class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,21 +5,8 @@ ends when a machine finds work. The failure counts against the target everywhere
 of most factories is a local failure too (`fails_on_most_hosts`).
 
 A black hole fails every machine at once, and so drains a queue faster than all sound hosts can work on it.
-Each factory therefore tests itself: how likely is it that a sound host fails this often, if others fail at
-`rate`? It uses two bounds of that chance: `rate ** streak`, and the Chernoff bound for the failures among all
-tries. Failures and tries decay over an hour (the bound holds for weights of at most 1). The limit for both is
-`FALSE_ALARMS_A_DAY` divided by the number of tests in a day (Bonferroni). `rate` is the upper end of Wilson's
-interval, so that silence does not prove health, or the part of factories whose newest verdict is a failure,
-whichever is higher.
-
-A host can also close a target for everybody again and again, because its machines find no work, or end with
-an error of the target, while later machines elsewhere find some. It is tested in the same way, by how often
-in a row that happened. Noworks come in clusters, so all that fall between two proofs elsewhere count once.
-
-`tests/simulation/test_blackholes.py` has the figures: among 100 hosts, a black hole uses up at most 10
-machines, and then one every half hour.
-
-Sources: Chernoff 1952; Wilson 1927; Wald 1945 on sequential tests; black-hole hosts in HTCondor's manual.
+Each factory therefore counts its *strikes*, the rounds in a row that went wrong only there, and suspects
+itself when there are more than chance explains.
 """
 
 from __future__ import annotations
@@ -32,6 +19,7 @@ import msgspec
 from vacnet.config.model import Target
 from vacnet.decide.backoff import length_seconds
 from vacnet.decide.target_status import TargetReport
+from vacnet.outcomes import Blame, Kind, Outcome, means
 
 SHORT_SECONDS = 60
 """The longest first back-off after a transient fault or an end without a message."""
@@ -55,13 +43,15 @@ class LocalBackOff(msgspec.Struct, frozen=True):
     """Whether the reason is not a failure, but that machines find work only on other hosts."""
 
 
-def after_failure(target: Target, before: LocalBackOff, *, short: bool, now: float) -> LocalBackOff:
-    """Return the back-off after one more local failure.
-
-    `short` is for transient faults and ends without a message.
-    """
+def pause_seconds(target: Target, earlier_failures: int, *, short: bool) -> float:
+    """Return the pause after a failure. `short` is for those that need not be this host's lasting fault."""
     first = min(target.backoff_seconds, SHORT_SECONDS) if short else target.backoff_seconds
-    length = max(first, min(PAUSE_SECONDS_MAX, first * 2 ** min(before.count, DOUBLINGS_MAX)))
+    return max(first, min(PAUSE_SECONDS_MAX, first * 2.0 ** min(earlier_failures, DOUBLINGS_MAX)))
+
+
+def after_failure(target: Target, before: LocalBackOff, *, short: bool, now: float) -> LocalBackOff:
+    """Return the back-off after one more local failure."""
+    length = pause_seconds(target, before.count, short=short)
     return LocalBackOff(before.count + 1, max(before.until, now + length))
 
 
@@ -103,11 +93,60 @@ def _verdict(report: TargetReport, horizon: float) -> str:
     return "error" if error_at > good_at else "good"
 
 
-FALSE_ALARMS_A_DAY = 1e-3
-TRIES_AN_HOUR_MIN = 4.0
-"""A host that tries fewer machines is tested as if it tried this many."""
-DEVIATIONS = 2.0
-"""Half the width of Wilson's interval, in standard deviations."""
+FAILED_JOBS_MIN = 2
+TOGETHER_SECONDS = 30.0
+"""Machines that start this close to each other take jobs from the same part of the queue."""
+
+
+class FailedJobs(msgspec.Struct, frozen=True):
+    """The machines here that failed after they had found work, since one last did well."""
+
+    count: int = 0
+    since: float = math.inf
+    """When the first of them began."""
+    last_at: float = -math.inf
+    longest_seconds: float = 0.0
+    blames_host: bool = False
+    """Whether the last one said that this host is broken."""
+
+    def with_one_more(self, began: float, outcome: Outcome, now: float) -> FailedJobs:
+        blames_host = outcome.blame is Blame.FACTORY and not outcome.transient
+        longest = max(self.longest_seconds, now - began)
+        return FailedJobs(self.count + 1, min(self.since, began), now, longest, blames_host)
+
+    def outnumber(self, machines: int) -> bool:
+        """Return whether they count beside so many that still run: bad jobs end sooner than good ones."""
+        return self.count >= max(FAILED_JOBS_MIN, machines)
+
+    @property
+    def outlived_seconds(self) -> float:
+        """The age at which a machine with work has done better than they did."""
+        return 2 * self.longest_seconds + TOGETHER_SECONDS if self.count else 0.0
+
+
+def is_singled_out(failed: FailedJobs, others: Iterable[TargetReport], now: float) -> bool:
+    """Return whether more hosts do well with the jobs that fail here, or could take them, than fail too.
+
+    If all are busy with older jobs, only the machines' own word tells a bad host from bad jobs.
+    """
+    good = bad = 0
+    for row in (report.row for report in others if report.live):
+        ended_at, began_at = row.message_at or -math.inf, row.proof_started_at or -math.inf
+        has_recovered = row.proven_running and ended_at < began_at < now - failed.outlived_seconds
+        if ended_at >= failed.since and means(row.message_code, Kind.ERROR) and not has_recovered:
+            bad += 1
+        elif row.can_start or began_at >= failed.since - TOGETHER_SECONDS:
+            good += 1
+    return good > bad or (failed.blames_host and not bad)
+
+
+STRIKES_MAX = 30
+CHANCE_MAX = 1e-6
+"""A host is suspect if its strikes are less likely than this."""
+RATE_MIN = 0.05
+"""Even beside perfect hosts, that takes five strikes."""
+ASSUMED_FAILURES = 3
+"""They are added to those of the other hosts, so that a few good machines prove little."""
 NO_WORK_SECONDS = 900.0
 """Short, because new work may suit this host too, and a test costs the others at most one back-off."""
 
@@ -121,8 +160,9 @@ class Suspicion(msgspec.Struct, frozen=True):
     until: float = 0.0
     """When this host may try machines again, one at a time."""
     failed: float = 0.0
-    """Local errors here; 0 if machines found no work here instead, `tried` times in a row."""
+    """The same as `tried`, or 0 if machines found no work instead of failing."""
     tried: float = 0.0
+    """The strikes."""
     rate: float = 0.0
     """The part of machines that fail, or find no work, on other hosts."""
 
@@ -141,44 +181,32 @@ def failure_rate(target: Target, others: Iterable[TargetReport], now: float) -> 
     tried = sum(report.row.tried for report in live)
     failed = min(tried, sum(report.row.failed for report in live))
     bad, good = _count_verdicts(target, live, now)
-    return max(wilson_upper(failed, tried), bad / (bad + good) if bad + good else 0.0)
+    return max(_rate(failed, tried), bad / (bad + good) if bad + good else 0.0)
 
 
 def nowork_rate(others: Iterable[TargetReport]) -> float:
     """Return how likely a machine finds no work on a sound host, judged by the rows of live factories."""
     rows = [report.row for report in others if report.live]
     tried = sum(row.tried for row in rows)
-    return wilson_upper(max(0.0, tried - sum(row.found for row in rows)), tried)
+    return _rate(max(0.0, tried - sum(row.found for row in rows)), tried)
 
 
-def wilson_upper(failed: float, tried: float) -> float:
-    """Return the upper end of Wilson's score interval for the part that failed; 1 if nothing was tried."""
-    squared = DEVIATIONS**2
-    part = failed / tried if tried else 0.0
-    spread = DEVIATIONS * math.sqrt(part * (1 - part) * tried + squared / 4)
-    return min(1.0, (part * tried + squared / 2 + spread) / (tried + squared))
+def _rate(bad: float, tried: float) -> float:
+    return max(RATE_MIN, (bad + ASSUMED_FAILURES) / (tried + ASSUMED_FAILURES))
 
 
-def is_suspect(streak: int, failed: float, tried: float, rate: float) -> bool:
-    """Return whether a sound host would hardly ever fail this often."""
-    tests_a_day = 2 * 24 * max(TRIES_AN_HOUR_MIN, tried)
-    return min(rate**streak, _tail(failed, tried * rate)) < FALSE_ALARMS_A_DAY / tests_a_day
+def is_suspect(strikes: int, rate: float) -> bool:
+    """Return whether a host that is as good as the others would hardly ever get so many strikes."""
+    return rate**strikes < CHANCE_MAX
 
 
-def suspected(before: Suspicion, failed: float, tried: float, rate: float, now: float) -> Suspicion:
+def suspected(before: Suspicion, strikes: int, rate: float, now: float) -> Suspicion:
     """Return the suspicion, new or confirmed once more."""
     since = before.since if before.count else now
-    return Suspicion(before.count + 1, since, now + PAUSE_SECONDS_MAX, failed, tried, rate)
+    return Suspicion(before.count + 1, since, now + PAUSE_SECONDS_MAX, float(strikes), float(strikes), rate)
 
 
-def suspected_of_no_work(before: Suspicion, in_row: int, rate: float, now: float) -> Suspicion:
-    """Return the suspicion, new or confirmed once more, after finding no work `in_row` times in a row."""
+def suspected_of_no_work(before: Suspicion, strikes: int, rate: float, now: float) -> Suspicion:
+    """Return the suspicion, new or confirmed once more, after finding no work."""
     since = before.since if before.no_work else now
-    return Suspicion(before.count + 1, since, now + NO_WORK_SECONDS, 0.0, float(in_row), rate)
-
-
-def _tail(failures: float, expected: float) -> float:
-    """Return an upper bound for the chance of at least `failures` if `expected` are normal."""
-    if not 0 < expected < failures:  # counts that are a month old decay to 0
-        return 1.0
-    return math.exp(-(failures * math.log(failures / expected) - failures + expected))
+    return Suspicion(before.count + 1, since, now + NO_WORK_SECONDS, 0.0, float(strikes), rate)

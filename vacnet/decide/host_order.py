@@ -9,8 +9,9 @@ What a dead or slow host leaves undone falls to the next in line a moment later.
 
 from __future__ import annotations
 
+import enum
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -26,14 +27,17 @@ BATCH = 8
 """So many machines start on one host about as quickly as on several."""
 
 
-def unneeded_by_others(targets: Sequence[Target], whole: Resources) -> dict[str, int]:
-    """Return for each target how little the others need a host; see `TargetRow.unneeded`."""
-    unusable = {
-        one.name: bool(one.target_share) * (1 - processors_possible(one, whole) / max(1, whole.processors))
-        for one in targets
-    }
-    total = sum(unusable.values())
-    return {name: min(U7_MAX, round(10 * (total - own))) for name, own in unusable.items()}
+class Fitness(enum.Enum):
+    """Whether a host is fit for a target; `agent/fitness.py` explains each answer."""
+
+    FIT = enum.auto()
+    DOUBTED = enum.auto()
+    UNFIT = enum.auto()
+
+
+def in_tenths(unusable: float) -> int:
+    """Return the parts of a host that other targets cannot use, as `TargetRow.unneeded` has them."""
+    return min(U7_MAX, round(10 * unusable))
 
 
 def processors_possible(target: Target, whole: Resources) -> int:

@@ -70,6 +70,7 @@ class Sums(NamedTuple):
     processors_awaited: int = 0
     launched: int = 0
     jobs_unproven: int = 0
+    jobs_doubted: int = 0
 
 
 class QueueAnswer(NamedTuple):
@@ -188,7 +189,7 @@ class TargetTotals:
 
 def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
     """Add up these rows in one pass, because there may be thousands."""
-    unproven = successors = proven = running = starting = processors = awaited = starts = jobs = 0
+    unproven = successors = proven = running = starting = processors = awaited = starts = jobs = doubted = 0
     work = leaving = possible = 0.0
     counted: list[TargetReport] = []
     for report in reports:
@@ -203,6 +204,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
             taken += row.processors_claimed
             starts += row.starts + row.machines_starting
             jobs += row.jobs_unproven
+            doubted += row.jobs_unproven * row.doubted
             awaited += row.processors_awaited
             leaving += row.processors_leaving * report.weight
             possible += row.processors_possible * report.weight
@@ -227,6 +229,7 @@ def _sums(reports: Collection[TargetReport], identity: WindowIdentity) -> Sums:
         processors_awaited=awaited,
         launched=starts,
         jobs_unproven=jobs,
+        jobs_doubted=doubted,
     )
 
 
@@ -332,6 +335,8 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """When the queue last answered. Even a slow answer with an older count shows that it works."""
     jobs_unproven: int = 0
     """Counted jobs whose machines have no verdict yet."""
+    jobs_doubted: int = 0
+    """Those of them whose machines are on hosts that are not fit."""
     jobs_set_aside: int = 0
     """The part of the count that machines could not take."""
     demand: Demand = Demand()

@@ -7,7 +7,7 @@
 - Before a timer event, all datagrams in the kernel's buffer are read. So after a stall the agent knows what
   other factories have sent meanwhile, and does not take them for silent because the clock jumped.
 - A datagram that crashes the agent is counted, reported and dropped, so that nobody outside can stop a
-  factory. A bug in a decision pauses its target (`agent/bugs.py`).
+  factory. A bug in a decision pauses its target.
 - Any other error ends the daemon; after its restart it adopts all machines.
 """
 
@@ -25,6 +25,7 @@ from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import DatagramReceived, Effect, Event, GatherAnswer, Notify, PersistHold
 from vacnet.agent.timer import Timer
+from vacnet.factory.health.bug_log import BugLog
 from vacnet.factory.holds_and_drains import Holds
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.udp import Endpoint
@@ -192,12 +193,11 @@ def explained_effects(agent: Agent) -> list[Effect]:
     return [_explained(agent, one) if isinstance(one, events.Decided) else one for one in agent.effects()]
 
 
-def _explained(agent: Agent, decided: events.Decided) -> events.Decided:
+def _explained(agent: Agent, decided: events.Decided) -> Effect:
     try:
         return events.Decided(explain_decision(agent.scheduler, decided.decision))
     except Exception as error:  # noqa: BLE001 (the decision holds without its words)
-        agent.report_bug("decision.unexplained", error, "")
-        return decided
+        return events.ReportBug("decision.unexplained", error, "")
 
 
 async def restore(
@@ -241,6 +241,7 @@ def handlers(
         events.PersistHold: save_hold,
         events.PersistMembers: lambda effect: record.save_members(effect.members),
         events.Notify: notify,
+        events.ReportBug: BugLog().report,
         events.GatherAnswer: gather,
         events.Decided: lambda effect: record.add_decision(effect.decision),
     }

@@ -44,7 +44,6 @@ from vacnet.factory.counts import Counts
 from vacnet.factory.credentials import CredentialWatch
 from vacnet.factory.drivers import Drivers
 from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers, restore
-from vacnet.factory.health.bug_log import BugLog
 from vacnet.factory.health.conditions import ConditionWatch
 from vacnet.factory.health.crashes import CrashWatch
 from vacnet.factory.health.user_data import watch_user_data
@@ -215,7 +214,7 @@ class Factory:
         settings = self._agent_settings()
         restored = await restore(self._record, self._manager, machines, self._orders.holds)
         rng = random.Random(secrets.randbits(64))
-        self._agent = Agent(settings, restored, KeysChanged(()), rng, boot_seconds(), BugLog().report)
+        self._agent = Agent(settings, restored, KeysChanged(()), rng, boot_seconds(), outlives_bugs=True)
         state, report = Path(self.settings.state_directory), self._host.set_conditions
         self._conditions = ConditionWatch(
             self._agent, self._warnings, self._record, state, report, self._notify

@@ -38,7 +38,9 @@ class RecentActivity(msgspec.Struct):
         """Add the starts and the end that are new in another factory's row."""
         if before is not None:
             # Earlier versions do not report starts. There were at least as many as there are new tries.
-            self.add_starts(after.starts - before.starts or round(after.tried - before.tried), now)
+            self.add_starts(
+                after.starts - before.starts if after.starts else round(after.tried - before.tried), now
+            )
         at = after.message_at
         if at is None or after.message_code == 0:
             return

@@ -273,7 +273,7 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """When a machine last did well here: it proved, or had run for 30 seconds."""
     tried: float = 0.0
     failed: float = 0.0
-    """Machines that were started and that failed; the counts decay over an hour."""
+    """Machines that got a verdict, and those that failed; the counts decay over an hour."""
     found: float = 0.0
     """Machines that found work, decaying likewise; 0 also if the factory's release does not report it."""
     successors: int = 0
@@ -297,7 +297,7 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     asking_seconds: float = 0.0
     """How long the command took to give that answer."""
     asks_last: bool = False
-    """Whether its host is draining, and so may soon be gone."""
+    """Whether its host is unfit for the target. Releases before 0.27 set it only for a drain."""
     jobs_served: int = 0
     """Counted jobs that machines were started for since the factory started. Only differences matter."""
     jobs_unproven: int = 0
@@ -307,7 +307,7 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     unneeded: int = 0
     """How little other targets need this host: the tenths of it that each cannot use, added up; 0 to 127."""
     doubted: bool = False
-    """Whether a machine has lately failed here, missed jobs or been late."""
+    """Whether its host is unfit, or a machine has lately failed there, missed jobs or been late."""
     use: PastUse | None = None
     """None while shares have no memory."""
 

@@ -32,11 +32,11 @@ def fails_everywhere(target: ScheduledTarget, ends: Collection[End]) -> bool:
 
 
 def fails_after_work_here(target: ScheduledTarget, now: float) -> bool:
-    """Return whether this host's machines all fail after they have found work, which causes no back-off.
+    """Return whether this host's machines all fail after they have found work.
 
     Failures end sooner than long jobs do, so they count only when they outnumber the machines that still run.
     """
-    run, machines = target.local.self_check.failures_after_work, target.local.unfinished()
+    run, machines = target.local.self_check.failed_jobs, target.local.unfinished()
     if run.count < max(FAILURES_IN_A_ROW, len(machines)) or (not machines and target.demand.is_empty):
         return False
     return now < run.last_at + QUIET_FACTOR * run.longest_seconds + QUIET_SECONDS

@@ -17,6 +17,7 @@ from vacnet.agent.readiness import MARGIN, Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Decision, Reason, Rule
 from vacnet.config.model import Target
+from vacnet.decide.host_order import Fitness
 from vacnet.decide.placement import GB, Resources
 from vacnet.decide.target_status import Claim, TargetStatus
 from vacnet.decide.tickets import claimed_machines, processors_left
@@ -178,9 +179,7 @@ def _suspect(check: StartCheck) -> str:
         often = f"{suspicion.tried:.0f} times in a row"
         why = f"machines found no work here {often}, while later machines on other hosts found work"
     else:
-        part = suspicion.failed / max(suspicion.tried, suspicion.failed)
-        here = f"{part:.0%} of the target's recent machines here failed"
-        why = f"{here}, but at most {suspicion.rate:.0%} elsewhere"
+        why = f"machines keep failing here, but at most {suspicion.rate:.0%} fail elsewhere"
     if check.now < suspicion.until:
         return (
             f"this host is suspect: {why}; one machine will be tried here in {_until(check, suspicion.until)}"
@@ -194,8 +193,10 @@ def _failed_here(check: StartCheck) -> str:
     why = f"{machines} failed here (last code {check.local.back_off_code})"
     if back_off.no_work:
         why = "machines find work on other hosts, but not here"
-    if check.now < back_off.until:
-        return f"{why}; next attempt in {_until(check, back_off.until)}"
+    if check.local.self_check.is_singled_out:
+        why = f"{check.local.self_check.failed_jobs.count} machines in a row took a job and failed here"
+    if check.now < check.paused_until:
+        return f"{why}; next attempt in {_until(check, check.paused_until)}"
     return f"{why}; one machine must succeed before more can start"
 
 
@@ -266,6 +267,12 @@ def _in_line(check: StartCheck) -> str:
     return words
 
 
+def _other_host(check: StartCheck) -> str:
+    if check.local.fitness is Fitness.DOUBTED:
+        return "a machine has lately failed, hung or missed jobs here; this host takes what the others leave"
+    return "hosts that are fuller or less needed by other targets go first; this one takes what they leave"
+
+
 def _chosen(check: StartCheck) -> str:
     claim = check.target.claim
     if claim.claimed_at is None:
@@ -310,9 +317,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     Rule.QUEUE_EMPTY: "work_command says that no job is waiting",
     Rule.QUEUE_SERVED: _served,
     Rule.SHARE_GROWING: "the free processors are left to targets of smaller machines that are still growing",
-    Rule.ORDER_OTHER_HOST: (
-        "hosts that are fuller or less needed by other targets go first; this one takes what they leave"
-    ),
+    Rule.ORDER_OTHER_HOST: _other_host,
     Rule.CLAIM_OUTBID: "other factories have started the machines that were needed",
     Rule.CAP_CLAIMED: (
         "this factory will start a machine in a moment, unless other factories start enough first"

@@ -101,6 +101,7 @@ def _counts(report: TargetReport, status: TargetStatus, now: float) -> FactoryCo
         error_ago=_ago(row.error_at, now),
         awaited=row.processors_awaited if report.live else 0,
         leaving=row.processors_leaving if report.live else 0,
+        doubted=row.doubted,
     )
 
 

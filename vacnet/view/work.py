@@ -106,7 +106,7 @@ class UselessTargets:
         before, self._useful, useless = self._useful, {}, []
         for name, target in agent.scheduler.targets.items():
             local, running = target.local, target.local.counts(now).row
-            started = local.self_check.starts
+            started = local.starts
             ended = started - running.machines_running
             at, started_then = before.get(name, (now, started))
             is_ready = target.demand.spare > 0 and not means(local.message_code, Kind.ERROR)

@@ -68,14 +68,14 @@ def test_a_stopped_task_goes_back_only_when_it_is_over_and_overwrites_no_newer_o
     assert any((batch.tasks / "taken").glob("task-0.*"))
 
 
-def test_a_failed_task_is_named_in_the_log_and_not_counted_as_done(site):
+def test_a_failed_task_is_named_in_the_log_and_ends_its_machine_with_an_error(site):
     batch = Batch(site)
     batch.submit("exit 3")
     batch.submit("true")
     site.start(batch.settings, factories=1, processors=1)
-    site.wait(site.codes, "a machine ends")
+    site.wait(lambda: "290" in site.codes(), "the next machine has done the good task")
     machine = site.machines()[0]
-    assert machine.message == "290 1 tasks done, 1 failed"
+    assert machine.message == "600 task-0 has failed"
     assert b"".join(site.factories[0].client().log(machine.id)) == b"task-0 has failed with exit code 3\n"
 
 
@@ -84,7 +84,7 @@ def test_a_task_that_signals_its_own_process_group_runs_once(site):
     batch.submit("trap 'kill 0' EXIT")
     site.start(batch.settings, processors=1)
     site.wait(site.codes, "a machine ends")
-    assert site.codes()[0] == "290"
+    assert site.codes()[0] == "600"  # its own signal ends it
 
 
 def test_a_spare_machine_waits_for_a_task_and_its_successor_ends_when_it_is_stopped(site):

@@ -13,7 +13,7 @@ from tests.simulation.judge import needs_of
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.readiness import STALL_SECONDS
-from vacnet.outcomes import Blame
+from vacnet.outcomes import Kind
 from vacnet.view.reasons import explain_decision
 from vacnet.view.space import view_of
 from vacnet.view.why import why_of
@@ -49,9 +49,7 @@ class Checks:
             ends = (
                 one.outcome for one in node.machines.values() if one.target == what.target and one.outcome
             )
-            require(
-                sum(end.blame is Blame.FACTORY for end in ends) > 1, "suspect after one failure", node.name
-            )
+            require(sum(end.kind is Kind.ERROR for end in ends) > 1, "suspect after one failure", node.name)
 
     def _check_room(self, node, order):
         free = node.whole

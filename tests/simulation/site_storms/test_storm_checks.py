@@ -48,12 +48,12 @@ CASES = {
         ("vacnet.decide.host_failures.PAUSE_SECONDS_MAX", 6 * HOUR),
         "no recovery",
     ),
-    "one job that fails": (
-        plan(Fault(Kind.OLDEST_JOB_FAILS, 200, 201, BOTH, "a", "700")),
+    "one machine that fails": (
+        plan(Fault(Kind.FAILS_BEFORE_JOB, 1, 60, BOTH, "a", "700"), jobs=1),
         ("vacnet.decide.host_failures.is_suspect", lambda *_: True),
         "suspect after one failure",
     ),
-    "a restart": (plan(), ("vacnet.agent.agent._history", lambda *_: 1 / 0), "ZeroDivisionError"),
+    "a restart": (plan(), ("vacnet.agent.restore._history", lambda *_: 1 / 0), "ZeroDivisionError"),
 }
 
 

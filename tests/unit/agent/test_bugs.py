@@ -11,7 +11,8 @@ import pytest
 from tests import wording
 from tests.simulation.workers import ASKS, HOUR, Run
 from vacnet.agent.agent import Agent
-from vacnet.agent.bugs import PAUSE_SECONDS
+from vacnet.agent.capacity import BUG_PAUSE_SECONDS
+from vacnet.agent.events import ReportBug
 from vacnet.view.why import why_of
 
 JOBS = f"work_seconds = 20\nboot_seconds = [1, 1]\njobs = {[[at / HOUR, 1] for at in range(0, 300, 15)]}"
@@ -53,11 +54,16 @@ def restart_as_daemon(run):
     """Restart the factory so that it reports its bugs; return how often it has, by event and target."""
     node, reports = run.nodes[0], Counter()
 
-    def report(event, _error, target):
-        reports[event, target] += 1
+    def watch(factory, what, now):
+        run.log.see(factory, what, now)
+        if isinstance(what, ReportBug):
+            reports[what.name, what.target] += 1
 
+    node.watch = watch
     node.crash()
-    node.start(Agent(node.settings, node.restore(node.now), node.keys, Random(0), node.now, report))
+    node.start(
+        Agent(node.settings, node.restore(node.now), node.keys, Random(0), node.now, outlives_bugs=True)
+    )
     return reports
 
 
@@ -69,11 +75,11 @@ def test_a_bug_pauses_only_its_target_which_then_comes_back(step):
         while not reports and run.clock.run_next(200):
             pass
         failed_at, started = run.clock.now, len(run.machines("bad"))
-        run.until(failed_at + PAUSE_SECONDS - 1)
+        run.until(failed_at + BUG_PAUSE_SECONDS - 1)
     assert reports == {("decision.failed", "bad"): 1}
     assert len(run.machines("bad")) == started
     assert run.machines("good", failed_at)
-    assert len(run.until(failed_at + PAUSE_SECONDS + 10).machines("bad")) > started
+    assert len(run.until(failed_at + BUG_PAUSE_SECONDS + 10).machines("bad")) > started
     assert (
         run.nodes[0].agent.scheduler.capacity.unclaimed(run.clock.now).processors
         == 16 - run.processors().total()

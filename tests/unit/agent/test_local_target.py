@@ -29,7 +29,7 @@ def target_with(*tickets, target=TARGET):
         for ticket in tickets
     ]
     for machine in machines:
-        local.add(machine, 0.0)
+        local.add(machine)
     return local, machines
 
 
@@ -45,7 +45,7 @@ def test_a_running_machine_holds_its_ticket_and_is_unproven():
 def test_a_machine_that_hangs_frees_its_ticket_when_the_timer_is_due_despite_rounding():
     for created_at in (1000 + tenths / 10 for tenths in range(10)):
         local, _ = target_with()
-        local.add(OwnMachine("hangs", TARGET, 1, Ticket(0, "", 0), created_at), created_at)
+        local.add(OwnMachine("hangs", TARGET, 1, Ticket(0, "", 0), created_at))
         assert row(local, local.next_change(created_at)).tickets == 0
 
 
@@ -100,30 +100,23 @@ def test_machines_that_somebody_ended_speak_against_nobody(code):
     local, machines = target_with(*range(20))
     for machine in machines:
         assert local.end(machine, outcome(code, stopped="vacnet stop"), 10.0, 10.0) is EndKind.NEUTRAL
-    local.self_check.review(local.target, lambda: [_peer(1000, 10)], 10.0)
+    local.self_check.review(local.target, 0, lambda: [_peer(1000, 10)], 10.0)
     assert (local.back_off.count, local.self_check.suspicion.count, row(local).noworks) == (0, 0, 0)
     assert (row(local).tried, row(local).failed) == (0.0, 0.0)
 
 
-@pytest.mark.parametrize(("lived", "tried"), [(29.0, 0.0), (30.0, 1.0)])
-def test_a_machine_that_was_stopped_counts_as_tried_once_it_has_lived_for_a_while(lived, tried):
-    local, (machine,) = target_with(0)
-    local.end(machine, outcome(0, stopped="drain", lived=lived), lived, 1.0 + lived)
-    assert row(local).tried == pytest.approx(tried, abs=0.01)
-
-
-def test_a_machine_that_was_never_made_is_not_tried_and_one_that_was_refused_is():
+def test_a_machine_counts_as_tried_only_with_its_verdict():
     local, _ = target_with()
     for number in range(3):
         machine = OwnMachine(f"m{number}", local.target, 1, Ticket(0, "", number), created_at=0.0)
-        local.add(machine, 0.0)
+        local.add(machine)
         if number == 0:
             local.drop(machine.uuid, "no image", 10.0, 0.0)
         elif number == 1:
             local.end(machine, outcome(500), 0.0, 0.0)
         else:
             local.begin(machine, 0.0)
-    assert (row(local).tried, row(local).failed, row(local).starts) == (2.0, 1.0, 2)
+    assert (row(local).tried, row(local).failed, row(local).starts) == (1.0, 1.0, 2)
 
 
 def test_an_overdue_machine_gives_its_ticket_back_and_its_nowork_still_counts():
@@ -224,24 +217,20 @@ def _peer(tried, failed):
     return TargetReport("other", live=True, keeps_tickets=True, row=row)
 
 
-def test_a_host_on_which_all_fails_suspects_itself_and_tries_again_with_one():
-    peers = [_peer(1000, 10)]
-    local, machines = target_with(*range(6))
-    failed_until = 0
-    for number, machine in enumerate(machines):
-        local.end(machine, outcome(500), 10.0, 10.0 + number)
-        local.self_check.review(local.target, lambda: peers, 10.0 + number)
-        failed_until = failed_until or (number + 1 if local.self_check.suspicion.count else 0)
-    assert failed_until == 4
-    assert local.self_check.suspicion.until == 10.0 + 3 + HOUR / 2
-    trial = OwnMachine("trial", local.target, 1, machines[0].ticket, 8 * HOUR)
-    local.add(trial, 8 * HOUR)
-    local.end(trial, outcome(500), 10.0, 8 * HOUR + 10.0)
-    local.self_check.review(local.target, lambda: peers, 8 * HOUR + 10.0)
-    assert (local.self_check.suspicion.count, local.self_check.suspicion.until) == (
-        2,
-        8 * HOUR + 10.0 + HOUR / 2,
-    )
+def _fail_a_round(local, at, peer):
+    """Let six machines fail side by side; return the suspicion."""
+    for number in range(6):
+        local.add(machine := OwnMachine(str(number), TARGET, 1, Ticket(0, "", -1), at, started_at=at))
+        local.end(machine, outcome(500), 10.0, at + 10)
+        local.self_check.review(TARGET, 0, lambda: [peer], at + 10)
+    return local.self_check.suspicion
+
+
+def test_a_host_suspects_itself_after_five_rounds_and_again_after_one_more():
+    (local, _), peer = target_with(), _peer(1000, 10)
+    assert [_fail_a_round(local, at, peer).count for at in range(0, 100, 20)] == [0, 0, 0, 0, 1]
+    assert local.self_check.suspicion.until == 90 + HOUR / 2
+    assert _fail_a_round(local, 8 * HOUR, peer).until == 8 * HOUR + 10 + HOUR / 2
 
 
 @pytest.mark.parametrize("code", [200, 300])
@@ -251,17 +240,15 @@ def test_a_machine_that_works_ends_the_suspicion_unless_it_is_older_than_it(code
     local.end(old, outcome(code), 10.0, 150.0)
     assert local.self_check.suspicion.count == 2
     new = OwnMachine("new", local.target, 1, old.ticket, 210.0)
-    local.add(new, 210.0)
+    local.add(new)
     local.end(new, outcome(code), 10.0, 220.0)
     assert local.self_check.suspicion.count == 0
 
 
-def test_where_peers_fail_alike_a_host_does_not_suspect_itself():
-    local, machines = target_with(*range(12))
-    for machine in machines:
-        local.end(machine, outcome(500), 10.0, 10.0)
-        local.self_check.review(local.target, lambda: [_peer(1000, 950)], 10.0)
-    assert local.self_check.suspicion.count == 0
+@pytest.mark.parametrize(("tried", "failed"), [(1000, 950), (0, 0)])
+def test_where_peers_fail_alike_or_have_not_tried_a_host_does_not_suspect_itself(tried, failed):
+    local, _ = target_with()
+    assert not any(_fail_a_round(local, at, _peer(tried, failed)).count for at in range(0, 1000, 20))
 
 
 def test_after_a_failure_one_machine_is_on_trial_until_it_has_lived_for_a_while():
@@ -269,9 +256,9 @@ def test_after_a_failure_one_machine_is_on_trial_until_it_has_lived_for_a_while(
     local.end(fails, outcome(500), 5.0, 40.0)
     assert local.failed_last()
     assert waiting.unfinished
-    assert not local.on_trial()  # the other began before the failure and says nothing about it
-    local.add(OwnMachine("trial", local.target, 1, waiting.ticket, 100.0, started_at=100.0), 100.0)
-    assert local.on_trial()
+    assert not local.on_trial(100.0)  # the other began before the failure and says nothing about it
+    local.add(OwnMachine("trial", local.target, 1, waiting.ticket, 100.0, started_at=100.0))
+    assert local.on_trial(100.0)
     local.pass_time(129.0)
     assert local.failed_last()
     local.pass_time(130.0)

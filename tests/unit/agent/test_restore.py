@@ -74,7 +74,7 @@ def _led(*lives):
     local.adopt(WINDOW)
     machines = {one.uuid: _machine(one) for one in lives}
     for machine in machines.values():
-        local.add(machine, BEGAN)
+        local.add(machine)
     for second in range(int(BEGAN), int(NOW) + 1):
         for one in lives:
             if one.proved_at == second:
@@ -101,7 +101,12 @@ def _settings(*names):
 
 def _restored(*lives):
     scheduler = _agent("work").scheduler
-    restore(scheduler, Restored(epoch=1, instance=bytes(8), machines=lives, windows={"work": WINDOW}), NOW)
+    restore(
+        scheduler,
+        Restored(epoch=1, instance=bytes(8), machines=lives, windows={"work": WINDOW}),
+        NOW,
+        lambda *bug: pytest.fail(str(bug)),
+    )
     return scheduler.targets["work"].local
 
 
@@ -187,7 +192,7 @@ def test_a_factory_starts_after_two_machines_were_stopped_at_once_and_an_old_one
     restored = Restored(epoch=1, instance=bytes(8), machines=(_past("700 broken", 36_100), *stopped))
     agent = Agent(_settings("work"), restored, KeysChanged(()), Random(1), later + 200)
     check = agent.scheduler.targets["work"].local.self_check
-    assert 0 < check.failed <= check.tried
+    assert 0 < check.verdicts.failed <= check.verdicts.tried
     assert not check.suspicion.count
 
 

@@ -71,7 +71,7 @@ def test_room_and_candidacy_end_at_once_and_what_it_runs_counts_on(go, counted_s
 
 def test_own_processors_count_by_their_weight():
     local = new_local_target(Target(name="t", target_share=1.0), 0.0)
-    local.add(OwnMachine("u", local.target, 4, Ticket(0, "", 0), 0.0), 0.0)
+    local.add(OwnMachine("u", local.target, 4, Ticket(0, "", 0), 0.0))
     settings = AgentSettings(space="s", factory="f", processors=8, weight=2.5)
     target = new_space_target(local, "f", 0.0)
     list(target.update(settings, members_of(Table(FactoryRow(name="f"), 1, 0.0), 1.0), Scale(), 1.0))
@@ -101,7 +101,7 @@ def test_noworks_of_one_host_alone_close_no_target_on_which_others_work(others, 
         machine = OwnMachine(
             f"m{number_here}", local.target, 1, Ticket(1, "f1", -1), net.now, started_at=net.now
         )
-        local.add(machine, net.now)
+        local.add(machine)
         local.end(machine, outcome(300), 5.0, net.now + 5.0)
     list(target.update(settings, members_of(net.gossip("f0").table, net.now), Scale(), net.now + 5.0))
     assert local.window.number == number
@@ -113,7 +113,7 @@ def test_a_host_without_work_tries_again_soon_once_others_find_some():
     local = new_local_target(TARGET, 0.0)
     for number in range(5):
         machine = OwnMachine(f"m{number}", local.target, 1, Ticket(1, "f1", -1), 0.0, started_at=0.0)
-        local.add(machine, 0.0)
+        local.add(machine)
         local.end(machine, outcome(300), 5.0, 5.0 + number)
         local.pause_here(5.0 + number)
         local.pause_here(6.0 + number)  # nothing new

@@ -29,7 +29,7 @@ def _fail(name, **fields):
 
 @pytest.mark.parametrize("name", [name for name, kind in FAULTS.items() if not kind.delay_seconds])
 def test_a_fault_is_shown_until_it_has_been_over_for_a_while(clock, name):
-    fields = {"doing": "measure", "why": "no labels", "file": "/k"}
+    fields = {"doing": "measure", "why": "no labels", "file": "/k", "target": "atlas"}
     _fail(name, **fields)
     (problem,) = recent_faults(clock[0])
     assert problem.code == name

@@ -25,6 +25,8 @@ LOGGERS = frozenset(
         "log_event",
         "log_failure",
         "report_bug",
+        "_report_bug",
+        "ReportBug",
         "_notify_of",
         "_tell",
         "info",

@@ -99,7 +99,7 @@ def test_each_start_elsewhere_is_counted_however_many_came_before(every):
     for number in range(100):
         now = float(every * number)
         machine = OwnMachine(f"{number}", local.target, 1, Ticket(1, "f1", -1), now)
-        local.add(machine, now)
+        local.add(machine)
         local.begin(machine, now)
         after = local.row(now)
         starts.row_changed("other", before, after, now)

@@ -20,6 +20,7 @@ from vacnet.agent.queues.spare_count import SpareCount
 from vacnet.config.model import Proof
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import Demand, DemandKind
+from vacnet.decide.host_order import Fitness
 from vacnet.decide.target_status import TargetStatus, WindowIdentity
 from vacnet.outcomes import Kind, means
 
@@ -61,11 +62,11 @@ class CountedQueue(msgspec.Struct):
             self._judge(machine, status, now)
         if local.target.spare_machines:  # its machines may wait, and `spares.py` ends them
             self.spares.review_retry(status, now)
-            return
-        if local.target.proof is Proof.JOB_STARTED:
+            self._doubt_idle_machines(status, now)
+        elif local.target.proof is Proof.JOB_STARTED:
             self._give_up_late_machines(status, now)
         elif on_the_way.is_late(self.factory, LATE_FACTOR * (on_the_way.usual_seconds or USUAL_SECONDS)):
-            own.doubt(now)
+            local.self_check.doubt(now)
 
     def _review_set_aside(self, status: TargetStatus, tried: int, now: float) -> None:
         own, in_space = self.local.jobs.set_aside, status.jobs_set_aside
@@ -94,12 +95,18 @@ class CountedQueue(msgspec.Struct):
         if local.target.proof is Proof.JOB_STARTED:
             own.take_back(machine)
         if not own.set_aside.judge(machine, status, now):
-            local.self_check.forget_start()
             return
-        own.doubt(now)
+        local.self_check.doubt(now)
         is_busy = has_found_work(status, machine.created_at - BUSY_PERIODS * local.target.work_seconds)
         if not (is_busy or status.needs_probe):
             local.count_nowork(machine)
+
+    def _doubt_idle_machines(self, status: TargetStatus, now: float) -> None:
+        """Doubt this host if a machine has been idle for long while jobs waited."""
+        late = status.answer.asked_at - LATE_FACTOR * USUAL_SECONDS
+        is_stuck = self.spares.stuck_since < late and status.answer.waiting > 0
+        if is_stuck and any(one.is_idle and one.created_at < late for one in self.local.unfinished()):
+            self.local.self_check.doubt(now)
 
     def _give_up_late_machines(self, status: TargetStatus, now: float) -> None:
         """Cease to expect jobs of machines that hang, or that must have found the queue empty."""
@@ -118,7 +125,7 @@ class CountedQueue(msgspec.Struct):
             if machine.jobs and machine.proved_at is None:
                 age = asked_at - machine.created_at
                 if status.answer.waiting and age > LATE_FACTOR * max(boot, USUAL_SECONDS):
-                    local.jobs.doubt(now)
+                    local.self_check.doubt(now)
                 if age > patience:
                     local.give_up(machine)
 
@@ -127,9 +134,8 @@ class CountedQueue(msgspec.Struct):
         status = self._with_jobs(status)
         if not status.target.spare_machines:
             return status
-        return self.spares.apply(
-            status, self.on_the_way.jobs_expected(status.target, status.jobs_unproven), now
-        )
+        expected = self.on_the_way.jobs_expected(status.target, status.jobs_unproven)
+        return self.spares.apply(status, expected, now, is_fit=self.local.fitness is Fitness.FIT)
 
     def _with_jobs(self, status: TargetStatus) -> TargetStatus:
         """Return the status with what the queue says: open while jobs need machines, even in a back-off."""

@@ -1,6 +1,6 @@
 """Targets whose queue can say how many jobs wait: who runs `work_command`, and how long an answer counts.
 
-The first live factory by hash asks, and its row carries the answer to all others. A factory that drains, or
+The first live factory by hash asks, and its row carries the answer to all others. A factory that is unfit, or
 whose command failed, goes to the end of the line. The second in line also asks when no answer has come for a
 while, because the first may hang or be dead. Asking twice does no harm, so nothing is claimed.
 """
@@ -54,7 +54,6 @@ class QueueWatch(msgspec.Struct):
     """Since when answers are expected; None without a command, or while the space follows older rules."""
     is_held: bool = False
     """Whether the target is held, so that this factory does not ask."""
-    asks_last: bool = False
     due: float = math.inf
     """When to check again whether it is this factory's turn."""
     is_wanted_now: bool = False
@@ -74,15 +73,15 @@ class QueueWatch(msgspec.Struct):
             return Asking.NO_COMMAND
         return Asking.FAILED if self.failures else Asking.ABLE
 
-    def enable(self, now: float, *, is_enabled: bool, is_held: bool, asks_last: bool) -> bool:
+    def enable(self, now: float, *, is_enabled: bool, is_held: bool) -> bool:
         """Begin or cease to use the command; return whether that is a change."""
-        if (is_enabled, is_held, asks_last) == (self.since is not None, self.is_held, self.asks_last):
+        if (is_enabled, is_held) == (self.since is not None, self.is_held):
             return False
         if not is_enabled:
             self.since, self.due = None, math.inf
         elif self.since is None or is_held != self.is_held:
             self.since, self.due, self.failures = now, now, 0
-        self.is_held, self.asks_last = is_held, asks_last
+        self.is_held = is_held
         return True
 
     def restart(self, now: float) -> None:
@@ -135,6 +134,8 @@ class QueueWatch(msgspec.Struct):
             return False
         if first == factory:  # if the queue seems to be down, the next host is in no hurry
             return now > self._first[1] or sum(one.row.asking is Asking.FAILED for one in reports) <= 1
+        if line[1].row.asks_last and not line[0].row.asks_last:  # its count may be wrong
+            return False
         last = max(line[0].row.waiting_at or -math.inf, self.since or now, self._first[1])
         return now >= last + OVERDUE_PERIODS * target.work_seconds
 

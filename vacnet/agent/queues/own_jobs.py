@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import math
-
 import msgspec
 
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.set_aside import SetAside
-
-DOUBT_SECONDS = 600.0
 
 
 class OwnJobs(msgspec.Struct):
@@ -24,13 +20,8 @@ class OwnJobs(msgspec.Struct):
     set_aside: SetAside = msgspec.field(default_factory=SetAside)
     unneeded: int = 0
     """How little other targets need this host; see `TargetRow.unneeded`."""
-    doubted_until: float = -math.inf
 
     def take_back(self, machine: OwnMachine) -> None:
         """Let other machines be started for the jobs of this one."""
         self.served -= machine.jobs
         machine.jobs = 0
-
-    def doubt(self, now: float) -> None:
-        """Go to the end of the line of hosts, until a machine proves here that it has work."""
-        self.doubted_until = now + DOUBT_SECONDS

@@ -56,8 +56,12 @@ class SpareCount(msgspec.Struct):
         elif not status.jobs_unproven and now > self.paused_until + status.target.backoff_max_seconds:
             self.retried = 1
 
-    def apply(self, status: TargetStatus, jobs_expected: int, now: float) -> TargetStatus:
-        """Return the status with its spare machines; it must have the queue's answer already."""
+    def apply(self, status: TargetStatus, jobs_expected: int, now: float, *, is_fit: bool) -> TargetStatus:
+        """Return the status with its spare machines; it must have the queue's answer already.
+
+        A host that `is_fit` does not rely on those that are not. While jobs wait, their machines may only be
+        slow, so it adds just one.
+        """
         target, counted = status.target, status.demand.waiting
         waiting = min(counted, max(0, counted - status.jobs_set_aside) + self.retried)
         if not waiting or waiting < self._waiting or self.stuck_since == math.inf:
@@ -68,7 +72,11 @@ class SpareCount(msgspec.Struct):
         spare = max(0, min(status.jobs_unproven, jobs_expected - waiting)) // each
         fails = status.needs_probe and not status.jobs_set_aside
         may_start = not (status.demand.wanted or fails or now < self.paused_until)
-        missing = max(0, target.spare_machines - spare) if may_start else 0
+        on_fit_hosts = (status.jobs_unproven - status.jobs_doubted) // each
+        to_move = (
+            (1 if waiting else target.spare_machines) - on_fit_hosts if is_fit and status.jobs_doubted else 0
+        )
+        missing = max(0, target.spare_machines - spare, to_move) if may_start else 0
         state = WindowState.OPEN if counted and status.jobs_set_aside else status.state  # no probes
         return replace(status, state=state, demand=replace(status.demand, spare=spare, spare_wanted=missing))
 

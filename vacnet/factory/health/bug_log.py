@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from vacnet.agent.events import ReportBug
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
 
@@ -14,9 +15,9 @@ class BugLog:
     def __init__(self) -> None:
         self._logged_at: dict[tuple[str, str, type], float] = {}
 
-    def report(self, event: str, error: Exception, target: str) -> None:
-        now, bug = boot_seconds(), (event, target, type(error))
+    def report(self, effect: ReportBug) -> None:
+        now, bug = boot_seconds(), (effect.name, effect.target, type(effect.error))
         self._logged_at = {one: at for one, at in self._logged_at.items() if now < at + REPEAT_SECONDS}
         if bug not in self._logged_at:
             self._logged_at[bug] = now
-            log_failure(event, error, target=target)
+            log_failure(effect.name, effect.error, target=effect.target)

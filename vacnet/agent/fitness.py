@@ -1,0 +1,50 @@
+"""Whether this host is fit for a target. All rules that choose between hosts go by this one answer.
+
+- A *fit* host takes its usual turns.
+- A *doubted* one has had a machine fail, hang or miss jobs. It gets jobs last, and spare machines move away.
+- An *unfit* one cannot start the target for a while. It also asks the queue last, adds nothing to the
+  target's fair share, and is not kept empty for it.
+
+Lack of room, caps and a busy moment say nothing about fitness.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from vacnet.agent.capacity import Capacity
+from vacnet.agent.constraints import CONSTRAINTS, StartCheck
+from vacnet.api.rules import Rule
+from vacnet.decide import host_order
+from vacnet.decide.host_order import Fitness
+
+UNFIT = (
+    Rule.SHARE_NONE,
+    Rule.HOLD_HERE,
+    Rule.HEALTH_FAILED,
+    Rule.HEALTH_NOT_HERE,
+    Rule.ENGINE_AWAY,
+    Rule.CLOUD_UNFIT,
+    Rule.CVMFS_AWAY,
+    Rule.CREDENTIALS_AWAY,
+    Rule.TARGET_NOT_MADE,
+    Rule.LOCAL_SUSPECT,
+)
+PASSING_VETOES = frozenset({Rule.HOST_SETTLING, Rule.HOST_OVERLOAD, Rule.HOST_MEMORY})
+
+
+def fitness_of(check: StartCheck) -> Fitness:
+    if not PASSING_VETOES.issuperset(check.host.vetoes) or any(CONSTRAINTS[rule](check) for rule in UNFIT):
+        return Fitness.UNFIT
+    return Fitness.DOUBTED if check.now < check.local.self_check.doubted_until else Fitness.FIT
+
+
+def announce_need(capacity: Capacity, only_elsewhere: Collection[str]) -> None:
+    """Put into each row how little the other targets need this host, also those that it does not have."""
+    whole, unusable = capacity.whole(), dict.fromkeys(only_elsewhere, 1.0)
+    for name, target in capacity.targets.items():
+        if target.has_share:
+            unusable[name] = 1 - capacity.processors_possible(target) / max(1, whole.processors)
+    total = sum(unusable.values())
+    for name, target in capacity.targets.items():
+        target.local.jobs.unneeded = host_order.in_tenths(total - unusable.get(name, 0.0))
