@@ -93,3 +93,18 @@ def test_room_that_is_kept_for_counted_jobs_is_lent_to_machines_that_end_in_time
     assert run.nodes[0].agent.scheduler.targets["whole"].processors_kept == 8
     (_, long), (whole,) = run.until(4000).machines("long"), run.machines("whole")
     assert whole.began - long.ended < 1
+
+
+def test_while_a_gpu_is_in_use_no_memory_is_kept_for_its_next_machine():
+    targets = {
+        "light": (f"{SHARE}{QUICK}gpus = 1", "work_seconds = 3000"),
+        "heavy": (
+            f'{SHARE}{QUICK}gpus = 1\nmemory_per_processor = "12 GiB"',
+            "work_seconds = 3000\nempty_hours = [[0, 0.02]]",
+        ),
+        "t": (SHARE + QUICK, "work_seconds = 600"),
+    }
+    run = Run(1, 1, targets, more_hosts="processors = 8\ngpus = 1")
+    assert run.until(1500).processors() == {"light": 1, "t": 8}
+    assert run.nodes[1].agent.scheduler.targets["heavy"].processors_kept
+    assert run.until(5500).processors()["heavy"] == 1

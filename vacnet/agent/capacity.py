@@ -187,7 +187,14 @@ class Capacity(msgspec.Struct):
             if room.processors > processors and (own_at is None or (room.asked_at or math.inf) <= own_at):
                 processors, machines = room.processors, room.processors // target.definition.min_processors
             if processors:
-                yield Allocation(target.definition, processors, machines=machines)
+                kept = 0 if self._waits_for_gpus(target, now) else processors
+                yield Allocation(target.definition, kept, machines=machines)
+
+    def _waits_for_gpus(self, target: ScheduledTarget, now: float) -> bool:
+        """Return whether only GPUs are kept for a target, because they may be in use for hours yet."""
+        if not target.definition.gpus or target.demand.is_known or target.awaited.processors:
+            return False
+        return self.unclaimed(now).gpus < target.definition.gpus
 
     def unclaimed(self, now: float) -> Resources:
         """Return what machines leave free, claims not counted."""
