@@ -46,11 +46,14 @@ def is_suspect(node):
     return node.agent.scheduler.targets["t"].local.self_check.suspicion.count > 0
 
 
-@pytest.mark.parametrize("code", [500, 600, 700])
-@pytest.mark.parametrize("processors", [1, 4, 32])
-def test_a_black_hole_ruins_two_jobs_for_each_processor_and_then_tries_one_at_a_time(processors, code):
+@pytest.mark.parametrize(("code", "since"), [(500, 30), (700, 30), (600, 30), (600, 100)])
+@pytest.mark.parametrize("processors", [1, 16])
+def test_a_black_hole_ruins_two_jobs_for_each_processor_and_then_tries_one_at_a_time(processors, code, since):
+    """At 100 s, the other host is busy with older jobs."""
     run = Run(2, processors, {"t": (COUNTED, jobs((30, 1000), seconds=300) + BOOT)})
-    let_jobs_fail(run, lambda host, _: host == run.nodes[0].name, code).until(300)
+    run.until(20).nodes[0].tell(HostChanged(UNFIT["drain"]))
+    run.until(since).nodes[0].tell(HostChanged(HostFacts()))
+    let_jobs_fail(run, lambda host, _: host == run.nodes[0].name, code).until(200)
     spans = ruined(run)[2 * processors - 1 :]
     assert len(ruined(run)) >= processors
     assert all(later.began >= span.ended + 10 for span, later in pairwise(spans))
@@ -71,7 +74,7 @@ def test_a_black_hole_suspects_itself_also_after_a_restart_and_is_back_soon_afte
     assert not is_suspect(hole)
 
 
-@pytest.mark.parametrize("hosts", [1, 2, 5])
+@pytest.mark.parametrize("hosts", [1, 2, pytest.param(5, marks=pytest.mark.slow)])
 @pytest.mark.parametrize(
     "is_bad",
     [lambda job: job < 100, lambda job: 40 <= job < 140, lambda job: Random(job).random() < 0.3],

@@ -13,7 +13,7 @@ import msgspec
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.config.model import Target
 from vacnet.decide import host_failures
-from vacnet.decide.host_failures import NOT_SUSPECTED, FailedJobs, Suspicion
+from vacnet.decide.host_failures import NOT_SUSPECTED, Cause, FailedJobs, Suspicion, cause_of
 from vacnet.decide.target_status import TargetReport
 from vacnet.outcomes import Blame, Outcome
 
@@ -46,8 +46,8 @@ class SelfCheck(msgspec.Struct):
     verdicts: Verdicts = msgspec.field(default_factory=Verdicts)
     doubted_until: float = -math.inf
     failed_jobs: FailedJobs = FailedJobs()
-    is_singled_out: bool = False
-    """Whether jobs keep failing here while other hosts do well."""
+    cause: Cause = Cause.JOBS
+    """Of the failed jobs."""
     strikes: int = 0
     """Rounds in a row that went wrong only here. Machines that ran side by side are one round."""
     nowork_at: float | None = None
@@ -58,6 +58,11 @@ class SelfCheck(msgspec.Struct):
     _struck_at: float = -math.inf
     _has_new_error: bool = False
     _has_new_nowork: bool = False
+
+    @property
+    def is_singled_out(self) -> bool:
+        """Whether jobs keep failing here, and not on other hosts."""
+        return self.cause is not Cause.JOBS
 
     def restore(self, suspicion: Suspicion) -> None:
         self.suspicion = self.saved_suspicion = suspicion
@@ -80,7 +85,7 @@ class SelfCheck(msgspec.Struct):
         """Note that a machine did well. One from before the failures says nothing about them."""
         if self.failed_jobs.count and machine.busy_since < self.failed_jobs.since:
             return
-        self.failed_jobs, self.is_singled_out, self.strikes = FailedJobs(), False, 0
+        self.failed_jobs, self.cause, self.strikes = FailedJobs(), Cause.JOBS, 0
         if not machine.proved_by_age:  # it may hang
             self.doubted_until = -math.inf
         if machine.created_at >= self.suspicion.since:
@@ -117,12 +122,12 @@ class SelfCheck(msgspec.Struct):
         return True
 
     def note_error(self, machine: OwnMachine, outcome: Outcome, now: float) -> None:
-        """Note an error. After a proof, the job may be to blame, unless this host is singled out."""
+        """Note an error. After a proof it is no strike until other hosts show that the jobs are good."""
         self.doubt(now)
         if machine.proved_at is not None:
             self.failed_jobs = self.failed_jobs.with_one_more(machine.busy_since, outcome, now)
             self.verdicts.add(now, found=-1, failed=1)
-            if not (self.is_singled_out or self.suspicion.count):
+            if self.cause is not Cause.HOST and not self.suspicion.count:
                 return
         elif outcome.blame is Blame.FACTORY:
             self.verdicts.add(now, failed=1)
@@ -140,9 +145,7 @@ class SelfCheck(msgspec.Struct):
     ) -> None:
         """Compare this host, which has so many machines of the target, with the others."""
         failed = self.failed_jobs
-        self.is_singled_out = failed.outnumber(machines) and host_failures.is_singled_out(
-            failed, others(), now
-        )
+        self.cause = cause_of(failed, others(), now) if failed.outnumber(machines) else Cause.JOBS
         has_new_error, self._has_new_error = self._has_new_error, False
         has_new_nowork, self._has_new_nowork = self._has_new_nowork, False
         if now < self.suspicion.until:

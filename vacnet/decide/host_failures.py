@@ -11,6 +11,7 @@ itself when there are more than chance explains.
 
 from __future__ import annotations
 
+import enum
 import math
 from collections.abc import Iterable
 
@@ -124,12 +125,18 @@ class FailedJobs(msgspec.Struct, frozen=True):
         return 2 * self.longest_seconds + TOGETHER_SECONDS if self.count else 0.0
 
 
-def is_singled_out(failed: FailedJobs, others: Iterable[TargetReport], now: float) -> bool:
-    """Return whether more hosts do well with the jobs that fail here, or could take them, than fail too.
+class Cause(enum.Enum):
+    """Why jobs fail on this host, as far as the other hosts show."""
 
-    If all are busy with older jobs, only the machines' own word tells a bad host from bad jobs.
-    """
-    good = bad = 0
+    JOBS = enum.auto()
+    UNKNOWN = enum.auto()
+    """All other hosts are busy with older jobs. This one slows down, but gets no strikes."""
+    HOST = enum.auto()
+
+
+def cause_of(failed: FailedJobs, others: Iterable[TargetReport], now: float) -> Cause:
+    """Blame this host if more hosts do well with the same jobs, or could take them, than fail too."""
+    good = bad = busy = 0
     for row in (report.row for report in others if report.live):
         ended_at, began_at = row.message_at or -math.inf, row.proof_started_at or -math.inf
         has_recovered = row.proven_running and ended_at < began_at < now - failed.outlived_seconds
@@ -137,7 +144,10 @@ def is_singled_out(failed: FailedJobs, others: Iterable[TargetReport], now: floa
             bad += 1
         elif row.can_start or began_at >= failed.since - TOGETHER_SECONDS:
             good += 1
-    return good > bad or (failed.blames_host and not bad)
+        busy += row.proven_running
+    if good > bad or (failed.blames_host and not bad):
+        return Cause.HOST
+    return Cause.UNKNOWN if busy and not bad else Cause.JOBS
 
 
 STRIKES_MAX = 30
