@@ -78,7 +78,7 @@ def _check_reason_is_one_word(arguments: Sequence[str]) -> None:
 
 
 def _relay(*_: object, **__: object) -> int:
-    from vacnet.cli.hosts.relay import relay  # late: only this command needs it
+    from vacnet.cli.relay import relay  # late: only this command needs it
 
     return relay()
 

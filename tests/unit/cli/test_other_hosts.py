@@ -13,8 +13,8 @@ from tests.unit.cli.conftest import PROGRAM
 from vacnet.api.answers import Route
 from vacnet.api.client import ClientError
 from vacnet.cli.errors import UsageError
+from vacnet.cli.hosts.messages import Wanted
 from vacnet.cli.hosts.ranges import expand
-from vacnet.cli.hosts.relay import Wanted
 from vacnet.cli.hosts.ssh import host_for
 
 pytestmark = pytest.mark.medium

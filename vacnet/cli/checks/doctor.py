@@ -16,8 +16,8 @@ from vacnet.api.conditions import Measure, Status
 from vacnet.api.space import FactoryFlag
 from vacnet.cli.app import FACTORY, LOCAL, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError
+from vacnet.cli.hosts.messages import DOCTOR
 from vacnet.cli.hosts.reach import connected, route_to
-from vacnet.cli.hosts.relay import DOCTOR
 from vacnet.cli.load_config import LoadedConfig, default_settings, load_config
 from vacnet.cli.output import WaitingLine, client_for, print_table
 from vacnet.config.file_problems import FileProblem

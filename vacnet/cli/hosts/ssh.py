@@ -22,7 +22,7 @@ import msgspec
 
 from vacnet.api.answers import Route
 from vacnet.api.client import Client, ClientError
-from vacnet.cli.hosts.relay import GREETING, LINE_BYTES_MAX, Reply, Request, Wanted
+from vacnet.cli.hosts.messages import GREETING, LINE_BYTES_MAX, Reply, Request, Wanted
 from vacnet.config.text import clean
 from vacnet.exits import Exit
 from vacnet.problems import Problem

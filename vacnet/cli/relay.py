@@ -20,48 +20,11 @@ from vacnet.api.client import CHUNK_BYTES, Client, ClientError
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.connect import find_socket
 from vacnet.cli.errors import CommandError
+from vacnet.cli.hosts.messages import DOCTOR, GREETING, LINE_BYTES_MAX, Reply, Request, Wanted
 from vacnet.exits import Exit
-from vacnet.problems import Problem
 
-GREETING = b"vacnet relay 1\n"
-"""Marks the end of whatever the login shell prints."""
-LINE_BYTES_MAX = 4 * CHUNK_BYTES
-DOCTOR = "doctor"
-"""The one request that is not for the control socket."""
 OTHER_CONFIGS = Path("/etc"), "vacnet-*"
 """Where the guide puts the settings of a second factory."""
-
-
-class Wanted(msgspec.Struct, frozen=True):
-    """The first line: which factory of this host is meant."""
-
-    factory: str
-    """Empty: the usual one."""
-    is_whole_name: bool
-    """False if it is what the admin typed, and so may lack its domain."""
-    socket: str = ""
-    config: str = ""
-    """With `socket`, what the factory has told the others; empty if it has not."""
-
-    def matches(self, name: str) -> bool:
-        return name == self.factory or (not self.is_whole_name and name.startswith(f"{self.factory}."))
-
-
-class Request(msgspec.Struct, frozen=True):
-    """The arguments of `Client.fetch`."""
-
-    path: str
-    order: bytes | None
-    endless: bool
-    timeout_seconds: float
-
-
-class Reply(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A piece of an answer. One without data ends it."""
-
-    data: bytes = b""
-    problem: Problem | None = None
-    exit_code: int = Exit.FAILED
 
 
 def relay() -> int:
