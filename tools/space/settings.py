@@ -5,13 +5,10 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from tools.space.factory import Factory
 from vacnet.config.key_file import format_key, read_keys
 from vacnet.config.toml import SourceFile
-
-if TYPE_CHECKING:
-    from tools.space.space import Member
 
 DIRECTORY_MODE = 0o711
 """Machines that run as another user have to pass through, but need not list."""
@@ -39,28 +36,27 @@ process_user = "nobody"
 """
 
 
-def write(member: Member, *, space: str, key: bytes, peers: Iterable[Member], processors: int) -> None:
-    """Write the settings of one factory; `peers` are those of its peers file."""
-    (member.config / "conf.d").mkdir(parents=True)
-    member.state.mkdir()
-    for directory in (member.directory, member.state):
+def write(factory: Factory, *, space: str, key: bytes, port: int, processors: int) -> None:
+    """Write the main settings and the key file of one factory."""
+    (factory.config / "conf.d").mkdir(parents=True)
+    factory.state.mkdir()
+    for directory in (factory.directory, factory.state):
         directory.chmod(DIRECTORY_MODE)
     main = _MAIN.format(
-        number=member.number,
-        state=member.state,
+        number=factory.number,
+        state=factory.state,
         space=space,
-        port=member.port,
-        name=member.name,
+        port=port,
+        name=factory.name,
         processors=processors,
     )
-    write_file(member.config / "vacnet.toml", main + (_AS_ROOT if os.geteuid() == 0 else ""))
-    write_keys(member.config, [key])
-    write_peers(member.config, {f"127.0.0.1:{peer.port}": peer.name for peer in peers})
+    write_file(factory.config / "vacnet.toml", main + (_AS_ROOT if os.geteuid() == 0 else ""))
+    write_keys(factory.config, [key])
 
 
-def add(member: Member, name: str, fragment: str) -> None:
+def add(factory: Factory, name: str, fragment: str) -> None:
     """Write a fragment of settings beside the others; a running factory takes it over."""
-    write_file(member.config / "conf.d" / f"{name}.toml", fragment)
+    write_file(factory.config / "conf.d" / f"{name}.toml", fragment)
 
 
 def write_keys(config: Path, keys: Iterable[bytes]) -> None:

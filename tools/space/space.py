@@ -24,9 +24,8 @@ from signal import SIGKILL, SIGTERM, Signals
 from typing import Self
 
 from tools.space import settings
+from tools.space.factory import Factory
 from vacnet import __version__
-from vacnet.api.answers import SpaceState
-from vacnet.api.client import Client, ClientError
 from vacnet.config.model import Settings
 from vacnet.drivers.process import processes, system_calls
 from vacnet.factory.drivers import AnyDriver, Drivers
@@ -78,56 +77,6 @@ def free_ports(count: int) -> list[int]:
 
 class SpaceError(Exception):
     """Something about a space cannot be done; the text says what is wrong and what to do."""
-
-
-@dataclass
-class Factory:
-    """A factory on this host, running or not: where its files are, and how it is asked."""
-
-    number: int
-    """From 1."""
-    name: str
-    directory: Path
-
-    @property
-    def config(self) -> Path:
-        """Return the directory of its settings."""
-        return self.directory / "config"
-
-    @property
-    def state(self) -> Path:
-        """Return its state directory, with record and machines."""
-        return self.directory / "state"
-
-    @property
-    def socket(self) -> Path:
-        """Return its control socket."""
-        return self.state / "control.sock"
-
-    def client(self) -> Client:
-        """Return a client of its control socket."""
-        return Client(self.socket)
-
-    def space(self) -> SpaceState | None:
-        """Return the space as it sees it; None when it does not answer."""
-        try:
-            return self.client().space()
-        except ClientError:
-            return None
-
-    def live(self) -> int:
-        """Return how many factories it sees live, itself included; 0 when it does not answer."""
-        space = self.space()
-        return sum(one.state == "live" for one in space.factories) if space else 0
-
-    def summary(self, count: int) -> str:
-        """Return in words what it sees of `count` factories, and what it runs."""
-        space = self.space()
-        if space is None:
-            return "factory does not answer"
-        live = sum(one.state == "live" for one in space.factories)
-        machines = sum(one.machines_running for one in space.factories if one.itself)
-        return f"sees {live} of {count} live, {machines} machines, vacnet {space.version}"
 
 
 @dataclass
@@ -262,9 +211,11 @@ class Space:
         directory.chmod(settings.DIRECTORY_MODE)
         space = cls(directory, name, count)
         key = secrets.token_bytes(32)
+        first = space.member(1)
         for member in space.members:
-            peers = space.members[:1] if member.number > 1 else ()
-            settings.write(member, space=name, key=key, peers=peers, processors=processors)
+            settings.write(member, space=name, key=key, port=member.port, processors=processors)
+            peers = {} if member is first else {f"127.0.0.1:{first.port}": first.name}
+            settings.write_peers(member.config, peers)
         space.settings("fragment", fragment)
         return space
 

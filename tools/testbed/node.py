@@ -9,7 +9,7 @@ from typing import Protocol
 
 import msgspec
 
-from tools.space.space import Factory
+from tools.space.factory import Factory
 
 ADDRESSES_FROM = 10
 """Node 1 has .11: the addresses before it are for the network's gateway."""
