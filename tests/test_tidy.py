@@ -4,7 +4,11 @@ import ast
 import io
 import subprocess
 import tokenize
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
+
+import grimp
+import pytest
 
 from tests.newcomer import first_commands
 
@@ -73,6 +77,17 @@ def test_no_function_is_longer_than_50_lines_and_nine_of_ten_have_25():
     assert {name: n for name, n in lengths.items() if n > FUNCTION_LINES_MAX} == {}
     ordered = sorted(lengths.values())
     assert ordered[int(len(ordered) * 0.9)] <= FUNCTION_LINES_P90
+
+
+def test_no_modules_import_each_other_in_a_circle():
+    """Imports inside functions and under `TYPE_CHECKING` count too."""
+    graph = grimp.build_graph("vacnet", "tools", cache_dir=None)
+    assert len(graph.modules) == len(SOURCES) + len(TOOLS), "a folder without __init__.py is not checked"
+    importers = {module: graph.find_modules_that_directly_import(module) for module in graph.modules}
+    try:
+        TopologicalSorter(importers).prepare()
+    except CycleError as error:
+        pytest.fail(" imports ".join(error.args[1]))
 
 
 def test_text_has_a_named_encoding():
