@@ -56,6 +56,24 @@ def test_names_of_cgroups_stay_below_their_base_and_tell_factories_apart():
         assert limits.cgroup_folders(trees, name, Path("/state/2"), "m1") != [one]
 
 
+def test_a_cgroup_is_made_although_another_machine_ends_and_removes_its_parent(tmp_path, monkeypatch):
+    trees = (limits.Tree(str(tmp_path), 1, frozenset({"cpu"})),)
+    ending, starting = (limits.cgroup_folders(trees, "a", Path("/state"), name) for name in ("m1", "m2"))
+    limits.make_cgroups(trees, ending, processors=1, memory_bytes=1)
+    mkdir = os.mkdir
+
+    def mkdir_as_the_other_ends(*arguments):
+        try:
+            mkdir(*arguments)
+        except FileExistsError:
+            limits.remove_cgroups(ending)
+            raise
+
+    monkeypatch.setattr(os, "mkdir", mkdir_as_the_other_ends)
+    limits.make_cgroups(trees, starting, processors=1, memory_bytes=1)
+    assert Path(starting[0]).is_dir()
+
+
 def test_a_machine_may_use_as_many_processors_as_it_has():
     files = limits.control_files(processors=8, memory_bytes=1 << 30)
     assert files["cpu.cfs_quota_us"] == "800000"

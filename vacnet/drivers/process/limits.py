@@ -182,7 +182,9 @@ def make_cgroups(found: tuple[Tree, ...], paths: list[str], processors: int, mem
 
 def _make_folders(tree: Tree, path: Path) -> None:
     for folder in (path.parent.parent, path.parent, path):
-        folder.mkdir(exist_ok=True)
+        # `exist_ok` looks at the folder again, and fails if another machine's end has just removed it.
+        with contextlib.suppress(FileExistsError):
+            folder.mkdir()
         if tree.version == 2 and tree.controllers and folder != path:  # noqa: PLR2004 (cgroup version)
             _delegate(folder, sorted(tree.controllers))
 
