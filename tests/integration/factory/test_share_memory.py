@@ -3,14 +3,13 @@
 import os
 import signal
 import subprocess
-import sys
 
 import pytest
 
-from tests.archives import unpack
 from tests.engines.loopback import only_loopback
 from tests.integration.factory.test_accounting import run
-from tools.space.space import CHECKOUT, COMMAND, until
+from tests.releases import start_from
+from tools.space.space import until
 from vacnet.api.past_share import PLAIN_SHARES
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
@@ -115,16 +114,11 @@ def test_a_target_gets_back_what_it_missed_through_restarts_a_split_and_a_lost_h
 
 
 def test_shares_are_plain_until_the_last_factory_is_updated(make_space, tmp_path):
-    archive = ["git", "archive", "--output", tmp_path / "old.tar", WITHOUT_MEMORY, "vacnet"]
-    if subprocess.run(archive, cwd=CHECKOUT, check=False).returncode:
-        # tests/simulation/test_share_memory.py checks the same rule without the older release.
-        pytest.skip(f"the older factory is built from {WITHOUT_MEMORY}, which a shallow clone lacks")
-    unpack(tmp_path / "old.tar", tmp_path)
     space = make_space(3)
     *new, old = space.members
     space.settings("memory", MEMORY)
     (old.config / "conf.d" / "memory.toml").unlink()
-    old.start((sys.executable, "-P", *COMMAND[1:]), {"PYTHONPATH": str(tmp_path)})
+    start_from(WITHOUT_MEMORY, old, tmp_path)
     space.start()
     all_say(new, lambda one: one.window_number > 5, "it has missed its share for a while")
     for member in new:

@@ -9,10 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.archives import unpack
 from tests.integration.testbed.stage import PATIENCE_SECONDS, WAITS, Stage, machines, works
+from tests.releases import RELEASES, export
 from tools.space.settings import write_keys
-from tools.space.space import CHECKOUT
 from tools.testbed.testbed import RELEASE
 from vacnet.api.client import ClientError
 
@@ -37,11 +36,12 @@ def test_the_key_is_changed_by_three_edits_while_all_work_and_nobody_is_lost(sta
 
 
 @pytest.mark.slow  # two wheels are built, and ten factories started one after the other
-def test_a_rolling_upgrade_from_the_version_before_ends_no_machine(stage: Stage, tmp_path: Path) -> None:
-    before, now = (_wheel(commit, tmp_path / commit) for commit in ("HEAD~1", "HEAD"))
+def test_a_rolling_upgrade_from_the_last_release_ends_no_machine(stage: Stage, tmp_path: Path) -> None:
+    before, now = (_wheel(commit, tmp_path / commit) for commit in (RELEASES[-1].commit, "HEAD"))
     try:
         for node in stage.nodes:
             stage.bed.upgrade(node, before)
+            assert node.client().health().version == RELEASES[-1].version
         stage.target("t", WAITS)
         full = 4 * len(stage.nodes)
         stage.until(lambda: stage.running("t") == full, PATIENCE_SECONDS, "all are busy")
@@ -76,9 +76,7 @@ def _works_on(stage: Stage) -> None:
 
 def _wheel(commit: str, place: Path) -> Path:
     """Build the wheel of a commit."""
-    place.mkdir(parents=True, exist_ok=True)
-    subprocess.run(["git", "archive", "--output", place / "source.tar", commit], cwd=CHECKOUT, check=True)
-    unpack(place / "source.tar", place)
+    export(commit, place)
     building = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", "dist"]
     subprocess.run([*building[:-2]], cwd=place, capture_output=True, check=True)
     (wheel,) = (place / "dist").glob("*.whl")

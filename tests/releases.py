@@ -1,0 +1,44 @@
+"""Earlier releases of vacnet, taken from the history of this checkout."""
+
+import subprocess
+import sys
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from tests.archives import unpack
+from tools.space.space import CHECKOUT, COMMAND, Member
+
+
+class Release(NamedTuple):
+    commit: str
+    version: str
+    rule_version: int
+
+
+RELEASES = (
+    Release("f8fc0a3d", "0.1.0", 1),
+    Release("6ed7cbae", "0.13.0", 1),
+    Release("9313e08b", "0.18.0", 3),
+    Release("45ed7499", "0.25.0", 5),
+)
+"""Oldest first."""
+
+
+def export(commit: str, directory: Path, *paths: str) -> None:
+    """Write the files of a commit into a directory: all of them, or those below `paths`."""
+    directory.mkdir(parents=True, exist_ok=True)
+    archive = directory / "source.tar"
+    command = ["git", "archive", "--output", archive, commit, *paths]
+    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
+    if done.returncode:
+        pytest.fail(f"{done.stderr.strip()}; in a shallow clone, run `git fetch --unshallow`")
+    unpack(archive, directory)
+
+
+def start_from(commit: str, member: Member, directory: Path) -> None:
+    """Start a factory with the code of a commit, which is put below `directory`, and today's libraries."""
+    export(commit, directory / commit, "vacnet")
+    # Without -P, Python would find today's code first, in the working directory.
+    member.start((sys.executable, "-P", *COMMAND[1:]), {"PYTHONPATH": str(directory / commit)})
