@@ -13,6 +13,7 @@ from vacnet.agent.events import (
     Effect,
     GatherAnswer,
     Notify,
+    ReportBug,
     Send,
     StartMachine,
     StopMachine,
@@ -37,7 +38,7 @@ def test_the_factory_has_a_hand_for_every_effect():
 def test_the_simulation_has_a_hand_for_every_effect():
     carried_out, for_people = (
         {Send, StartMachine, GatherAnswer, AskQueue, AskToLeave, StopMachine},
-        {Decided, Notify},
+        {Decided, Notify, ReportBug},
     )
     assert PERSISTED.keys() | carried_out | for_people == ALL
 
