@@ -5,7 +5,8 @@ from statistics import mean
 import pytest
 from msgspec.structs import replace
 
-from tests.simulation.workers import HOUR, Run, at_hour
+from tests.simulation.test_queues import jobs
+from tests.simulation.workers import ASKS, HOUR, Run, at_hour
 from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, SettingsChanged
 from vacnet.api.rules import Rule
 from vacnet.outcomes import Kind
@@ -170,3 +171,13 @@ def test_a_hold_stops_spare_machines():
     run = Run(2, 4, {"ci": (spare(3), NO_JOBS)}).until(100)
     run.nodes[0].tell(HoldOrdered("ci", held=True, reason="test"))
     assert not now_running(run.until(110))
+
+
+def test_a_spare_machine_gives_way_if_its_superslot_ends_too_soon_for_a_job():
+    targets = {
+        "ci": (spare(1) + "\nmax_wallclock_seconds = 3600\nmin_processors = 2", NO_JOBS),
+        "long": (f"target_share = 1\n{ASKS}min_processors = 2", jobs((100, 1))),
+    }
+    run = Run(1, 1, targets, more_hosts="processors = 6\nprocessors_per_superslot = 6")
+    assert run.until(99).processors() == {"ci": 2}
+    assert run.until(120).processors()["long"] == 2

@@ -6,7 +6,7 @@ Free room is computed each time, so no counter can go wrong.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 
 import msgspec
 
@@ -149,13 +149,14 @@ class Capacity(msgspec.Struct):
     host: Host
     targets: Mapping[str, ScheduledTarget]
 
-    def machines(self) -> list[Allocation]:
-        """Return what each unfinished machine uses."""
+    def machines(self, without: Container[str] = ()) -> list[Allocation]:
+        """Return what each unfinished machine uses, `without` those of some UUIDs."""
         return [
             machine.allocation
             for target in self.targets.values()
             if target.local.machines
             for machine in target.local.unfinished()
+            if machine.uuid not in without
         ]
 
     def whole(self) -> Resources:
@@ -229,13 +230,15 @@ class Capacity(msgspec.Struct):
         at = placement.room_at(target.definition, self.whole(), taken, now)
         return math.inf if at is None else at - now
 
-    def superslots(self) -> tuple[Superslot, ...]:
+    def superslots(self, without: Container[str] = ()) -> tuple[Superslot, ...]:
         """Return the superslots with free processors; none if no machine could ever join one."""
         slot_size = self.host.settings.processors_per_superslot
         offered = [target.definition for target in self.targets.values() if target.has_share]
         longest = max((target.max_wallclock_seconds for target in offered), default=0)
         can_be_joined = any(target.min_wallclock_seconds < longest for target in offered)
-        return placement.superslots(self.machines(), slot_size) if slot_size > 1 and can_be_joined else ()
+        return (
+            placement.superslots(self.machines(without), slot_size) if slot_size > 1 and can_be_joined else ()
+        )
 
     def place(self, target: ScheduledTarget, now: float, free: Resources | None = None) -> Placement:
         """Return the place that a machine of a target would get."""

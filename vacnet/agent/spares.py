@@ -86,7 +86,7 @@ class Spares(msgspec.Struct):
         ):
             return 0
         self._has_passed(self.now + LOOK_SECONDS)
-        if self._keeps_room(target):
+        if any(one.processors_kept for one in self.capacity.targets.values() if one is not target):
             return 0
         size = (
             definition.min_processors

@@ -17,6 +17,7 @@ from copy import copy
 from random import Random
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.agent import spares
 from vacnet.agent.capacity import Capacity, ScheduledTarget
@@ -147,7 +148,7 @@ class TakeBack(msgspec.Struct, frozen=True):
 
         def fitting(leavers: list[Leaver]) -> int:
             room = placement.freed(free, map(_uses, leavers))
-            return min(needed, placement.machines_that_fit(definition, room))
+            return min(needed, self._machines_that_fit(target, room, [*leaving, *leavers]))
 
         standings = {name: copy(one) for name, one in self.standings.items()}
         chosen = self._spare_machines(target)  # those that are not needed are taken out again below
@@ -174,6 +175,16 @@ class TakeBack(msgspec.Struct, frozen=True):
             if fitting(rest := [other for other in chosen if other is not pair]) == count:
                 chosen = rest
         return (count, [*chosen, *leaving]) if chosen or leaving else (0, [])
+
+    def _machines_that_fit(
+        self, target: ScheduledTarget, room: placement.Resources, gone: list[Leaver]
+    ) -> int:
+        """Return how many machines fit into the room that others leave, outside unsuitable superslots."""
+        slots = self.capacity.superslots(without={one.uuid for _, one in gone})
+        blocked = sum(slot.processors for slot in slots if not slot.suits(target.definition, self.now))
+        return placement.machines_that_fit(
+            target.definition, replace(room, processors=room.processors - blocked)
+        )
 
     def _gives(
         self, giver: ScheduledTarget, left: Standing, work: float, taker: ScheduledTarget, machines: int

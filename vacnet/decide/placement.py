@@ -155,6 +155,9 @@ class Superslot(msgspec.Struct, frozen=True):
     processors: int
     """Free processors."""
 
+    def suits(self, target: Target, now: float) -> bool:
+        return target.min_wallclock_seconds <= self.deadline_at - now <= target.max_wallclock_seconds
+
 
 class Placement(msgspec.Struct, frozen=True):
     """The room that a machine would get on this host, and its deadline."""
@@ -178,8 +181,7 @@ def place(target: Target, free: Resources, slots: Sequence[Superslot], size: int
     for slot in slots:
         part = replace(free, processors=min(processors, slot.processors))
         processors -= max(0, part.processors)
-        in_time = target.min_wallclock_seconds <= slot.deadline_at - now <= target.max_wallclock_seconds
-        if in_time and fits(target, part):
+        if slot.suits(target, now) and fits(target, part):
             return Placement(part, slot.deadline_at)
     most = size if size > 1 and target.min_processors <= size else processors
     return Placement(replace(free, processors=min(processors, most)), deadline_at(target, free, now))
