@@ -77,7 +77,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "error_code": ("code", "code of the last error that was this host's fault; 0 if none"),
         "error_age": (_AGO, "time since that error"),
         "verdict_age": (_AGO, "time since a machine last did well here"),
-        "tried_hundredths": ("machines / 100", "machines started; the count decays over an hour"),
+        "tried_hundredths": ("machines / 100", "machines with a verdict; the count decays over an hour"),
         "failed_hundredths": ("machines / 100", "machines that failed, decaying likewise"),
         "share_millionths": ("1e-6", "the target's share in this factory's settings, on any scale"),
         "digest": (
@@ -107,7 +107,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "unneeded": ("tenths", "of this host that each other target cannot use, added up"),
         "marks": (
             "",
-            "bit 0: the host is draining, and asks last; bit 1: a machine lately failed here or was late",
+            "bit 0: the host is unfit for the target, and asks last; bit 1: it is unfit or doubted",
         ),
         "use": ("", "what the target has had on this factory; left out while shares have no memory"),
     },

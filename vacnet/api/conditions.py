@@ -143,7 +143,7 @@ NOT_MADE_SECONDS = 60.0
 FAILING_STREAK = 4
 """After this many back-offs in a row, failures count as lasting. By default that takes over a minute."""
 FAILURES_IN_A_ROW = 6
-"""The same for machines that fail after they have found work, which causes no back-off."""
+"""The same for machines that fail after they have found work."""
 UNTAKEN_SECONDS = 60.0
 """Jobs that are set aside by mistake are released well within this time."""
 WAITING_SECONDS = 300.0

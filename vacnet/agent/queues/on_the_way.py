@@ -28,6 +28,8 @@ USUAL_SECONDS = 30.0
 """What counts as a usual boot until machines have shown theirs."""
 STILL_BOOTS, STILL_FACTOR = 2.0, 4.0
 """If the count has not fallen for so many usual boots, one more machine tries; each next, so much later."""
+TRIES_MAX = 4
+"""After so many, the wait grows no more."""
 
 
 class _Entry(msgspec.Struct):
@@ -156,7 +158,7 @@ class OnTheWay(msgspec.Struct):
         patience = max(USUAL_SECONDS, STILL_BOOTS * self.usual_seconds) * STILL_FACTOR**self._tries
         if self.answer.asked_at > since + patience:
             self._booting.remove(1)
-            self._moved_at, self._tries = self.answer.asked_at, self._tries + 1
+            self._moved_at, self._tries = self.answer.asked_at, min(TRIES_MAX, self._tries + 1)
 
     def pause(self, now: float) -> None:
         """Note that no answer counts. Nothing is learned from the gap, and only young machines are kept."""
