@@ -14,7 +14,13 @@ def main():
     with port.open("r+b", buffering=0) as lines:
         lines.write(b"{}\n")
         while line := _read_line(lines):
-            lines.write(json.dumps(_run(**json.loads(line))).encode() + b"\n")
+            _write(lines, json.dumps(_run(**json.loads(line))).encode() + b"\n")
+
+
+def _write(port, data):
+    """Write all of it; the port takes at most 32 KiB at a time."""
+    while data:
+        data = data[port.write(data) :]
 
 
 def _read_line(port):

@@ -127,6 +127,10 @@ def cloud_unit(host, name):
     return says(host, f"systemctl show --property={name} --value vacnet-cloud")
 
 
+def test_a_long_answer_of_the_guest_arrives_whole(host):
+    assert says(host, "seq 50000").split() == [str(number) for number in range(1, 50001)]
+
+
 def test_the_unit_for_a_cloud_is_not_enabled_and_starts_the_packaged_program(host):
     assert (cloud_unit(host, "UnitFileState"), cloud_unit(host, "ActiveState")) == ("disabled", "inactive")
     says(host, "systemctl start vacnet-cloud")
