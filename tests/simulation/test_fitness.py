@@ -92,6 +92,25 @@ def test_bad_jobs_take_hardly_longer_than_short_good_ones(hosts, is_bad):
     assert seconds(600) <= 1.1 * seconds(200)
 
 
+def test_two_black_holes_beside_busy_hosts_do_not_excuse_each_other():
+    run = Run(4, 4, {"t": (COUNTED, jobs((30, 1000), seconds=HOUR) + BOOT)})
+    holes = {node.name for node in run.nodes[:2]}
+    let_jobs_fail(run, lambda host, _: host in holes, 600).until(130)
+    assert len(ruined(run)) <= 2 * (2 * 4 + 100 / 10)
+
+
+def test_a_host_where_jobs_fail_late_tries_one_at_a_time_after_two_rounds():
+    run = Run(2, 4, {"t": (COUNTED + "work_seconds = 60", jobs((0, 1000), seconds=1500) + BOOT)})
+    let_jobs_fail(run, lambda host, _: host == run.nodes[0].name, 500, after=1200).until(2 * HOUR)
+    assert 4 < len(ruined(run)) <= 2 * 4 + 4  # and one in each of the other four rounds
+
+
+def test_a_run_of_bad_jobs_makes_no_suspect_of_the_only_host_with_room():
+    run = Run(2, 8, {"t": (COUNTED, jobs((30, 12), (40, 44), seconds=8 * HOUR) + BOOT)})
+    let_jobs_fail(run, lambda _, job: 12 <= job < 52, 600).until(1200)
+    assert len(taken_at(run)) == 56
+
+
 def test_single_jobs_avoid_the_host_where_one_has_failed_and_why_says_so():
     run = Run(3, 4, {"t": (COUNTED, jobs(*[(at, 1) for at in range(30, 300, 30)], seconds=5) + BOOT)})
     first, *later = let_jobs_fail(run, lambda _, job: job == 0, 600).until(300).machines("t")

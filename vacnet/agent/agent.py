@@ -306,7 +306,12 @@ class Agent:
             self.gossip.set_target_row(left, now)  # first, because removed rows make room for others
         for target in targets.values():
             self._publish_row(target, now)
-        free = self.scheduler.capacity.free(now).processors
+        try:
+            free = self.scheduler.capacity.free(now).processors
+        except Exception as error:  # noqa: BLE001 (running machines carry on)
+            free = 0
+            for name in targets:
+                self._pause(name, error, now)
         suspect = any(target.local.self_check.suspicion.count for target in targets.values())
         self.gossip.set_factory_row(self.host.row(self._instance, free, suspect=suspect), now)
 

@@ -412,18 +412,7 @@ class LocalTarget(msgspec.Struct):
 
     def on_trial(self, now: float, until: float = math.inf) -> bool:
         """Return whether a machine created between the last failure and `until` has yet to do better."""
-        return now < self._trial_ends_at(until)
-
-    def _trial_ends_at(self, until: float = math.inf) -> float:
-        failed = self.self_check.failed_jobs
-        since = max(failed.last_at, -math.inf if self.error_at is None else self.error_at)
-        trials = [one for one in self.unfinished() if since <= one.created_at < until]
-        if not failed.count:
-            return math.inf if any(one.proved_at is None for one in trials) else -math.inf
-        seconds = min(host_failures.TRIAL_SECONDS, failed.outlived_seconds)
-        return min(
-            (one.busy_since + seconds if one.has_work else math.inf for one in trials), default=-math.inf
-        )
+        return now < self.self_check.trial_ends_at(self.unfinished(), self.error_at, until)
 
     def next_change(self, now: float) -> float:
         """Return when the row or the window's state changes next if nothing else happens."""
@@ -431,7 +420,7 @@ class LocalTarget(msgspec.Struct):
         due = [self.not_made_until, self.back_off.until, self.emptied_until, self.window.ends_at()]
         due += [self.counts(now).changes_at, check.suspicion.until, check.doubted_until]
         if check.failed_jobs.count:
-            due += [check.paused_until(self.target), self._trial_ends_at()]
+            due += [check.paused_until(self.target), check.trial_ends_at(self.unfinished(), self.error_at)]
         return min((at for at in due if at > now), default=math.inf)
 
     # --- the row ----------------------------------------------------------------------------------------

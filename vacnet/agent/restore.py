@@ -21,7 +21,7 @@ _Step = tuple[float, Callable[[float], object]]
 
 
 def restore(scheduler: Scheduler, restored: Restored, now: float, report_bug: _Report) -> None:
-    """Restore the state of a factory, as if it had never stopped."""
+    """Restore the state of a factory, as far as the record has it."""
     scheduler.memory.ledger = restored.use
     last = {end.target: end for end in restored.ends}
     for name in {*restored.windows, *restored.suspicions, *restored.holds, *last}:
@@ -41,12 +41,15 @@ def replay(
     scheduler: Scheduler, machines: Sequence[events.RestoredMachine], now: float, report_bug: _Report
 ) -> None:
     """Record events in the order in which they happened, because a proof clears only earlier errors."""
-    steps = [(*step, saved) for saved in machines for step in _history(scheduler, saved, now)]
-    for at, enter, saved in sorted(steps, key=lambda step: step[0]):
+    steps: list[tuple[float, Callable[[float], object], str]] = []
+    for saved in machines:
         with _skipped_on_error(saved.target, report_bug):
+            steps.extend((*step, saved.target) for step in _history(scheduler, saved, now))
+    for at, enter, target in sorted(steps, key=lambda step: step[0]):
+        with _skipped_on_error(target, report_bug):
             enter(at)
     for saved in machines:
-        if saved.outcome is not None:  # even if its end was skipped
+        if saved.outcome is not None and saved.target in scheduler.targets:  # even if its end was skipped
             scheduler.targets[saved.target].local.release(saved.uuid)
 
 
@@ -79,10 +82,10 @@ def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) ->
     )
     machine.guess_definition(local.target)
     scheduler.targets[local.target.name].has_spares |= machine.waits
+    yield saved.created_at, lambda _at: local.add(machine)
     began = saved.created_at if saved.started_at is None else saved.started_at
     until = max(saved.created_at, now if saved.ended_at is None else saved.ended_at)
     of_age = math.inf if saved.started_at is None else began + local.age_needed()
-    yield saved.created_at, lambda _at: local.add(machine)
     if saved.proved_at is not None:
         yield min(max(saved.created_at, saved.proved_at), until), lambda at: local.prove(machine, at)
     if saved.created_at <= of_age <= until:

@@ -13,7 +13,7 @@ import msgspec
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.config.model import Target
 from vacnet.decide import host_failures
-from vacnet.decide.host_failures import NOT_SUSPECTED, Cause, FailedJobs, Suspicion, cause_of
+from vacnet.decide.host_failures import NOT_SUSPECTED, STRIKES_MAX, Cause, FailedJobs, Suspicion, cause_of
 from vacnet.decide.target_status import TargetReport
 from vacnet.outcomes import Blame, Outcome
 
@@ -49,7 +49,8 @@ class SelfCheck(msgspec.Struct):
     cause: Cause = Cause.JOBS
     """Of the failed jobs."""
     strikes: int = 0
-    """Rounds in a row that went wrong only here. Machines that ran side by side are one round."""
+    """Rounds in a row that failed only here. Machines that ran side by side are one round."""
+    nowork_strikes: int = 0
     nowork_at: float | None = None
     """When a machine found no work. That is a strike once a later machine elsewhere finds some."""
     suspicion: Suspicion = NOT_SUSPECTED
@@ -66,7 +67,8 @@ class SelfCheck(msgspec.Struct):
 
     def restore(self, suspicion: Suspicion) -> None:
         self.suspicion = self.saved_suspicion = suspicion
-        self.strikes = round(min(host_failures.STRIKES_MAX, suspicion.tried))
+        self.nowork_strikes = round(min(STRIKES_MAX, suspicion.tried)) if suspicion.no_work else 0
+        self.strikes = round(min(STRIKES_MAX, suspicion.failed))
 
     def doubt(self, now: float) -> None:
         """Go to the end of the order of hosts for a while, or until a machine does well here."""
@@ -77,7 +79,7 @@ class SelfCheck(msgspec.Struct):
     def note_proof(self, machine: OwnMachine, now: float) -> None:
         """Note that a machine found work. That is not enough where jobs have failed after it."""
         self.verdicts.add(now, found=1)
-        self.nowork_at = None
+        self.nowork_at, self.nowork_strikes = None, 0
         if not self.failed_jobs.count:
             self.note_success(machine)
 
@@ -86,7 +88,7 @@ class SelfCheck(msgspec.Struct):
         if self.failed_jobs.count and machine.busy_since < self.failed_jobs.since:
             return
         self.failed_jobs, self.cause, self.strikes = FailedJobs(), Cause.JOBS, 0
-        if not machine.proved_by_age:  # it may hang
+        if not (machine.proved_by_age and machine.unfinished):  # it may hang
             self.doubted_until = -math.inf
         if machine.created_at >= self.suspicion.since:
             self.suspicion = NOT_SUSPECTED
@@ -108,16 +110,18 @@ class SelfCheck(msgspec.Struct):
         """Note a machine that ran but found no work. That clears a suspicion that machines do not run."""
         self.verdicts.add(now, no_work=1)
         self.nowork_at = now if self.nowork_at is None else self.nowork_at
+        if not self.failed_jobs.count:
+            self.strikes = 0
         if self.suspicion.no_work:
             self._has_new_nowork |= created_at >= self.suspicion.until
-        elif self.suspicion.count and created_at >= self.suspicion.since and not self.failed_jobs.count:
-            self.suspicion, self.strikes = NOT_SUSPECTED, 0
+        elif created_at >= self.suspicion.since and not self.failed_jobs.count:
+            self.suspicion = NOT_SUSPECTED
 
     def note_success_elsewhere(self, newest_start: float) -> bool:
         """Note the start of the newest machine with work; return whether one had found none here before."""
         if self.nowork_at is None or newest_start <= self.nowork_at:
             return False
-        self._strike(self.nowork_at)
+        self.nowork_strikes = min(STRIKES_MAX, self.nowork_strikes + 1)
         self.nowork_at, self._has_new_nowork = None, True
         return True
 
@@ -134,18 +138,17 @@ class SelfCheck(msgspec.Struct):
         else:
             return  # it counts as a machine without work
         if machine.created_at >= max(self._struck_at, self.suspicion.until):
-            self._strike(now)
+            self.strikes, self._struck_at = min(STRIKES_MAX, self.strikes + 1), now
             self._has_new_error = True
-
-    def _strike(self, at: float) -> None:
-        self.strikes, self._struck_at = min(host_failures.STRIKES_MAX, self.strikes + 1), at
 
     def review(
         self, target: Target, machines: int, others: Callable[[], Sequence[TargetReport]], now: float
     ) -> None:
         """Compare this host, which has so many machines of the target, with the others."""
         failed = self.failed_jobs
-        self.cause = cause_of(failed, others(), now) if failed.outnumber(machines) else Cause.JOBS
+        self.cause = (
+            cause_of(failed, self._struck_at, others(), now) if failed.outnumber(machines) else Cause.JOBS
+        )
         has_new_error, self._has_new_error = self._has_new_error, False
         has_new_nowork, self._has_new_nowork = self._has_new_nowork, False
         if now < self.suspicion.until:
@@ -156,13 +159,34 @@ class SelfCheck(msgspec.Struct):
                 self.suspicion = host_failures.suspected(self.suspicion, self.strikes, rate, now)
         elif has_new_nowork:
             rate = host_failures.nowork_rate(others())
-            if host_failures.is_suspect(self.strikes, rate):
-                self.suspicion = host_failures.suspected_of_no_work(self.suspicion, self.strikes, rate, now)
+            if host_failures.is_suspect(self.nowork_strikes, rate):
+                self.suspicion = host_failures.suspected_of_no_work(
+                    self.suspicion, self.nowork_strikes, rate, now
+                )
             elif self.suspicion.no_work:  # others find as little by now
                 self.suspicion = NOT_SUSPECTED
+
+    # --- what follows -----------------------------------------------------------------------------------
 
     def paused_until(self, target: Target) -> float:
         """Return until when failed jobs pause the target here."""
         if not self.is_singled_out:
             return -math.inf
         return self.failed_jobs.last_at + host_failures.pause_seconds(target, self.strikes, short=True)
+
+    def trial_ends_at(
+        self, machines: Iterable[OwnMachine], error_at: float | None, until: float = math.inf
+    ) -> float:
+        """Return when the machines created between the failures and `until` will have passed their trial.
+
+        Without a strike, a trial is short even if the jobs that failed had run for days.
+        """
+        failed = self.failed_jobs
+        since = failed.since if failed.count else -math.inf if error_at is None else error_at
+        trials = [one for one in machines if since <= one.created_at < until]
+        if not failed.count:
+            return math.inf if any(one.proved_at is None for one in trials) else -math.inf
+        seconds = min(failed.outlived_seconds, math.inf if self.strikes else host_failures.TRIAL_SECONDS)
+        return min(
+            (one.busy_since + seconds if one.has_work else math.inf for one in trials), default=-math.inf
+        )

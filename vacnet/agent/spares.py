@@ -31,6 +31,7 @@ HANDOVER_SECONDS = 120.0
 LOOK_SECONDS = 5.0
 """How often to look for room while spare machines are missing: no row of their target announces it."""
 NOT_WANTED = (Rule.SHARE_NONE, Rule.HOLD_SPACE, Rule.HOLD_HERE, Rule.HEALTH_FAILED, Rule.HEALTH_NOT_HERE)
+"""The admin wants no job begun here. On other unfit hosts, machines stay until they are replaced."""
 
 
 def idle_machines(target: ScheduledTarget) -> list[OwnMachine]:

@@ -108,10 +108,10 @@ class FailedJobs(msgspec.Struct, frozen=True):
     last_at: float = -math.inf
     longest_seconds: float = 0.0
     blames_host: bool = False
-    """Whether the last one said that this host is broken."""
+    """Whether the last one itself said that this host is broken."""
 
     def with_one_more(self, began: float, outcome: Outcome, now: float) -> FailedJobs:
-        blames_host = outcome.blame is Blame.FACTORY and not outcome.transient
+        blames_host = outcome.blame is Blame.FACTORY and not (outcome.transient or outcome.by_vacnet)
         longest = max(self.longest_seconds, now - began)
         return FailedJobs(self.count + 1, min(self.since, began), now, longest, blames_host)
 
@@ -130,24 +130,28 @@ class Cause(enum.Enum):
 
     JOBS = enum.auto()
     UNKNOWN = enum.auto()
-    """All other hosts are busy with older jobs. This one slows down, but gets no strikes."""
+    """Too few other hosts have taken a job since. This one slows down, but gets no strikes."""
     HOST = enum.auto()
 
 
-def cause_of(failed: FailedJobs, others: Iterable[TargetReport], now: float) -> Cause:
-    """Blame this host if more hosts do well with the same jobs, or could take them, than fail too."""
+def cause_of(failed: FailedJobs, struck_at: float, others: Iterable[TargetReport], now: float) -> Cause:
+    """Blame this host if more hosts do well with the same jobs, or could take them, than fail too.
+
+    A job elsewhere speaks for one strike only, so it must have begun after `struck_at`.
+    """
     good = bad = busy = 0
     for row in (report.row for report in others if report.live):
         ended_at, began_at = row.message_at or -math.inf, row.proof_started_at or -math.inf
         has_recovered = row.proven_running and ended_at < began_at < now - failed.outlived_seconds
         if ended_at >= failed.since and means(row.message_code, Kind.ERROR) and not has_recovered:
             bad += 1
-        elif row.can_start or began_at >= failed.since - TOGETHER_SECONDS:
+        elif row.can_start or began_at >= max(struck_at, failed.since - TOGETHER_SECONDS):
             good += 1
-        busy += row.proven_running
-    if good > bad or (failed.blames_host and not bad):
+        elif row.proven_running:
+            busy += 1
+    if good > bad or (failed.blames_host and good + busy):
         return Cause.HOST
-    return Cause.UNKNOWN if busy and not bad else Cause.JOBS
+    return Cause.UNKNOWN if good + busy >= max(1, bad) else Cause.JOBS
 
 
 STRIKES_MAX = 30

@@ -108,6 +108,16 @@ def test_a_record_that_cannot_be_replayed_leaves_exactly_the_running_machines(st
     ].workers.keys()
 
 
+@pytest.mark.parametrize("step", ["counts", "age_needed"])
+def test_a_factory_that_cannot_count_its_machines_starts_and_recovers(step):
+    run = site()
+    with bug_in(f"local_target.LocalTarget.{step}"):
+        reports = restart_as_daemon(run)
+        run.until(200)
+    assert reports
+    assert run.until(270).machines("bad", 200)
+
+
 def test_a_simulation_raises_bugs_in_decisions_and_in_a_replay():
     run = site().until(120)
     with bug_in("space_target.SpaceTarget.update"), pytest.raises(ZeroDivisionError):

@@ -72,7 +72,7 @@ def test_a_suspect_tries_again_and_work_frees_it():
     assert (check.suspicion.count, check.suspicion.since) == (first.count + 1, first.since)
     assert check.suspicion.until == first.until + 2.0 + NO_WORK_SECONDS
     check.note_proof(_machine(check.suspicion.until), check.suspicion.until)
-    assert (check.suspicion, check.strikes) == (NOT_SUSPECTED, 0)
+    assert (check.suspicion, check.nowork_strikes) == (NOT_SUSPECTED, 0)
 
 
 def test_where_others_stop_finding_work_a_suspect_is_free_again():
@@ -107,3 +107,12 @@ def test_counts_stay_within_their_bounds_after_any_ends_in_any_order(ends):
         assert 0 <= row.failed <= row.tried
         assert 0 <= row.found <= row.tried
         assert 0 <= local.self_check.strikes <= len(ends)
+
+
+def test_errors_between_probes_that_run_properly_do_not_add_up():
+    local = new_local_target(TARGET, 0.0)
+    for began in range(0, 2000, 100):
+        local.add(machine := _machine(began))
+        local.end(machine, outcome(300 if began % 200 else 700), 10, began + 10)
+        local.self_check.review(TARGET, 0, _others(100.0, 0.0), began + 10)
+        assert not local.self_check.suspicion.count
