@@ -105,14 +105,18 @@ def messages(host):
     return {name: one["message"] for name, one in machines(host).items() if one["outcome"]}
 
 
-def workers(host):
-    """Return the machines of `worker` that run, once there are any."""
+def workers(host, other_than=frozenset()):
+    """Return the machines of `worker` that run, once there are any.
+
+    After a boot, lost machines are listed until the factory has read their ends.
+    """
     found = set()
 
     def look():
         there = machines(host)
+        found.clear()
         found.update(name for name in there if "worker" in name and there[name]["state"] == "running")
-        return bool(found)
+        return bool(found - other_than)
 
     try:
         until(look, PATIENCE_SECONDS, "a worker runs")
@@ -163,7 +167,7 @@ def test_a_reboot_ends_machines_and_a_drain_until_then(host):
     before = workers(host)
     says(host, "vacnet drain --reason firmware --until-reboot")
     host.reboot("systemctl reboot")
-    assert workers(host).isdisjoint(before)
+    assert workers(host, other_than=before).isdisjoint(before)
     assert messages(host) == dict.fromkeys(before, "100 host rebooted")
 
 
@@ -185,7 +189,7 @@ def test_a_power_cut_loses_no_outcome_and_no_drain(host):
     assert len(begun) == len(set(begun)) >= len(ended)
     assert "disk" in says(host, "vacnet why worker")
     says(host, "vacnet undrain")
-    assert workers(host).isdisjoint(before)
+    assert workers(host, other_than=before).isdisjoint(before)
 
 
 def test_the_journal_has_the_log_as_json(host):
