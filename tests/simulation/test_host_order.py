@@ -108,3 +108,16 @@ def test_while_a_gpu_is_in_use_no_memory_is_kept_for_its_next_machine():
     assert run.until(1500).processors() == {"light": 1, "t": 8}
     assert run.nodes[1].agent.scheduler.targets["heavy"].processors_kept
     assert run.until(5500).processors()["heavy"] == 1
+
+
+def test_no_machine_starts_in_room_that_a_claimed_one_has_just_put_into_its_superslot():
+    options = f"{SHARE}{ASKS}min_processors = 2\n"
+    targets = {
+        "long": (options, jobs((30, 100), seconds=20)),
+        "capped": (
+            f"{options}max_machines_running = 9\nmax_wallclock_seconds = 600",
+            jobs((30, 100), seconds=20),
+        ),
+    }
+    run = Run(1, 1, targets, more_hosts="processors = 4\nprocessors_per_superslot = 4").until(600)
+    assert {span.processors for span in run.log.spans.values()} == {2}

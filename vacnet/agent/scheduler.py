@@ -245,7 +245,12 @@ class Scheduler:
             self.wake(target.reservation.next_change(now))
         growing = [one for one in self.in_turn() if one.space.growth.goes_on(now) and self.rules.knows_demand]
         growth = RoomToGrow(self.capacity, growing, self.space_capacity, now)
+        effects = len(self.effects)
         ready = [target for target in self.in_turn() if self._advance_claim(target, growth, now)]
+        if len(self.effects) > effects:  # a claimed machine has started, perhaps in a new superslot
+            ready = [
+                one for one in self.in_turn(ready) if not StartCheck(one, self.capacity, now).first_unmet()
+            ]
         choice = self._choose(ready, members, now) if ready else None
         self.deciding_for = None
         self.effects += self.memory.record(now)
