@@ -273,7 +273,8 @@ class LocalTarget(msgspec.Struct):
         has_successor = machine.end_kind is not EndKind.EMPTIED and machine.leave_by is None
         if has_successor and outcome.kind in {Kind.OK, Kind.NEUTRAL}:
             self.open_vacancies(now).append(now + VACANCY_LIVES * lived_seconds)
-        if outcome.kind is not Kind.ERROR and not outcome.stopped:  # a pilot says 300 after its last job
+        has_ended_well = outcome.kind is not Kind.ERROR and not outcome.stopped  # a pilot's last word is 300
+        if has_ended_well and self.self_check.failed_jobs.count:  # otherwise its proof has counted
             self.self_check.note_success(machine)
         self.times.note_life_with_work(lived_seconds)
 

@@ -49,7 +49,7 @@ CASES = {
         "no recovery",
     ),
     "one machine that fails": (
-        plan(Fault(Kind.FAILS_BEFORE_JOB, 1, 60, BOTH, "a", "700"), jobs=1),
+        plan(Fault(Kind.FAILS_BEFORE_JOB, 1, 200, BOTH, "a", "700"), jobs=1),
         ("vacnet.decide.host_failures.is_suspect", lambda *_: True),
         "suspect after one failure",
     ),
