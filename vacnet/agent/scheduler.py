@@ -19,7 +19,6 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from operator import attrgetter
 from random import Random
 
 from msgspec.structs import replace
@@ -52,7 +51,6 @@ from vacnet.decide.shares import KNOWN_SECONDS, Choice
 from vacnet.gossip.table import Member, Table
 
 TOTALS_SECONDS = 1.0
-_need_of = attrgetter("state", "demand", "jobs_set_aside")
 
 
 @dataclass(slots=True)
@@ -275,12 +273,12 @@ class Scheduler:
         self.effects += target.space.update(self.settings, self.members(now), self._scale(target), now)
 
     def refresh(self, target: ScheduledTarget, now: float) -> None:
-        """Update one target after news of its queue, and decide again only if its demand has changed."""
+        """Update one target after news of its queue, and decide again only if that changes anything."""
         if target.has_bug:
             return
-        space, before = target.space, _need_of(target.space.status)
+        before = _effect_of_answers(target, now)
         self._update(target, now)
-        self.wake(space.next_update(now) if _need_of(space.status) == before else now)
+        self.wake(target.space.next_update(now) if _effect_of_answers(target, now) == before else now)
         self._plan_asking()
 
     def _plan_asking(self) -> None:
@@ -476,6 +474,11 @@ class Scheduler:
         self._starts(now).start_turn(chosen)
         self.wake(now)
         return self.choice
+
+
+def _effect_of_answers(target: ScheduledTarget, now: float) -> tuple[object, ...]:
+    status = target.space.status
+    return status.state, status.demand, status.jobs_set_aside, now < target.local.self_check.doubted_until
 
 
 def _pass_over(targets: Sequence[ScheduledTarget], rule: Rule) -> None:
