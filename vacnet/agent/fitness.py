@@ -1,4 +1,4 @@
-"""Whether this host is fit for a target. All rules that choose between hosts go by this one answer.
+"""Whether this host is fit for a target. The order of hosts, asking, spare machines and shares go by this.
 
 - A *fit* host takes its usual turns.
 - A *doubted* one has had a machine fail, hang or miss jobs. It gets jobs last, and spare machines move away.

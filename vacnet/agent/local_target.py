@@ -412,7 +412,7 @@ class LocalTarget(msgspec.Struct):
         return self.error_at is not None and self.error_at > (self.verdict_at or -math.inf)
 
     def on_trial(self, now: float, until: float = math.inf) -> bool:
-        """Return whether a machine created between the last failure and `until` has yet to do better."""
+        """Return whether a machine created between the failures and `until` has yet to do better."""
         return now < self.self_check.trial_ends_at(self.unfinished(), self.error_at, until)
 
     def next_change(self, now: float) -> float:

@@ -47,8 +47,8 @@ class SavedTarget(msgspec.Struct, frozen=True, kw_only=True):
 
     def restore(self, local: LocalTarget) -> None:
         """Copy what was remembered into a new target."""
+        local.hold = self.hold  # first, because a start goes on if a later step fails
         if self.window is not None:
             local.adopt(self.window)
         local.self_check.restore(self.suspicion)
-        local.hold = self.hold
         local.message_code, local.message_at = self.message_code, self.message_at

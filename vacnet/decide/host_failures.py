@@ -122,7 +122,7 @@ class FailedJobs(msgspec.Struct, frozen=True):
     @property
     def outlived_seconds(self) -> float:
         """The age at which a machine with work has done better than they did."""
-        return 2 * self.longest_seconds + TOGETHER_SECONDS if self.count else 0.0
+        return 2 * self.longest_seconds + TOGETHER_SECONDS
 
 
 class Cause(enum.Enum):

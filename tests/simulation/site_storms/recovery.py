@@ -116,7 +116,4 @@ def _trial_seconds(site, target):
     if not any(node.disk.suspicions.get(target.name, NOT_SUSPECTED).count for node in site.nodes.values()):
         return 0
     payload = site.workloads[target.name].payload
-    found = (node.agent.scheduler.targets.get(target.name) for node in site.up())
-    checks = [one.local.self_check for one in found if one and one.local.self_check.suspicion.count]
-    to_outlive = max((check.failed_jobs.outlived_seconds for check in checks), default=0)
-    return payload.boot_seconds[1] + max(to_outlive, payload.job_started_seconds or target.fizzle_seconds)
+    return payload.boot_seconds[1] + (payload.job_started_seconds or target.fizzle_seconds)

@@ -103,9 +103,8 @@ def test_a_record_that_cannot_be_replayed_leaves_exactly_the_running_machines(st
         reports = restart_as_daemon(run)
     assert reports.keys() == {("record.not-replayed", "bad")}
     targets = run.nodes[0].agent.scheduler.targets.values()
-    assert {one.uuid for target in targets for one in target.local.unfinished()} == run.nodes[
-        0
-    ].workers.keys()
+    known = {one.uuid for target in targets for one in target.local.unfinished()}
+    assert known == run.nodes[0].workers.keys()
 
 
 @pytest.mark.parametrize("step", ["counts", "age_needed"])

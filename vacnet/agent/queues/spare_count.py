@@ -72,11 +72,11 @@ class SpareCount(msgspec.Struct):
         spare = max(0, min(status.jobs_unproven, jobs_expected - waiting)) // each
         fails = status.needs_probe and not status.jobs_set_aside
         may_start = not (status.demand.wanted or fails or now < self.paused_until)
-        on_fit_hosts = (status.jobs_unproven - status.jobs_doubted) // each
-        to_move = (
-            (1 if waiting else target.spare_machines) - on_fit_hosts if is_fit and status.jobs_doubted else 0
-        )
-        missing = max(0, target.spare_machines - spare, to_move) if may_start else 0
+        missing = target.spare_machines - spare
+        if is_fit and status.jobs_doubted:
+            on_fit_hosts = (status.jobs_unproven - status.jobs_doubted) // each
+            missing = max(missing, (1 if waiting else target.spare_machines) - on_fit_hosts)
+        missing = max(0, missing) if may_start else 0
         state = WindowState.OPEN if counted and status.jobs_set_aside else status.state  # no probes
         return replace(status, state=state, demand=replace(status.demand, spare=spare, spare_wanted=missing))
 
