@@ -90,7 +90,9 @@ async def test_config_check_warns_exactly_where_proc_sys_is_writable(root, image
         # Opening the file changes no value.
         payload = f"(: >>/proc/sys/vm/swappiness) && echo writable\n{_inside(image)}"
         spec = site.spec(payload, mounts=(*HOST, str(image.parent)), allow_containers=True)
-        await site.run(spec)
+        driver = site.driver()
+        await site.run(spec, driver)
+        await driver.remove(spec.id)  # copies the last output
         lines = site.console(spec).splitlines()
     finally:
         await site.close()
