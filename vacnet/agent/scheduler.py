@@ -310,7 +310,7 @@ class Scheduler:
         if self.space_free >= 2 * target.definition.min_processors:  # room for the last probe and one more
             return Scale(self.space_processors)
         others = [other.space.status for other in self.targets.values() if other is not target]
-        is_contended = any(one.machines_running and not one.is_paused for one in others)
+        is_contended = any(one.machines_running and not (one.is_paused or one.needs_probe) for one in others)
         is_empty = (one.window.streak > 0 and one.proofs == 0 and not one.window.open for one in others)
         return Scale(self.space_processors, is_contended, 1 + sum(is_empty))
 

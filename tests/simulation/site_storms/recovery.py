@@ -92,7 +92,17 @@ def _wait(site, name, jobs, hangs, most):
         for machine in node.running(name):
             node.end(machine.uuid, "", "its jobs are done")
     site.clock.run_until(site.clock.now + 2 * _look_seconds(site, name))
+    site.clock.run_until(max([site.clock.now, *_costly_back_off_ends(site, began)]))
     return wait
+
+
+def _costly_back_off_ends(site, since):
+    """Yield the end of each back-off that is longer than usual because the check's jobs filled the site."""
+    for node in site.nodes.values():
+        for target in node.agent.scheduler.targets.values():
+            window = target.local.window
+            if window.opened_at >= since and window.length_seconds > target.definition.backoff_max_seconds:
+                yield window.ends_at()
 
 
 def _look_seconds(site, name):

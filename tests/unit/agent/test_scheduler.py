@@ -145,13 +145,15 @@ def test_what_is_known_of_it_is_forgotten_after_a_month_unless_somebody_holds_it
 # --- probes -----------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize(("busy", "seconds"), [(1, 80.0), (3, 240.0)])
-def test_only_on_full_hosts_are_probes_further_apart_than_the_target_says(busy, seconds):
+@pytest.mark.parametrize(
+    ("busy", "empty", "seconds"), [(1, ["work"], 80.0), (3, ["work"], 240.0), (3, ["work", "other"], 80.0)]
+)
+def test_only_on_hosts_full_of_work_are_probes_further_apart_than_the_target_says(busy, empty, seconds):
     """Four processors: the other target's machines have `busy` of them, and the probe had one."""
     window = BackoffWindow(number=9, opener="f.example", opened_at=0.0, length_seconds=80.0, streak=9)
     targets = (Target(name="work", target_share=1.0), Target(name="other", target_share=1.0))
     settings = AgentSettings(space="s", factory="f.example", processors=4, targets=targets)
-    past = Restored(epoch=1, instance=bytes(8), windows={"work": window})
+    past = Restored(epoch=1, instance=bytes(8), windows=dict.fromkeys(empty, window))
     agent = Agent(settings, past, KeysChanged(()), Random(1), NOW)
     probe = replace(_machine(), ticket=Ticket(9, "f.example", 0))
     agent.handle(MachineAdopted(replace(probe, uuid="other", target="other", processors=busy)), NOW)
