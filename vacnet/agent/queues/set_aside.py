@@ -95,10 +95,9 @@ class Retries(msgspec.Struct):
     _released: int = 1
 
     def note(self, status: TargetStatus) -> None:
-        """Note since which answer jobs are set aside, which is the same on all factories."""
-        self._set_aside_since = (
-            min(self._set_aside_since, status.answer.at) if status.jobs_set_aside else math.inf
-        )
+        """Note since which answer jobs are set aside and counted, which is the same on all factories."""
+        are_counted = status.jobs_set_aside and status.answer.waiting
+        self._set_aside_since = min(self._set_aside_since, status.answer.at) if are_counted else math.inf
 
     def review(self, status: TargetStatus, nowork_at: float) -> int:
         """Update `is_due` after an answer; return how many jobs to release."""
