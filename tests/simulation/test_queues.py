@@ -123,6 +123,16 @@ def test_without_answers_machines_probe_until_the_command_works_again(monkeypatc
     assert len(probes) <= len(run.log.windows["t"]) + 1
 
 
+@pytest.mark.parametrize(("payload", "machines"), [("", 5), ("\nerror_part = 1\nerror_code = 600", 0)])
+def test_the_first_count_after_an_outage_ends_a_back_off_unless_it_is_for_errors(
+    monkeypatch, payload, machines
+):
+    run = Run(3, 4, {"t": (SHARE + ASKS + LONG_BACK_OFF, jobs((150, 5)) + payload)}).until(30)
+    break_command(monkeypatch, lambda node: node.clock.now < 160)
+    assert run.until(160).status("t").state is WindowState.BACK_OFF
+    assert len(run.until(260).machines("t", since=160)) == machines
+
+
 def test_each_side_of_a_partition_asks_for_itself():
     run = Run(4, 4, {"t": (SHARE + ASKS, jobs((0, 0)))}).until(60)
     side = {node.address: number % 2 for number, node in enumerate(run.nodes)}

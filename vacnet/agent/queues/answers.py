@@ -60,6 +60,9 @@ class CountedQueue(msgspec.Struct):
         self._review_set_aside(status, tried, now)
         for machine in [one for one in own.unjudged if (one.ended_at or now) <= status.answer.asked_at]:
             self._judge(machine, status, now)
+        may_have_missed = status.jobs_set_aside or own.set_aside.jobs or own.unjudged
+        if self._backs_off_for_no_work(status) and not may_have_missed:  # the queue was just empty then
+            local.excuse_noworks(now)
         if local.target.spare_machines:  # its machines may wait, and `spares.py` ends them
             self.spares.review_retry(status, now)
             self._doubt_idle_machines(status, now)
@@ -67,6 +70,11 @@ class CountedQueue(msgspec.Struct):
             self._give_up_late_machines(status, now)
         elif on_the_way.is_late(self.factory, LATE_FACTOR * (on_the_way.usual_seconds or USUAL_SECONDS)):
             local.self_check.doubt(now)
+
+    def _backs_off_for_no_work(self, status: TargetStatus) -> bool:
+        """Return whether this factory began the present back-off, and its last machine found no work."""
+        is_own = status.state is WindowState.BACK_OFF and status.window.opener == self.factory
+        return is_own and means(self.local.message_code, Kind.NOWORK)
 
     def _review_set_aside(self, status: TargetStatus, tried: int, now: float) -> None:
         own, in_space = self.local.jobs.set_aside, status.jobs_set_aside
@@ -84,8 +92,7 @@ class CountedQueue(msgspec.Struct):
     def _forgotten(self, status: TargetStatus) -> int:
         """Return what a factory that is gone had set aside in this back-off, or this one before a restart."""
         if self._window is None:
-            is_own = status.state is WindowState.BACK_OFF and status.window.opener == self.factory
-            return status.answer.waiting if is_own and means(self.local.message_code, Kind.NOWORK) else 0
+            return status.answer.waiting if self._backs_off_for_no_work(status) else 0
         is_same_back_off = status.needs_probe and status.window.identity == self._window
         return min(self._set_aside, status.answer.waiting) if is_same_back_off else 0
 
