@@ -80,6 +80,8 @@ def room_for(site, target):
 
 def _wait(site, name, jobs, hangs, most):
     """Submit jobs, and return after how many seconds the last one was taken, or `most`."""
+    if hangs and not site.targets[name].work_command:
+        _await_back_off(site, name)
     workload, began = site.workloads[name], site.clock.now
     site.trace(began, name, f"{jobs} new jobs")
     workload.queue.job_seconds, workload.next_one_hangs = math.inf, hangs
@@ -94,6 +96,14 @@ def _wait(site, name, jobs, hangs, most):
     site.clock.run_until(site.clock.now + 2 * _look_seconds(site, name))
     site.clock.run_until(max([site.clock.now, *_costly_back_off_ends(site, began)]))
     return wait
+
+
+def _await_back_off(site, name):
+    """Wait until the next machine is a probe. On one site, a machine for earlier jobs might hang instead."""
+    known = [node.agent.scheduler.targets.get(name) for node in site.nodes.values()]
+    target, until = next(filter(None, known)), site.clock.now + HOUR
+    while (site.workloads[name].is_booting or not target.status.needs_probe) and site.clock.run_next(until):
+        pass
 
 
 def _costly_back_off_ends(site, since):
