@@ -111,8 +111,9 @@ def _costly_back_off_ends(site, since):
     for node in site.nodes.values():
         for target in node.agent.scheduler.targets.values():
             window = target.local.window
-            if window.opened_at >= since and window.length_seconds > target.definition.backoff_max_seconds:
-                yield window.ends_at()
+            is_costly = window.length_seconds > target.definition.backoff_max_seconds
+            if is_costly and node.run_time(window.opened_at) >= since:
+                yield node.run_time(window.ends_at())
 
 
 def _look_seconds(site, name):
