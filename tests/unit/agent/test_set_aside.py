@@ -5,13 +5,12 @@ from msgspec.structs import replace
 
 from vacnet.agent.queues.set_aside import Retries
 from vacnet.config.model import Target
-from vacnet.decide.target_status import QueueAnswer, TargetTotals, status_from_totals
+from vacnet.decide.target_status import QueueAnswer, status_of
 from vacnet.gossip.rows import initial_window
 
 
 def answered(at, waiting):
-    target, window = Target(name="t", backoff_max_seconds=3600), initial_window(0.0)
-    status = status_from_totals(target, window, TargetTotals(window.identity), at)
+    status = status_of(Target(name="t", backoff_max_seconds=3600), initial_window(0.0), (), at)
     return replace(status, jobs_set_aside=1, answer=QueueAnswer(at, at, waiting))
 
 
