@@ -80,6 +80,13 @@ def test_only_as_many_give_way_as_are_needed_and_before_any_machine_that_works()
     assert len(run.machines("ci")) == 4
 
 
+def test_spare_machines_give_way_as_soon_to_pilots_that_were_long_without_work():
+    pilots = 'target_share = 1\nproof = "job_started"\nfizzle_seconds = 60\nmin_processors = 8'
+    payload = "work_seconds = 9000\nempty_hours = [[0, 1.2]]"
+    run = Run(1, 8, {"ci": (spare(2), NO_JOBS), "pilots": (pilots, payload)})
+    assert run.until(1.2 * HOUR + 240).processors() == {"pilots": 8}
+
+
 def test_pilots_that_have_work_get_the_room_of_spare_machines():
     pilots = 'target_share = 1\nproof = "job_started"\nfizzle_seconds = 60'
     targets = {"ci": (spare(4), NO_JOBS), "pilots": (pilots, "work_seconds = 600\nempty_hours = [[0, 0.1]]")}

@@ -97,11 +97,13 @@ class TakeBack(msgspec.Struct, frozen=True):
         return max(short, int(has_none))
 
     def _patience_seconds(self, target: ScheduledTarget) -> float:
-        """Return how long a target goes without room. It doubles while its machines find nothing."""
+        """Return how long a target goes without room. It doubles while workers leave for it in vain."""
         status = target.space.status
         if not self.rules.knows_demand:
             return placement.PATIENCE_SECONDS
         failures = status.window.streak if status.state is WindowState.PROBING else status.uncontradicted
+        if failures > 1 and not self._machines_short(target):  # only spare machines would give way
+            return placement.PATIENCE_SECONDS
         if failures > 1:
             return min(
                 placement.PATIENCE_SECONDS_MAX, placement.PATIENCE_SECONDS * 2.0 ** min(failures - 1, 30)
