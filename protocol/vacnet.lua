@@ -124,6 +124,7 @@ local SHAPES = {
         { "unneeded", "int" },
         { "marks", "int" },
         { "use", "shape", "Use" },
+        { "running", "int" },
     },
     Announce = {
         { "start", "int" },

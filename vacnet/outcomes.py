@@ -110,13 +110,15 @@ class Ending(msgspec.Struct, frozen=True):
     """A virtual machine ended because its guest rebooted."""
     showed_work: bool = False
     """It left a proof file, or is old enough and its target accepts that as a proof."""
+    asked_to_leave: str = ""
+    """Why it was asked to leave, if it is a worker that stays."""
 
     @property
     def accepted_kinds(self) -> frozenset[Kind]:
         """The kinds that its own message may report: a machine that is being stopped blames nobody."""
         if self.stopped == SPARE_NOT_NEEDED:  # it had no job, whatever it says as it leaves
             return frozenset()
-        if self.heartbeat or self.idle or self.over_limit:
+        if self.heartbeat or self.idle or self.over_limit or self.asked_to_leave:
             return frozenset({Kind.OK})
         return frozenset({Kind.OK, Kind.NEUTRAL} if self.stopped else Kind)
 
@@ -130,6 +132,8 @@ class Policy(msgspec.Struct, frozen=True):
     host_gives_memory: bool = False
     host_gives_disk: bool = False
     """The host sets the limit, because the target's definition does not."""
+    stays: bool = False
+    """Its workers wait for jobs until they are asked to leave, so their age says nothing."""
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -264,8 +268,10 @@ def _cause(ending: Ending, policy: Policy) -> Message | None:
         (ending.over_disk, 500 if policy.host_gives_disk else 600, "exceeded its disk limit"),
         (ending.failed, 700, ending.failed),
         (ending.heartbeat, 700, ending.heartbeat),
+        (ending.asked_to_leave, 200, f"left as asked: {ending.asked_to_leave}"),
         (_code_class(exit_means), _resolve(exit_means, ending), _describe_exit(ending.exit_code or 0)),
         (ending.reprieved, 100, _describe_silent_end("found work while being stopped, and ended", ending)),
+        (policy.stays, 200 if ending.exit_code == 0 else 700, _describe_unasked_end(ending)),
         (ending.lived_seconds < policy.fizzle_seconds, 700, _describe_silent_end("fizzled", ending)),
     )
     return next((Message(code, text) for applies, code, text in causes if applies), None)
@@ -282,6 +288,11 @@ _SIGNAL_NAMES = {number.value: number.name for number in signal.Signals}
 def _describe_exit(code: int) -> str:
     name = _SIGNAL_NAMES.get(code - SIGNALS_FROM)
     return f"exit code {code} ({name})" if name else f"exit code {code}"
+
+
+def _describe_unasked_end(ending: Ending) -> str:
+    how = "" if ending.exit_code is None else f", {_describe_exit(ending.exit_code)}"
+    return f"ended by itself after {plural(round(ending.lived_seconds), 'second')}{how}"
 
 
 def _describe_silent_end(verb: str, ending: Ending) -> str:

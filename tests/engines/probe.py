@@ -41,7 +41,7 @@ def probe_libvirt() -> str:
     """
     if os.geteuid() != 0:
         return "a libvirt of the tests' own takes root"
-    if problem := _lacks(_LIBVIRT_PROGRAMS):
+    if problem := lacks(_LIBVIRT_PROGRAMS):
         return problem
     asked = [sys.executable, "-c", "import libvirt"]
     if subprocess.run(asked, capture_output=True, check=False).returncode:
@@ -76,14 +76,14 @@ def probe_redis() -> str:
 
 def probe_nftables() -> str:
     """Return why tests cannot try firewall rules against servers of their own; empty when they can."""
-    return _lacks({"nft": "nftables", "dnsmasq": "dnsmasq-base", "busybox": "busybox-static"})
+    return lacks({"nft": "nftables", "dnsmasq": "dnsmasq-base", "busybox": "busybox-static"})
 
 
 def probe_sshd() -> str:
     """Return why tests cannot have hosts that log in to each other; empty when they can."""
     if os.geteuid() != 0:
         return "hosts in name spaces take root"
-    return _lacks({"sshd": "openssh-server", "ssh": "openssh-client", "ip": "iproute2", "pgrep": "procps"})
+    return lacks({"sshd": "openssh-server", "ssh": "openssh-client", "ip": "iproute2", "pgrep": "procps"})
 
 
 def probe_slurm() -> str:
@@ -93,14 +93,14 @@ def probe_slurm() -> str:
     """
     if os.geteuid() != 0:
         return "a Slurm of the tests' own takes root"
-    return _lacks({"slurmctld": "slurmctld", "slurmd": "slurmd", "sbatch": "slurm-client", "munged": "munge"})
+    return lacks({"slurmctld": "slurmctld", "slurmd": "slurmd", "sbatch": "slurm-client", "munged": "munge"})
 
 
 def probe_nspawn() -> str:
     """Return why tests cannot boot a new Debian in a container; empty when they can."""
     if os.geteuid() != 0:
         return "booting a new Debian takes root"
-    return _lacks({"systemd-nspawn": "systemd-container", "mmdebstrap": "mmdebstrap", "ip": "iproute2"})
+    return lacks({"systemd-nspawn": "systemd-container", "mmdebstrap": "mmdebstrap", "ip": "iproute2"})
 
 
 def probe_lintian() -> str:
@@ -132,7 +132,7 @@ def probe_tshark() -> str:
     return "" if "with Lua" in " ".join(told.split()) else "this tshark was built without Lua"
 
 
-def _lacks(packages: dict[str, str]) -> str:
+def lacks(packages: dict[str, str]) -> str:
     for program, package in packages.items():
         if shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin") is None:
             return f"{program} is not installed: sudo apt-get install {package}"

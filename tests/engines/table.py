@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.engines import queues
 from tests.engines.apptainer import PACKAGES as APPTAINER_PACKAGES
 from tests.engines.apptainer import installed_apptainer, probe_apptainer
 from tests.engines.cloud_init import private_cloud_init, probe_cloud_init
@@ -18,6 +19,8 @@ from tests.engines.libvirtd import PACKAGES as LIBVIRT_PACKAGES
 from tests.engines.libvirtd import means_of_libvirt
 from tests.engines.nomad import installed_nomad, probe_nomad
 from tests.engines.openstack.cloud import probe_openstack, unpacked_openstack
+from tests.engines.podman import PACKAGES as PODMAN_PACKAGES
+from tests.engines.podman import probe_podman
 from tests.engines.probe import (
     probe_ansible,
     probe_bwrap,
@@ -71,6 +74,13 @@ ENGINES: Mapping[str, Engine] = {
         Engine(
             name="apptainer", probe=probe_apptainer, packages=APPTAINER_PACKAGES, start=installed_apptainer
         ),
+        Engine(
+            name="bullmq",
+            probe=queues.probe_bullmq,
+            packages=("iproute2",),
+            start=queues.installed_bullmq,
+            on_demand=True,
+        ),
         Engine(name="bwrap", probe=probe_bwrap, packages=("bubblewrap",)),
         Engine(
             name="cloud-init",
@@ -120,9 +130,13 @@ ENGINES: Mapping[str, Engine] = {
             start=unpacked_openstack,
             on_demand=True,
         ),
+        Engine(name="podman", probe=probe_podman, packages=PODMAN_PACKAGES, on_demand=True),
+        Engine(name="postgresql", probe=queues.probe_postgresql, packages=("postgresql",), on_demand=True),
         Engine(name="promtool", probe=probe_promtool, packages=("prometheus",), on_demand=True),
+        Engine(name="rabbitmq", probe=queues.probe_rabbitmq, packages=("rabbitmq-server",), on_demand=True),
         Engine(name="redis", probe=probe_redis, packages=("redis-server",), on_demand=True),
         Engine(name="rpm", probe=probe_rpm, packages=("rpm",), on_demand=True),
+        Engine(name="sidekiq", probe=queues.probe_sidekiq, packages=("ruby-sidekiq",), on_demand=True),
         Engine(
             name="slurm",
             probe=probe_slurm,
@@ -137,6 +151,13 @@ ENGINES: Mapping[str, Engine] = {
         ),
         Engine(name="systemd", probe=probe_systemd_guest, packages=SYSTEMD_PACKAGES),
         Engine(name="tshark", probe=probe_tshark, packages=("tshark",)),
+        Engine(
+            name="valkey",
+            probe=queues.probe_valkey,
+            packages=("iproute2",),
+            start=queues.installed_valkey,
+            on_demand=True,
+        ),
         Engine(
             name="workers",
             probe=probe_workers,

@@ -1,4 +1,4 @@
-"""RQ, Celery, Dask and Buildbot, in an environment that machines can run. Needs root.
+"""RQ, Celery, Dramatiq, Dask and Buildbot, in an environment that machines can run. Needs root.
 
 Machines run as another user and see neither /root, /home nor /tmp, where the checkout and its Python may be.
 So the environment is in /opt, and made of the host's own Python. It stays, as a package does.
@@ -37,13 +37,15 @@ def installed_workers(_directory: Path) -> Iterator[Mapping[str, str]]:
     """
     with packages.locked():
         if probe_workers():
-            _run("/usr/bin/python3", "-m", "venv", "--clear", WORKERS)
-            _run(WORKERS / "bin/pip", "install", "--quiet", "--no-deps", "--require-hashes", "-r", LOCK)
+            run_installer("/usr/bin/python3", "-m", "venv", "--clear", WORKERS)
+            run_installer(
+                WORKERS / "bin/pip", "install", "--quiet", "--no-deps", "--require-hashes", "-r", LOCK
+            )
             _COMPLETE.touch()
     yield {}
 
 
-def _run(*words: str | Path) -> None:
+def run_installer(*words: str | Path) -> None:
     done = subprocess.run(words, capture_output=True, encoding="utf-8", umask=0o022, check=False)
     if done.returncode:
         raise OSError(f"{words[0]} failed: {done.stderr.strip()[-400:]}")

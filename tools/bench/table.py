@@ -26,6 +26,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "project": (),
     # Simulations come last: other load on the host does not change their figures.
     "gossip-sim": (),
+    "keda": (),
     "sites": (),
 }
 """Each with the other people's programs that it runs."""

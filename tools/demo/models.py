@@ -29,8 +29,8 @@ from docker.errors import DockerException
 from tools.demo.server import FILES_PYTHON
 from tools.engine import UNIX, USUAL_DOCKER, pack
 from vacnet.config.sections import DockerSettings
-from vacnet.drivers.base import SYSTEM_PATH
 from vacnet.drivers.docker.driver import DockerDriver
+from vacnet.machines.environment import SYSTEM_PATH
 
 LOOPBACK = "127.0.0.1"
 IMAGE = "vacnet-demo"

@@ -93,7 +93,7 @@ WORDS: Mapping[str, str] = {
     "machine.started": "the engine has started a machine",
     "machine.starting": "a machine is about to start; with its size",
     "machine.step-failed": "a step in a machine's life cycle failed; with what happens next",
-    "machine.asked-to-leave": "a machine was asked to leave; with the time, and the target that waits",
+    "machine.asked-to-leave": "a machine was asked to leave; by when, why, and any target that waits",
     "machine.stop-ordered": "somebody stopped a machine",
     "machines.removed-early": "directories of ended machines were removed, because the disk is nearly full",
     "machine.unread": "an engine shows one of vacnet's machines that cannot be read; it is tried again",

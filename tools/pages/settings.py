@@ -17,9 +17,11 @@ import msgspec
 
 from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet.config.layers import BACKOFF_MAX_FACTOR
-from vacnet.config.model import DAY_SECONDS, PipeSource, Target
+from vacnet.config.model import DAY_SECONDS, Target
 from vacnet.config.options import FILE_SECTIONS, HOST_SETTINGS, OPTIONS, PIPE_SETTINGS
 from vacnet.config.show import toml_text
+from vacnet.config.site import PipeSource
+from vacnet.config.staying import FIZZLE_SECONDS, IDLE_SECONDS, MIN_WALLCLOCK_SECONDS
 from vacnet.config.text import format_size
 from vacnet.config.values import Check, Setting
 
@@ -46,7 +48,7 @@ _OPTION_GROUPS = {
     "allow_new_privileges": "Privileges",
     "grace_seconds": "How long a machine runs",
     "backoff_seconds": "Finding out whether there is work",
-    "work_command": "Asking a queue",
+    "queue": "Asking a queue",
     "yield_seconds": "How machines end",
     "max_machines_running": "Limits",
     "machines_dir_days": "After a machine has ended",
@@ -89,8 +91,11 @@ _PURPOSES = {
 
 _COMPUTED_DEFAULTS = {
     "backoff_max_seconds": f"{BACKOFF_MAX_FACTOR} x `backoff_seconds`",
+    "idle_seconds": f"`{IDLE_SECONDS}` with a count and a `command` or the image's own, else `0`",
+    "machine_model": '`"docker"`; `"process"` for a `command` without an image',
     "max_processors": "as `min_processors`",
-    "min_wallclock_seconds": "as `max_wallclock_seconds`",
+    "min_wallclock_seconds": f"as `max_wallclock_seconds`; `{MIN_WALLCLOCK_SECONDS}` with `idle_seconds`",
+    "fizzle_seconds": f"`{Target(name='').fizzle_seconds}`; `{FIZZLE_SECONDS}` with `idle_seconds`",
     "files_directory": "",
     "benchmark": "`{}`",
 }

@@ -102,14 +102,21 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         ),
         "asking_time": (_AGO, "how long `work_command` took to give that answer"),
         "jobs_served": ("jobs", "that machines were started for; only differences have a meaning"),
-        "jobs_unproven": ("jobs", "those of them whose machines have no verdict yet"),
+        "jobs_unproven": (
+            "jobs",
+            "those of them whose machines have no verdict yet, or that staying workers can run",
+        ),
         "jobs_set_aside": ("jobs", "the part of the count that machines could not take, in this window"),
         "unneeded": ("tenths", "of this host that each other target cannot use, added up"),
         "marks": (
             "",
-            "bit 0: the host is unfit for the target, and asks last; bit 1: it is unfit or doubted",
+            (
+                "bit 0: the host is unfit for the target, and asks last; bit 1: it is unfit or doubted; "
+                "bit 2: workers that stay have taken or finished a job since the answer before"
+            ),
         ),
         "use": ("", "what the target has had on this factory; left out while shares have no memory"),
+        "running": ("jobs", "that workers which stay held at that answer; left out if they are not counted"),
     },
     "Use": {
         "had_millionths": ("millionths", "processors x weight, as an average in which the past fades"),

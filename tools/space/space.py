@@ -26,7 +26,7 @@ from typing import Self
 from tools.space import settings
 from tools.space.factory import Factory
 from vacnet import __version__
-from vacnet.config.model import Settings
+from vacnet.config.site import Settings
 from vacnet.drivers.process import processes, system_calls
 from vacnet.factory.drivers import AnyDriver, Drivers
 from vacnet.factory.settings import RunOptions, find, read

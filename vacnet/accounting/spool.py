@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 from vacnet.accounting import apel, auditor
 from vacnet.api.history import AccountedMachine, AccountingOwner
-from vacnet.config.model import Settings
 from vacnet.config.sections import AccountingFormat
+from vacnet.config.site import Settings
 from vacnet.paths import exists
 from vacnet.problems import Problem
 

@@ -25,6 +25,7 @@ from vacnet.agent.inbox import URGENT_DELAY_SECONDS, GossipInbox
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.own_rows import is_urgent, row_of, without_offers
+from vacnet.agent.queues.asking import GAP_SECONDS_COLD, GAP_SECONDS_MIN
 from vacnet.agent.readiness import Host
 from vacnet.agent.restore import replay, restore
 from vacnet.agent.scheduler import Scheduler
@@ -163,7 +164,7 @@ class Agent:
                 self.gossip.set_config(_gossip_config(event.settings), now)
                 self.scheduler.members_changed()
                 self.scheduler.wake(now)
-            case events.HoldOrdered() | events.WakeOrdered() | events.QueueAnswered():
+            case events.HoldOrdered() | events.WakeOrdered() | events.QueueAnswered() | events.QueueChanged():
                 self._target_changed(event, now)
             case events.PeersChanged():
                 self.gossip.met.unresolved = event.unresolved
@@ -186,7 +187,9 @@ class Agent:
                 assert_never(event)
 
     def _target_changed(
-        self, event: events.HoldOrdered | events.WakeOrdered | events.QueueAnswered, now: float
+        self,
+        event: events.HoldOrdered | events.WakeOrdered | events.QueueAnswered | events.QueueChanged,
+        now: float,
     ) -> None:
         if (target := self.scheduler.targets.get(event.target)) is None:
             return
@@ -201,6 +204,12 @@ class Agent:
                 target.space.wake(now)
             case events.QueueAnswered():
                 local.queue.record(event.waiting, now)
+                if local.target.stays and event.waiting is not None:
+                    local.queue.record_load(event.running, has_moved=event.has_moved)
+                self._refresh([target], now)
+                return
+            case events.QueueChanged():
+                local.queue.hurry(GAP_SECONDS_MIN if target.status.processors else GAP_SECONDS_COLD, now)
                 self._refresh([target], now)
                 return
         self.scheduler.target_changed(event.target, now)

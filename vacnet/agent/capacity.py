@@ -20,6 +20,7 @@ from vacnet.decide import placement
 from vacnet.decide.demand import Demand
 from vacnet.decide.host_order import Fitness, processors_possible
 from vacnet.decide.placement import Allocation, Placement, Resources, Superslot
+from vacnet.decide.rule_version import Rules
 from vacnet.decide.share_factors import BEHIND_FACTOR
 from vacnet.decide.shares import Contender
 from vacnet.decide.target_status import TargetStatus
@@ -49,6 +50,8 @@ class ScheduledTarget(msgspec.Struct):
     """What its share is multiplied by, because of what it has had lately."""
     has_spares: bool = False
     """Whether it has or had `spare_machines`, so that machines of it may be idle."""
+    has_staying: bool = False
+    """The same for `idle_seconds`, and workers that stay."""
     is_at_share: bool = False
     """Whether its share had no room for another spare machine, when this host last could have started one."""
     surplus_since: float = math.inf
@@ -78,6 +81,16 @@ class ScheduledTarget(msgspec.Struct):
     def resume(self, now: float) -> None:
         """Begin again from the rows, because what was learned from them may have caused the bug."""
         self.resume_at, self.space = math.inf, new_space_target(self.local, self.claim.factory, now)
+
+    def switch_queue(self, host: Host, rules: Rules, now: float) -> bool:
+        """Begin or cease to ask its queue; return whether that is a change."""
+        local, definition = self.local, self.definition
+        if not (definition.has_count or local.queue.since is not None or self.space.staying):
+            return False
+        asks = (rules.knows_workers or definition.stays) and self.offered and definition.has_count
+        is_held = local.hold.held or self.name in host.facts.holds
+        switched = local.queue.enable(now, is_enabled=asks and not host.is_settling, is_held=is_held)
+        return self.space.follow_demand(is_enabled=asks and rules.knows_demand) or switched
 
     @property
     def name(self) -> str:
@@ -134,7 +147,7 @@ class ScheduledTarget(msgspec.Struct):
         """Return whether a machine of it should end before the room that is kept for `other` is complete."""
         if not other.reservation.processors or other.claim.processors or other.awaited.processors:
             return False
-        life = 0.0 if self.definition.yield_seconds else self.local.times.usual_life_seconds
+        life = 0.0 if self.definition.yields else self.local.times.usual_life_seconds
         return life > 0 and now + BORROW_LIVES * life <= other.reservation.likely_at < math.inf
 
     def contender(self, extra: float = 0.0) -> Contender:

@@ -57,11 +57,16 @@ class AskQueue(msgspec.Struct, frozen=True):
 
 
 class AskToLeave(msgspec.Struct, frozen=True):
-    """Bring a machine's `shutdowntime` forward, but never put it off. Its real deadline stays."""
+    """Bring a machine's `shutdowntime` forward, but never put it off. Its real deadline stays.
+
+    A worker that stays also gets its one signal.
+    """
 
     uuid: str
     leave_by: float
     waiting_target: str
+    reason: str = ""
+    """Why a worker that stays should leave, if not for a `waiting_target`."""
 
 
 class StopMachine(msgspec.Struct, frozen=True):
@@ -346,6 +351,16 @@ class QueueAnswered(msgspec.Struct, frozen=True):
     target: str
     waiting: int | None
     """None if the command failed."""
+    running: int | None = None
+    """Jobs that workers hold; None if the queue does not say. Some that run may be hidden."""
+    has_moved: bool = False
+    """Whether a job is known to have been taken or finished since this factory last asked."""
+
+
+class QueueChanged(msgspec.Struct, frozen=True):
+    """A queue that was empty at this factory's last question may have a new job."""
+
+    target: str
 
 
 class PeersChanged(msgspec.Struct, frozen=True):
@@ -388,6 +403,7 @@ ControlEvent = (
     | HoldOrdered
     | WakeOrdered
     | QueueAnswered
+    | QueueChanged
     | PeersChanged
     | KeysChanged
     | QuestionAnswered

@@ -113,6 +113,8 @@ class GossipInbox(msgspec.Struct):
         target = self.scheduler.targets.get(name)
         if target is None or not target.demand.is_empty:
             return False
+        if target.space.staying and target.space.staying.keep.slots:  # each answer may be a step down
+            return False
         return not change.after.waiting and is_same_answer(change.before, change.after, now)
 
     def _routine_delay(self) -> float:

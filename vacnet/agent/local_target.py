@@ -92,7 +92,7 @@ class LocalTarget(msgspec.Struct):
     def define(self, target: Target) -> None:
         """Set the target's definition."""
         if target.proof is not self.target.proof:  # machines from before need not write job_started
-            for machine in self.unfinished():
+            for machine in [one for one in self.unfinished() if not one.is_serving]:
                 self.give_up(machine)
         if target is not self.target:
             self.target, self.digest = target, target.digest()
@@ -213,6 +213,8 @@ class LocalTarget(msgspec.Struct):
 
     def ask_to_leave(self, machine: OwnMachine, leave_by: float) -> None:
         machine.is_leaving, machine.leave_by = True, leave_by
+        if machine.definition.stays:
+            self.jobs.take_back(machine)
         self._invalidate_counts()
 
     def count_as_staying(self, overdue_at: float, now: float) -> bool:
@@ -469,9 +471,11 @@ class LocalTarget(msgspec.Struct):
             tried=self.self_check.verdicts.tried,
             failed=self.self_check.verdicts.failed,
             found=self.self_check.verdicts.found,
-            asking=self.queue.asking if self.target.work_command else Asking.NO_COMMAND,
+            asking=self.queue.asking if self.target.has_count else Asking.NO_COMMAND,
             processors_possible=self.processors_possible,
             waiting=self.queue.waiting,
+            running=self.queue.running,
+            has_moved=self.queue.has_moved,
             waiting_at=self.queue.answered_at,
             asking_seconds=self.queue.asking_seconds,
             asks_last=self.fitness is Fitness.UNFIT,

@@ -77,10 +77,13 @@ def _history(scheduler: Scheduler, saved: events.RestoredMachine, now: float) ->
         silent=saved.silent,
         is_leaving=saved.is_leaving,
         leave_by=now + local.target.yield_seconds if saved.is_leaving else None,
-        jobs=local.target.jobs_per_machine(saved.processors) if local.target.work_command else 0,
+        jobs=local.target.jobs_per_machine(saved.processors) if local.target.has_count else 0,
         waits=bool((saved.definition or local.target).spare_machines),
     )
     machine.guess_definition(local.target)
+    if machine.definition.stays:
+        machine.waits, machine.jobs = False, 0 if saved.is_leaving else machine.jobs
+        scheduler.targets[local.target.name].has_staying = True
     scheduler.targets[local.target.name].has_spares |= machine.waits
     yield saved.created_at, lambda _at: local.add(machine)
     began = saved.created_at if saved.started_at is None else saved.started_at

@@ -3,7 +3,7 @@
 `schedule` makes one decision. It runs when something has changed or a timer is due, never on a fixed cycle:
 
     status of each target in the space (`space_target`)
-        -> shares with memory (`share_memory`), spare machines (`spares`)
+        -> shares with memory (`share_memory`), machines that are not needed (`leaving`, `spares`)
         -> room for targets below their share (`take_back`, `reservation`)
         -> per target: what keeps it from starting here (`constraints`), its ticket (`claims`) or turn
         -> pick one of the targets that could start now, at random by share -> claim or start (`starts`)
@@ -30,6 +30,7 @@ from vacnet.agent.draws import Draws
 from vacnet.agent.events import AgentSettings, Effect
 from vacnet.agent.fitness import announce_need, fitness_of
 from vacnet.agent.growth import RoomToGrow
+from vacnet.agent.leaving import Leaving
 from vacnet.agent.local_target import LocalTarget, new_local_target
 from vacnet.agent.members import CountedMembers, members_of, rule_version_of
 from vacnet.agent.readiness import Host
@@ -118,6 +119,7 @@ class Scheduler:
                     replace_machine(target, machine, now)
             target.offered = True
             target.has_spares |= definition.spare_machines > 0
+            target.has_staying |= definition.stays
             target.space.mark_changed()
         offered = {definition.name for definition in settings.targets}
         for name in self.targets.keys() - offered:
@@ -229,11 +231,12 @@ class Scheduler:
         self._total_processors(now)
         for target in self.in_turn():
             target.is_candidate = False
-            switched = self._switch_queue(target, now)
+            switched = target.switch_queue(self.host, self.rules, now)
             if switched or now >= min(target.space.next_update(now), target.local.queue.due):
                 self._update(target, now)
         self._review_fitness(members, now)
         self.memory.review(members, self.space_capacity, now)
+        self._review_staying(now)
         self._review_spares(now)
         self._take_back(members, now)
         updates = (target.space.next_update(now) for target in self.in_turn())
@@ -284,19 +287,6 @@ class Scheduler:
     def _plan_asking(self) -> None:
         self.ask_at = min([target.local.queue.due for target in self.targets.values()], default=math.inf)
 
-    def _switch_queue(self, target: ScheduledTarget, now: float) -> bool:
-        """Begin or cease to use a target's `work_command`; return whether that is a change."""
-        if not (target.definition.work_command or target.local.queue.since is not None):
-            return False
-        facts, local = self.host.facts, target.local
-        asks = self.rules.knows_workers and target.offered and bool(target.definition.work_command)
-        switched = local.queue.enable(
-            now,
-            is_enabled=asks and not self.host.is_settling,
-            is_held=local.hold.held or target.name in facts.holds,
-        )
-        return target.space.follow_demand(is_enabled=asks and self.rules.knows_demand) or switched
-
     def _total_processors(self, now: float) -> None:
         if now >= self._totalled_at + TOTALS_SECONDS or self.members(now) is not self._totalled:
             self._totalled, self._totalled_at = self.members(now), now
@@ -319,6 +309,14 @@ class Scheduler:
         """Return the seconds between two choices of this factory."""
         return self.rules.choice_seconds(self.settings.processors)
 
+    def _review_staying(self, now: float) -> None:
+        for target in self.in_turn(one for one in self.targets.values() if one.has_staying):
+            look = Leaving(target, self.capacity, now)
+            if asked := list(look.review()):
+                self.effects += asked
+                self._update(target, now)
+            self.wake(look.due)
+
     def _review_spares(self, now: float) -> None:
         """Stop idle machines that are not needed, and let the missing spare machines count as demand."""
         for target in self.in_turn(one for one in self.targets.values() if one.has_spares):
@@ -334,7 +332,7 @@ class Scheduler:
         """Ask machines to leave for targets that are below their share."""
         targets = self.targets.values()
         takes_back = self.rules.knows_workers and any(
-            one.definition.yield_seconds or one.has_spares for one in targets
+            one.definition.yields or one.has_spares for one in targets
         )
         keeps_room = bool(self.large) and any(target.space.counted for target in targets)
         for target in self.in_turn():
@@ -478,7 +476,8 @@ class Scheduler:
 
 def _effect_of_answers(target: ScheduledTarget, now: float) -> tuple[object, ...]:
     status = target.space.status
-    return status.state, status.demand, status.jobs_set_aside, now < target.local.self_check.doubted_until
+    is_doubted = now < target.local.self_check.doubted_until
+    return status.state, status.demand, status.jobs_set_aside, is_doubted
 
 
 def _pass_over(targets: Sequence[ScheduledTarget], rule: Rule) -> None:

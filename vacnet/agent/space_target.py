@@ -21,6 +21,7 @@ from vacnet.agent.members import CountedMembers
 from vacnet.agent.queues.answers import CountedQueue
 from vacnet.agent.queues.backlog import Backlog
 from vacnet.agent.queues.spare_count import with_spares_as_demand
+from vacnet.agent.queues.staying import StayingWorkers
 from vacnet.agent.waking import WakeOrders
 from vacnet.decide import backoff
 from vacnet.decide.backoff import Scale, Strays, WindowState
@@ -61,6 +62,8 @@ class SpaceTarget(msgspec.Struct):
     growth: Growth = msgspec.field(default_factory=Growth)
     counted: CountedQueue | None = None
     """None unless its queue is asked under version 4 of the rules."""
+    staying: StayingWorkers | None = None
+    """In its place, if workers stay. No older factory has such a target, so any version will do."""
     backlog: Backlog = msgspec.field(default_factory=Backlog)
     spares_allowed: int = 0
     """For how many more spare machines this host sees room and share in the space."""
@@ -90,28 +93,34 @@ class SpaceTarget(msgspec.Struct):
         self._orders.ordered_at = now
         self.mark_changed()
         self.local.queue.ask_soon(now)
+        if self.staying:
+            self.staying.need.try_again()
 
     def edited(self, now: float) -> None:
         """End the back-off after an edit of the target, on the first and on the last host that gets it."""
         self.local.end_pauses(now)
         self.local.queue.restart(now)
+        if self.staying:
+            self.staying.need.try_again()
         has_it = {report.row.digest == self.local.digest for report in self.others() if report.live}
         if self.status.state is WindowState.BACK_OFF and len(has_it) <= 1:
             self.wake(now)
 
     def follow_demand(self, *, is_enabled: bool) -> bool:
-        """Begin or cease to follow version 4 of the rules for queues; return whether that is a change."""
-        if is_enabled == (self.counted is not None):
+        """Choose the rules for the queue; `is_enabled`: those of version 4. Return whether they changed."""
+        stays = self.local.target.stays
+        counts = is_enabled and not stays
+        if (counts, stays) == (self.counted is not None, self.staying is not None):
             return False
-        self.counted = CountedQueue(self.local, self.factory) if is_enabled else None
+        self.counted = CountedQueue(self.local, self.factory) if counts else None
+        self.staying = StayingWorkers(self.local) if stays else None
         self.local.count_unjudged()
         return True
 
     def has_started(self, factory: str) -> bool:
         """Return whether a factory has started or claimed machines for the newest answer of the queue."""
-        return factory in self.totals.claims or bool(
-            self.counted and self.counted.on_the_way.has_started(factory)
-        )
+        starts = self.counted.on_the_way if self.counted else self.staying
+        return factory in self.totals.claims or bool(starts and starts.has_started(factory))
 
     def others(self) -> list[TargetReport]:
         """Return the rows of other factories that the last update counted."""
@@ -202,6 +211,8 @@ class SpaceTarget(msgspec.Struct):
                 self.counted.spares.read_row(self.local.target, before.row, report.row)
         elif self.counted and report.factory != self.factory:
             self.counted.on_the_way.read_first_row(self.local.target, report.factory, report.row, now)
+        elif self.staying and (before := self.totals.reports.get(report.factory)):
+            self.staying.read_row(before, report, now)
         self.totals.put(report)
 
     def _merge_hold(self, report: TargetReport) -> None:
@@ -218,6 +229,8 @@ class SpaceTarget(msgspec.Struct):
             self._new_windows = []
         if self.counted:
             self._read_answer(self.counted, settings, now)
+        elif self.staying:
+            self.staying.read_status(self._add_up(settings, now), now)
         status = self._count(settings, now)
         if local.forget_nowork_life(_news_at(status)):
             status = self._count(settings, now)
@@ -229,6 +242,11 @@ class SpaceTarget(msgspec.Struct):
             status = self._count(settings, now)
         if not status.demand.is_known:
             status = self._open_if_due(status, now)
+        return self._back_off_if_due(status, settings, now)
+
+    def _back_off_if_due(self, status: TargetStatus, settings: AgentSettings, now: float) -> TargetStatus:
+        """Pause the target here or everywhere, if own machines call for that; return the new status."""
+        local = self.local
         own = own_report(local, settings, now)
         fails = not status.is_paused and self._fails_on_most_hosts(own, now)
         excusing = self.machines_excusing(status, now)
@@ -280,6 +298,8 @@ class SpaceTarget(msgspec.Struct):
     def _count(self, settings: AgentSettings, now: float) -> TargetStatus:
         """Return the status, with this factory's own machines counted again and with what the queue says."""
         status, queue = self._add_up(settings, now), self.local.queue
+        if self.staying:
+            return self.staying.apply(status, now)
         if not queue.has_answer(status, now):
             return queue.without_answer(status, now)
         return self.counted.apply(status, now) if self.counted else queue.apply_version_3(status)
@@ -311,7 +331,7 @@ class SpaceTarget(msgspec.Struct):
             local.window = backoff.shortened_after_split(window, local.target, status.proof_started_at)
         if status.demand.waiting and status.answer.at > local.emptied_until - local.target.work_seconds:
             local.emptied_until = 0.0  # the queue has filled again
-        is_empty = status.demand.is_empty and not status.jobs_set_aside
+        is_empty = status.demand.is_empty and not (status.jobs_set_aside or status.demand.wanted)
         excused = is_empty and local.excuse_noworks(status.answer.at)
         return learned or passed or excused or local.window is not window
 

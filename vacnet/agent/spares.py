@@ -40,6 +40,18 @@ def idle_machines(target: ScheduledTarget) -> list[OwnMachine]:
     return sorted(idle, key=lambda one: -one.created_at)
 
 
+def jobs_stopped_first(target: ScheduledTarget) -> int:
+    """Return for how many jobs there are machines on the hosts that give theirs up before this one.
+
+    Hosts go in a fixed order, so that together they end no more than is surplus; fit ones go last.
+    """
+    own = target.local.fitness is Fitness.FIT, tickets.lot(target.claim.factory)
+    others = (one for one in target.space.others() if one.live and one.row.jobs_unproven)
+    return sum(
+        one.row.jobs_unproven for one in others if (not one.row.doubted, tickets.lot(one.factory)) < own
+    )
+
+
 def startable(target: ScheduledTarget, space_processors: int) -> int:
     """Return how many machines a target would start now for its work, if it had room."""
     if not target.may_have_work:
@@ -173,19 +185,13 @@ class Spares(msgspec.Struct):
     def _own_surplus(self, target: ScheduledTarget) -> int:
         """Return how many of the machines beyond `spare_machines` are this host's to stop.
 
-        Hosts go in a fixed order, so that together they stop no more than that; fit ones go last. While jobs
-        wait, nobody knows which machines will take them.
+        While jobs wait, nobody knows which machines will take them.
         """
         status, definition, demand = target.space.status, target.definition, target.demand
         if demand.spare <= definition.spare_machines or demand.waiting > status.jobs_set_aside:
             return 0
-        own = target.local.fitness is Fitness.FIT, tickets.lot(target.claim.factory)
-        ahead = (one for one in target.space.others() if one.live and one.row.jobs_unproven)
-        jobs = sum(
-            one.row.jobs_unproven for one in ahead if (not one.row.doubted, tickets.lot(one.factory)) < own
-        )
         each = definition.jobs_per_machine(definition.min_processors)
-        return max(0, status.demand.spare - definition.spare_machines - jobs // each)
+        return max(0, status.demand.spare - definition.spare_machines - jobs_stopped_first(target) // each)
 
     def _has_passed(self, at: float) -> bool:
         if self.now < at:

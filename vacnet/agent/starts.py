@@ -132,11 +132,12 @@ class Starts(msgspec.Struct, frozen=True, kw_only=True):
         machine.is_successor = (
             self.rules.by_size and is_open and not status.demand.is_known and local.fill_vacancy(now)
         )
-        machine.is_counted = status.demand.is_dealt
-        if target.space.counted and (is_open or not status.jobs_set_aside):  # a probe is for those set aside
-            machine.jobs = local.target.jobs_per_machine(processors)
         definition = local.target
-        if definition.spare_machines and not target.space.counted:  # older rules would not count idle ones
+        machine.is_counted = status.demand.is_dealt and not definition.stays
+        is_for_set_aside = not is_open and status.jobs_set_aside > 0
+        if definition.stays or (target.space.counted and not is_for_set_aside):
+            machine.jobs = definition.jobs_per_machine(processors)
+        if definition.spare_machines and not target.space.counted:  # no rule would count it as idle
             definition = replace(definition, spare_machines=0)
         machine.waits = definition.spare_machines > 0
         local.add(machine)

@@ -3,9 +3,9 @@
     below its share for a while -> let other hosts go first -> await the room -> ask machines to leave
         -> start the target's machines as the room comes free
 
-Machines are asked by an earlier `shutdowntime`, and only if their target has `yield_seconds`. Nothing is
-killed. Between awaiting and asking, a factory listens for others that await room for the same machines.
-`standing` says which targets must give machines up.
+Workers that stay are asked by their signal. Other machines are asked by an earlier `shutdowntime`, and only
+if their target has `yield_seconds`. Nothing is killed. Between awaiting and asking, a factory listens for
+others that await room for the same machines. `standing` says which targets must give machines up.
 
 Spare machines go first, and for any target that has work, whatever its share. They are stopped at once.
 """
@@ -83,7 +83,7 @@ class TakeBack(msgspec.Struct, frozen=True):
     def _spare_machines(self, taker: ScheduledTarget) -> list[Leaver]:
         """Return this host's spare machines of other targets."""
         givers = (one for one in self.capacity.targets.values() if one.demand.spare and one is not taker)
-        return [(giver, one) for giver in givers for one in spares.idle_machines(giver)[: giver.demand.spare]]
+        return [(giver, one) for giver in givers for one in _may_be_spare(giver)[: giver.demand.spare]]
 
     def _for_spares(self, target: ScheduledTarget) -> int:
         """Return for how many machines of a target spare machines give way."""
@@ -155,10 +155,9 @@ class TakeBack(msgspec.Struct, frozen=True):
         standings = {name: copy(one) for name, one in self.standings.items()}
         chosen = self._spare_machines(target)  # those that are not needed are taken out again below
         due = self._machines_short(target)
+        spare = {one.uuid for _, one in chosen}
         willing = [
-            (other, one)
-            for other, one in machines
-            if other.definition.yield_seconds and one.running and one.leave_by is None and not one.is_idle
+            (other, one) for other, one in machines if _is_willing(other, one) and one.uuid not in spare
         ]
         slow = {other.name for other, one in machines if one.leave_by is not None and not one.is_leaving}
         while willing and fitting(chosen) < min(needed, due):
@@ -223,6 +222,15 @@ class TakeBack(msgspec.Struct, frozen=True):
             self.standings[other.name].has -= machine.processors * self.capacity.host.settings.weight
             yield AskToLeave(machine.uuid, leave_by, target.name)
         target.awaited.begin(self.now, last + placement.MARGIN_SECONDS)
+
+
+def _may_be_spare(target: ScheduledTarget) -> list[OwnMachine]:
+    return spares.idle_machines(target) or [one for one in target.local.unfinished() if one.is_serving]
+
+
+def _is_willing(target: ScheduledTarget, machine: OwnMachine) -> bool:
+    is_working = machine.running and machine.leave_by is None and not machine.is_idle
+    return is_working and (target.definition.yield_seconds > 0 or machine.definition.stays)
 
 
 def _uses(leaver: Leaver) -> Allocation:

@@ -47,6 +47,7 @@ class Topic(enum.StrEnum):
     SNAPSHOTS = "snapshots"
     QUEUES = "queues"
     UNTAKEN = "untaken"
+    LEAVING = "leaving"
     WAITING = "waiting"
     PROLOGS = "prologs"
     EPILOGS = "epilogs"
@@ -144,6 +145,8 @@ FAILING_STREAK = 4
 """After this many back-offs in a row, failures count as lasting. By default that takes over a minute."""
 FAILURES_IN_A_ROW = 6
 """The same for machines that fail after they have found work."""
+LEAVING_SECONDS, IDLE_LEAVING_SECONDS = 3600.0, 120.0
+"""How long a worker may take to leave, and how long if its queue says that no job runs."""
 UNTAKEN_SECONDS = 60.0
 """Jobs that are set aside by mistake are released well within this time."""
 WAITING_SECONDS = 300.0
@@ -251,6 +254,14 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         Status.WARNING,
         f"a target's queue has counted jobs for {duration_in_words(UNTAKEN_SECONDS)} that its machines "
         "cannot take",
+    ),
+    Topic.LEAVING: ConditionKind(
+        Status.WARNING,
+        (
+            f"a worker still runs {duration_in_words(LEAVING_SECONDS)} after its signal (or `yield_seconds`, "
+            f"if longer), or {duration_in_words(IDLE_LEAVING_SECONDS)} after it although no job runs; or a "
+            "machine without `job_started` outstays `yield_seconds` beside an empty queue"
+        ),
     ),
     Topic.WAITING: ConditionKind(
         Status.WARNING,

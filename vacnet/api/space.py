@@ -223,6 +223,8 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     """The target that waits for its processors, if it was asked to leave."""
     grace_seconds: float = 30.0
     """Time between the request to stop and the kill."""
+    leave_reason: str = ""
+    """Why a worker that stays is leaving; empty if it is not."""
 
     def is_called(self, text: str) -> bool:
         """Return whether a text is its id, its uuid, or its name with or without the domain."""

@@ -47,7 +47,7 @@ class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """What `work_command` says about the target's queue."""
+    """What `queue` or `work_command` says about the target's queue."""
 
     is_used: bool
     """False while a live factory follows older rules."""
@@ -74,6 +74,14 @@ class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):
     """How many of those the target asks for."""
     is_at_share: bool = False
     """Whether some are missing because the target's share has no room for more."""
+    is_command: bool = True
+    """Whether `work_command` counts the jobs, and not `queue`."""
+    running: int | None = None
+    """Jobs that workers which stay hold; None: not known."""
+    slots: int | None = None
+    """Jobs that those workers can run at once, without the ones that leave; None: workers do not stay."""
+    idle_seconds: int = 0
+    """How long the last of them now stays without being needed."""
 
 
 class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -163,7 +171,9 @@ class RoomHolder(msgspec.Struct, frozen=True, kw_only=True):
     max_wallclock_seconds: int
     """How long each of them may run."""
     yield_seconds: float = 0
-    """How long they get when they are asked to leave; 0: they are never asked."""
+    """How long they get when they are asked to leave; 0: they are never asked, unless they stay."""
+    stays: bool = False
+    """Whether they are workers that stay, and leave on a signal."""
 
 
 class Why(msgspec.Struct, frozen=True, kw_only=True):
@@ -209,25 +219,36 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
 
 def describe_queue(queue: QueueFacts) -> str:
     """Return what the queue says or why that is not known, and where the command fails."""
+    source = "work_command" if queue.is_command else "the queue"
     if not queue.is_used:
-        return "work_command is not used until all live factories are updated"
+        return f"{source} is not used until all live factories are updated"
     ago = duration(queue.asked_ago or 0.0)
     if queue.waiting is not None:
-        jobs = plural(queue.waiting, "job") if queue.waiting else "no jobs"
-        words = f"{jobs} waiting ({queue.asked_by} asked {ago} ago)"
-        if queue.set_aside:
-            words += f"; machines could not take {queue.set_aside} of them"
-        if queue.spare_machines:
-            words += f"; {queue.spare} of {plural(queue.spare_machines, 'spare machine')}"
-            words += ", because its share allows no more" if queue.is_at_share else ""
+        words = _describe_count(queue, ago)
     elif queue.is_held:
-        words = "work_command is not run while the target is held"
+        words = f"{source} is not {'run' if queue.is_command else 'asked'} while the target is held"
     elif queue.is_expected:
-        words = "waiting for the first answer of work_command"
+        words = f"waiting for the first answer of {source}"
     else:
         since = "yet" if queue.asked_ago is None else f"for {ago}"
-        words = f"no answer from work_command {since}, so machines look for work"
+        effect = "machines look for work" if queue.slots is None else "workers stay, and at least one runs"
+        words = f"no answer from {source} {since}, so {effect}"
     if not queue.fails_on:
         return words
     first, *rest = queue.fails_on
-    return f"{words}; work_command fails on {first}" + (f" and {len(rest)} more" if rest else "")
+    return f"{words}; {source} fails on {first}" + (f" and {len(rest)} more" if rest else "")
+
+
+def _describe_count(queue: QueueFacts, ago: str) -> str:
+    jobs = plural(queue.waiting, "job") if queue.waiting else "no jobs"
+    running = f", {queue.running} running" if queue.running else ""
+    words = f"{jobs} waiting{running} ({queue.asked_by} asked {ago} ago)"
+    if queue.set_aside:
+        words += f"; machines could not take {queue.set_aside} of them"
+    if queue.slots:
+        words += f"; workers can run {queue.slots} at once, "
+        words += f"and the last leaves after {duration(queue.idle_seconds)} without jobs"
+    if queue.spare_machines:
+        words += f"; {queue.spare} of {plural(queue.spare_machines, 'spare machine')}"
+        words += ", because its share allows no more" if queue.is_at_share else ""
+    return words

@@ -16,9 +16,9 @@ import msgspec
 from vacnet.cli.errors import CommandError, list_names
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.key_file import Key, read_keys
-from vacnet.config.model import Settings
 from vacnet.config.peers_file import Peer, read_peers
 from vacnet.config.settings import read_settings
+from vacnet.config.site import Settings
 from vacnet.config.toml import SourceFile
 from vacnet.exits import Exit
 from vacnet.factory.settings import (

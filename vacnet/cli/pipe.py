@@ -17,10 +17,11 @@ from vacnet.cli.app import group
 from vacnet.cli.errors import CommandError
 from vacnet.cli.load_config import missing_file
 from vacnet.cli.output import print_json, print_message
-from vacnet.config.model import Model, PipeSource, Settings, Target
+from vacnet.config.model import Model, Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.settings import HostDefaults, read_settings
 from vacnet.config.show import effective
+from vacnet.config.site import PipeSource, Settings
 from vacnet.config.toml import SourceFile
 from vacnet.drivers.local_addresses import host_of, is_local_host
 from vacnet.exits import Exit

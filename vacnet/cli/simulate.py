@@ -27,7 +27,8 @@ from vacnet.cli.files import read_scenario_file
 from vacnet.cli.history import SvgFile
 from vacnet.cli.load_config import load_config
 from vacnet.cli.output import SimulationProgress, client_for, print_message, print_table
-from vacnet.config.model import Settings, Target
+from vacnet.config.model import Target
+from vacnet.config.site import Settings
 from vacnet.config.toml import SourceFile
 from vacnet.console import table
 from vacnet.console.plot.colours import depth_of, palette_for
@@ -184,6 +185,7 @@ SIMULATED_OPTIONS = (
     "work_command",
     "work_seconds",
     "yield_seconds",
+    "idle_seconds",
     "spare_machines",
     "share_half_life_days",
 )
@@ -273,6 +275,8 @@ def _target(
             value = getattr(defined, name)
             if value != getattr(built_in, name):
                 options[name] = str(value) if name == "proof" else value
+        if defined.queue:  # its address may hold a password
+            options["work_command"] = "/simulated"
         return options, []
     estimated: dict[str, object] = {}
     if machines:

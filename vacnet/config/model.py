@@ -1,4 +1,4 @@
-"""The structs for validated settings: `Settings`, `Target` and `PipeSource`.
+"""`Target`, the struct for the validated options of a target.
 
 Each setting is declared at its field; see `values.Setting`. Options have the same names as in Vacuum Pipes or
 Vac's configuration. Sizes such as ``"2 GiB"`` are stored as numbers, in fields with the unit in their name.
@@ -11,33 +11,12 @@ from typing import Annotated
 
 import msgspec
 
-from vacnet.config import patterns, values
+from vacnet.config import patterns, program, values
 from vacnet.config.digest import changed_fields, content_digest
 from vacnet.config.file_problems import Place
 from vacnet.config.patterns import OPTIONAL_PATH
-from vacnet.config.sections import (
-    DISK_GB,
-    EMPTY,
-    GIB,
-    GPUS,
-    MEMORY,
-    PROCESSORS,
-    SANDBOX,
-    AccountingSettings,
-    ApptainerSettings,
-    ControlSettings,
-    DockerSettings,
-    DowntimeSettings,
-    FactorySettings,
-    FetchSettings,
-    LibvirtSettings,
-    MetadataSettings,
-    MetricsSettings,
-    OpenStackSettings,
-    ProcessSettings,
-    SpaceSettings,
-    VacQuerySettings,
-)
+from vacnet.config.queue import QUEUE, Queue
+from vacnet.config.sections import DISK_GB, EMPTY, GIB, GPUS, MEMORY, PROCESSORS, SANDBOX, ProcessSettings
 from vacnet.config.values import (
     Setting,
     at_least,
@@ -110,10 +89,9 @@ DAY_SECONDS = 86400
 # Options can be long, because certificates are passed this way.
 USER_DATA_OPTIONS = named_values(values.secret_text(1 << 16))
 USER_DATA_FILES = named_values(patterns.SITE_FILE)
-_MODEL = choice(Model, MODEL_ALIASES)
+MODEL_CHOICE = choice(Model, MODEL_ALIASES)
 _SECONDS = integer(0, DAY_SECONDS)
 _WALLCLOCK = at_least(60, 366 * DAY_SECONDS)
-_IMAGE_PATTERNS = list_of(line(1024), 256).called("a list of patterns")
 _LIMIT = integer(0, 1_000_000)
 
 
@@ -149,7 +127,7 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """Targets of a group have one share together, divided among them; default: `accounting_fqan`, or the
     target alone."""
     machine_model: Annotated[
-        Model, Setting(_MODEL, pipe=True, vital=True, vac=("vm_model", "machine_model"))
+        Model, Setting(MODEL_CHOICE, pipe=True, vital=True, vac=("vm_model", "machine_model"))
     ] = Model.DOCKER
     """Kind of machine. `docker` and `apptainer` (or `singularity`) are containers, `process` is a plain
     program, and the others are virtual machines."""
@@ -165,6 +143,17 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """Program or cloud-config of the machine: a URL, a path, or a file below `files_directory`."""
     container_command: Annotated[str, Setting(patterns.COMMAND, pipe=True, vital=True)] = "/user_data"
     """Program that a container or process runs; `/user_data` is the user_data itself."""
+    command: Annotated[tuple[str, ...], Setting(program.COMMAND)] = ()
+    """Program and arguments that a process or container runs, without a shell. It replaces an image's `CMD`,
+    which runs if neither this nor `user_data` is set."""
+    environment: Annotated[Mapping[str, str], Setting(program.ENVIRONMENT)] = EMPTY
+    """Variables of a process or container; they override those of `environment_file`."""
+    environment_file: Annotated[str, Setting(or_empty(program.ENVIRONMENT_FILE))] = ""
+    """`.env` file with variables, in `files_directory` or beside the settings; read for each machine."""
+    working_directory: Annotated[str, Setting(or_empty(program.DIRECTORY))] = ""
+    """Where the program starts. Empty: an image's `WORKDIR`, or a directory of the machine's own."""
+    stop_signal: Annotated[str, Setting(or_empty(program.SIGNAL))] = ""
+    """Signal that asks a process or container to end. Empty: an image's `STOPSIGNAL`, or `SIGTERM`."""
     cvmfs_repositories: Annotated[
         tuple[str, ...], Setting(list_of(patterns.REPOSITORY, 64), pipe=True, vital=True)
     ] = ()
@@ -210,7 +199,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     max_wallclock_seconds: Annotated[int, Setting(_WALLCLOCK, pipe=True, follows="min_wallclock_seconds")] = (
         86400
     )
-    """How long a machine may run; it is told this deadline, and ended when it passes."""
+    """How long a machine may run; it is told this deadline, and ended when it passes. With `idle_seconds`,
+    it is asked to leave shortly before, and ended only if this option is set."""
     min_wallclock_seconds: Annotated[int, Setting(_WALLCLOCK, pipe=True, follows="max_wallclock_seconds")] = (
         86400
     )
@@ -225,14 +215,15 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     to 15 minutes."""
     fizzle_seconds: Annotated[int, Setting(at_least(1, DAY_SECONDS), pipe=True)] = 600
     """A machine that ends sooner than this without a shutdown message has failed; with `proof = "fizzle"`,
-    one that runs longer has found work."""
+    one that runs longer has found work. With `idle_seconds`: how long a worker may take to start."""
     heartbeat_file: Annotated[str, Setting(or_empty(patterns.FILE_NAME), pipe=True)] = ""
     """File in `$JOBOUTPUTS` that a machine has to touch regularly; empty: none."""
     heartbeat_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """A machine whose heartbeat file is older is ended; 0: the file only has to exist."""
     proof: Annotated[Proof, Setting(choice(Proof), pipe=True)] = Proof.FIZZLE
     """What shows that a running machine has found work. The file `$JOBOUTPUTS/job_started` always does; with
-    `heartbeat`, so does `heartbeat_file`; with `fizzle`, so does outliving `fizzle_seconds`."""
+    `heartbeat`, so does `heartbeat_file`; with `fizzle`, so does outliving `fizzle_seconds`. With
+    `idle_seconds`, it is always `fizzle`."""
     proof_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """How long to wait for a machine to find work before another may try. 0: twice the longest recent run
     of a machine that found none, up to 2 hours, but at least `fizzle_seconds`."""
@@ -245,20 +236,25 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     claim_wait_seconds: Annotated[float, Setting(number(0.1, 60))] = 1.0
     """While a target may start only a few machines, a factory announces each start and waits this long, in
     case another factory has announced the same one."""
+    queue: Annotated[Queue | None, Setting(QUEUE)] = None
+    """[Queue](queues.md) whose jobs the factory counts itself, in place of a `work_command`."""
     work_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
     """Program that prints how many jobs wait, such as `/usr/bin/redis-cli llen default`; it runs without a
-    shell. Empty: machines are started to find out."""
+    shell. A second number says how many run. Empty: machines are started to find out."""
     work_seconds: Annotated[int, Setting(integer(2, 3600))] = 5
-    """How often one factory of the space runs `work_command`."""
+    """How often one factory of the space asks `queue` or runs `work_command`."""
     jobs_per_processor: Annotated[float, Setting(number(0, 1000))] = 0.0
     """How many jobs a machine takes at once, for each of its processors. A machine with a range of sizes is
     then no larger than the waiting jobs need. 0: one job for each machine."""
+    idle_seconds: Annotated[int, Setting(_SECONDS, follows="command")] = 0
+    """For workers that wait for jobs for ever: how long the last one stays without any. Others that are not
+    needed go sooner. Each is asked to leave by one signal. 0: machines end by themselves."""
     spare_machines: Annotated[int, Setting(integer(0, 10_000))] = 0
     """Machines that wait ready for a job, across the space. They give way to any other work. Needs
-    `work_command` and `proof = "job_started"`."""
+    a count, and `idle_seconds` or `proof = "job_started"`."""
     yield_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """How long a machine gets to leave when its target is above its share and another one waits; it is told
-    by an earlier `shutdowntime`, and never killed for it. 0: machines are never asked to leave."""
+    by an earlier `shutdowntime`, and never killed for it. 0: only workers with `idle_seconds` are asked."""
     exit_codes: Annotated[Mapping[int, int], Setting(values.exit_codes(), pipe=True)] = MappingProxyType({})
     """The shutdown code for each exit code, if a machine writes no shutdown message. Use 390 for a worker
     that exits when its queue is empty, whether it did work or not."""
@@ -322,10 +318,44 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """Where each option is set, for display. Other options have their built-in value."""
     host_gives: frozenset[str] = frozenset()
     """The fields that no definition sets, and whose values come from this host's `[factory]`."""
+    outlives_deadline: bool = False
+    """Whether its workers stay and nobody has set `max_wallclock_seconds`, whose end then kills none."""
     image_pipe: str = ""
     """The prefix of the pipe that chose `root_image`; empty if the site did."""
     from_outside: frozenset[str] = frozenset()
     """The options with an address that a pipe from outside chose. It must not be loopback or link-local."""
+
+    @property
+    def has_count(self) -> bool:
+        """Whether something says how many of its jobs wait."""
+        return bool(self.work_command or self.queue)
+
+    @property
+    def stays(self) -> bool:
+        """Whether its workers wait for jobs until a signal asks them to leave."""
+        return self.idle_seconds > 0
+
+    @property
+    def yields(self) -> bool:
+        """Whether its machines can be asked to leave for another target."""
+        return self.yield_seconds > 0 or self.stays
+
+    @property
+    def hides_running_jobs(self) -> bool:
+        """Whether its workers may run jobs that its queue has forgotten, as Celery's do by default."""
+        return self.queue is not None and self.queue.kind == "celery"
+
+    @property
+    def runs_as_is(self) -> bool:
+        """Whether its machines run `command` or their image's own, and so know nothing of vacnet."""
+        is_container = self.machine_model in {Model.DOCKER, Model.APPTAINER}
+        has_no_program = not self.user_data and self.container_command == "/user_data"
+        return bool(self.command) or (is_container and has_no_program)
+
+    @property
+    def gets_one_signal(self) -> bool:
+        """Whether only the main process of a machine is asked to end, and only once."""
+        return self.stays or self.runs_as_is
 
     @property
     def seeded(self) -> bool:
@@ -369,109 +399,10 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         Values that come from the host are ignored. So is `target_share`, which is sent together with the
         digest. Options with their built-in value are left out; see `changed_fields`.
         """
-        return content_digest(b"vacnet-target", changed_fields(self, _NOT_IN_DIGEST | self.host_gives))
+        fields = changed_fields(self, _NOT_IN_DIGEST | self.host_gives)
+        return content_digest(b"vacnet-target", program.without_secrets(fields))
 
 
 _NOT_IN_DIGEST = {"origin", "places", "host_gives", "image_pipe", "from_outside"} | {
     option.field for option in declared_in(Target).values() if not option.in_digest
 }
-
-
-class PipeSource(msgspec.Struct, frozen=True, kw_only=True):
-    """A `[pipes.PREFIX]` section: where targets come from, and what the site allows for them."""
-
-    prefix: str
-    vacuum_pipe_url: Annotated[str, Setting(patterns.PIPE_ADDRESS, required=True)]
-    """Where the pipe is published; required."""
-    target_share: float = 0.0
-    """Weight of all its targets together, divided as the pipe says."""
-    allow_machine_models: Annotated[
-        frozenset[Model], Setting(list_of(_MODEL, len(Model) + len(MODEL_ALIASES)))
-    ] = frozenset(Model) - {Model.PROCESS}
-    """Models that the pipe's targets may have; `process` is allowed only if it is listed here."""
-    allow_images: Annotated[tuple[str, ...], Setting(_IMAGE_PATTERNS)] = ()
-    """Patterns of images that the pipe may use, such as `docker://registry.example.org/*`; empty: all."""
-    allow_private_images: Annotated[tuple[str, ...], Setting(_IMAGE_PATTERNS)] = ()
-    """Patterns of names or ids of a cloud's images that the pipe may boot although they are not public."""
-    allow_local_addresses: Annotated[bool, Setting(boolean())] = False
-    """Let the pipe have user_data and images fetched from loopback and link-local addresses. A pipe on this
-    host always may."""
-    options: Mapping[str, object] = MappingProxyType({})
-    """The section's target options, checked and converted. They override the pipe's values."""
-    places: Mapping[str, Place] = MappingProxyType({})
-    """Where each option is set."""
-    place: Place = Place("")
-
-
-class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """All settings of a factory, checked and complete.
-
-    A field that holds a struct is the section with that name, or `[runtimes.NAME]` for a `RuntimeSettings`.
-    """
-
-    space: SpaceSettings
-    factory: FactorySettings
-    process: ProcessSettings
-    apptainer: ApptainerSettings = ApptainerSettings()
-    docker: DockerSettings = DockerSettings()
-    libvirt: LibvirtSettings = LibvirtSettings()
-    openstack: OpenStackSettings = OpenStackSettings()
-    fetch: FetchSettings
-    control: ControlSettings
-    metrics: MetricsSettings = MetricsSettings()
-    metadata: MetadataSettings = MetadataSettings()
-    accounting: AccountingSettings = AccountingSettings()
-    vacquery: VacQuerySettings = VacQuerySettings()
-    downtime: DowntimeSettings = DowntimeSettings()
-    state_directory: Annotated[str, Setting(patterns.HOST_PATH, restart=True)]
-    """Directory of the factory's database and its machines' files; default: `/var/lib/vacnet`. Drain the host
-    before you change it: running machines are known only there."""
-    targets: tuple[Target, ...] = ()
-    """The targets in `[targets.NAME]` that do not belong to a pipe."""
-    pipes: tuple[PipeSource, ...] = ()
-    target_overrides: Mapping[str, Mapping[str, object]] = MappingProxyType({})
-    """`[targets.PREFIX-SUFFIX]` for targets from pipes. These options override all others."""
-    defaults: Mapping[str, object] = MappingProxyType({})
-    """`[defaults]`, which override only the built-in values."""
-    user_data_options: Annotated[
-        Mapping[str, str], Setting(USER_DATA_OPTIONS, prefix="user_data_option_")
-    ] = EMPTY
-    """Text for `##user_data_option_NAME##` in the user_data of all targets."""
-    user_data_files: Annotated[Mapping[str, str], Setting(USER_DATA_FILES, prefix="user_data_file_")] = EMPTY
-    """File whose contents replace `##user_data_option_NAME##`, in the user_data of all targets."""
-    sources: tuple[str, ...] = ()
-    """The files read, in the order of their precedence, lowest first."""
-    files_directory: str = ""
-    """By default, a target's `files_directory` is the folder in here with the target's name or prefix."""
-    runs_as_root: bool = False
-    """True when the factory is root: then process machines need a `process_user`."""
-    override_active: bool = False
-    """True while `/run/vacnet/override.toml` is in force."""
-    places: Mapping[str, Place] = MappingProxyType({})
-    """Where each dotted key is set. Other keys have their built-in value.
-
-    Keys are canonical: `user_data_options.XXX` also where Vac's `user_data_option_XXX` is written.
-    """
-
-    @property
-    def may_run_processes(self) -> bool:
-        """Whether processes would run as a user other than root. A project's factory runs none."""
-        return not self.runs_as_root or bool(self.process.process_user or self.openstack.cloud)
-
-    @property
-    def has_own_process_settings(self) -> bool:
-        """Whether any target, also of a pipe, may have another user or sandbox than `[runtimes.process]`."""
-        sections = (self.defaults, *self.target_overrides.values(), *(pipe.options for pipe in self.pipes))
-        in_sections = any(section.get("process_user") or section.get("sandbox") for section in sections)
-        return in_sections or any(target.process_user or target.sandbox for target in self.targets)
-
-    def digest(self) -> bytes:
-        """Return an 8-byte digest of the settings that a site's factories should share (targets, pipes)."""
-        common = {
-            "targets": [(target.digest().hex(), target.target_share) for target in self.targets],
-            "pipes": [changed_fields(pipe, {"places", "place"}) for pipe in self.pipes],
-            "target_overrides": self.target_overrides,
-            "defaults": self.defaults,
-            "user_data_options": self.user_data_options,
-        }
-        return content_digest(b"vacnet-settings", common)

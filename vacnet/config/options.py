@@ -6,8 +6,9 @@ from collections.abc import Mapping
 
 import msgspec
 
-from vacnet.config.model import PipeSource, Settings, Target
+from vacnet.config.model import Target
 from vacnet.config.sections import RuntimeSettings
+from vacnet.config.site import PipeSource, Settings
 from vacnet.config.values import Check, Setting, declared_in
 
 Checks = Mapping[str, Check]

@@ -24,10 +24,11 @@ import msgspec
 
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.layers import Layer, base_layers, build_target, layer_at, stack
-from vacnet.config.model import Model, PipeSource, Settings, Target
+from vacnet.config.model import Model, Target
 from vacnet.config.options import ENTRY_PREFIXES, OPTIONS, PIPE_CHECKS
 from vacnet.config.patterns import TARGET_NAME
 from vacnet.config.reader import UNKNOWN_KEY, ParsedTable, canonical, read_section, show_value, unknown_name
+from vacnet.config.site import PipeSource, Settings
 from vacnet.config.text import WHITESPACE, decode_text, explain_decode_error, is_loopback, strip_whitespace
 from vacnet.config.values import RefusedError, as_text, integer
 from vacnet.problems import Problem
@@ -114,7 +115,7 @@ def _layers(source: PipeSource, settings: Settings, name: str, entry: Layer, sha
     """Return the layers of a target's definition, from lowest to highest precedence."""
     return [
         Layer({"machine_model": MODEL_DEFAULT}),
-        *base_layers(settings, source.prefix),
+        *base_layers(settings, source.prefix, for_pipe=True),
         entry,
         layer_at(source.places, "", {**source.options, "target_share": share}),
         layer_at(settings.places, f"targets.{name}", settings.target_overrides.get(name, {})),
@@ -254,7 +255,12 @@ class _PipeReader:
         share = self.source.target_share * _share(section) / total if total else 0.0
         values, places = stack(_layers(self.source, self.settings, name, self.own_layer(section), share))
         target, contradictions = build_target(
-            name, values, places, self.place, may_run_processes=self.settings.may_run_processes
+            name,
+            values,
+            places,
+            self.place,
+            may_run_processes=self.settings.may_run_processes,
+            from_pipe=True,
         )
         problem = contradictions[0].problem if contradictions else self.not_allowed(target)
         if problem:

@@ -103,6 +103,14 @@ NAMES_IN_VAC = dict(_names_in_vac()) | {
     "hs06_per_processor": "benchmark = { HS06 = 10.0 } in [factory]",
 }
 """Names in Vac 3, and what to use instead."""
+NAMES_IN_COMPOSE = {
+    "env": "environment",
+    "env_file": "environment_file",
+    "image": "root_image",
+    "stop_grace_period": "grace_seconds",
+    "volumes": "mounts",
+    "working_dir": "working_directory",
+}
 
 
 def unknown_name(
@@ -120,6 +128,8 @@ def unknown_name(
     """
     name, names = key.rpartition(".")[2], sorted(known)
     near = difflib.get_close_matches(name, names, n=1, cutoff=0.6)
+    if NAMES_IN_COMPOSE.get(name) in names:
+        near = [NAMES_IN_COMPOSE[name]]
     ending = effect or CORRECT_NAME
     if name in NAMES_IN_VAC:
         hint = f"use {NAMES_IN_VAC[name]} instead of Vac's `{name}`"
@@ -217,7 +227,8 @@ def canonical(key: str, value: object = None) -> tuple[str, object]:
 
 def merge_value(name: str, below: object, above: object) -> object:
     """Combine the values of two layers: tables of named entries are merged, otherwise `above` counts."""
-    if name in ENTRY_PREFIXES and isinstance(below, Mapping) and isinstance(above, Mapping):
+    is_merged = name in ENTRY_PREFIXES or (name == "environment" and above)  # `{}` clears it
+    if is_merged and isinstance(below, Mapping) and isinstance(above, Mapping):
         return MappingProxyType({**below, **above})
     return above
 

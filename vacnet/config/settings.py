@@ -20,10 +20,11 @@ from msgspec.structs import replace
 
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.layers import base_layers, build_target, layer_at, stack
-from vacnet.config.model import PipeSource, Settings, Target
+from vacnet.config.model import Target
 from vacnet.config.options import FILE_SECTIONS, PIPE_SECTION, PIPE_SETTINGS, SECTIONS, SITE_CHECKS, TABLES
 from vacnet.config.patterns import CONTROL_SOCKET, FACTORY_NAME
 from vacnet.config.reader import Reader, Values, canonical, dotted, show_value, unknown_name
+from vacnet.config.site import PipeSource, Settings
 from vacnet.config.text import PORT_DEFAULT, format_address
 from vacnet.config.toml import Path, SourceFile, merge_files
 

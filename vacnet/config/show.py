@@ -15,10 +15,12 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.config.file_problems import Place
-from vacnet.config.model import Settings, Target
+from vacnet.config.model import Target
 from vacnet.config.options import FILE_SECTIONS, HOST_SETTINGS, OPTIONS, PIPE_SETTINGS, SIZES, dotted_key
+from vacnet.config.queue import Queue
 from vacnet.config.reader import SECRET_FORMS
 from vacnet.config.settings import HostDefaults
+from vacnet.config.site import Settings
 from vacnet.config.text import PORT_DEFAULT, format_size
 from vacnet.config.values import HIDDEN, Setting
 
@@ -77,6 +79,12 @@ def _entry_text(setting: Setting, name: str, value: object) -> str:
 
 def _without_secrets(setting: Setting, value: object) -> object:
     """Hide secret values, and the query values of addresses, which may be tokens."""
+    if isinstance(value, Queue):
+        return value.without_secrets().as_table()
+    if setting.key == "environment" and isinstance(value, Mapping):
+        return dict.fromkeys(value, HIDDEN)
+    if setting.key == "command" and isinstance(value, tuple):
+        return (value[0], HIDDEN) if value[1:] else value
     if not isinstance(value, str) or not value:
         return value
     if setting.check.mask:
@@ -93,6 +101,8 @@ def _effective_value(settings: Settings, key: str) -> object:
 
 
 def toml_text(key: str, value: object) -> str:
+    if value is None:  # a table that is not set
+        return "{}"
     if key in SIZES and isinstance(value, int):
         return json.dumps(format_size(value))
     if isinstance(value, Mapping):

@@ -57,6 +57,7 @@ def _with_ended() -> tuple[Column, ...]:
 WITH_ENDED = _with_ended()
 HOST_COLUMN = Column(key="host", title="host", drop=1)
 WHY_MISSING = {"remote.silent": "silent", "remote.too-much": "too many machines; use --factory"}
+LEAVING = "leaving"
 STATES: Mapping[str, Tone] = {
     State.CREATED: Tone.PLAIN,
     State.STARTING: Tone.STRONG,
@@ -76,7 +77,7 @@ def machines_view(state: Machines, now: float) -> View:
     """Return the view of a factory's machines; `now` is in Unix seconds."""
     if isinstance(state, SpaceMachines):
         return _space_view(state, now)
-    counts = Counter(machine.state for machine in state.machines)
+    counts = Counter(map(_shown_state, state.machines))
     any_ended = any(machine.ended is not None for machine in state.machines)
     live = sorted((one for one in state.machines if one.ended is None), key=lambda one: natural_key(one.name))
     machines = (*live, *(one for one in state.machines if one.ended is not None))
@@ -87,7 +88,7 @@ def machines_view(state: Machines, now: float) -> View:
     return View(
         facts=(
             model.title("machines of", state.factory),
-            *(cell(f"{counts[name]} {name}") for name in STATES if counts[name]),
+            *(cell(f"{counts[name]} {name}") for name in (*STATES, LEAVING) if counts[name]),
             cell(f"at {model.clock(state.time)}{asked}", Tone.FAINT),
         ),
         warnings=model.staleness(state.factory, state.time, now),
@@ -97,7 +98,7 @@ def machines_view(state: Machines, now: float) -> View:
 
 def _space_view(state: SpaceMachines, now: float) -> View:
     """Return the view of the machines of all hosts: those that have not ended by host, then the others."""
-    counts = Counter(machine.state for machine in state.machines)
+    counts = Counter(map(_shown_state, state.machines))
     domain = common_domain({state.factory, *(one.factory for one in state.machines)})
     machines = sorted(
         state.machines, key=lambda one: (one.ended or 0.0, natural_key(one.factory), natural_key(one.name))
@@ -106,7 +107,7 @@ def _space_view(state: SpaceMachines, now: float) -> View:
     return View(
         facts=(
             model.title("machines of", quantities.plural(state.counted, "host")),
-            *(cell(f"{counts[name]} {name}") for name in STATES if counts[name]),
+            *(cell(f"{counts[name]} {name}") for name in (*STATES, LEAVING) if counts[name]),
             model.seen_by(short_name(state.factory, domain), state.time),
         ),
         warnings=tuple(map(model.warning, missing_hosts(state, domain))),
@@ -131,7 +132,7 @@ def missing_hosts(state: SpaceMachines, domain: str) -> list[str]:
 def machine_row(machine: MachineState, now: float, domain: str = "") -> Row:
     """Return the row of one machine; `now` is in Unix seconds, and the name of its host loses `domain`."""
     sign = OUTCOMES.get(machine.outcome) if machine.ended is not None else None
-    state = (Span(machine.state, STATES.get(machine.state, Tone.PLAIN)),)
+    state = (Span(_shown_state(machine), STATES.get(machine.state, Tone.PLAIN)),)
     until = now if machine.ended is None else machine.ended
     # Before its start, a machine shows the time since its creation. If it ended without starting, it shows 0.
     began = machine.started or (machine.created if machine.ended is None else until)
@@ -154,6 +155,10 @@ def machine_row(machine: MachineState, now: float, domain: str = "") -> Row:
     return Row(cells=cells)
 
 
+def _shown_state(machine: MachineState) -> str:
+    return LEAVING if machine.leave_reason and machine.state == State.RUNNING else machine.state
+
+
 def _efficiency(machine: MachineState, efficiency: float | None) -> Cell:
     """Return the CPU efficiency; 100% means that all processors of the machine were busy all the time."""
     low = efficiency is not None and efficiency < EFFICIENCY_LOW
@@ -171,6 +176,8 @@ def _work(machine: MachineState) -> Cell:
 def _message(machine: MachineState, now: float) -> Cell:
     message = f'"{model.clean(machine.message)}"'
     if machine.ended is None:
+        if machine.leave_reason and not machine.message:
+            return cell(f"asked to leave: {model.clean(machine.leave_reason)}")
         return cell(message) if machine.message else EMPTY
     sign = OUTCOMES.get(machine.outcome)
     by_vacnet = ", vacnet wrote" if machine.by_vacnet else ""

@@ -172,7 +172,7 @@ def _remedies(why: Why, rules: Sequence[str]) -> list[str]:
 def _queue_remedy(why: Why) -> list[str]:
     if why.queue is None or not why.queue.fails_on:
         return []
-    return ["`vacnet space` shows why work_command fails"]
+    return ["`vacnet space` shows why the queue cannot be asked"]
 
 
 def _machines(counts: Sequence[FactoryCounts]) -> str:

@@ -12,6 +12,11 @@ from vacnet.quantities import duration, plural
 def room_remedy(why: Why) -> str:
     """Return what helps if machines of other targets take up the room."""
     holder = why.holders[0]
+    if holder.stays:
+        return (
+            f"wait: if {why.target} has work and is below its share, workers of {holder.target} above its "
+            "share are asked to leave after their jobs"
+        )
     if holder.yield_seconds:
         unseen = why.queue is None and why.window.state == WindowState.PROBING
         wake = f"; if it has work, run `vacnet target wake {why.target}`" if unseen else ""
@@ -23,7 +28,8 @@ def room_remedy(why: Why) -> str:
     return (
         f"wait, or end a machine of {holder.target} (`vacnet machines`, `vacnet stop`); to wait less in "
         f"future, lower max_wallclock_seconds of {holder.target} ({holder.max_wallclock_seconds} now), set "
-        "its max_machines_per_factory or, if its machines take job after job, its yield_seconds"
+        "its max_machines_per_factory or, if its machines take job after job, its yield_seconds; if they "
+        "wait for jobs for ever, its idle_seconds"
     )
 
 

@@ -18,6 +18,10 @@ class DemandKind(enum.Enum):
     """Jobs are counted, and their machines are dealt out in the order of hosts."""
     SPARE = enum.auto()
     """Every job has a machine. Missing spare machines are dealt out as if jobs waited for them."""
+    STAYING = enum.auto()
+    """Workers stay, and their number follows the load. Missing ones are dealt out in the order of hosts."""
+    UNANSWERED = enum.auto()
+    """Workers stay, but their queue cannot be asked. None leaves, and one is started if there is none."""
 
 
 class Demand(msgspec.Struct, frozen=True, gc=False):
@@ -40,14 +44,18 @@ class Demand(msgspec.Struct, frozen=True, gc=False):
         return self.kind is not DemandKind.UNKNOWN
 
     @property
+    def has_count(self) -> bool:
+        return self.is_known and self.kind is not DemandKind.UNANSWERED
+
+    @property
     def is_empty(self) -> bool:
         """Whether the queue says that no job waits."""
-        return self.is_known and not self.waiting
+        return self.has_count and not self.waiting
 
     @property
     def is_dealt(self) -> bool:
         """Whether machines are dealt out in the order of hosts."""
-        return self.kind is DemandKind.COUNTED or self.kind is DemandKind.SPARE
+        return self.kind is not DemandKind.UNKNOWN and self.kind is not DemandKind.VERSION_3
 
     @property
     def is_for_spares(self) -> bool:

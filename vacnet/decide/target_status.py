@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from vacnet.config.model import Target
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState, gain_of, state_of, tickets_available
 from vacnet.decide.demand import Demand
-from vacnet.gossip.rows import NO_CLAIM, RESERVATION, BackoffWindow, TargetRow
+from vacnet.gossip.rows import NO_CLAIM, NOT_COUNTED, RESERVATION, BackoffWindow, TargetRow
 
 TICKET_KEEP_SECONDS = 600.0
 """A factory loses its tickets after it has been silent for this long."""
@@ -83,6 +83,12 @@ class QueueAnswer(NamedTuple):
     at: float = NEVER
     """When the command ended."""
     waiting: int = 0
+    running: int = NOT_COUNTED
+    has_moved: bool = False
+
+    @property
+    def counts(self) -> tuple[int, int, bool]:
+        return self.waiting, self.running, self.has_moved
 
 
 class Maxima(NamedTuple):
@@ -238,7 +244,7 @@ def _maxima(reports: Collection[TargetReport]) -> Maxima:
     proofs = [at for row in rows if (at := row.proof_at) is not None]
     starts = [at for row in rows if (at := row.proof_started_at) is not None]
     answers = [
-        QueueAnswer(at - row.asking_seconds, at, row.waiting)
+        QueueAnswer(at - row.asking_seconds, at, row.waiting, row.running, row.has_moved)
         for row in rows
         if (at := row.waiting_at) is not None
     ]
@@ -334,7 +340,7 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     answered_at: float
     """When the queue last answered. Even a slow answer with an older count shows that it works."""
     jobs_unproven: int = 0
-    """Counted jobs whose machines have no verdict yet."""
+    """Counted jobs whose machines have no verdict yet, and the slots of workers that stay."""
     jobs_doubted: int = 0
     """Those of them whose machines are on hosts that are not fit."""
     jobs_set_aside: int = 0

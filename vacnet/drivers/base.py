@@ -6,6 +6,7 @@ import asyncio
 import queue
 import re
 import shutil
+import signal
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -18,6 +19,7 @@ import structlog
 
 from vacnet.config.model import Model
 from vacnet.machines.driver import NameTakenError, StartFailedError, UnavailableError
+from vacnet.machines.environment import NO_LAUNCH, SYSTEM_PATH, Launch, has_launch, read_launch
 from vacnet.machines.spec import LABEL_PREFIX, Spec, machine_paths, parse_machine_id, token_variables
 from vacnet.record.disk_full import file_remedy
 from vacnet.tasks import Tasks, in_own_thread, resolve
@@ -38,7 +40,6 @@ log = structlog.get_logger(__name__)
 
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 """Terminal colours; Apptainer prints errors in red even if its output is not a terminal."""
-SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
 class AwayError(UnavailableError):
@@ -141,6 +142,24 @@ def payload_variables(spec: Spec, model: Model) -> dict[str, str]:
         "VACNET_MACHINE": spec.id,
         "VACNET_UUID": spec.uuid,
     }
+
+
+async def launch_of(spec: Spec, files: HangSafeReader) -> Launch:
+    """Read a machine's variables, and fill them in.
+
+    Raises:
+        UnavailableError: they cannot be read, or are not valid.
+    """
+    if not has_launch(spec.target):
+        return NO_LAUNCH
+    return await files.run(f"{spec.target.name}'s environment_file", lambda: read_launch(spec.target, spec))
+
+
+def signal_number(name: str) -> int:
+    """Convert a signal as images name it: `SIGINT`, `int`, `2` or `SIGRTMIN+3`. The default is SIGTERM."""
+    found = re.fullmatch(r"(?:SIG)?([A-Z]+[12]?)?([+-]?[0-9]{1,2})?", name.upper())
+    number = signal.Signals.__members__.get(f"SIG{found[1]}", 0) + int(found[2] or 0) if found else 0
+    return number if 0 < number < signal.NSIG else int(signal.SIGTERM)
 
 
 class Locks:

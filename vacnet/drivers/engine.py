@@ -328,6 +328,9 @@ class EngineDriver(ABC, Generic[Obj]):
             finally:
                 del self._ending[obj.id]
 
+    async def ask_to_leave(self, _machine_id: str, /) -> None:
+        """Do nothing: only engines that can signal a worker run those that stay."""
+
     async def cancel_stop(self, _machine_id: str) -> None:
         """Do nothing: the engine has only passed on a signal, and it is `stop` that kills."""
 

@@ -32,7 +32,7 @@ from vacnet.accounting.spool import (
 )
 from vacnet.accounting.usage import ROUNDING_SECONDS
 from vacnet.api.history import AccountedMachine, AccountingOwner
-from vacnet.config.model import Settings
+from vacnet.config.site import Settings
 from vacnet.problems import Problem
 from vacnet.record.accounting import (
     SpoolState,

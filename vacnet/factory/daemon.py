@@ -27,8 +27,8 @@ import msgspec
 
 from vacnet.agent.events import KeysChanged
 from vacnet.config.file_problems import FileProblem, Place
-from vacnet.config.model import Settings
 from vacnet.config.peers_file import Peer
+from vacnet.config.site import Settings
 from vacnet.drivers.process import system_calls
 from vacnet.factory import logs
 from vacnet.factory import settings as files

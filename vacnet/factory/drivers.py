@@ -9,7 +9,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from vacnet.agent.events import Notify
-from vacnet.config.model import Model, Settings, Target
+from vacnet.config.model import Model, Target
+from vacnet.config.site import Settings
 from vacnet.drivers.apptainer.driver import ApptainerDriver
 from vacnet.drivers.docker.driver import DockerDriver
 from vacnet.drivers.engine import EngineDriver, machines_elsewhere

@@ -33,9 +33,9 @@ from vacnet.agent.events import (
 )
 from vacnet.api.conditions import Topic
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.model import Settings
 from vacnet.config.peers_file import Peer
 from vacnet.config.show import until_restart
+from vacnet.config.site import Settings
 from vacnet.factory.accounting_export import AccountingExport
 from vacnet.factory.control import orders
 from vacnet.factory.control.answers import FactoryAnswers
@@ -79,7 +79,7 @@ from vacnet.quantities import plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
 from vacnet.view.notices import OTHER_VERSION, wrong_key_warnings
-from vacnet.view.work import commands_in_use
+from vacnet.view.work import queues_in_use
 
 TRACEBACKS_MAX = 10
 """How many datagrams that crashed the agent are logged with a traceback. All of them are counted."""
@@ -164,7 +164,9 @@ class Factory:
         self._commands = SiteCommands(
             lambda: self.settings, self._targets.all, self._host, self._warnings, self._notify
         )
-        self._queues = QueueAsker(lambda: commands_in_use(self._agent), self._feed, self._warnings)
+        self._queues = QueueAsker(
+            lambda: queues_in_use(self._agent), lambda: self.settings.fetch, self._feed, self._warnings
+        )
 
     def _make_manager(self, on_step: OnStep) -> MachineManager:
         return MachineManager(

@@ -20,7 +20,8 @@ from msgspec.structs import replace
 from vacnet.agent.events import EVERY_TARGET, HostFacts
 from vacnet.agent.readiness import MARGIN
 from vacnet.api.rules import Rule
-from vacnet.config.model import Model, Settings
+from vacnet.config.model import Model
+from vacnet.config.site import Settings
 from vacnet.drivers.host import is_low_on_inodes
 from vacnet.drivers.openstack.offer import Offer
 from vacnet.gossip.rows import RowCondition

@@ -18,7 +18,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
-from vacnet.config.model import Settings
+from vacnet.config.site import Settings
 from vacnet.config.text import OFF, format_address, parse_address, resolver_problem
 from vacnet.factory.logs import log_failure
 from vacnet.factory.metrics import METRICS, Scrape

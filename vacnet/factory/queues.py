@@ -1,6 +1,6 @@
-"""Asks queues for the agent, and warns of a `work_command` that fails.
+"""Asks queues for the agent, and warns of a `queue` or `work_command` that fails.
 
-A command runs every few seconds, so a warning is not renewed for each failure, and the warning of a command
+A queue is asked every few seconds, so a warning is not renewed for each failure, and the warning of one
 that fails now and then does not come and go.
 """
 
@@ -13,84 +13,121 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from vacnet.agent.events import AskQueue, QueueAnswered
+from vacnet.agent.events import AskQueue, QueueAnswered, QueueChanged
 from vacnet.api.conditions import TargetProblem, Topic
+from vacnet.config.model import Target
+from vacnet.config.queue import Queue
+from vacnet.config.sections import FetchSettings
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import boot_seconds, tick
-from vacnet.fetch.queues import JobCounter
+from vacnet.fetch.queues.command import JobCounter
+from vacnet.fetch.queues.counter import QueueCounter
+from vacnet.fetch.queues.counts import Count
 from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
 CHECK_SECONDS = 5.0
+KEEP_PERIODS = 3
+"""A connection is kept for this many times `work_seconds` after a question."""
 QUIET_SECONDS = 600.0
-"""How long a warning keeps its words, and how long a command that failed again soon must work to end it."""
+"""How long a warning keeps its words, and how long a queue that failed again soon must work to end it."""
 
 
 class _Failure(msgspec.Struct):
-    """The last failure of one target's command."""
+    """The last failure of one target's queue."""
 
-    command: str
+    source: Queue | str
     problem: Problem
     worded_at: float
     is_repeated: bool = False
-    """Whether the command worked in between."""
+    """Whether it worked in between."""
     works_since: float = math.inf
 
     def is_shown(self, now: float) -> bool:
         return now < self.works_since + (QUIET_SECONDS if self.is_repeated else 0.0)
 
 
+class _Connection(msgspec.Struct):
+    counter: QueueCounter
+    needed_until: float = math.inf
+
+
 class QueueAsker:
-    """Carries out `AskQueue`. A command that hangs delays only its own target."""
+    """Carries out `AskQueue`. A queue that hangs delays only its own target."""
 
     def __init__(
         self,
-        commands: Callable[[], Mapping[str, str]],
-        answer: Callable[[QueueAnswered], None],
+        sources: Callable[[], Mapping[str, Queue | str]],
+        fetch: Callable[[], FetchSettings],
+        tell: Callable[[QueueAnswered | QueueChanged], None],
         warnings: Warnings,
         clock: Callable[[], float] = boot_seconds,
     ) -> None:
-        """Pass each result to `answer`. `commands` returns the commands that are in use, by target."""
+        """Pass each result to `tell`. `sources` returns the queues and commands in use, by target."""
         self.failure_counts: Counter[str] = Counter()
-        self._commands = commands
-        self._answer = answer
+        self._sources = sources
+        self._fetch = fetch
+        self._tell = tell
         self._warnings = warnings
         self._clock = clock
         self._asked: asyncio.Queue[AskQueue] = asyncio.Queue()
         self._counters: dict[str, JobCounter] = {}
+        self._connections: dict[str, _Connection] = {}
         self._failures: dict[str, _Failure] = {}
 
     def ask(self, effect: AskQueue) -> None:
         self._asked.put_nowait(effect)
 
     async def run(self) -> None:
-        """Run the commands, for ever. Cancelling this kills those that are running."""
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self._review_regularly())
-            while True:
-                target = (await self._asked.get()).target
-                tasks.create_task(self._count(target.name, target.work_command))
-
-    async def _count(self, name: str, command: str) -> None:
-        waiting = None
+        """Ask the queues, for ever. Cancelling this kills running commands and closes the connections."""
         try:
-            waiting = await self._counters.setdefault(name, JobCounter()).count(command)
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._review_regularly())
+                while True:
+                    tasks.create_task(self._answer_for((await self._asked.get()).target))
+        finally:
+            await self._disconnect(math.inf)
+
+    async def _count(self, target: Target) -> Count:
+        name = target.name
+        if target.queue is None:
+            return await self._counters.setdefault(name, JobCounter()).count(target.work_command)
+        if name not in self._connections:
+            self._connections[name] = _Connection(QueueCounter(lambda: self._tell(QueueChanged(name))))
+        connection = self._connections[name]
+        connection.needed_until = math.inf
+        try:
+            return await connection.counter.count(target, target.queue, self._fetch().ca_file)
+        finally:
+            connection.needed_until = self._clock() + KEEP_PERIODS * target.work_seconds
+
+    async def _disconnect(self, now: float) -> None:
+        """Close the connections that are no longer needed, usually because another factory asks."""
+        names = [name for name, one in self._connections.items() if one.needed_until <= now]
+        await asyncio.gather(*(self._connections.pop(name).counter.close() for name in names))
+
+    async def _answer_for(self, target: Target) -> None:
+        name, source = target.name, target.queue or target.work_command
+        answer = QueueAnswered(name, None)
+        try:
+            count = await self._count(target)
         except UnavailableError as error:
             problem = error.problem.about(name)
             self._note_failure(
-                name, command, TargetProblem(problem.code, problem.text, problem.remedy, target=name)
+                name, source, TargetProblem(problem.code, problem.text, problem.remedy, target=name)
             )
         else:
+            answer = QueueAnswered(name, count.waiting, count.running, count.has_moved)
             if failure := self._failures.get(name):
                 failure.works_since = min(failure.works_since, self._clock())
         self._review()
-        self._answer(QueueAnswered(name, waiting))
+        self._tell(answer)
 
-    def _note_failure(self, name: str, command: str, problem: Problem) -> None:
+    def _note_failure(self, name: str, source: Queue | str, problem: Problem) -> None:
         self.failure_counts[name] += 1
         now, failure = self._clock(), self._failures.get(name)
-        if failure is None or failure.command != command:
-            self._failures[name] = _Failure(command, problem, now)
+        if failure is None or failure.source != source:
+            self._failures[name] = _Failure(source, problem, now)
             return
         if now >= failure.worded_at + QUIET_SECONDS or not failure.is_shown(now):
             failure.problem, failure.worded_at = problem, now
@@ -101,14 +138,15 @@ class QueueAsker:
         while True:
             await tick(CHECK_SECONDS)
             self._review()
+            await self._disconnect(self._clock())
 
     def _review(self) -> None:
-        """Forget old failures and those of commands that are no longer used, and warn of the others."""
-        now, commands = self._clock(), self._commands() if self._failures else {}
+        """Forget old failures and those of queues that are no longer used, and warn of the others."""
+        now, sources = self._clock(), self._sources() if self._failures else {}
         self._failures = {
             name: failure
             for name, failure in self._failures.items()
-            if commands.get(name) == failure.command and now < failure.works_since + QUIET_SECONDS
+            if sources.get(name) == failure.source and now < failure.works_since + QUIET_SECONDS
         }
         self._warnings.replace(
             Topic.QUEUES, [one.problem for one in self._failures.values() if one.is_shown(now)]

@@ -32,11 +32,12 @@ from vacnet import __version__
 from vacnet.agent.events import AgentSettings
 from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.key_file import Key, read_keys
-from vacnet.config.model import Settings, Target
+from vacnet.config.model import Target
 from vacnet.config.peers_file import Peer, read_peers
 from vacnet.config.sections import FactorySettings
 from vacnet.config.settings import HostDefaults, ParsedSettings, read_settings
 from vacnet.config.show import bracketed, waiting_for_restart
+from vacnet.config.site import Settings
 from vacnet.config.text import decode_text, is_named
 from vacnet.config.toml import FILE_BYTES_MAX, SourceFile
 from vacnet.decide.placement import GB, Resources

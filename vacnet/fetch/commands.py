@@ -143,6 +143,8 @@ class CommandRunner:
             output: what kind of output it has.
             prints: what it must print, such as `the token`.
         """
+        self.last_error = ""
+        """Ends a sentence about the last run that succeeded: some programs exit with 0 after an error."""
         self._subject = subject
         self._output = output
         self._prints = prints
@@ -184,6 +186,7 @@ class CommandRunner:
             )
             error.exit_code = code
             raise error
+        self.last_error = _last_error(run, line) if self._output is Output.ANSWER else ""
         return bytes(run.output)
 
     async def _start(

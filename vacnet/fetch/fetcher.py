@@ -269,7 +269,7 @@ class Fetcher:
             self._sessions[is_guarded] = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(
                     limit=CONNECTIONS_MAX,
-                    ssl=_tls_context(self.settings.ca_file),
+                    ssl=tls_context(self.settings.ca_file),
                     resolver=_GuardedResolver() if is_guarded else None,
                 ),
                 headers={"User-Agent": f"vacnet/{self._version}"},
@@ -317,7 +317,7 @@ def _host_tls_context() -> ssl.SSLContext:
     return context
 
 
-def _tls_context(ca_file: str) -> ssl.SSLContext:
+def tls_context(ca_file: str) -> ssl.SSLContext:
     """Trust the system's CA certificates and those in `ca_file`, which can also be an OpenSSL directory.
 
     Raises:

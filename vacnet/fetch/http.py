@@ -208,7 +208,7 @@ async def get(
             if response.status != OK:
                 raise status_error(response, settings.proxy)
             try:
-                body = await _read_body(response, bytes_max, limit)
+                body = await read_body(response, bytes_max, limit)
             finally:
                 response.close()  # some of it may be unread, so the connection cannot be reused
             return Content(body, Validators.from_response(response))
@@ -272,7 +272,7 @@ GZIP_WINDOW = 31
 """zlib's `wbits` for gzip with the largest window (RFC 1952)."""
 
 
-async def _read_body(response: aiohttp.ClientResponse, bytes_max: int, limit: str) -> bytes:
+async def read_body(response: aiohttp.ClientResponse, bytes_max: int, limit: str) -> bytes:
     if (response.content_length or 0) > bytes_max:
         raise _too_large(bytes_max, limit)
     body = bytearray()
@@ -404,11 +404,15 @@ _NO_TLS = frozenset({"wrong version number", "record layer failure", "packet len
 _TLS_REMEDY = "check that the server supports TLS 1.2 or newer and requires no client certificate"
 
 
+def certificate_problem(error: ssl.SSLCertVerificationError) -> Problem:
+    text = f"the server's certificate is not trusted ({error.verify_message.rstrip('.')})"
+    return Problem("tls.untrusted", text, _CERTIFICATE_REMEDIES.get(error.verify_code, _SET_CA_FILE))
+
+
 def _tls_problem(error: Exception) -> Problem:
     cause = getattr(error, "certificate_error", None) or getattr(error, "os_error", None) or error.__cause__
     if isinstance(cause, ssl.SSLCertVerificationError):
-        text = f"the server's certificate is not trusted ({cause.verify_message.rstrip('.')})"
-        return Problem("tls.untrusted", text, _CERTIFICATE_REMEDIES.get(cause.verify_code, _SET_CA_FILE))
+        return certificate_problem(cause)
     why = (getattr(cause, "reason", "") or type(error).__name__).replace("_", " ").lower()
     text = f"the TLS connection failed ({why})"
     if why in _NO_TLS:

@@ -18,7 +18,6 @@ from types import MappingProxyType
 import structlog
 from msgspec.structs import replace
 
-from vacnet.config.model import PipeSource, Settings
 from vacnet.config.pipe import (
     CACHE_SECONDS_MIN,
     ParsedPipe,
@@ -26,6 +25,7 @@ from vacnet.config.pipe import (
     read_document,
     read_pipe,
 )
+from vacnet.config.site import PipeSource, Settings
 from vacnet.fetch.fetcher import FetchedFile, Fetcher, format_utc, with_consequence
 from vacnet.fetch.http import Guard, WithdrawnError
 from vacnet.machines.driver import UnavailableError

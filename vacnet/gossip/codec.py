@@ -17,6 +17,8 @@ from vacnet.gossip.messages import WireCondition, WireFactory, WireHold, WireTar
 from vacnet.gossip.rows import (
     CAN_START_MAX,
     NO_HOLD,
+    NOT_COUNTED,
+    RUNNING_MAX,
     Asking,
     BackoffWindow,
     FactoryRow,
@@ -28,7 +30,7 @@ from vacnet.gossip.rows import (
 )
 
 MIB = 1 << 20
-ASKS_LAST, DOUBTED = 1, 2
+ASKS_LAST, DOUBTED, MOVED = 1, 2, 4
 """The bits of a row's `marks`."""
 _ASKING = tuple(Asking)
 AGES = (
@@ -188,7 +190,8 @@ def _add_queue_to_wire(wire: WireTarget, row: TargetRow, now: float) -> WireTarg
         jobs_unproven=clamp(row.jobs_unproven, constants.CODE_MAX),
         jobs_set_aside=clamp(row.jobs_set_aside),
         unneeded=clamp(row.unneeded, constants.U7_MAX),
-        marks=ASKS_LAST * row.asks_last + DOUBTED * row.doubted,
+        marks=ASKS_LAST * row.asks_last + DOUBTED * row.doubted + MOVED * row.has_moved,
+        running=None if row.running == NOT_COUNTED else clamp(row.running, RUNNING_MAX),
     )
 
 
@@ -251,6 +254,8 @@ def _add_queue_to_row(row: TargetRow, wire: WireTarget, now: float) -> TargetRow
         unneeded=wire.unneeded,
         asks_last=bool(wire.marks & ASKS_LAST),
         doubted=bool(wire.marks & DOUBTED),
+        has_moved=bool(wire.marks & MOVED),
+        running=NOT_COUNTED if wire.running is None else wire.running,
     )
 
 

@@ -163,6 +163,7 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     unneeded: U7 = 0
     marks: U7 = 0
     use: WireUse | None = None
+    running: U16 | None = None
 
 
 class WireCondition(Struct, array_like=True, frozen=True):
@@ -392,13 +393,15 @@ _decoders = {kind: msgspec.msgpack.Decoder(shape) for kind, shape in SHAPES.item
 
 
 def encode(value: object) -> bytes:
-    """Encode a message or a part of one. A row without `use` ends before it, so most spaces pay nothing."""
+    """Encode a message or a part of one. A row's last two fields are sent only where they are used."""
     return _encode(_shortened(value))
 
 
 def _shortened(value: object) -> object:
     match value:
-        case WireTarget(use=None):
+        case WireTarget(use=None, running=None):
+            return msgspec.structs.astuple(value)[:-2]
+        case WireTarget(running=None):
             return msgspec.structs.astuple(value)[:-1]
         case Announce() | Origin() if value.rows:
             return msgspec.structs.replace(value, rows=[*map(_shortened, value.rows)])

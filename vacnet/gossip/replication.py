@@ -234,13 +234,14 @@ def origins(member: Member, start: int, counter: int, now: float) -> Iterator[Or
 
 
 def _fitted(origin: Origin) -> Origin:
-    """Cut a single row with the longest names to size: first the address, only a hint, then its past use."""
+    """Cut a row with the longest names to size: first the address, only a hint, then its last two fields."""
     if len(encode(origin)) <= PAGE_BYTES:
         return origin
     origin = msgspec.structs.replace(origin, ip="", port=0)
     if len(encode(origin)) <= PAGE_BYTES:
         return origin
-    return msgspec.structs.replace(origin, rows=[msgspec.structs.replace(origin.rows[0], use=None)])
+    row = msgspec.structs.replace(origin.rows[0], use=None, running=None)
+    return msgspec.structs.replace(origin, rows=[row])
 
 
 def batches(origins: Iterable[Origin]) -> Iterator[list[Origin]]:

@@ -204,6 +204,12 @@ class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
     """The worst first. None if unknown: older releases neither send them nor pass them on."""
 
 
+NOT_COUNTED = -1
+"""Stands for the running jobs of a queue that does not count them."""
+RUNNING_MAX = 65_535
+"""Stands for any greater number too: the longest row has no more bytes to spare."""
+
+
 class Asking(enum.IntEnum):
     """Whether a factory can ask a target's queue. Lower numbers are asked first."""
 
@@ -288,6 +294,9 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     waiting: int = 0
     waiting_at: float | None = None
     """The last answer that `work_command` gave on this factory, and when."""
+    running: int = NOT_COUNTED
+    has_moved: bool = False
+    """For workers that stay: the jobs that they held then, and whether they had taken or finished any."""
     processors_awaited: int = 0
     """Processors that this factory is taking back from other targets for this one."""
     processors_leaving: int = 0
@@ -301,7 +310,7 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     jobs_served: int = 0
     """Counted jobs that machines were started for since the factory started. Only differences matter."""
     jobs_unproven: int = 0
-    """Those of them whose machines have no verdict yet."""
+    """Those of them whose machines have no verdict yet. For workers that stay: the jobs that they can run."""
     jobs_set_aside: int = 0
     """The part of the count that its machines could not take; belongs to `window`."""
     unneeded: int = 0

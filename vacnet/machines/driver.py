@@ -128,6 +128,12 @@ class Driver(Protocol):
         If the call is cancelled during the grace period, the machine is not killed.
         """
 
+    async def ask_to_leave(self, machine_id: str) -> None:
+        """See to it that a worker that stays gets its signal, without waiting for that or ever killing it.
+
+        Neither another call nor `stop` sends a second signal. A restarted factory has to call this again.
+        """
+
     async def cancel_stop(self, machine_id: str) -> None:
         """Treat a machine like any other again, as far as possible, after `stop` was cancelled."""
 
@@ -173,6 +179,9 @@ class NoDriver:
 
     async def stop(self, machine_id: str, _grace_seconds: float) -> None:
         raise UnavailableError(_unsupported("this machine_model").about(f"{machine_id} cannot be ended"))
+
+    async def ask_to_leave(self, machine_id: str) -> None:
+        await self.stop(machine_id, 0.0)
 
     async def cancel_stop(self, _machine_id: str) -> None:
         """Do nothing, as no stop can have begun."""

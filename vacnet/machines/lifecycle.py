@@ -6,6 +6,8 @@ factory can be killed at any point:
 - A machine is recorded before anything of it exists, so every object on an engine can be traced.
 - The reason for stopping a machine is recorded before the engine is asked to stop it. Otherwise a restarted
   factory would take the stop for a failure of the machine.
+- A request to leave is in the machine's directory before the engine hears of it, so the end that follows is
+  not taken for a crash. A restarted factory tells the engine again, which still sends only one signal.
 - A machine that takes a job while it is being stopped for having none is reprieved: it runs on. That is
   recorded last, so a restarted factory finds the machine stopping, sees its proof and reprieves it again.
 - Before an end is recorded, the machine's files are checked once more for proof that it found work. The proof
@@ -69,6 +71,8 @@ class Event(enum.StrEnum):
     """The factory wants it to end."""
     LOWERED = "lowered"
     """Its deadline was brought forward or restored, or it was asked to leave."""
+    LEAVE = "leave"
+    """It is a worker that stays and was asked to leave, and this factory has not told the engine yet."""
     PROVED = "proved"
     """A file in its joboutputs shows that it found work."""
     REPRIEVED = "reprieved"
@@ -94,6 +98,7 @@ class Step(enum.StrEnum):
     RECORD_PROVED = "record.proved"
     RECORD_DEADLINE = "record.deadline"
     DIRECTORY_DEADLINE = "directory.deadline"
+    ENGINE_ASK = "engine.ask"
     RECORD_STOP = "record.stop"
     ENGINE_STOP = "engine.stop"
     ENGINE_CANCEL_STOP = "engine.cancel-stop"
@@ -182,6 +187,7 @@ TABLE: tuple[Transition, ...] = (
     Transition(State.STARTING, Event.LOWERED, State.STARTING, _LOWERED),
     Transition(State.RUNNING, Event.PROVED, State.RUNNING, _PROVED),
     Transition(State.RUNNING, Event.LOWERED, State.RUNNING, _LOWERED),
+    Transition(State.RUNNING, Event.LEAVE, State.RUNNING, (Step.ENGINE_ASK,)),
     Transition(State.RUNNING, Event.STOP, State.STOPPING, (Step.RECORD_STOP,)),
     Transition(State.RUNNING, Event.OVER, State.ENDED, _END),
     Transition(State.RUNNING, Event.GONE, State.ENDED, _GONE),

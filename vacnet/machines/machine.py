@@ -208,6 +208,8 @@ class Machine(msgspec.Struct, kw_only=True):
     """The outcome has just been recorded for the first time, so it has to be reported to the agent."""
     deadline_unwritten: bool = False
     """Its files do not show its deadline, because the disk was full or the factory was killed."""
+    engine_asked: bool = False
+    """This factory has told the engine to ask it to leave."""
     changed_at_poll: int = 0
     """Polls with a lower serial number began before the last change to the machine, so they are outdated."""
     heartbeat: Heartbeat = msgspec.field(default_factory=Heartbeat)
@@ -217,6 +219,11 @@ class Machine(msgspec.Struct, kw_only=True):
     def start_unconfirmed(self) -> bool:
         """Whether the factory died while starting it, and its engine has not yet shown how far that got."""
         return self.state is State.CREATED and self.restored
+
+    @property
+    def leave_reason(self) -> str:
+        """Why a worker that stays was asked to leave; empty if it was not, or is no such worker."""
+        return self.spec.leave.why if self.spec.leave and self.spec.target.stays else ""
 
     @property
     def lived_seconds(self) -> float:
@@ -336,6 +343,7 @@ class Machine(msgspec.Struct, kw_only=True):
             failed=status.failed,
             rebooted=status.rebooted,
             showed_work=self.showed_work,
+            asked_to_leave=self.leave_reason,
         )
 
     def policy(self) -> Policy:
@@ -344,6 +352,7 @@ class Machine(msgspec.Struct, kw_only=True):
         return Policy(
             fizzle_seconds=target.fizzle_seconds,
             exit_codes=target.exit_codes,
+            stays=target.stays,
             host_gives_memory="memory_bytes_per_processor" in target.host_gives,
             host_gives_disk="disk_gb_per_processor" in target.host_gives,
         )

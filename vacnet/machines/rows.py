@@ -254,6 +254,7 @@ def machine_state(machine: Machine, now: Now) -> MachineState:
         directory=str(spec.directory),
         leave_by=float(spec.shutdown_wall) if spec.leave else None,
         leave_for=spec.leave.waiting_target if spec.leave else "",
+        leave_reason=machine.leave_reason,
         grace_seconds=float(target.grace_seconds),
     )
 

@@ -17,10 +17,11 @@ from pathlib import Path
 from typing import Protocol
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from vacnet import __version__
 from vacnet.config.model import Model, Target
+from vacnet.config.program import without_secrets
 from vacnet.config.sections import EMPTY
 from vacnet.outcomes import Outcome
 from vacnet.problems import ProblemError
@@ -38,6 +39,11 @@ class LeaveRequest(msgspec.Struct, frozen=True, kw_only=True):
     by_wall: int
     """The same in Unix seconds."""
     waiting_target: str
+    reason: str = ""
+
+    @property
+    def why(self) -> str:
+        return self.reason or f"{self.waiting_target} waits for its processors"
 
 
 class Spec(msgspec.Struct, frozen=True, kw_only=True):
@@ -118,8 +124,8 @@ class Spec(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def encode_spec(spec: Spec) -> bytes:
-    """Encode a spec as JSON, without `user_data_options`: they may hold secrets and are not needed again."""
-    target = replace(spec.target, user_data_options=EMPTY)
+    """Encode a spec as JSON, without the options that may hold secrets: they are not needed again."""
+    target = replace(spec.target, **without_secrets(asdict(spec.target)) | {"user_data_options": EMPTY})
     return msgspec.json.encode(replace(spec, target=target), enc_hook=_encode)
 
 

@@ -211,6 +211,10 @@ class Steps:
             raise
         machine.started_at, machine.started_wall = context.clock.boottime(), context.clock.wall()
 
+    async def engine_ask(self) -> None:
+        await self.driver.ask_to_leave(self.machine.spec.id)
+        self.machine.engine_asked = True
+
     async def engine_stop(self) -> None:
         """Stop it, then poll the engine for how it ended. Give up before the kill if it is reprieved."""
         spec, reason = self.machine.spec, self.machine.stop_reason

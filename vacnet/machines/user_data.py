@@ -98,7 +98,8 @@ _ELF = b"\x7fELF"
 
 def executes_user_data(target: Target) -> bool:
     """Whether a target's machines execute their user_data."""
-    return KIND_OF_MODEL[target.machine_model] != "VM" and target.container_command == USER_DATA_COMMAND
+    is_vm = KIND_OF_MODEL[target.machine_model] == "VM"
+    return not is_vm and not target.runs_as_is and target.container_command == USER_DATA_COMMAND
 
 
 def check_program(spec: Spec) -> None:

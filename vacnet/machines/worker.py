@@ -61,6 +61,7 @@ ON_FAILURE: Mapping[Step, OnFailure] = {
     **dict.fromkeys((Step.RECORD_CREATE, Step.SOURCES_FETCH, Step.DIRECTORY_PREPARE), OnFailure.NOT_NOW),
     **dict.fromkeys((Step.EPILOG_SAVE, Step.PROLOG_RUN), OnFailure.NOT_NOW),
     Step.ENGINE_START: OnFailure.REFUSED,
+    Step.ENGINE_ASK: OnFailure.LEAVE,
     **dict.fromkeys((Step.ENGINE_STOP, Step.ENGINE_CANCEL_STOP, Step.ENGINE_FORGET), OnFailure.LEAVE),
     **dict.fromkeys(
         (Step.DIRECTORY_DEADLINE, Step.DIRECTORY_REMOVE, Step.CREDENTIALS_REMOVE), OnFailure.LEAVE
@@ -87,6 +88,8 @@ class MachineWorker:
         self._announced_deadline = self.machine.spec.deadline_at
         """The deadline that was posted last; the event may still be in the mailbox."""
         self._announced_leave = self.machine.spec.leave
+        self._host_deadline_at = math.inf
+        """When the host's deadline ends a machine that outlives its own."""
         self._write_deadline_at = -math.inf
         self._firm_reason = ""
         """The first reason to stop it that holds even if it finds work."""
@@ -216,6 +219,8 @@ class MachineWorker:
         if unwritten and self._mailbox.empty() and now >= self._write_deadline_at:
             self._write_deadline_at = now + DEADLINE_RETRY_SECONDS
             self.post(MachineEvent(kind=Event.LOWERED, deadline_at=self._announced_deadline))
+        if machine.leave_reason and not machine.engine_asked and self._mailbox.empty():
+            self.post(MachineEvent(kind=Event.LEAVE))
         if context.stop_all_reason:  # it was still starting when all machines were stopped
             self.stop(context.stop_all_reason)
         if not machine.out_of_sight:  # a stop cannot reach it, and would overrule its own message
@@ -223,7 +228,7 @@ class MachineWorker:
 
     def _stop_if_due(self, now: float, *, has_new_proof: bool) -> None:
         machine, context, spec = self.machine, self._context, self.machine.spec
-        if now >= spec.deadline_at:
+        if now >= (self._host_deadline_at if spec.target.outlives_deadline else spec.deadline_at):
             self.stop(DEADLINE_REASON)
         if not has_new_proof and machine.is_idle_too_long(context.started_at, now):
             self.stop(FOUND_NO_WORK)
@@ -249,18 +254,24 @@ class MachineWorker:
             self._firm_reason = self._firm_reason or reason
         self.post(MachineEvent(kind=Event.STOP, reason=reason))
 
-    def ask_to_leave(self, by_at: float, waiting_target: str) -> None:
+    def ask_to_leave(self, by_at: float, waiting_target: str, reason: str) -> None:
         """Bring the machine's `shutdowntime` forward, unless it is ending or was asked to leave sooner."""
         machine, before = self.machine, self._announced_leave
         is_ending = machine.state is State.STOPPING and machine.stop_reason not in IDLE_REASONS
         if is_ending or machine.state is State.ENDED or (before and before.by_at <= by_at):
             return
         by_wall = int(self._context.now().wall_at(by_at))
-        leave = LeaveRequest(by_at=by_at, by_wall=by_wall, waiting_target=waiting_target)
+        leave = LeaveRequest(by_at=by_at, by_wall=by_wall, waiting_target=waiting_target, reason=reason)
         self._announced_leave = leave
         self.post(MachineEvent(kind=Event.LOWERED, deadline_at=self._announced_deadline, leave=leave))
+        if machine.spec.target.stays:
+            self.post(MachineEvent(kind=Event.LEAVE))
         self._context.log_event(
-            "machine.asked-to-leave", machine, until=format_time(by_wall), waiting_target=waiting_target
+            "machine.asked-to-leave",
+            machine,
+            until=format_time(by_wall),
+            waiting_target=waiting_target,
+            reason=leave.why,
         )
 
     def follow_host_deadline(self) -> None:
@@ -275,6 +286,7 @@ class MachineWorker:
         host_at -= max(0, machine.spec.target.grace_seconds - GRACE_SECONDS)
         own = machine.spec.deadline_at if machine.own_deadline_at is None else machine.own_deadline_at
         soonest = self._context.clock.boottime() + GRACE_SECONDS
+        self._host_deadline_at = max(host_at, min(self._host_deadline_at, soonest))
         deadline_at = max(min(own, host_at), min(self._announced_deadline, soonest))
         if abs(deadline_at - self._announced_deadline) > DEADLINE_CHANGE_SECONDS:
             self._announced_deadline = deadline_at

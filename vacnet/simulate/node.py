@@ -6,6 +6,7 @@ Time advances only when the `Clock` is run, and all random numbers come from one
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping
 from random import Random
 from typing import Any
@@ -36,6 +37,7 @@ from vacnet.agent.events import (
     PersistWindow,
     QuestionAnswered,
     QueueAnswered,
+    QueueChanged,
     Restored,
     RestoredMachine,
     Send,
@@ -43,7 +45,7 @@ from vacnet.agent.events import (
     StopMachine,
 )
 from vacnet.agent.timer import Timer
-from vacnet.config.model import Proof
+from vacnet.config.model import Proof, Target
 from vacnet.decide.host_failures import Suspicion
 from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.core import Datagram
@@ -136,6 +138,8 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     machines: dict[str, RestoredMachine] = msgspec.field(default_factory=dict)
     workers: dict[str, Worker] = msgspec.field(default_factory=dict)
     """Of the machines that have not ended."""
+    moves: dict[str, int] = msgspec.field(default_factory=dict)
+    """`Workload.moves` of each target, when this factory last asked its queue."""
     disk: Disk = msgspec.field(default_factory=Disk)
     timer: Timer = msgspec.field(default_factory=Timer)
 
@@ -225,10 +229,9 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
         if isinstance(effect, StartMachine):
             self._start_machine(effect)
         elif isinstance(effect, AskQueue):
-            name = effect.target.name
-            self.clock.after(ASK_SECONDS, self.tell, QueueAnswered(name, self.workloads[name].counted()))
+            self.clock.after(ASK_SECONDS, self.tell, self.ask(effect.target))
         elif isinstance(effect, AskToLeave):
-            self.workers[effect.uuid].leave_by = self.run_time(effect.leave_by)
+            self._ask_to_leave(effect)
         elif isinstance(effect, StopMachine):
             self.clock.after(START_SECONDS, self._stop_if_idle, effect)
         elif isinstance(effect, GatherAnswer):  # a moment later, as the daemon does
@@ -236,6 +239,18 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             self.clock.after(0.0, self.tell, QuestionAnswered(effect.question, details))
         elif persist := PERSISTED.get(type(effect)):
             persist(self.disk, effect)
+
+    def ask(self, target: Target) -> QueueAnswered:
+        """Count a target's jobs. A `queue` also reports new jobs and those that were taken, as Redis does."""
+        name, workload = target.name, self.workloads[target.name]
+        running = workload.running if workload.payload.counts_running else None
+        answer = QueueAnswered(name, workload.counted(), running)
+        if target.queue is None:
+            return answer
+        if not answer.waiting:
+            workload.on_job[self.name] = lambda: self.clock.after(ASK_SECONDS, self.tell, QueueChanged(name))
+        before, self.moves[name] = self.moves.get(name, workload.moves), workload.moves
+        return replace(answer, has_moved=workload.moves > before)
 
     # --- machines -----------------------------------------------------------------------------------------
 
@@ -255,13 +270,19 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
         self.workers[uuid] = Worker(
             factory=self.name,
             processors=effect.processors,
-            deadline_at=self.run_time(effect.deadline_at),
+            deadline_at=math.inf if target.outlives_deadline else self.run_time(effect.deadline_at),
+            stays=target.stays,
             waits=target.spare_machines > 0,
             on_proof=lambda: self._prove(uuid),
             on_end=lambda code: self.end_machine(uuid, f"{code} toy", target.fizzle_seconds),
         )
         self.clock.after(START_SECONDS, self._started, uuid)
         self.workloads[target.name].start(self.workers[uuid])
+
+    def _ask_to_leave(self, effect: AskToLeave) -> None:
+        if worker := self.workers.get(effect.uuid):
+            machine = self.machines[effect.uuid] = replace(self.machines[effect.uuid], is_leaving=True)
+            self.workloads[machine.target].ask_to_leave(worker, self.run_time(effect.leave_by))
 
     def _stop_if_idle(self, effect: StopMachine) -> None:
         worker = self.workers.get(effect.uuid)

@@ -41,6 +41,8 @@ class Worker(msgspec.Struct, eq=False, kw_only=True):
     """How many it runs now."""
     waits: bool = False
     """Whether it waits for its first job until it is stopped."""
+    stays: bool = False
+    """Whether it waits for every job, until it is asked to leave."""
     is_over: bool = False
 
 
@@ -55,10 +57,14 @@ class Workload:
         """Called when `unserved` may have grown."""
         self.booting_slots: list[tuple[float, int]] = [(0.0, 0)]
         """For how many jobs machines were booting, from each time on."""
+        self.on_job: dict[str, Callable[[], None]] = {}
+        """By factory: called once, when the next job arrives."""
+        self.running = self.moves = 0
+        """Jobs that run, and how often one has begun or ended."""
         self._rng = Random(f"{seed} {target.name}")
         self._booting: set[Worker] = set()
         self._listening: dict[Worker, None] = {}
-        """Workers that stay, and have a free slot beside a running job; oldest first."""
+        """Workers that stay, and have a free slot; oldest first."""
         self._idle: dict[Worker, None] = {}
         """Workers that wait for their first job; oldest first."""
         self._changes = iter(self.queue.changes())
@@ -84,10 +90,20 @@ class Workload:
 
     def stop(self, worker: Worker) -> None:
         """End a worker without a message. Its jobs are lost."""
+        self.running -= 0 if worker.is_over else worker.jobs
         worker.is_over = True
         self._listening.pop(worker, None)
         self._idle.pop(worker, None)
         self._has_booted(worker)
+
+    def ask_to_leave(self, worker: Worker, leave_by: float) -> None:
+        """Tell a worker its new `shutdowntime`, or signal one that stays."""
+        worker.leave_by = leave_by
+        if worker.stays:
+            self._listening.pop(worker, None)
+            seconds = self.payload.signal_seconds if worker.jobs else START_SECONDS
+            if seconds is not None:
+                self.clock.after(seconds, self._end, worker, DONE)
 
     def _has_booted(self, worker: Worker) -> None:
         if worker in self._booting:
@@ -109,6 +125,8 @@ class Workload:
             del self._idle[worker := next(iter(self._idle))]
             self._take_first(worker)
         self.on_change()
+        while self.on_job:
+            self.on_job.popitem()[1]()
         self._await_change()
 
     # --- one worker -------------------------------------------------------------------------------------
@@ -120,6 +138,8 @@ class Workload:
         is_odd = chance - payload.error_part < (1.0 - payload.error_part) * payload.odd_300_part
         if chance < payload.error_part:
             self._end(worker, payload.error_code)
+        elif worker.stays:
+            self._take_more(worker)
         elif worker.waits and not is_odd and not self.queue.waiting(self.clock.now):
             self._idle[worker] = None
             self.clock.at(worker.deadline_at, self._end, worker, DEADLINE)
@@ -140,10 +160,10 @@ class Workload:
         self._take_more(worker)
 
     def _take_more(self, worker: Worker) -> None:
-        """Let a worker that stays fill its slots. A worker that has no job then ends."""
+        """Let a worker fill its slots. One that has no job then ends, unless it waits for a signal."""
         while self._wants_job(worker) and self.queue.waiting(self.clock.now):
             self._run_job(worker)
-        if not worker.jobs:
+        if not worker.jobs and not (worker.stays and self._wants_job(worker)):
             self._end(worker, self.payload.drained_code if self._wants_job(worker) else DONE)
         elif self._wants_job(worker):
             self._listening[worker] = None
@@ -155,17 +175,24 @@ class Workload:
 
     def _wants_job(self, worker: Worker) -> bool:
         """Whether a worker takes a further job. It begins none that might not end in time."""
+        if worker.stays:
+            return worker.leave_by == math.inf and self._has_free_slot(worker)
         seconds_left = min(worker.leave_by, worker.deadline_at) - self.clock.now
         has_time = self.queue.longest_seconds() <= seconds_left
         return self.payload.stays and self._has_free_slot(worker) and has_time
 
     def _run_job(self, worker: Worker) -> None:
-        worker.jobs += 1
+        self._count_job(worker, 1)
         self._after(self.queue.take(self.clock.now), worker, self._job_done)
 
     def _job_done(self, worker: Worker) -> None:
-        worker.jobs -= 1
+        self._count_job(worker, -1)
         self._take_more(worker)
+
+    def _count_job(self, worker: Worker, more: int) -> None:
+        worker.jobs += more
+        self.running += more
+        self.moves += 1
 
     def _after(self, seconds: float, worker: Worker, step: Callable[[Worker], None]) -> None:
         """Schedule a worker's next step, or its end if the deadline comes first."""

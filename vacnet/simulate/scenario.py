@@ -120,6 +120,8 @@ PAYLOAD: Mapping[str, Check] = {
     "stuck_jobs": integer(0, JOBS_MAX),
     "jobs_per_processor": number(0, 1000),
     "stays": boolean(),
+    "counts_running": boolean(),
+    "signal_seconds": number(0, DAY_SECONDS),
     "drained_code": integer(200, 399),
     "odd_300_part": _PART,
     "error_part": _PART,

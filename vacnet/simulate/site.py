@@ -113,6 +113,10 @@ class Payload(msgspec.Struct, frozen=True, kw_only=True):
     """How many jobs a machine runs at once, for each processor; 0: one, whatever its size."""
     stays: bool = False
     """Whether a machine takes job after job, until the queue is empty or its `shutdowntime` is near."""
+    counts_running: bool = True
+    """With `idle_seconds`: whether the queue also says how many jobs run."""
+    signal_seconds: float | None = None
+    """With `idle_seconds`: how long a busy worker takes to end on its signal; None: it finishes its jobs."""
     drained_code: int = 200
     """The code of a machine that stays, when it finds the queue empty after its work."""
     odd_300_part: float = 0.0

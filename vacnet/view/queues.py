@@ -7,6 +7,7 @@ from collections.abc import Collection
 
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.queues.asking import QueueWatch
+from vacnet.agent.queues.staying import counts_all_running
 from vacnet.api.why import QueueFacts
 from vacnet.decide.rule_version import Rules
 from vacnet.decide.target_status import NEVER, TargetReport, TargetStatus
@@ -15,15 +16,15 @@ from vacnet.gossip.rows import Asking
 
 
 def queue_of(target: ScheduledTarget, rules: Rules, now: float) -> QueueFacts | None:
-    """Return what is known about a target's queue; None if it has no `work_command`."""
+    """Return what is known about a target's queue; None if it has no count."""
     status, reports = target.status, target.space.totals.reports.values()
-    if not target.definition.work_command:
+    if not target.definition.has_count:
         return None
-    at = status.answer.at
+    at, staying, definition = status.answer.at, target.space.staying, target.definition
     unserved = 0 if status.demand.is_for_spares else status.demand.unserved
     failing = (one.factory for one in reports if one.live and one.row.asking is Asking.FAILED)
     return QueueFacts(
-        is_used=rules.knows_workers,
+        is_used=rules.knows_workers or target.definition.stays,
         is_expected=not status.demand.is_known and now < target.local.queue.expires_at(status),
         waiting=jobs_waiting(status),
         asked_by=next((one.factory for one in reports if one.row.waiting_at == at), ""),
@@ -31,17 +32,23 @@ def queue_of(target: ScheduledTarget, rules: Rules, now: float) -> QueueFacts | 
         claimed=claimed_machines(status.target, status.claims),
         fails_on=tuple(sorted(failing)),
         is_held=target.local.queue.is_held,
-        set_aside=min(status.jobs_set_aside, status.demand.waiting),
+        set_aside=min(staying.need.set_aside if staying else status.jobs_set_aside, status.demand.waiting),
         unserved=unserved if status.demand.is_dealt else None,
         spare=status.demand.spare,
         spare_machines=target.definition.spare_machines,
         is_at_share=target.is_at_share and status.demand.spare_wanted > 0,
+        is_command=bool(target.definition.work_command),
+        running=status.answer.running
+        if staying and status.demand.has_count and counts_all_running(status)
+        else None,
+        slots=status.jobs_unproven if staying else None,
+        idle_seconds=max(definition.idle_seconds, round(staying.keep.seconds(definition))) if staying else 0,
     )
 
 
 def jobs_waiting(status: TargetStatus) -> int | None:
     """Return the queue's count; None if it is not known."""
-    return status.demand.waiting if status.demand.is_known else None
+    return status.demand.waiting if status.demand.has_count else None
 
 
 def waiting_seconds(target: ScheduledTarget, now: float) -> float | None:

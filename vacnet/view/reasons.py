@@ -238,7 +238,7 @@ def _emptied(check: StartCheck) -> str:
 
 def _served(check: StartCheck) -> str:
     jobs = plural(check.target.demand.waiting, "job")
-    return f"work_command counted {jobs}, and enough machines have been started"
+    return f"its queue counted {jobs}, and enough machines have been started"
 
 
 def _superslot(check: StartCheck) -> str:
@@ -313,8 +313,8 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
         "the cloud is building as many servers as max_servers_building in [runtimes.openstack] allows"
     ),
     Rule.WINDOW_BACK_OFF: _back_off,
-    Rule.QUEUE_UNANSWERED: "waiting for the first answer of work_command",
-    Rule.QUEUE_EMPTY: "work_command says that no job is waiting",
+    Rule.QUEUE_UNANSWERED: "waiting for the first answer of its queue",
+    Rule.QUEUE_EMPTY: "its queue says that no job is waiting",
     Rule.QUEUE_SERVED: _served,
     Rule.SHARE_GROWING: "the free processors are left to targets of smaller machines that are still growing",
     Rule.ORDER_OTHER_HOST: _other_host,

@@ -15,6 +15,7 @@ from vacnet.api.conditions import (
     TargetProblem,
 )
 from vacnet.api.rules import Rule
+from vacnet.config.queue import Queue
 from vacnet.decide.backoff import WindowState
 from vacnet.outcomes import Kind, means
 from vacnet.problems import Problem
@@ -39,11 +40,15 @@ def effect_of_waking(agent: Agent, name: str, now: float) -> WakeResult:
     return next((result for result, applies in results.items() if applies), WakeResult.NOTHING_TO_END)
 
 
-def commands_in_use(agent: Agent) -> dict[str, str]:
-    """Return the `work_command` of each target. None is used while the space follows older rules."""
+def queues_in_use(agent: Agent) -> dict[str, Queue | str]:
+    """Return each target's `queue` or `work_command`. None is used while the space follows older rules."""
     targets = agent.scheduler.targets.items()
     asked = ((name, one) for name, one in targets if one.local.queue.since is not None)
-    return {name: one.definition.work_command for name, one in asked if not one.local.queue.is_held}
+    return {
+        name: one.definition.queue or one.definition.work_command
+        for name, one in asked
+        if not one.local.queue.is_held
+    }
 
 
 def startable_targets(agent: Agent) -> frozenset[str]:

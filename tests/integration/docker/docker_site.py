@@ -80,7 +80,7 @@ class Site:
             number=0,
             factory=self.factory(factory),
             space="test",
-            target=Target(name="t", **options),
+            target=Target(name="t", **{"user_data": "script", **options}),
             processors=processors,
             memory_bytes=memory_bytes,
             disk_bytes=disk_bytes,

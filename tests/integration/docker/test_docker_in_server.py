@@ -47,7 +47,9 @@ class Server:
         return MetadataServer(settings=MetadataSettings(listen=self.address, url=f"http://{self.address}"))
 
     async def boot(self, payload, programs=("docker",), model=Model.DOCKER, apt_get="", **options):
-        target = Target(name="t", machine_model=model, **{"root_image": self.image, **options})
+        target = Target(
+            name="t", machine_model=model, **{"root_image": self.image, "user_data": "script", **options}
+        )
         self.spec = replace(
             spec(model),
             target=target,

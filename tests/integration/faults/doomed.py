@@ -25,7 +25,7 @@ from tests.integration.faults.failing import Failing
 from tests.integration.faults.fate import ADOPTED, REASON, STAR, VARIABLE, Fate
 from tests.integration.faults.foreign_hand import remove
 from tests.integration.faults.mutants import MUTANTS, swap_in
-from vacnet.agent.events import RestoredMachine
+from vacnet.agent.events import AskToLeave, RestoredMachine
 from vacnet.factory import drivers, factory
 from vacnet.factory.daemon import run_factory
 from vacnet.factory.host import boot_seconds
@@ -88,6 +88,8 @@ class Told(MachineManager):
                 (worker.machine.spec.directory / "joboutputs" / "job_started").touch()
             elif act == "lower":
                 self.lower_deadline(boot_seconds() + 3600)
+            elif act == "ask to leave":
+                self.ask_to_leave(AskToLeave(worker.machine.spec.uuid, boot_seconds(), "", REASON))
             elif act == "remove":
                 remove(worker.machine.spec.directory)
 

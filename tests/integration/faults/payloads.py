@@ -29,6 +29,7 @@ SCRIPTS: Mapping[str, str] = MappingProxyType(
             f"{_SAY}bye() {{ : >$JOBOUTPUTS/job_started; sleep 1; message '100 bye'; say ended; exit; }}\n"
             f"trap bye TERM\n: >$JOBOUTPUTS/ready\n{_WAIT}message '200 done'\nsay ended\n"
         ),
+        "stays": f"{_SAY}trap : TERM\n{_WAIT}message '200 done'\nsay ended\n",
         "no-program": "begun as no program\n",
         "short": f'{_SAY}: >"$JOBOUTPUTS/job_started"\nsleep 0.3\nmessage "200 done"\nsay ended\n',
         "empty": f'{_SAY}sleep 0.2\nmessage "300 no more work"\nsay ended\n',
@@ -41,7 +42,10 @@ MISSING = "missing"
 """A payload that cannot be had."""
 
 MORE: Mapping[str, str] = MappingProxyType(
-    {"mute": 'heartbeat_file = "beat"\nheartbeat_seconds = 1\nfizzle_seconds = 2\nproof = "job_started"'}
+    {
+        "mute": 'heartbeat_file = "beat"\nheartbeat_seconds = 1\nfizzle_seconds = 2\nproof = "job_started"',
+        "stays": 'idle_seconds = 60\nwork_command = "/bin/echo 1"',
+    }
 )
 """Options of the targets of some payloads: `mute` is stopped because it never beats."""
 

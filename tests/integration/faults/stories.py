@@ -52,6 +52,9 @@ class Story:
         return Fate(point=point, passing=passing, acts=self.acts, away=self.away)
 
 
+NOT_FOR_VMS = ("running-leave",)
+"""No signal reaches a worker in a virtual machine."""
+
 _STOPPED = {RUNS: "stop"}
 
 STORIES: Mapping[str, Story] = MappingProxyType(
@@ -73,6 +76,7 @@ STORIES: Mapping[str, Story] = MappingProxyType(
         "starting-lowered": Story(acts={PREPARES: "lower"}),
         "running-proved": Story(crowd=True, payload="proves"),
         "running-lowered": Story(acts={RUNS: "lower"}),
+        "running-leave": Story(acts={RUNS: "ask to leave"}, payload="stays"),
         "running-stop": Story(acts=_STOPPED),
         "running-over": Story(crowd=True, ends=True),
         "running-gone": Story(acts={RUNS: "remove"}),

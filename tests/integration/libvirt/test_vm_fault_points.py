@@ -22,7 +22,7 @@ from tests.integration.faults.dying import lose_record
 from tests.integration.faults.engine_space import PATIENCE_SECONDS
 from tests.integration.faults.fate import STAR, Fate
 from tests.integration.faults.scene import directory
-from tests.integration.faults.stories import STORIES
+from tests.integration.faults.stories import NOT_FOR_VMS, STORIES
 from tests.integration.libvirt.vm_payloads import LONG, NO_PROGRAM, SHORT, options_of
 from tests.integration.libvirt.vm_space import sector, vm_space
 from tools.space.space import until
@@ -32,7 +32,7 @@ pytestmark = [pytest.mark.engine("libvirt"), pytest.mark.timeout(1200)]
 
 AT_ONCE = 2
 """Scenes that are played side by side: so many machines run."""
-ROWS = tuple(dict.fromkeys(point.split(".", maxsplit=1)[0] for point in fault_points()))
+ROWS = tuple(row for row in STORIES if row not in NOT_FOR_VMS)
 FEW = ("starting-next",)
 """Where libvirt and record can come apart most; the others are slow together, not each."""
 WORDS = ("100 ", "200 ended", "700 fizzled")

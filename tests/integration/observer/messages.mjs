@@ -103,7 +103,7 @@ const targetRow = shape([
   ["processors_awaited", u32, 0], ["processors_leaving", u32, 0], ["processors_possible", u32, 0],
   ["asking_time", whole(0, 127), 0], ["jobs_served", u32, 0],
   ["jobs_unproven", whole(0, 65535), 0], ["jobs_set_aside", u32, 0], ["unneeded", whole(0, 127), 0], ["marks", whole(0, 127), 0],
-  ["use", orNil(use), null],
+  ["use", orNil(use), null], ["running", orNil(whole(0, 65535)), null],
 ]);
 
 const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);

@@ -105,7 +105,7 @@ async def test_a_container_is_asked_to_stop_when_its_server_is(project, image, l
     service = MetadataServer(settings=MetadataSettings(listen=listen))
     machine = replace(
         spec(),
-        target=Target(name="t", machine_model=Model.DOCKER, root_image=CONTAINER),
+        target=Target(name="t", machine_model=Model.DOCKER, root_image=CONTAINER, user_data="script"),
         directory=tmp_path / "1_t_00",
     )
     directory.prepare(machine, HOST, PAYLOAD)

@@ -13,7 +13,7 @@ from tests.integration.faults.dying import lose_record
 from tests.integration.faults.fate import STAR, Fate
 from tests.integration.faults.payloads import MISSING
 from tests.integration.faults.scene import directory
-from tests.integration.faults.stories import RUNS, STOPS, STORIES, Story
+from tests.integration.faults.stories import NOT_FOR_VMS, RUNS, STOPS, STORIES, Story
 from tests.integration.openstack.guests import DONE
 from tests.integration.openstack.server_space import server_space, wait_for
 from vacnet.machines.lifecycle import fault_points
@@ -24,7 +24,7 @@ AT_ONCE = 3
 """Scenes that are played side by side: most of their time they wait."""
 STOPPED, REFUSED, FIZZLED = "100 ", "500 ", "700 fizzled"
 SERVER_STORIES = {
-    **STORIES,
+    **{row: story for row, story in STORIES.items() if row not in NOT_FOR_VMS},
     # A server that is only a record stops at once, so the request has to fail for it to have time.
     "stopping-proved": Story(acts={RUNS: "stop"}, away={"stop": 1000}, payload="proves"),
     # A guest would prove before its start is confirmed, and then never be stopped as spare.

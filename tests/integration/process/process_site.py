@@ -151,7 +151,7 @@ class Site:
                 name="t",
                 machine_model=self.model,
                 container_command=command,
-                **{"root_image": self.image, **options},
+                **{"root_image": self.image, "user_data": "script", **options},
             ),
             processors=1,
             memory_bytes=memory_bytes,

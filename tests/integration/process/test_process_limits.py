@@ -14,7 +14,7 @@ from tests.integration.process.process_site import (
     until,
     with_argument,
 )
-from vacnet.drivers.process import processes, supervisor
+from vacnet.drivers.process import console_log, processes
 from vacnet.drivers.process.prepare import NICENESS
 
 NICENESS_MAX = 19
@@ -87,10 +87,10 @@ async def test_a_flood_of_output_is_bounded_and_keeps_its_beginning_and_its_end(
     status = await site.run(spec)
     said = (spec.directory / "console.log").read_bytes()
     assert status.exit_code == 6
-    assert 6 * MIB < len(said) <= supervisor.BYTES_MAX
+    assert 6 * MIB < len(said) <= console_log.BYTES_MAX
     assert said.startswith(b"first words\nxxx")
     assert said.endswith(b"xxx\nlast words\n")
-    assert supervisor.NOTE in said
+    assert console_log.NOTE in said
 
 
 async def test_output_goes_on_being_taken_while_no_factory_lives(site):

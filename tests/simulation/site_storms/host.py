@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from contextlib import contextmanager
 from typing import Any
 
@@ -72,8 +71,7 @@ class StormNode(FaultyNode, kw_only=True):
             events.PastEnd(target=one.target, code=one.outcome.wire_code, at=one.ended_at) for one in ended
         ]
         machines = [replace(one, definition=None) for one in ended if self._is_in_newest_window(one)]
-        for uuid, worker in self.workers.items():
-            machines.append(replace(self.machines[uuid], is_leaving=worker.leave_by < math.inf))
+        machines += self.running()
         return replace(super().restore(wall_seconds), machines=tuple(machines), ends=tuple(ends))
 
     def _is_in_newest_window(self, machine):
@@ -89,7 +87,7 @@ class StormNode(FaultyNode, kw_only=True):
 
     def do(self, effect):
         if isinstance(effect, events.AskQueue):
-            self._ask(effect.target.name)
+            self._ask(effect.target)
         elif isinstance(effect, events.StartMachine):
             self._make(effect)
         else:
@@ -100,7 +98,9 @@ class StormNode(FaultyNode, kw_only=True):
         agent = self.agent
         self.clock.after(seconds, lambda: agent is self.agent and self.tell(event))
 
-    def _ask(self, name):
+    def _ask(self, target):
+        name, answer = target.name, self.ask(target)
+
         def has(kind):
             return self.storm.suffer(kind, self.name, name)
 
@@ -110,11 +110,9 @@ class StormNode(FaultyNode, kw_only=True):
             else ASK_SECONDS
         )
         stuck = self.storm.suffer(Kind.STUCK_JOBS, target=name)
-        count = (
-            0 if has(Kind.COUNTS_ZERO) else self.workloads[name].counted() + (stuck.detail if stuck else 0)
-        )
+        count = 0 if has(Kind.COUNTS_ZERO) else answer.waiting + (stuck.detail if stuck else 0)
         if not has(Kind.SILENT_QUEUE):
-            self._tell_later(seconds, events.QueueAnswered(name, None if has(Kind.FAILING_QUEUE) else count))
+            self._tell_later(seconds, replace(answer, waiting=None if has(Kind.FAILING_QUEUE) else count))
 
     def _make(self, order):
         uuid, target = order.uuid, order.target
@@ -126,7 +124,8 @@ class StormNode(FaultyNode, kw_only=True):
             self._tell_later(START_SECONDS, events.MachineNotMade(uuid, "its prolog failed", retry))
             return
         super().do(order)
-        self.clock.at(self.run_time(order.deadline_at), self.end, uuid, "", "its time is up")
+        if not target.outlives_deadline:
+            self.clock.at(self.run_time(order.deadline_at), self.end, uuid, "", "its time is up")
         if target.find_work_seconds and not target.spare_machines:
             self.clock.after(
                 target.find_work_seconds, self._stop_if_idle, events.StopMachine(uuid, FOUND_NO_WORK)

@@ -148,6 +148,7 @@ def _target(rng, pace, hosts, seconds):
         jobs_per_processor=options.get("jobs_per_processor", 0),
         stays=rng.random() < 0.3,
         drained_code=rng.choice((200, 290, 390)),
+        counts_running=rng.random() < 0.5,
     )
     places = sum(host["processors"] for host in hosts) / options["min_processors"]
     jobs = min(JOBS_MAX, rng.uniform(0.2, 1.5) * places * (1 + seconds / (boot + life)))
@@ -194,11 +195,20 @@ def _options(rng, pace, boot, life):
         options |= {"proof": "job_started"} | _some(rng, 0.25, {"find_work_seconds": patience})
     elif rng.random() < 0.15:
         options |= {"proof": "heartbeat", "heartbeat_file": "heartbeat"}
-    if rng.random() < 0.75:
-        options |= {"work_command": "/bin/count", "work_seconds": between(rng, *pace.work_seconds)}
-        options |= _some(rng, 0.2, {"jobs_per_processor": rng.choice((0.5, 1, 2))})
-        if options.get("proof") == "job_started":
-            options |= _some(rng, 0.3, {"spare_machines": rng.randint(1, 4)})
+    return _with_count(rng, pace, options) if rng.random() < 0.8 else options
+
+
+def _with_count(rng, pace, options):
+    queue = {"kind": rng.choice(("celery", "rq")), "url": "redis://broker"}
+    options |= _some(rng, 0.25, {"queue": queue}) or {"work_command": "/bin/count"}
+    options |= {"work_seconds": between(rng, *pace.work_seconds)}
+    options |= _some(rng, 0.2, {"jobs_per_processor": rng.choice((0.5, 1, 2))})
+    if "find_work_seconds" not in options:
+        options |= _some(rng, 0.4, {"idle_seconds": between(rng, 5, 300)})
+    if "idle_seconds" in options and rng.random() < 0.5:
+        del options["max_wallclock_seconds"]
+    if options.get("proof") == "job_started" or "idle_seconds" in options:
+        options |= _some(rng, 0.3, {"spare_machines": rng.randint(1, 4)})
     return options
 
 

@@ -14,6 +14,7 @@ from tests.simulation.site_storms.checks import require
 from tests.simulation.site_storms.plan import HOUR
 from tests.simulation.site_storms.storm import Storm
 from vacnet.decide.host_failures import NOT_SUSPECTED
+from vacnet.decide.load import PATIENCE_MAX, RECENT_PART
 
 FRESH_SECONDS = 1200
 """The age of the fresh site."""
@@ -21,6 +22,7 @@ TRICKLE_SECONDS = 300
 """In half of the storms, a short job comes this often while the site is calm."""
 WAIT_SECONDS_MAX = 6 * HOUR
 CHANCE_PART, CHANCE_SECONDS = 0.25, 30
+STEPS_DOWN = 10
 HANG_BOOTS = 4
 """A site that knows how long machines boot waits that often for one. A fresh site just starts too many."""
 
@@ -71,7 +73,7 @@ def room_for(site, target):
         min(one.whole.hold(needs), most) for one in nodes if one.settings.processors_per_superslot == 1
     )
     for other in site.targets.values():
-        if other is not target and not other.work_command:  # a host may keep room for its probe
+        if other is not target and not other.has_count:  # a host may keep room for its probe
             probe = needs_of(other, other.min_processors)
             machines -= max(one.whole.hold(needs) - one.whole.less(probe).hold(needs) for one in nodes)
     caps = target.max_machines_running, target.max_processors_running // target.max_processors
@@ -80,7 +82,8 @@ def room_for(site, target):
 
 def _wait(site, name, jobs, hangs, most):
     """Submit jobs, and return after how many seconds the last one was taken, or `most`."""
-    if hangs and not site.targets[name].work_command:
+    _await_leaving(site)
+    if hangs and not site.targets[name].has_count:
         _await_back_off(site, name)
     workload, began = site.workloads[name], site.clock.now
     site.trace(began, name, f"{jobs} new jobs")
@@ -96,6 +99,15 @@ def _wait(site, name, jobs, hangs, most):
     site.clock.run_until(site.clock.now + 2 * _look_seconds(site, name))
     site.clock.run_until(max([site.clock.now, *_costly_back_off_ends(site, began)]))
     return wait
+
+
+def _await_leaving(site):
+    """Wait until only spare ones are left of the workers that stay. Others would take new jobs at once."""
+    for target in (one for one in site.targets.values() if one.stays):
+        steps = STEPS_DOWN * max(target.work_seconds, target.idle_seconds / 2)
+        until = site.clock.now + PATIENCE_MAX * RECENT_PART * target.idle_seconds + steps
+        while sum(len(node.running(target.name)) for node in site.nodes.values()) > target.spare_machines:
+            require(site.clock.run_next(until), "idle workers stay", target.name)
 
 
 def _await_back_off(site, name):
@@ -127,7 +139,7 @@ def _chance_seconds(site, target, usual):
 
     Jobs may just miss a question to the queue or a probe, and machines that only look may be in the way.
     """
-    phase = 2 * target.work_seconds if target.work_command else target.backoff_max_seconds
+    phase = 2 * target.work_seconds if target.has_count else target.backoff_max_seconds
     in_the_way = max(_look_seconds(site, name) for name in site.targets)
     return phase + in_the_way + CHANCE_PART * usual + CHANCE_SECONDS
 

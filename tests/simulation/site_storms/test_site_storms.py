@@ -16,7 +16,7 @@ from vacnet.agent.events import AgentSettings, HostFacts
 from vacnet.config.model import Target
 from vacnet.config.values import declared_in
 
-QUICK = (58, 879, 1417)
+QUICK = (1894, 2526, 2611)
 SOURCE = Path(vacnet.__file__).parent
 ONLY_FOR_GOSSIP = {
     "space",
@@ -40,7 +40,8 @@ def test_those_storms_have_every_kind_of_fault_on_sites_where_it_matters():
     assert min(len(plan.hosts) for plan in plans) > 1
     assert max(len(plan.targets) for plan in plans) > 1
     assert any(plan.has_datagrams for plan in plans)
-    assert any("spare_machines" in one.options for plan in plans for one in plan.targets.values())
+    options = {name for plan in plans for one in plan.targets.values() for name in one.options}
+    assert {"spare_machines", "idle_seconds"} <= options
 
 
 def attributes(tree):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any
 
 import msgspec
@@ -38,6 +39,10 @@ class StormWorkload(Workload):
         self.storm, self.queue = storm, Queue(self._rng, payload.work_seconds)
         self.next_one_hangs = False
 
+    def ask_to_leave(self, worker, leave_by):
+        assert not worker.stays or worker.leave_by == math.inf, "a worker is signalled twice"
+        super().ask_to_leave(worker, leave_by)
+
     def submit(self, jobs):
         self.queue.jobs += jobs
         self._queue_changed()
@@ -50,7 +55,7 @@ class StormWorkload(Workload):
 
     def _run_job(self, worker):
         if self._goes_wrong(worker, Kind.FAILS_AFTER_JOB, Kind.HANGS_AFTER_JOB):
-            worker.jobs += 1
+            self._count_job(worker, 1)
             self.queue.take(self.clock.now)
         else:
             super()._run_job(worker)

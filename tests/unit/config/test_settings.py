@@ -439,7 +439,7 @@ def test_only_cloud_images_get_a_seed_disk():
 
 def test_a_target_without_image_or_anything_to_run_is_refused():
     refused("target.no-image", SPACE + "[targets.own]\n")
-    refused("target.no-user-data", SPACE + "[targets.own]\nroot_image = 'debian'\n")
+    refused("target.no-user-data", SPACE + "[targets.own]\nmachine_model = 'process'\n")
 
 
 def test_processes_never_run_as_root():
@@ -613,13 +613,7 @@ def test_any_value_under_any_key_gives_settings_or_problems(name, key, value):
 
 def test_invalid_values_and_contradictions_are_reported_together():
     found = codes(f'{SPACE}[targets.own]\nmax_processors = "two"\nnonsense = 1\nproof = "heartbeat"\n')
-    assert found == [
-        "target.no-image",
-        "target.no-user-data",
-        "value.invalid",
-        "key.unknown",
-        "target.no-heartbeat-file",
-    ]
+    assert found == ["target.no-image", "value.invalid", "key.unknown", "target.no-heartbeat-file"]
 
 
 def test_consequences_of_an_invalid_value_are_not_reported():

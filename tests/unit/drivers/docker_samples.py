@@ -14,7 +14,7 @@ def spec_in(directory, *, disk_bytes=0, processors=2, name="", **target):
     (directory / "user_data").write_text("#!/bin/sh\necho secret-of-the-experiment\n")
     options = {"root_image": "docker://example.org/pilot:v1", "machine_model": Model.DOCKER, **target}
     values = {"disk_bytes": disk_bytes, "processors": processors, **({"name": name} if name else {})}
-    return sample_spec(Target(name="t", **options), directory, **values)
+    return sample_spec(Target(name="t", **{"user_data": "script", **options}), directory, **values)
 
 
 def ended(**facts):

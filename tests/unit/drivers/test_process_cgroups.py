@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests import wording
-from vacnet.drivers.process import limits, prepare, processes
+from vacnet.drivers.process import limits, processes
+from vacnet.drivers.process.program import find_program
 from vacnet.machines.driver import StartFailedError
 from vacnet.machines.user_data import parse_interpreter
 
@@ -180,18 +181,18 @@ def test_any_first_bytes_give_an_absolute_interpreter_or_none(start):
 def test_a_program_without_an_interpreter_is_refused(tmp_path, start):
     (tmp_path / "user_data").write_bytes(start)
     with wording.raises(StartFailedError, "program.no-interpreter"):
-        prepare.find_program("/user_data", tmp_path / "user_data")
+        find_program("/user_data", tmp_path / "user_data")
 
 
 def test_the_copy_of_user_data_that_a_machine_has_is_not_named_as_what_to_correct(tmp_path):
     (tmp_path / "user_data").write_text("#!/no/such/python\n")
     with wording.raises(StartFailedError, "program.interpreter-missing"):
-        prepare.find_program("/user_data", tmp_path / "user_data")
+        find_program("/user_data", tmp_path / "user_data")
 
 
 def test_what_cannot_be_read_is_named(tmp_path):
     with wording.raises(StartFailedError, "program.unreadable"):
-        prepare.find_program("/user_data", tmp_path / "user_data")
+        find_program("/user_data", tmp_path / "user_data")
 
 
 def test_disk_is_counted_as_du_counts_it(tmp_path):

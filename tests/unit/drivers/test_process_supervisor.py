@@ -4,18 +4,18 @@ import os
 
 import pytest
 
-from vacnet.drivers.process import supervisor
-from vacnet.drivers.process.supervisor import Console
+from vacnet.drivers.process import console_log
+from vacnet.drivers.process.console_log import Console
 
 
 def _feed(path, said):
     """Say `said` through a pipe, a piece at a time; return what the file holds."""
     source, end = os.pipe()
     log = Console(source, str(path))
-    for start in range(0, len(said), supervisor.CHUNK_BYTES):
-        os.write(end, said[start : start + supervisor.CHUNK_BYTES])
+    for start in range(0, len(said), console_log.CHUNK_BYTES):
+        os.write(end, said[start : start + console_log.CHUNK_BYTES])
         assert log.copy()
-        assert path.stat().st_size <= supervisor.BYTES_MAX
+        assert path.stat().st_size <= console_log.BYTES_MAX
     os.close(end)
     log.drain()
     return path.read_bytes()
@@ -27,22 +27,22 @@ def _words(count):
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("size", [0, 1, supervisor.BYTES_MAX - 1, supervisor.BYTES_MAX])
+@pytest.mark.parametrize("size", [0, 1, console_log.BYTES_MAX - 1, console_log.BYTES_MAX])
 def test_what_fits_is_kept_whole(tmp_path, size):
     assert _feed(tmp_path / "log", _words(size)) == _words(size)
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("size", [supervisor.BYTES_MAX + 1, 2 * supervisor.BYTES_MAX, 37_000_001])
+@pytest.mark.parametrize("size", [console_log.BYTES_MAX + 1, 2 * console_log.BYTES_MAX, 37_000_001])
 def test_of_more_the_beginning_and_the_newest_part_are_kept(tmp_path, size):
     said = _words(size)
     log = _feed(tmp_path / "log", said)
-    head, tail = log.split(supervisor.NOTE)
+    head, tail = log.split(console_log.NOTE)
     assert said.startswith(head)
     assert said.endswith(tail)
-    assert len(head) == supervisor.HEAD_BYTES
-    assert len(tail) >= supervisor.KEPT_BYTES
-    assert len(log) <= supervisor.BYTES_MAX
+    assert len(head) == console_log.HEAD_BYTES
+    assert len(tail) >= console_log.KEPT_BYTES
+    assert len(log) <= console_log.BYTES_MAX
 
 
 def test_output_of_a_log_that_is_there_goes_on_behind_it(tmp_path):

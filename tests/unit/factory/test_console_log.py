@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from vacnet.drivers.process.supervisor import Console as ProcessConsole
+from vacnet.drivers.process.console_log import Console as ProcessConsole
 from vacnet.factory.control import console_log
 from vacnet.factory.control.console_log import LogReader, console_pieces, without_screen_codes
 from vacnet.machines import directory

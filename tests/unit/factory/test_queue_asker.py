@@ -6,6 +6,7 @@ import pytest
 
 from vacnet.agent.events import AskQueue
 from vacnet.config.model import Target
+from vacnet.config.sections import FetchSettings
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.queues import QUIET_SECONDS, QueueAsker
 
@@ -19,7 +20,7 @@ class Queue:
         self.answers = asyncio.Queue()
         self.warnings = Warnings(lambda event: self.events.append(event.name))
         self.asker = QueueAsker(
-            lambda: self.commands, self.answers.put_nowait, self.warnings, lambda: self.now
+            lambda: self.commands, FetchSettings, self.answers.put_nowait, self.warnings, lambda: self.now
         )
 
     async def ask(self, printed, name="t", after=5.0):

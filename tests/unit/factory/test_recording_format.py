@@ -147,7 +147,7 @@ def test_nothing_secret_is_written(recorded: tuple[bytes, ...]) -> None:
 def test_the_digest_of_a_target_is_kept_though_its_secrets_are_not() -> None:
     thawed = thaw(freeze(SettingsChanged(_settings("a"))), SECRETS, SPACE)
     (target,) = thawed.settings.targets
-    assert (target.user_data, target.digest()) == ("", TARGET.digest())
+    assert (target.user_data, target.digest()) == ("...", TARGET.digest())
     again = thaw(freeze(thawed), SECRETS, SPACE)
     assert again.settings.targets[0].digest() == TARGET.digest()
 

@@ -10,8 +10,9 @@ import pytest
 from tests.builders import make_settings
 from tests.unit.fetch.fetch_samples import new_fetcher, record
 from tests.unit.fetch.fetch_servers import answer, says, serving
-from vacnet.config.model import Model, PipeSource
+from vacnet.config.model import Model
 from vacnet.config.pipe import ParsedPipe
+from vacnet.config.site import PipeSource
 from vacnet.fetch.fetcher import FetchedFile
 from vacnet.fetch.pipes import RETRY_SECONDS, PipePoller
 

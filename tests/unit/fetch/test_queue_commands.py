@@ -10,9 +10,9 @@ from tests import wording
 from tests.unit.fetch.test_tokens import _has_ended
 from tests.unit.machines.harness import until
 from tests.unit.test_tasks import no_thread
-from vacnet.fetch import queues
 from vacnet.fetch.commands import quote_output
-from vacnet.fetch.queues import WAITING_MAX, JobCounter
+from vacnet.fetch.queues.command import JobCounter
+from vacnet.fetch.queues.counts import JOBS_MAX, Count
 from vacnet.machines.driver import UnavailableError
 
 
@@ -33,13 +33,18 @@ def command(tmp_path, script):
         ("echo 3.0", 3),
         ("echo 0.5", 1),
         ("echo 1e+06", 1_000_000),
-        ("echo 1e999", WAITING_MAX),
-        ("echo 9999999999", WAITING_MAX),
-        ("printf 1%05000d 0", WAITING_MAX),
+        ("echo 1e999", JOBS_MAX),
+        ("echo 9999999999", JOBS_MAX),
+        ("printf 1%05000d 0", JOBS_MAX),
     ],
 )
 async def test_one_number_is_an_answer(tmp_path, script, waiting):
-    assert await JobCounter().count(command(tmp_path, script)) == waiting
+    assert await JobCounter().count(command(tmp_path, script)) == Count(waiting)
+
+
+@pytest.mark.parametrize("printed", ["3 2", "3|2", r" 3 |  2\r\n", r"3.0\t2"])
+async def test_a_second_number_is_the_running_jobs(tmp_path, printed):
+    assert await JobCounter().count(command(tmp_path, f"printf '{printed}'")) == Count(3, 2)
 
 
 FAILURES = {
@@ -47,6 +52,9 @@ FAILURES = {
     "negative": ("echo -1", "queue.no-number"),
     "not a number": ("echo NaN", "queue.no-number"),
     "two": ("echo 1; echo 2", "queue.no-number"),
+    "three": ("echo 1 2 3", "queue.no-number"),
+    "unit": ("echo 1 job", "queue.no-number"),
+    "error with exit code 0": ("echo WRONGPASS hunter2 >&2; echo NOAUTH", "queue.no-number"),
     "other digits": (r"printf '\331\243'", "queue.no-number"),
     "binary": (r"printf '\377\033[2J'", "queue.no-number"),
     "arguments": ('echo "$@"', "queue.no-number"),
@@ -66,7 +74,7 @@ async def test_anything_else_is_explained_without_the_arguments(tmp_path, case):
 
 
 async def test_a_command_that_hangs_is_killed_with_its_children(tmp_path, monkeypatch):
-    monkeypatch.setattr(queues, "TIMEOUT_SECONDS", 0.5)
+    monkeypatch.setattr("vacnet.fetch.queues.command.TIMEOUT_SECONDS", 0.5)
     with wording.raises(UnavailableError, "queue.timeout"):
         await JobCounter().count(command(tmp_path, f"sleep 600 & echo $! >{tmp_path}/child; echo 1; wait"))
     await until(lambda: _has_ended(int((tmp_path / "child").read_text())))
@@ -75,14 +83,14 @@ async def test_a_command_that_hangs_is_killed_with_its_children(tmp_path, monkey
 @pytest.mark.parametrize("output", [">/dev/null", ""], ids=["closes its output", "keeps it open"])
 async def test_a_command_that_answers_leaves_no_children(tmp_path, output):
     line = command(tmp_path, f"sleep 600 {output} & echo $! >{tmp_path}/child; echo 1")
-    assert await JobCounter().count(line) == 1
+    assert await JobCounter().count(line) == Count(1)
     await until(lambda: _has_ended(int((tmp_path / "child").read_text())))
 
 
 async def test_a_command_never_runs_twice_at_once(tmp_path):
     line = command(tmp_path, f"set -e; mkdir {tmp_path}/lock; sleep 0.05; rmdir {tmp_path}/lock; echo 1")
     counter = JobCounter()
-    assert await asyncio.gather(*(counter.count(line) for _ in range(3))) == [1, 1, 1]
+    assert await asyncio.gather(*(counter.count(line) for _ in range(3))) == [Count(1)] * 3
 
 
 async def test_a_program_that_others_can_change_is_not_run(tmp_path):
@@ -107,7 +115,7 @@ async def test_a_script_that_was_saved_for_windows_is_named_as_such(tmp_path, fi
 async def test_a_script_that_works_with_windows_line_ends_is_run(tmp_path):
     line = command(tmp_path, "")
     (tmp_path / "count").write_bytes(b"#!/usr/bin/env -S sh\r\necho 1\r\n")
-    assert await JobCounter().count(line) == 1
+    assert await JobCounter().count(line) == Count(1)
 
 
 async def test_without_a_thread_the_command_fails_and_later_runs_again(tmp_path, monkeypatch):
@@ -116,7 +124,7 @@ async def test_without_a_thread_the_command_fails_and_later_runs_again(tmp_path,
         patch.setattr(threading.Thread, "start", no_thread)
         with wording.raises(UnavailableError, "queue.cannot-run"):
             await counter.count(line)
-    assert await counter.count(line) == 1
+    assert await counter.count(line) == Count(1)
 
 
 async def test_a_file_system_that_hangs_holds_up_only_the_programs_on_it(tmp_path, monkeypatch):
@@ -133,10 +141,10 @@ async def test_a_file_system_that_hangs_holds_up_only_the_programs_on_it(tmp_pat
         with monkeypatch.context() as patch, wording.raises(UnavailableError, "queue.unreadable"):
             patch.setattr("vacnet.fetch.commands.CHECK_SECONDS", 0.05)
             await counter.count(line)
-        assert await counter.count("/bin/echo 2") == 2
+        assert await counter.count("/bin/echo 2") == Count(2)
     finally:
         answers.set()
-    assert await counter.count(line) == 1
+    assert await counter.count(line) == Count(1)
 
 
 async def test_a_password_of_the_scripts_own_is_not_quoted(tmp_path):

@@ -14,6 +14,7 @@ from vacnet.gossip.broadcast import ChangeSize, compare_factory_rows, compare_ta
 from vacnet.gossip.packed import Entry, Evidence, pack, unpack
 from vacnet.gossip.replication import batches, origins, pages
 from vacnet.gossip.rows import (
+    NOT_COUNTED,
     Asking,
     BackoffWindow,
     FactoryRow,
@@ -131,7 +132,7 @@ LONGEST = TargetRow(
     processors_leaving=1 << 31, processors_possible=1 << 31, asking_seconds=12.7, asks_last=True,
     jobs_served=1 << 31, jobs_unproven=65535, jobs_set_aside=1 << 31, unneeded=127, doubted=True,
     hold=Hold((1 << 32) - 1, "a" * 253, 0.0, held=True, reason="r" * 64),
-    use=PastUse(1e12, -1e12, 0.0, 4e8, has_factor=True),
+    use=PastUse(1e12, -1e12, 0.0, 4e8, has_factor=True), running=1 << 31, has_moved=True,
 )  # fmt: skip
 
 
@@ -318,10 +319,10 @@ def test_the_longest_rows_of_the_longest_names_fit_into_datagrams():
 
 
 def test_a_row_without_use_is_sent_without_its_field():
-    wire = codec.target_to_wire(structs.replace(LONGEST, use=None), 1, NOW)
+    wire = codec.target_to_wire(structs.replace(LONGEST, use=None, running=NOT_COUNTED), 1, NOW)
     message = messages.Announce(0, 1, 1, urgent=False, factory=None, rows=[wire])
     (sent,) = msgspec.msgpack.decode(messages.encode(message))[5]
-    assert len(sent) == len(wire.__struct_fields__) - 1
+    assert len(sent) == len(wire.__struct_fields__) - 2
     assert messages.decode(messages.Type.ANN, messages.encode(message)) == message
 
 

@@ -2,8 +2,11 @@
 
 import asyncio
 
+from msgspec.structs import replace
+
 from tests.unit.machines.harness import until
-from tests.unit.machines.kills import Story
+from tests.unit.machines.kills import TARGET, Story
+from vacnet.agent.events import AskToLeave
 from vacnet.machines.machine import REMOVED
 from vacnet.outcomes import SPARE_NOT_NEEDED
 
@@ -84,6 +87,13 @@ async def _started_and_lowered(stage):
     before = stage.manager.live()[0].deadline
     _lower(stage)
     await until(lambda: stage.manager.live()[0].deadline < before)
+    stage.end(machine_id)
+
+
+async def _asked_to_leave(stage):
+    machine_id = await stage.harness.started(stage.manager, "uuid-1", replace(TARGET, idle_seconds=60))
+    stage.manager.ask_to_leave(AskToLeave("uuid-1", stage.harness.clock.boot, "", "it is not needed"))
+    await until(lambda: machine_id in stage.harness.engine.asked)
     stage.end(machine_id)
 
 
@@ -203,6 +213,7 @@ STORIES = {
     "starting-lowered": Story(first=_while_fetching(_lower)),
     "running-proved": Story(first=_proved),
     "running-lowered": Story(first=_started_and_lowered),
+    "running-leave": Story(first=_asked_to_leave),
     "running-stop": Story(first=_stopped),
     "running-over": Story(first=_start),
     "running-gone": Story(first=_vanished),

@@ -28,6 +28,7 @@ class ToyEngine:
     objects: dict[str, ToyObject] = field(default_factory=dict)
     starts: list[str] = field(default_factory=list)
     stops: list[str] = field(default_factory=list)
+    asked: list[str] = field(default_factory=list)
     graces: list[float] = field(default_factory=list)
     away: str = ""
     refusal: str = ""
@@ -126,6 +127,11 @@ class ToyRuntime:
             self.engine.end(machine_id, exit_code=143)
             if not self.engine.keeps_ended:
                 self.engine.vanish(machine_id)
+
+    async def ask_to_leave(self, machine_id):
+        await asyncio.sleep(0)
+        self._answer()
+        self.engine.asked.append(machine_id)
 
     def cancel_start(self, machine_id):
         pass

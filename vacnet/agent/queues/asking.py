@@ -20,7 +20,7 @@ from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.target_status import TargetReport, TargetStatus
 from vacnet.decide.tickets import lot
-from vacnet.gossip.rows import Asking
+from vacnet.gossip.rows import NOT_COUNTED, Asking
 
 TIMEOUT_SECONDS = 10.0
 """How long the command may take."""
@@ -34,6 +34,8 @@ RETRY_PERIODS = 4
 """All other factories together check whether it works again once in this many times `work_seconds`."""
 GAP_SECONDS_MIN, GAP_SECONDS_FAILING = 1.0, 5.0
 """However often a hook wakes the target, a factory asks only once in this time."""
+GAP_SECONDS_COLD = 0.1
+"""The same for a queue that reports a new job itself, while the target has no machine."""
 AGAIN_SECONDS = 2.0
 """After a wake, a factory asks again at doubling intervals while jobs are counted: a new job may be hidden
 behind one that was just taken, and `work_seconds` may be long."""
@@ -45,9 +47,11 @@ class QueueWatch(msgspec.Struct):
     """This factory's part in asking one target's queue."""
 
     waiting: int = 0
+    running: int = NOT_COUNTED
+    has_moved: bool = False
     answered_at: float | None = None
     asking_seconds: float = 0.0
-    """With `waiting`: the last answer that this factory got itself, and how long that took."""
+    """With the counts: the last answer that this factory got itself, and how long that took."""
     failures: int = 0
     """How often in a row the command has failed."""
     since: float | None = None
@@ -93,6 +97,15 @@ class QueueWatch(msgspec.Struct):
         if self.since is not None and not self.is_held:
             gap = GAP_SECONDS_FAILING if self.failures else GAP_SECONDS_MIN
             self.is_wanted_now, self.due = True, min(self.due, max(now, self._asked_at + gap))
+
+    def hurry(self, gap: float, now: float) -> None:
+        """Ask again `gap` seconds after the last time, if it is still this factory's turn."""
+        if self.since is not None:
+            self.due = min(self.due, max(now, self._asked_at + gap))
+
+    def record_load(self, running: int | None, *, has_moved: bool) -> None:
+        """Record the part of an answer that matters only for workers that stay."""
+        self.running, self.has_moved = NOT_COUNTED if running is None else running, has_moved
 
     def record(self, waiting: int | None, now: float) -> None:
         """Record the command's answer; None if it failed."""
@@ -159,7 +172,7 @@ class QueueWatch(msgspec.Struct):
 
     def apply_version_3(self, status: TargetStatus) -> TargetStatus:
         """Return the status with what the queue says, for a space that has older factories."""
-        _, at, waiting = status.answer
+        at, waiting = status.answer.at, status.answer.waiting
         verdicts = status.launched - status.unproven
         if at > self._seen_at + SAME_SECONDS:
             self._seen_at, self._verdicts_then = at, verdicts

@@ -21,7 +21,8 @@ from vacnet.cli.hosts.reach import connected, route_to
 from vacnet.cli.load_config import LoadedConfig, default_settings, load_config
 from vacnet.cli.output import WaitingLine, client_for, print_table
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.model import Model, Settings
+from vacnet.config.model import Model
+from vacnet.config.site import Settings
 from vacnet.console import health as console_health
 from vacnet.console.doctor import Diagnosis, doctor_view, good, warning
 from vacnet.console.health import Finding, Thresholds

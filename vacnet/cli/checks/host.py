@@ -22,8 +22,9 @@ from msgspec.structs import replace
 
 from vacnet.api.conditions import Status
 from vacnet.cli.checks.isolation import is_other_users_factory
-from vacnet.config.model import Model, Settings
+from vacnet.config.model import Model
 from vacnet.config.sections import ProcessSettings
+from vacnet.config.site import Settings
 from vacnet.console.doctor import bad, good, warning
 from vacnet.console.health import Finding
 from vacnet.drivers.host import (

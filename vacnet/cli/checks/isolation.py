@@ -9,9 +9,10 @@ from contextlib import closing
 from pathlib import Path
 
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.model import Model, Settings, Target
+from vacnet.config.model import Model, Target
 from vacnet.config.pipe import possible_targets
 from vacnet.config.sections import DockerSettings
+from vacnet.config.site import Settings
 from vacnet.drivers.base import RefusalError
 from vacnet.drivers.docker.client import DockerClient
 from vacnet.drivers.docker.pull import image_reference

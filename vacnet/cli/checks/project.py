@@ -16,8 +16,9 @@ from vacnet.api.conditions import Status
 from vacnet.cli.checks.project_names import NAME_CHECKS
 from vacnet.cli.cloud import ask_cloud, problem_of
 from vacnet.config.file_problems import FileProblem
-from vacnet.config.model import Network, Settings, Target
+from vacnet.config.model import Network, Target
 from vacnet.config.sections import MIB
+from vacnet.config.site import Settings
 from vacnet.config.text import is_loopback, parse_ip
 from vacnet.console.doctor import good, warning
 from vacnet.console.health import Finding

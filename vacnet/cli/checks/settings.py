@@ -15,14 +15,17 @@ from typing import TypeVar
 
 from vacnet.accounting.spool import check_benchmark
 from vacnet.cli.checks.isolation import check_isolation
+from vacnet.cli.checks.programs import check_program
 from vacnet.cli.checks.project import project_problems
+from vacnet.cli.checks.queues import check_queue
 from vacnet.cli.load_config import LoadedConfig
 from vacnet.cli.remote import resolve_peer
 from vacnet.config.file_problems import FileProblem, Place
-from vacnet.config.model import Model, PipeSource, Settings, Target
+from vacnet.config.model import Model, Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.reader import SECRET_FORMS
 from vacnet.config.show import SECRET_NAME, effective
+from vacnet.config.site import PipeSource, Settings
 from vacnet.config.text import is_loopback, parse_address, parse_ip
 from vacnet.config.values import HIDDEN
 from vacnet.drivers.apptainer.driver import find_program
@@ -43,11 +46,11 @@ from vacnet.fetch.commands import NO_SHELL, why_not_runnable
 from vacnet.fetch.credentials import CredentialSource
 from vacnet.fetch.http import read_file
 from vacnet.fetch.image_checks import inspect_image
-from vacnet.fetch.queues import JobCounter
 from vacnet.fetch.user_data import is_local, local_path, read_local
 from vacnet.fetch.writers import check_writers
 from vacnet.machines import user_data
 from vacnet.machines.driver import UnavailableError
+from vacnet.machines.environment import has_launch
 from vacnet.machines.metadata_pages import SITE_BYTES_MAX
 from vacnet.machines.spec import OWN_USER_MODELS, BadNameError, machine_name, machine_paths, split_node_name
 from vacnet.problems import Problem
@@ -185,6 +188,9 @@ def _open_secrets(settings: Settings) -> Iterator[FileProblem]:
 def _secret_places(settings: Settings) -> Iterator[tuple[Place, str]]:
     """Yield the place of each secret, and the setting that contains it or names its file."""
     yield Place(f"{settings.files_directory}/{x509_proxy.KEY}"), "user_data_proxy_key"
+    for target in settings.targets:
+        if target.queue and target.queue.secrets():
+            yield target.places["queue"], f"targets.{target.name}.queue"
     for row in effective(settings, settings.targets):
         if row.value == HIDDEN:
             yield _parse_place(row.place), row.key
@@ -221,7 +227,7 @@ def _check_pipes(settings: Settings) -> Iterator[FileProblem]:
             problem = with_effect(pipe.error, "the factory keeps the targets it last got from this pipe")
             yield FileProblem.at(place, f"pipes.{source.prefix}", problem, fatal=False)
         yield from pipe.quarantined
-        yield from _check_sources(pipe.targets)
+        yield from _check_sources(pipe.targets, settings)
 
 
 def _check_project(settings: Settings) -> Iterator[FileProblem]:
@@ -243,10 +249,10 @@ def _read_local_pipe(source: PipeSource, settings: Settings) -> ParsedPipe:
         return ParsedPipe(error=error.problem.about(str(path)))
 
 
-def _check_sources(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
+def _check_sources(targets: tuple[Target, ...], settings: Settings) -> Iterator[FileProblem]:
     yield from _check_credentials(targets)
     yield from _check_commands(targets)
-    yield from _check_queues([target for target in targets if target.work_command])
+    yield from _check_queues([target for target in targets if target.has_count], settings.fetch.ca_file)
 
 
 def _check_commands(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
@@ -268,16 +274,9 @@ def _check_command(line: str, effect: str) -> Problem | None:
     return with_effect(problem, effect) if problem and problem.code != NO_SHELL else problem
 
 
-def _check_queues(targets: list[Target]) -> Iterator[FileProblem]:
-    async def check(target: Target) -> FileProblem | None:
-        try:
-            await JobCounter().count(target.work_command)
-        except UnavailableError as error:
-            effect = "another host asks the queue, or machines look for work"
-            return _at_target(target, "work_command", with_effect(error.problem, effect))
-        return None
-
-    yield from filter(None, _gather(map(check, targets)))
+def _check_queues(targets: list[Target], ca_file: str) -> Iterator[FileProblem]:
+    for target, found in zip(targets, _gather(check_queue(one, ca_file) for one in targets), strict=True):
+        yield from (_at_target(target, option, problem) for option, problem in found)
 
 
 def _check_credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
@@ -312,6 +311,12 @@ def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
     for target, problem in zip(targets, _gather(map(check, targets)), strict=True):
         if problem:
             yield _at_target(target, "mounts", with_effect(problem, _NO_START))
+
+
+def _check_programs(settings: Settings) -> Iterator[FileProblem]:
+    targets = list(filter(has_launch, settings.targets))
+    for target, found in zip(targets, _gather(check_program(settings, one) for one in targets), strict=True):
+        yield from (_at_target(target, option, problem) for option, problem in found)
 
 
 def _check_mount_points(target: Target) -> Problem | None:
@@ -456,7 +461,7 @@ _CHECKS: _Checks = (
     _advertised_address,
     _check_accounting,
     _check_pipes,
-    lambda settings: _check_sources(settings.targets),
+    lambda settings: _check_sources(settings.targets, settings),
     _user_data,
     _check_images,
     _metadata_files,
@@ -468,6 +473,7 @@ _HOST_CHECKS: _Checks = (
     _check_health_command,
     check_isolation,
     _check_mounts,
+    _check_programs,
     _check_apptainer,
     _check_docker,
     _check_libvirt,

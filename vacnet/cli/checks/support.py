@@ -18,6 +18,7 @@ import sys
 import tarfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -30,13 +31,16 @@ from vacnet.cli.load_config import LoadedConfig, load_config, shell_path
 from vacnet.cli.logs import EventFilter, select_events
 from vacnet.cli.output import WaitingLine, client_for, print_result
 from vacnet.config.key_file import Key
-from vacnet.config.model import Settings
+from vacnet.config.model import Target
 from vacnet.config.options import ENTRY_PREFIXES
 from vacnet.config.reader import KEY_FORM, SECRET_FORMS
 from vacnet.config.show import effective
+from vacnet.config.site import Settings
 from vacnet.config.text import decode_text
 from vacnet.config.values import HIDDEN
 from vacnet.console.doctor import Diagnosis
+from vacnet.machines.driver import UnavailableError
+from vacnet.machines.environment import read_variables
 
 
 class ArchiveMade(msgspec.Struct, frozen=True, kw_only=True):
@@ -254,9 +258,20 @@ def site_secrets(settings: Settings, keys: Iterable[Key]) -> Iterator[str]:
     for target in settings.targets:
         lines = (target.token_command, target.work_command, target.health_command)
         yield from (one.partition(" ")[2] for one in (*lines, target.prolog_command, target.epilog_command))
+        yield from target.queue.secrets() if target.queue else ()
         yield _read(Path(target.token_file)) if target.token_file else ""
+        yield from _variables(target)
     if settings.docker.auth_file:
         yield from _strings_in_json(_read(Path(settings.docker.auth_file)))
+
+
+def _variables(target: Target) -> Iterator[str]:
+    """Yield the values of a target's variables, and the passwords in those that are addresses."""
+    variables = target.environment
+    with suppress(UnavailableError):
+        variables = read_variables(target)
+    for value in variables.values():
+        yield from (value, *value.splitlines(), *re.findall(r"://[^:/]*:([^/]+)@", value))
 
 
 def _user_data(settings: Settings) -> Iterator[tuple[object, object, Path]]:

@@ -13,8 +13,8 @@ from vacnet.cli.errors import CommandError
 from vacnet.cli.load_config import LoadedConfig, load_config
 from vacnet.cli.output import WaitingLine, client_for, print_json, print_message
 from vacnet.config.file_problems import FileProblem, Place
-from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
+from vacnet.config.site import Settings
 from vacnet.exits import Exit
 from vacnet.factory.settings import needs_restart
 from vacnet.quantities import plural

@@ -17,7 +17,7 @@ from vacnet.cli.errors import CommandError, UsageError, suggest
 from vacnet.cli.files import FOLDER, mode_of_copy
 from vacnet.cli.load_config import existing_config
 from vacnet.cli.output import print_json
-from vacnet.config.model import Settings
+from vacnet.config.site import Settings
 from vacnet.exits import Exit
 from vacnet.factory.settings import CONFIG_DIRECTORY, MAIN_FILE
 from vacnet.paths import exists, is_file

@@ -19,19 +19,22 @@ import os
 import re
 import shutil
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Settings
+from vacnet.config.model import Model, Target
 from vacnet.config.sections import ApptainerSettings, ProcessSettings
+from vacnet.config.site import Settings
+from vacnet.drivers.apptainer.image_config import ImageConfig, read_image_config
 from vacnet.drivers.apptainer.images import ApptainerImages, FindFile, tmpdir
-from vacnet.drivers.base import SYSTEM_PATH, payload_variables, shorten
+from vacnet.drivers.base import launch_of, payload_variables, shorten
 from vacnet.drivers.docker.create import GPUS_LABEL
 from vacnet.drivers.host import CVMFS, FUSE, GpuAllocator, check_cvmfs_in_time, gpu_options, host_directories
 from vacnet.drivers.process.driver import ProcessDriver
 from vacnet.drivers.process.limits import SCRATCH, TMP, UNPACKED
-from vacnet.drivers.process.plan import EngineFolder, User
+from vacnet.drivers.process.plan import EngineFolder, PrivatePlan, User
 from vacnet.drivers.process.prepare import (
     Capabilities,
     Command,
@@ -42,6 +45,7 @@ from vacnet.drivers.process.prepare import (
 )
 from vacnet.drivers.process.sandbox import namespace_remedy
 from vacnet.machines.driver import MachineStatus, UnavailableError
+from vacnet.machines.environment import NO_LAUNCH, SYSTEM_PATH, Launch, public_command
 from vacnet.machines.spec import (
     CONSOLE,
     CREDENTIALS,
@@ -115,10 +119,15 @@ class ApptainerDriver(ProcessDriver):
         if repositories := spec.target.cvmfs_repositories:
             await check_cvmfs_in_time(CVMFS, repositories, self._files)
         image = await self._images.ensure_image(spec.target, self._program, self._files)
+        launch, config = await launch_of(spec, self._files), ImageConfig()
+        if spec.target.gets_one_signal:
+            config = await self._files.run(str(image), lambda: read_image_config(image))
         wanted = spec.target.gpus
         gpus = await self._gpus.reserve(spec.id, wanted, gpu_options()[2]) if wanted else ()
         user_name = (await self._capabilities_for(spec.target)).user_name
-        return build_command(spec, self._program, image, ",".join(gpus), user_name)
+        command = build_command(spec, self._program, image, ",".join(gpus), user_name)
+        command = replace(command, stop_signal=config.stop_signal)
+        return command if launch is NO_LAUNCH else _with_launch(command, spec.target, launch, config)
 
     async def start(self, spec: Spec) -> str:
         """Start a machine like `ProcessDriver`, and reserve GPUs for it."""
@@ -226,6 +235,36 @@ def build_command(spec: Spec, program: str, image: Path, gpus: str = "", user_na
         labels={GPUS_LABEL: gpus} if gpus else {},
         folders=folders,
     )
+
+
+def _with_launch(command: Command, target: Target, launch: Launch, config: ImageConfig) -> Command:
+    """Adapt what `build_command` returned to a target's own command, variables and directory."""
+    program, quiet, _, *options, image, container_command = command.arguments
+    at = options.index("--pwd") + 1
+    default_directory = (config.working_dir if target.runs_as_is else "") or options[at]
+
+    def arguments(words: Sequence[str], directory: str) -> list[str]:
+        inside = [*(config.entrypoint or ()), *words] if words else []
+        inside = inside if target.runs_as_is else [container_command]
+        placed = [*options[:at], directory or default_directory, *options[at + 1 :]]
+        # Without --no-eval, a shell would expand the values of variables.
+        return [program, quiet, "exec" if inside else "run", "--no-eval", *placed, image, *inside]
+
+    prefix = f"{Path(program).name.upper()}ENV_"  # unlike --env, this is not shown by `ps`
+    private: PrivatePlan = {
+        "arguments": arguments(launch.command, launch.directory),
+        "environment": command.environment
+        | {prefix + name: value for name, value in launch.variables.items() if can_set(name)},
+        "directory": "",
+    }
+    return replace(
+        command, arguments=arguments(public_command(target), target.working_directory), private=private
+    )
+
+
+def can_set(variable: str) -> bool:
+    """Whether Apptainer can give a container a variable of this name."""
+    return variable.isidentifier() and variable not in {"HOME", "UID", "GID", "EUID"}
 
 
 def _apptainer_environment(program: str, home: Path) -> dict[str, str]:

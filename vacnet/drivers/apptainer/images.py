@@ -60,6 +60,18 @@ def variable(program: str, name: str) -> str:
     return f"{Path(program).name.upper()}_{name}"
 
 
+def remote_image(target: Target) -> str:
+    """Return where a target's image is pulled from; empty if it is on this host."""
+    image = target.root_image
+    if image.startswith(WEB):
+        return image
+    return f"docker://{image}" if ":" in image and not image.startswith("/") else ""
+
+
+def pulled_file(directory: Path, image: str) -> Path:
+    return directory / f"{hashlib.blake2b(image.encode(), digest_size=16).hexdigest()}.sif"
+
+
 FindFile = Callable[[Target, str], Path]
 
 log = structlog.get_logger(__name__)
@@ -81,19 +93,16 @@ class ApptainerImages:
         Raises:
             UnavailableError: the image is not available, or not yet. The message says why.
         """
-        image = target.root_image
-        if image.startswith(WEB) or (":" in image and not image.startswith("/")):
+        if remote := remote_image(target):
             await refuse_local_image(target, look_up=False)
-            return await self._ensure_pulled(
-                target, image if image.startswith(WEB) else f"docker://{image}", program
-            )
-        path = self._find_file(target, image)
+            return await self._ensure_pulled(target, remote, program)
+        path = self._find_file(target, target.root_image)
         if why := await files.run(str(path), lambda: _why_unreadable(path)):
             raise UnavailableError(why)
         return path
 
     async def _ensure_pulled(self, target: Target, image: str, program: str) -> Path:
-        path = self._directory / f"{hashlib.blake2b(image.encode(), digest_size=16).hexdigest()}.sif"
+        path = pulled_file(self._directory, image)
         with suppress(FileNotFoundError):  # another factory or an admin may remove the file
             if _is_complete(path):
                 os.utime(path)

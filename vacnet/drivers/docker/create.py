@@ -2,7 +2,7 @@
 
 Each option is declared once, both for the Engine API and for ``docker run``. So the command in
 the log matches what was created. The kernel enforces each container's limits on processors, memory and
-processes. The payload's command is passed as a list with one element, so no shell splits it.
+processes. The payload's command is passed as a list, so no shell splits it.
 
 Paths inside the container are the same as in Vac 3 (`machines.spec.machine_paths`). A pipe cannot choose
 which parts of the host are visible: its `tmp_binds` only name paths inside. Host directories are passed as
@@ -30,6 +30,7 @@ from vacnet.drivers.base import payload_variables
 from vacnet.drivers.docker.pull import image_reference
 from vacnet.drivers.host import CVMFS, FUSE, host_directories
 from vacnet.drivers.process.limits import PERIOD_MICROSECONDS
+from vacnet.machines.environment import NO_LAUNCH, Launch, public_command
 from vacnet.machines.spec import (
     CREDENTIALS,
     JOBFEATURES,
@@ -59,6 +60,7 @@ LOG_FILES = 2
 
 DISK_LABEL = LABEL_PREFIX + "disk_bytes"
 GPUS_LABEL = LABEL_PREFIX + "gpus"
+ONE_SIGNAL_LABEL = LABEL_PREFIX + "one_signal"
 
 Json = dict[str, Any]
 
@@ -180,6 +182,7 @@ class ContainerPlan(msgspec.Struct, frozen=True, kw_only=True):
     profile as the path of a file, and the masked parts of /proc as a security option."""
     layer_bytes: int = 0
     """The size limit of the writable layer; 0 if there is none or the engine cannot enforce it."""
+    launch: Launch = NO_LAUNCH
 
     @property
     def image(self) -> str:
@@ -188,13 +191,13 @@ class ContainerPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def command(self) -> list[str]:
-        """The arguments for the image's entrypoint. Empty if user_data replaces the entrypoint."""
+        """The arguments for the image's entrypoint, without secrets. Empty for user_data or its `CMD`."""
         command = self.spec.target.container_command
-        return [] if command == USER_DATA_INSIDE else [command]
+        return public_command(self.spec.target) if command == USER_DATA_INSIDE else [command]
 
     def body(self) -> Json:
         """Return the body of the request that creates the container."""
-        body: Json = {"Image": self.image, "Cmd": self.command}
+        body: Json = {"Image": self.image, "Cmd": list(self.launch.command) or self.command}
         host: Json = {}
         for option in _options(self):
             body.update(option.top)
@@ -212,7 +215,7 @@ def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     """Yield all options, in the order in which a person would write them."""
     spec = plan.spec
     yield _top_level_option(["--name", spec.name])
-    if not plan.command:
+    if not plan.command and not spec.target.runs_as_is:
         yield _top_level_option(["--entrypoint", USER_DATA_INSIDE], Entrypoint=[USER_DATA_INSIDE])
     yield _top_level_option(["--hostname", spec.host_name], Hostname=spec.host_name)
     yield from _limit_options(spec, plan.settings)
@@ -224,12 +227,21 @@ def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     yield _log_option(plan.settings)
     seconds = plan.settings.stop_grace_seconds
     yield _top_level_option(["--stop-timeout", str(seconds)], StopTimeout=seconds)
-    environment = payload_variables(spec, Model.DOCKER)
-    yield _top_level_option(
-        _repeat_option("--env", environment), Env=[f"{name}={environment[name]}" for name in environment]
-    )
+    yield from _program_options(spec, plan.launch)
     # Not in the command line: the factory should not manage a container that somebody creates by hand.
     yield _top_level_option([], Labels=build_labels(plan))
+
+
+def _program_options(spec: Spec, launch: Launch) -> Iterator[ContainerOption]:
+    target, ours = spec.target, payload_variables(spec, Model.DOCKER)
+    # Given only a name, `docker run` takes the value from the admin's shell.
+    names = [word for name in launch.variables for word in ("--env", name)]
+    variables = [f"{name}={value}" for name, value in {**launch.variables, **ours}.items()]
+    yield _top_level_option([*names, *_repeat_option("--env", ours)], Env=variables)
+    if launch.directory:
+        yield _top_level_option(["--workdir", target.working_directory], WorkingDir=launch.directory)
+    if target.stop_signal:
+        yield _top_level_option(["--stop-signal", target.stop_signal], StopSignal=target.stop_signal)
 
 
 def _limit_options(spec: Spec, settings: DockerSettings) -> Iterator[ContainerOption]:
@@ -325,4 +337,5 @@ def _repeat_option(option: str, values: Mapping[str, str]) -> list[str]:
 def build_labels(plan: ContainerPlan) -> dict[str, str]:
     """Return the labels that say who owns the container, and what we need to know after a restart."""
     gpus = {GPUS_LABEL: ",".join(plan.gpus)} if plan.gpus else {}
-    return {**plan.spec.labels(), DISK_LABEL: str(plan.spec.disk_bytes), **gpus}
+    one_signal = {ONE_SIGNAL_LABEL: "true"} if plan.spec.target.gets_one_signal else {}
+    return {**plan.spec.labels(), DISK_LABEL: str(plan.spec.disk_bytes), **gpus, **one_signal}

@@ -18,8 +18,9 @@ from typing import TYPE_CHECKING, Any
 
 import structlog
 
-from vacnet.config.model import Model, Settings
+from vacnet.config.model import Model
 from vacnet.config.sections import DockerSettings
+from vacnet.config.site import Settings
 from vacnet.drivers.base import RefusalError
 from vacnet.drivers.docker.client import (
     CONFLICT,
@@ -32,7 +33,8 @@ from vacnet.drivers.docker.client import (
     DockerClient,
     DockerTimeouts,
 )
-from vacnet.drivers.docker.create import TMP_BINDS
+from vacnet.drivers.docker.create import ONE_SIGNAL_LABEL, TMP_BINDS
+from vacnet.drivers.docker.leaving import ContainerLeaving
 from vacnet.drivers.docker.logs import ConsoleLogs, CopyError
 from vacnet.drivers.docker.monitor import Monitor, Observations, is_layer_hidden
 from vacnet.drivers.docker.pull import ImagePulls
@@ -50,6 +52,7 @@ from vacnet.drivers.docker.status import (
 )
 from vacnet.drivers.engine import PAUSED, EngineDriver, Stuck
 from vacnet.drivers.host import CVMFS, GpuAllocator
+from vacnet.drivers.process.leaving import POLL_SECONDS
 from vacnet.machines.driver import MachineStatus, UnavailableError, Usage
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem
@@ -151,8 +154,34 @@ class DockerDriver(EngineDriver[Container]):
     async def _create(self, spec: Spec) -> str:
         return await self._starter.start(spec)
 
+    async def ask_to_leave(self, machine_id: str) -> None:
+        container = (await self._list_objects()).get(machine_id)
+        if container is not None and container.running:
+            self._check_responsive(container)
+            self._begin_leaving(container)
+
+    def _begin_leaving(self, container: Container) -> None:
+        self._signalled.add(container.id)
+        self._run(f"ask {container.machine_id} to leave", partial(self._follow_leaving, container))
+
+    async def _follow_leaving(self, container: Container) -> None:
+        leaving = await asyncio.to_thread(ContainerLeaving, self._machines / container.machine_id)
+        began = time.monotonic()
+        while (current := self._objects.get(container.machine_id)) and current.running:
+            with self._failures.tolerate(f"signal {container.machine_id}"):
+                try:
+                    await self._client.ask(partial(leaving.advance, container=current))
+                except RefusalError as refusal:
+                    if refusal.code not in {NO_SUCH, CONFLICT}:  # it has just ended
+                        raise
+            # Less and less often, because a job can take hours.
+            await asyncio.sleep(min(POLL_SECONDS * (1 + time.monotonic() - began), self.ask_again_seconds))
+
     async def _ask_to_end(self, container: Container, grace_seconds: float) -> bool:
-        await self._signal(container, container.stop_signal)
+        if ONE_SIGNAL_LABEL in container.labels:
+            self._begin_leaving(container)
+        else:
+            await self._signal(container, container.stop_signal)
         return await self._has_ended(container, grace_seconds)
 
     async def _kill(self, container: Container) -> None:

@@ -27,6 +27,7 @@ from vacnet.drivers.base import (
     HangSafeReader,
     RefusalError,
     file_error,
+    launch_of,
     machine_id_from_labels,
     name_taken_error,
 )
@@ -44,6 +45,7 @@ from vacnet.drivers.docker.status import INSPECT_SECONDS, Container, is_copy, pa
 from vacnet.drivers.local_addresses import refuse_local_image
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import NameTakenError, UnavailableError
+from vacnet.machines.environment import Launch
 from vacnet.machines.spec import Spec
 
 if TYPE_CHECKING:
@@ -98,14 +100,19 @@ class ContainerStarter:
         await refuse_local_image(spec.target, look_up=always_pulls)
         if always_pulls:
             await self._pulls.refresh(image_reference(spec.target.root_image))
-        container = await self._create(spec)
-        if container.never_ran:
-            if spec.has_token:
-                await self._restrict_token(spec)
-            await self._client.make(lambda api: api.start(container.id))
+        launch = await launch_of(spec, self.files)
+        try:
+            container = await self._create(spec, launch)
+            if container.never_ran:
+                if spec.has_token:
+                    await self._restrict_token(spec)
+                await self._client.make(lambda api: api.start(container.id))
+        except RefusalError as refusal:
+            refusal.message = launch.as_written(refusal.message, spec.target)
+            raise
         return container.id
 
-    async def _create(self, spec: Spec) -> Container:
+    async def _create(self, spec: Spec, launch: Launch) -> Container:
         """Create the container, or return the one that an earlier start created."""
         try:
             podman = await self._client.ask(lambda api: api.podman)
@@ -118,6 +125,7 @@ class ContainerStarter:
                     gpus=gpus,
                     podman=bool(podman),
                     layer_bytes=await self._layer_bytes(spec),
+                    launch=launch,
                 )
                 try:
                     created = await self._client.make(partial(_create, plan))

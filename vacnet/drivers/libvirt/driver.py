@@ -24,8 +24,8 @@ from pathlib import Path
 import structlog
 from msgspec.structs import replace
 
-from vacnet.config.model import Settings
 from vacnet.config.sections import LibvirtSettings
+from vacnet.config.site import Settings
 from vacnet.drivers.base import RefusalError
 from vacnet.drivers.engine import EngineDriver, Stuck, read_stuck
 from vacnet.drivers.host import QEMU, Virtualization, inspect_virtualization

@@ -21,8 +21,10 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Network, Settings, Target
+from vacnet.config.contradictions import PROGRAM_OPTIONS
+from vacnet.config.model import Model, Network, Target
 from vacnet.config.sections import MIB, DockerSettings, OpenStackSettings
+from vacnet.config.site import Settings
 from vacnet.drivers.base import RefusalError
 from vacnet.drivers.engine import PAUSED, EngineDriver
 from vacnet.drivers.openstack.cloud import Cloud, LostAnswerError
@@ -51,6 +53,7 @@ from vacnet.drivers.openstack.sweep import Sweeper
 from vacnet.drivers.openstack.uploads import Uploads
 from vacnet.machines import directory
 from vacnet.machines.driver import Images, MachineStatus, MetadataService, UnavailableError
+from vacnet.machines.environment import has_launch
 from vacnet.machines.spec import CONSOLE, JOBOUTPUTS, Spec
 from vacnet.problems import Problem
 from vacnet.throttle import Throttle
@@ -402,6 +405,11 @@ def why_unfit(target: Target, settings: OpenStackSettings) -> Problem | None:
         return Problem(
             "openstack.no-way-back", text, "remove network, or leave the target to other factories"
         )
+    if target.gets_one_signal or target.stop_signal or has_launch(target):
+        used = (option for option in (*PROGRAM_OPTIONS, "idle_seconds") if getattr(target, option))
+        what = ", ".join(used) or "an image's own command"
+        remedy = "start the worker from user_data, or leave the target to other factories"
+        return Problem("openstack.not-as-is", f"servers of a cloud do not support {what}", remedy)
     if target.mounts:
         text = "the target has mounts, but a server cannot see directories of this host"
         return Problem("openstack.mounts", text, "remove mounts, or leave the target to other factories")

@@ -12,8 +12,9 @@ from pathlib import Path
 
 import msgspec
 
-from vacnet.config.model import PipeSource, Target
+from vacnet.config.model import Target
 from vacnet.config.sections import GIB
+from vacnet.config.site import PipeSource
 from vacnet.drivers.openstack.cloud import Cloud, is_id
 from vacnet.drivers.openstack.login import IMAGE
 from vacnet.machines.directory import write_atomically

@@ -23,9 +23,10 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from vacnet.config.model import Model, Settings, Target
+from vacnet.config.model import Model, Target
 from vacnet.config.sections import ProcessSettings
-from vacnet.drivers.base import FACTORY_LABEL, FailureLog, HangSafeReader, Locks, file_error
+from vacnet.config.site import Settings
+from vacnet.drivers.base import FACTORY_LABEL, FailureLog, HangSafeReader, Locks, file_error, launch_of
 from vacnet.drivers.host import check_directories
 from vacnet.drivers.process import limits, prepare, processes, status, supervisor, system_calls
 from vacnet.drivers.process.fork_client import ForkServer
@@ -160,8 +161,9 @@ class ProcessDriver:
     async def _command(self, spec: Spec) -> Command:
         capabilities = await self._capabilities_for(spec.target)
         await prepare.check_mount_points(spec.target, capabilities, self._files)
+        launch = await launch_of(spec, self._files)
         place = f"the program or interpreter of target {spec.target.name}"
-        return await self._files.run(place, lambda: prepare.build_command(spec, capabilities))
+        return await self._files.run(place, lambda: prepare.build_command(spec, capabilities, launch))
 
     async def _run(self, spec: Spec) -> EngineFolder:
         answer, _, reason = (await self._fork_server.ask(spec.directory)).partition(" ")
@@ -204,6 +206,12 @@ class ProcessDriver:
             if folder is not None and folder.running:
                 await self._end(folder, grace_seconds)
                 await _settle(folder.directory)
+
+    async def ask_to_leave(self, machine_id: str) -> None:
+        """Leave it to the supervisor, which signals the worker once, however often it is told to."""
+        folder = await _settle(self._machines / machine_id)
+        if folder is not None and folder.running:
+            status.signal_supervisor(folder, supervisor.ASK)
 
     async def cancel_stop(self, machine_id: str) -> None:
         """Tell the supervisor that the machine ends with its payload again."""

@@ -47,6 +47,18 @@ class Plan(TypedDict):
     niceness: int
     cpus: NotRequired[list[int]]
     """The CPUs that the payload is pinned to; none means all."""
+    stop_signal: NotRequired[int]
+    one_signal: NotRequired[bool]
+    """True if it is asked to end as in `leaving`, and not as in `stopping`."""
+
+
+class PrivatePlan(TypedDict):
+    """What is really run, if the target has variables. A `Plan` is kept and logged, so it lacks them."""
+
+    arguments: list[str]
+    environment: dict[str, str]
+    directory: str
+    """The working directory; empty means the plan's `scratch`."""
 
 
 class EngineFolder(msgspec.Struct, frozen=True):

@@ -24,11 +24,12 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import ProcessSettings
-from vacnet.drivers.base import SYSTEM_PATH, HangSafeReader, payload_variables
+from vacnet.drivers.base import HangSafeReader, payload_variables, signal_number
 from vacnet.drivers.host import host_directories, permits
 from vacnet.drivers.process import limits, processes
 from vacnet.drivers.process.limits import SCRATCH, TMP, UNPACKED, WRITABLE
-from vacnet.drivers.process.plan import Plan, User
+from vacnet.drivers.process.plan import Plan, PrivatePlan, User
+from vacnet.drivers.process.program import MachineView, find_program
 from vacnet.drivers.process.sandbox import (
     NAME_SPACES,
     NOT_INSTALLED,
@@ -40,11 +41,11 @@ from vacnet.drivers.process.sandbox import (
     sandbox_arguments,
     sandbox_remedy,
 )
-from vacnet.machines.directory import remove
-from vacnet.machines.driver import StartFailedError, UnavailableError
+from vacnet.machines.directory import remove, write_atomically
+from vacnet.machines.driver import UnavailableError
+from vacnet.machines.environment import NO_LAUNCH, SYSTEM_PATH, Launch, public_command
 from vacnet.machines.spec import CONSOLE, CREDENTIALS, MACHINEFEATURES, TOKEN, USER_DATA, Spec
-from vacnet.machines.user_data import PROGRAM_START_BYTES, USER_DATA_COMMAND, parse_interpreter
-from vacnet.paths import exists, is_file
+from vacnet.paths import exists
 from vacnet.problems import Problem
 
 # --- what this host offers ------------------------------------------------------------------------
@@ -73,6 +74,9 @@ class Capabilities(msgspec.Struct, frozen=True):
     def limited(self) -> list[str]:
         """The controllers with which cgroups limit machines."""
         return sorted(self.controllers & set(limits.CONTROLLERS))
+
+    def view_of(self, target: Target) -> MachineView:
+        return MachineView(target, self.user, self.state_directory, sandboxed=bool(self.bwrap))
 
     def describe(self) -> tuple[str | Problem, str | Problem, str | Problem]:
         """Describe user, cgroups and sandbox for an admin. What is missing is a problem."""
@@ -272,6 +276,9 @@ class Command(msgspec.Struct, frozen=True, kw_only=True):
     """Labels to save in addition to the machine's labels, for use after a restart."""
     folders: list[Path] = msgspec.field(default_factory=list)
     """Folders to create in addition to `WRITABLE`."""
+    private: PrivatePlan | None = None
+    stop_signal: str = ""
+    """That of the image."""
 
 
 def prepare(spec: Spec, capabilities: Capabilities, command: Command) -> Plan:
@@ -283,13 +290,13 @@ def prepare(spec: Spec, capabilities: Capabilities, command: Command) -> Plan:
     paths = limits.cgroup_folders(capabilities.trees, spec.owner, capabilities.state_directory, spec.id)
     user = capabilities.user and _restrict_access(capabilities.user, spec.directory)
     plan = plan_of(spec, replace(capabilities, user=user), command, paths)
-    _write_plan(spec.directory, plan)
+    _write_plan(spec.directory, plan, command.private)
     _make_folders(spec.directory, user, command.folders)
     limits.make_cgroups(capabilities.trees, paths, spec.processors, spec.memory_bytes)
     return plan
 
 
-def build_command(spec: Spec, capabilities: Capabilities) -> Command:
+def build_command(spec: Spec, capabilities: Capabilities, launch: Launch = NO_LAUNCH) -> Command:
     """Return the command of a plain process.
 
     Raises:
@@ -297,63 +304,29 @@ def build_command(spec: Spec, capabilities: Capabilities) -> Command:
     """
     # The sandbox has the machine's folders at their real paths, and may hide a symbolic link to them.
     spec = replace(spec, directory=spec.directory.resolve())
-    program = find_program(spec.target.container_command, spec.directory / USER_DATA)
-    bwrap = capabilities.bwrap
-    check_mounts(spec.target, capabilities.no_sandbox_reason)
+    target, bwrap = spec.target, capabilities.bwrap
+    check_mounts(target, capabilities.no_sandbox_reason)
     check_own_token(spec, capabilities.no_sandbox_reason)
-    sandbox = sandbox_arguments(bwrap, spec, capabilities.state_directory) if bwrap else []
-    return Command(
-        arguments=[*sandbox, str(program)],
-        environment=environment(spec, capabilities.user_name, sandboxed=bool(sandbox)),
-        sandboxed=bool(sandbox),
+    program = capabilities.view_of(target).find_command(launch) or [
+        str(find_program(target.container_command, spec.directory / USER_DATA))
+    ]
+
+    def in_sandbox(directory: str) -> list[str]:
+        return sandbox_arguments(bwrap, spec, capabilities.state_directory, directory) if bwrap else []
+
+    command = Command(
+        arguments=[*in_sandbox(target.working_directory), *(public_command(target) or program)],
+        environment=environment(spec, capabilities.user_name, sandboxed=bool(bwrap)),
+        sandboxed=bool(bwrap),
     )
-
-
-def find_program(container_command: str, user_data: Path) -> Path:
-    """Return the path of the program to execute, after checking it.
-
-    If the interpreter of a script is missing, the kernel only reports "No such file or directory". The checks
-    here give clearer errors.
-
-    Raises:
-        StartFailedError: the program is missing or cannot be executed. The message says why.
-    """
-    option, path = "user_data", user_data
-    if container_command != USER_DATA_COMMAND:
-        option, path = "container_command", Path(container_command)
-        if not path.is_absolute():
-            text = f"container_command is {container_command!r}"
-            raise StartFailedError(
-                "program.relative", text, f"expected {USER_DATA_COMMAND} or an absolute path"
-            )
-    try:
-        with path.open("rb") as file:
-            start = file.read(PROGRAM_START_BYTES)
-    except OSError as error:
-        text = f"{option} {path} cannot be read: {error.strerror}"
-        raise StartFailedError("program.unreadable", text) from None
-    # Leave out the path of user_data: an admin has to correct the target's file, not this machine's copy.
-    shown = f"{option} {path}" if option == "container_command" else option
-    if not start.startswith(b"\x7fELF"):
-        interpreter = os.fsdecode(parse_interpreter(start))
-        if not interpreter or "\0" in interpreter:
-            raise StartFailedError(
-                "program.no-interpreter",
-                f"{shown} does not begin with #! and the absolute path of an interpreter",
-                "expected a first line such as #!/bin/sh",
-            )
-        if not os.access(interpreter, os.X_OK) or not is_file(Path(interpreter)):
-            raise StartFailedError(
-                "program.interpreter-missing",
-                f"{shown} names the interpreter {interpreter}, which is not an executable file on this host",
-                "install it or use another in the #! line",
-            )
-    if option == "container_command" and not os.access(path, os.X_OK):
-        remedy = f"run `chmod a+x {shlex.quote(str(path))}`"
-        raise StartFailedError(
-            "program.not-executable", f"container_command {path} is not executable", remedy
-        )
-    return path
+    if launch is NO_LAUNCH:
+        return command
+    private: PrivatePlan = {
+        "arguments": [*in_sandbox(launch.directory), *program],
+        "environment": {**command.environment, **launch.variables, **payload_variables(spec, Model.PROCESS)},
+        "directory": "" if bwrap else launch.directory,
+    }
+    return replace(command, private=private)
 
 
 def plan_of(spec: Spec, capabilities: Capabilities, command: Command, paths: list[str]) -> Plan:
@@ -376,6 +349,8 @@ def plan_of(spec: Spec, capabilities: Capabilities, command: Command, paths: lis
         "memory_bytes": spec.memory_bytes,
         "niceness": 0 if "cpu" in capabilities.controllers else NICENESS,
         "cpus": list(spec.cpus),
+        "stop_signal": signal_number(spec.target.stop_signal or command.stop_signal),
+        "one_signal": spec.target.gets_one_signal,
     }
 
 
@@ -431,7 +406,7 @@ def _restrict_access(user: User, directory: Path) -> User:
     return {**user, "groups": [*user["groups"], group]}
 
 
-def _write_plan(directory: Path, plan: Plan) -> None:
+def _write_plan(directory: Path, plan: Plan, private: PrivatePlan | None) -> None:
     """Create the engine folder with its lock and plan. Without a plan, the folder is ignored."""
     folder = directory / processes.FOLDER
     folder.mkdir(mode=0o700, exist_ok=True)
@@ -442,6 +417,8 @@ def _write_plan(directory: Path, plan: Plan) -> None:
         for name in (processes.OVER, processes.ENDED):
             processes.reserve(handle, name)
         processes.write(handle, processes.PLAN, dict(plan))
+        if private:
+            write_atomically(folder / processes.PRIVATE, msgspec.json.encode(private), 0o600)
     finally:
         os.close(handle)
 
@@ -471,7 +448,7 @@ def equivalent_command(plan: Plan) -> str:
 
     With it an admin can find out why a machine fails. It also works after the machine has ended, because it
     creates the removed folders again. Limits, the log file and the deadline are left out. `M` is the
-    machine's directory. The command contains no secrets.
+    machine's directory. The command contains no secrets, and so not the target's variables.
     """
     user, home = plan["user"], plan["directory"]
     owner, become = list[str](), list[str]()

@@ -167,7 +167,7 @@ def open_process(pid: int, start: int) -> int | None:
     return None
 
 
-def send(process: Process, number: signal.Signals) -> None:
+def send(process: Process, number: int) -> None:
     """Send a signal to exactly this process. Do nothing if it has ended or we may not signal it."""
     handle = open_process(process.pid, process.start)
     if handle is None:
@@ -186,6 +186,8 @@ LOCK = "lock"
 """The supervisor keeps this file locked with flock(2) while it is running."""
 PLAN = "plan.json"
 """What to run. The factory writes it before it starts anything; a supervisor without a plan exits."""
+PRIVATE = "private.json"
+"""The target's variables, on their way to the supervisor, which removes the file at once."""
 SUPERVISOR = "keeper.json"
 """PIDs of supervisor and payload, and the boot id. The supervisor writes it before the payload runs."""
 OVER = "over.json"

@@ -121,7 +121,7 @@ def _may(user: User | None, folder: Path, access: int) -> bool:
     return is_dir(folder) and permits(folder.stat(), user["uid"], (user["gid"], *user["groups"]), access)
 
 
-def sandbox_arguments(bwrap: str, spec: Spec, state_directory: Path) -> list[str]:
+def sandbox_arguments(bwrap: str, spec: Spec, state_directory: Path, start_in: str = "") -> list[str]:
     """Return the bwrap command line, to be followed by the program to run.
 
     The payload sees the host's files read-only, but no private ones: `HIDDEN` and the state directory of the
@@ -148,4 +148,4 @@ def sandbox_arguments(bwrap: str, spec: Spec, state_directory: Path) -> list[str
         command += ["--ro-bind" if mount.read_only else "--bind", str(mount.source), mount.inside]
     for path in hidden:
         command += ["--remount-ro", path]
-    return [*command, "--"]
+    return [*command, *(("--chdir", start_in) if start_in else ()), "--"]

@@ -3,7 +3,7 @@
 A shell script that runs a worker dies of SIGTERM at once, while the worker may need its whole grace period.
 So after a stop was asked, the end of the payload is no longer the end of the machine:
 
-1. The payload's process group gets SIGTERM. In Apptainer only the payload does, as in Docker.
+1. The payload's process group gets the signal. In Apptainer only the payload does, as in Docker.
 2. When all that got it have ended, the topmost of the remaining processes get it in the same way, those of
    the payload's group first. So a daemon serves the worker to its end, and then does not hold up the machine.
 
@@ -33,14 +33,17 @@ PAUSE_POLL_SECONDS = 0.002
 class GracefulStop:
     """The stop of one machine, from the request until no process is left to wait for."""
 
-    def __init__(self, started: Process, poll: select.poll, *, sandboxed: bool, is_apptainer: bool) -> None:
+    def __init__(
+        self, started: Process, poll: select.poll, number: int, *, sandboxed: bool, is_apptainer: bool
+    ) -> None:
         """Prepare the stop. `started` is the supervisor's child; `poll` will wake up when a process ends."""
         self._poll = poll
+        self._number = number
         self._whole_groups = not is_apptainer
         self._root, self._payload = os.getpid(), started
         self._paused: Process | None = None
         below = processes.descendants(started.pid, processes.table()) if sandboxed or is_apptainer else []
-        init = next(filter(_is_init, below), None)
+        init = next(filter(is_init, below), None)
         if inside := [one for one in below if init and one.parent == init.pid and one.alive]:
             self._root, self._payload = inside[0].parent, min(inside, key=lambda one: (one.start, one.pid))
             self._paused = init if is_apptainer else started
@@ -58,7 +61,7 @@ class GracefulStop:
         return self._handle is not None
 
     def ask(self) -> None:
-        """Send SIGTERM; a repeated request goes to the same processes."""
+        """Send the signal; a repeated request goes to the same processes."""
         self._cancelled = False
         if self._paused:
             _pause(self._paused)
@@ -111,13 +114,13 @@ class GracefulStop:
             self._awaited = [one for one in living if one.group in groups]
             for group in groups:
                 with contextlib.suppress(ProcessLookupError, PermissionError):
-                    os.killpg(group, signal.SIGTERM)
+                    os.killpg(group, self._number)
         else:
             for one in chosen:
-                processes.send(one, signal.SIGTERM)
+                processes.send(one, self._number)
 
 
-def _is_init(process: Process) -> bool:
+def is_init(process: Process) -> bool:
     """Return True if a process has PID 1 in its own name space."""
     lines = processes.text(f"/proc/{process.pid}/status").splitlines()
     return any(line.startswith("NSpid:") and line.endswith("\t1") for line in lines)

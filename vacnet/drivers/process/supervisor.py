@@ -8,8 +8,8 @@ The factory cannot do this, because it may be killed at any moment. So each mach
 2. `keeper.json` is on disk before the payload runs, and `ended.json` before the supervisor exits.
 3. It is a subreaper (prctl(2), PR_SET_CHILD_SUBREAPER), so it becomes the parent of every process that the
    payload leaves behind. It therefore knows all processes of the machine, and ends them with it.
-4. It ignores SIGHUP, SIGINT and SIGTERM. SIGUSR1 makes it ask the machine to end (see `stopping`), SIGURG
-   takes that back, and SIGUSR2 makes it kill all processes of the machine.
+4. It ignores SIGHUP, SIGINT and SIGTERM. SIGUSR1 makes it ask the machine to end (`stopping` or `leaving`),
+   SIGURG takes that back, and SIGUSR2 makes it kill all processes of the machine.
 5. If its folder or plan is removed, nobody can manage the machine any more, so it ends the machine.
 
 A new interpreter for each machine would cost 4 MiB and 15 ms. A fork of a prepared one costs 1.4 MiB, for the
@@ -32,13 +32,14 @@ import signal
 import sys
 import time
 
-from vacnet.drivers.process import processes, system_calls
-from vacnet.drivers.process.stopping import GracefulStop
+from vacnet.drivers.process import leaving, processes, system_calls
+from vacnet.drivers.process.console_log import Console
+from vacnet.drivers.process.stopping import GracefulStop, is_init
 
 TYPE_CHECKING = False
 
 if TYPE_CHECKING:
-    from vacnet.drivers.process.plan import Plan
+    from vacnet.drivers.process.plan import Plan, PrivatePlan
 
 ASK = signal.SIGUSR1
 KILL = signal.SIGUSR2
@@ -133,6 +134,7 @@ class Supervisor:
         self.status: int | None = None
         self.poll = select.poll()
         self.stop: GracefulStop | None = None
+        self.leaving: leaving.Leaving | None = None
 
     def start(self) -> str:
         """Run the payload. Return an empty string, or why it cannot run.
@@ -142,11 +144,11 @@ class Supervisor:
         try:
             go_read, go_write = os.pipe2(os.O_CLOEXEC)
             error_read, error_write = os.pipe2(os.O_CLOEXEC)
-            own = os.getpid()
+            own, private = os.getpid(), self._take_private()
             self.payload_pid = fork_into(self.plan["cgroups"])
             if self.payload_pid == 0:
                 os.close(go_write)
-                _run_payload(self.plan, self.payload_output, go_read, error_write, own)
+                _run_payload(self.plan, private, self.payload_output, go_read, error_write, own)
             for handle in (go_read, error_write, self.payload_output):
                 os.close(handle)
             processes.write(self.folder, processes.SUPERVISOR, self._identify())
@@ -159,6 +161,17 @@ class Supervisor:
         reason = os.read(error_read, _ERROR_BYTES_MAX)  # a successful execve closes the pipe
         os.close(error_read)
         return reason.decode(errors="replace")
+
+    def _take_private(self) -> PrivatePlan:
+        private = processes.load(self.folder, processes.PRIVATE)
+        if private is None:
+            return {
+                "arguments": self.plan["arguments"],
+                "environment": self.plan["environment"],
+                "directory": "",
+            }
+        os.unlink(processes.PRIVATE, dir_fd=self.folder)
+        return private  # type: ignore[return-value]  # our own file
 
     def _identify(self) -> processes.Values:
         own, payload = processes.find_process(os.getpid()), processes.find_process(self.payload_pid)
@@ -176,14 +189,20 @@ class Supervisor:
         self.poll.register(self.console.source, select.POLLIN)
         self.poll.register(self.wake, select.POLLIN)
         check_at = time.monotonic() + FOLDER_CHECK_SECONDS
+        advance_at = 0.0
         while self.status is None or (self.stop and self.stop.is_waiting):
-            ready = [handle for handle, _ in self.poll.poll(FOLDER_CHECK_SECONDS * 1000)]
+            seconds = leaving.POLL_SECONDS if self.leaving else FOLDER_CHECK_SECONDS
+            ready = [handle for handle, _ in self.poll.poll(seconds * 1000)]
             if self.console.source in ready and not self.console.copy():
                 self.poll.unregister(self.console.source)
             if self.wake in ready:
                 self._handle_signals(os.read(self.wake, 4096))
             if self.stop and ready != [self.console.source]:
                 self.stop.advance()
+            if self.leaving and time.monotonic() >= advance_at:
+                advance_at = time.monotonic() + leaving.POLL_SECONDS
+                if first := self._find_first():
+                    self.leaving.advance(first)
             if time.monotonic() >= check_at:
                 check_at = time.monotonic() + FOLDER_CHECK_SECONDS
                 if processes.load(self.folder, processes.PLAN) is None:
@@ -200,10 +219,24 @@ class Supervisor:
             elif number == CANCEL and self.stop:
                 self.stop.cancel()
 
+    def _find_first(self) -> processes.Process | None:
+        """Return the machine's first process; in Apptainer, that of the container, once there is one."""
+        started = processes.find_process(self.payload_pid) if self.status is None else None
+        if started is None or not self.plan.get("forwards"):
+            return started
+        init = next(filter(is_init, leaving.children(started)), None)
+        return next(iter(leaving.children(init)), None) if init else None
+
     def _ask(self) -> None:
+        number = self.plan.get("stop_signal", signal.SIGTERM)
+        if self.plan.get("one_signal"):
+            self.leaving = self.leaving or leaving.Leaving(
+                number, lambda one, sent: processes.send(one.process, sent), {}
+            )
+            return
         if not self.stop and self.status is None and (started := processes.find_process(self.payload_pid)):
             sandboxed, forwards = self.plan["sandboxed"], self.plan.get("forwards", False)
-            self.stop = GracefulStop(started, self.poll, sandboxed=sandboxed, is_apptainer=forwards)
+            self.stop = GracefulStop(started, self.poll, number, sandboxed=sandboxed, is_apptainer=forwards)
         if self.stop:
             self.stop.ask()
 
@@ -311,16 +344,19 @@ BUSY_TRIES = 100
 _ERROR_BYTES_MAX = 4096
 
 
-def _run_payload(plan: Plan, output: int, go: int, errors: int, supervisor: int) -> None:
+def _run_payload(
+    plan: Plan, private: PrivatePlan, output: int, go: int, errors: int, supervisor: int
+) -> None:
     """Prepare this process, wait for a byte from `go`, and become the payload. Errors go to `errors`."""
     try:
         _set_up_process(plan, output, supervisor)
         if os.read(go, 1):
-            _execute(plan)
+            _execute(private)
     except BaseException as error:  # noqa: BLE001 (this process must never return into the supervisor's code)
         reason = os.strerror(error.errno) if isinstance(error, OSError) and error.errno else str(error)
+        secret = {private["arguments"][0], private["directory"]} - {plan["arguments"][0]}
         where = getattr(error, "filename", None)
-        place = f" ({os.fsdecode(where)})" if where else ""
+        place = f" ({os.fsdecode(where)})" if where and where not in secret else ""
         text = f"cannot run {plan['arguments'][0]}: {reason}{place}"
         os.write(errors, text[:_ERROR_BYTES_MAX].encode(errors="replace"))
     finally:
@@ -351,8 +387,9 @@ def _set_up_process(plan: Plan, output: int, supervisor: int) -> None:
     os.chdir(plan["scratch"])
 
 
-def _execute(plan: Plan) -> None:
+def _execute(plan: PrivatePlan) -> None:
     """Become the payload's program. Retry for a moment if the file is still open for writing."""
+    os.chdir(plan["directory"] or ".")
     for _ in range(BUSY_TRIES):
         try:
             os.execve(plan["arguments"][0], plan["arguments"], plan["environment"])  # noqa: S606 (no shell is meant)
@@ -373,66 +410,6 @@ def _apply_limits(plan: Plan) -> None:
     if cpus := plan.get("cpus"):
         with contextlib.suppress(OSError):  # all of them have gone offline since they were chosen
             os.sched_setaffinity(0, cpus)
-
-
-# --- the console log ------------------------------------------------------------------------------
-
-BYTES_MAX = 10 << 20
-HEAD_BYTES = 2 << 20
-KEPT_BYTES = 3 << 20
-CHUNK_BYTES = 1 << 16
-"""The capacity of a pipe, so one read can empty it."""
-NOTE = b"\n[vacnet: the console log is full: what stood here is left out, the newest output follows]\n"
-
-
-class Console:
-    """Copies a payload's output to a file of at most `BYTES_MAX`, so that the payload never blocks.
-
-    If the file is full, it keeps the first `HEAD_BYTES` and the newest `KEPT_BYTES`, with a line between them
-    that says so. The log is always a single file that any tool can read.
-    """
-
-    def __init__(self, source: int, path: str) -> None:
-        """Copy from `source` to the end of the file at `path`, which is created if necessary (0640)."""
-        os.set_blocking(source, False)
-        self.source = source
-        self.file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o640)
-        self.size = os.lseek(self.file, 0, os.SEEK_END)
-
-    def copy(self) -> bool:
-        """Copy the output that is in the pipe. Return False if all writers have closed it."""
-        try:
-            output = os.read(self.source, CHUNK_BYTES)
-        except BlockingIOError:
-            return True
-        if output:
-            self._append(output)
-        return bool(output)
-
-    def drain(self) -> None:
-        """Copy the rest of the output after the payload has ended, and close pipe and file."""
-        with contextlib.suppress(BlockingIOError):
-            while output := os.read(self.source, CHUNK_BYTES):
-                self._append(output)
-        os.close(self.source)
-        os.close(self.file)
-
-    def _append(self, output: bytes) -> None:
-        if self.size + len(output) > BYTES_MAX:
-            self._make_room()
-        with contextlib.suppress(OSError):  # a full disk loses output but does not stop the payload
-            self.size += os.pwrite(self.file, output, self.size)
-
-    def _make_room(self) -> None:
-        """Move the newest output to just after the head. If that fails, drop it too."""
-        source, end = self.size - KEPT_BYTES, self.size
-        self.size = HEAD_BYTES + len(NOTE)
-        with contextlib.suppress(OSError):
-            os.pwrite(self.file, NOTE, HEAD_BYTES)
-            while chunk := os.pread(self.file, min(CHUNK_BYTES, end - source), source):
-                moved = os.pwrite(self.file, chunk, self.size)
-                source, self.size = source + moved, self.size + moved
-        os.ftruncate(self.file, self.size)
 
 
 # --- the fork server -------------------------------------------------------------------------------------

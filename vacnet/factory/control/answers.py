@@ -44,8 +44,8 @@ from vacnet.api.answers import (
 from vacnet.api.conditions import Topic
 from vacnet.api.positions import Positions
 from vacnet.api.space import FactoryState
-from vacnet.config.model import Settings
 from vacnet.config.show import restart_values
+from vacnet.config.site import Settings
 from vacnet.config.text import format_address
 from vacnet.factory import peers as factory_peers
 from vacnet.factory.accounting_export import accounting_owner

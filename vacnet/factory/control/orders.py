@@ -28,7 +28,8 @@ from vacnet.api.answers import (
     WakeState,
 )
 from vacnet.api.space import MachineState
-from vacnet.config.model import Settings, Target
+from vacnet.config.model import Target
+from vacnet.config.site import Settings
 from vacnet.factory.holds_and_drains import (
     DRAIN_KEY,
     HOLDS_KEY,

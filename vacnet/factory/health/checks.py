@@ -16,7 +16,7 @@ from shlex import quote
 from msgspec.structs import replace
 
 from vacnet.config.file_problems import FileProblem, Place
-from vacnet.config.model import Settings
+from vacnet.config.site import Settings
 from vacnet.factory.control.server import SocketFileError, refuse_if_taken
 from vacnet.factory.settings import nearest_existing
 from vacnet.factory.udp import ListenError, bind

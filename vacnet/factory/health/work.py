@@ -33,6 +33,7 @@ from vacnet.problems import Problem
 from vacnet.quantities import duration_in_words, plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
+from vacnet.view.staying import IgnoredRequests, queues_that_stand_still
 from vacnet.view.waiting import WaitingJobs
 from vacnet.view.work import UselessTargets, failing_targets, startable_targets, why_idle
 
@@ -81,6 +82,7 @@ class WorkWatch:
         """When each machine was first seen in its state, by id and state."""
         self._useless = UselessTargets()
         self._jobs = WaitingJobs()
+        self._requests = IgnoredRequests()
         self._differ_since = math.inf
         self._failing: dict[str, tuple[Problem, float]] = {}
         """By target: its warning, which does not change, and when its cause was last seen."""
@@ -122,7 +124,10 @@ class WorkWatch:
                 del self._failing[name]
         self._warnings.replace(Topic.MACHINES, [problem for problem, _at in self._failing.values()])
         self._warnings.replace(Topic.IDLE, why_idle(agent, now))
-        self._warnings.replace(Topic.UNTAKEN, self._jobs.untaken(agent, now))
+        self._warnings.replace(
+            Topic.UNTAKEN, [*self._jobs.untaken(agent, now), *queues_that_stand_still(agent, now)]
+        )
+        self._warnings.replace(Topic.LEAVING, self._requests.find(agent, now))
         self._warnings.replace(Topic.WAITING, self._jobs.beside_room(agent, now))
 
     def check_settings(self, now: float) -> None:

@@ -40,6 +40,7 @@ import msgspec
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import DatagramReceived, Effect, Event, KeysChanged, Send
 from vacnet.config.model import Target
+from vacnet.config.queue import Queue
 from vacnet.gossip.messages import Address
 from vacnet.gossip.security import KeyRing, key_id
 from vacnet.problems import Problem, ProblemError
@@ -60,7 +61,7 @@ _CONTAINERS: Final = {
     for made in (Counter, OrderedDict, Random, bytearray, defaultdict, deque, dict, frozenset, list, set)
 }
 _LEFT_OUT: Final[Mapping[str, Any]] = MappingProxyType(
-    {"user_data": "", "user_data_options": {}, "user_data_files": {}, "places": {}}
+    {"user_data_options": {}, "user_data_files": {}, "environment": {}, "places": {}}
     | dict.fromkeys(("token_command", "prolog_command", "epilog_command", "health_command"), "")
 )
 """Fields of a target that may hold secrets, or that a replay does not need."""
@@ -152,7 +153,10 @@ class _Pickler(pickle.Pickler):
         kind, fields = type(value), msgspec.structs.asdict(value)
         if isinstance(value, Target):
             hidden = {"work_command": "..." if value.work_command else "", "known_digest": value.digest()}
+            fields |= {"command": value.command[:1], "user_data": "..." if value.user_data else ""}
             kind, fields = RecordedTarget, {**fields, **_LEFT_OUT, **hidden}
+        elif isinstance(value, Queue):
+            fields = msgspec.structs.asdict(value.without_secrets())
         return "struct", number, kind, fields
 
 

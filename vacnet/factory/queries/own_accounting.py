@@ -12,7 +12,8 @@ import msgspec
 from vacnet.accounting.usage import ROUNDING_SECONDS, UsageTable
 from vacnet.api.accounting import Promise, Usage
 from vacnet.api.answers import Accounting
-from vacnet.config.model import Settings, Target
+from vacnet.config.model import Target
+from vacnet.config.site import Settings
 from vacnet.factory.accounting_export import accounting_owner
 from vacnet.record.accounting import batches, serials_between
 from vacnet.record.store import Record

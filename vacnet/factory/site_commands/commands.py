@@ -7,7 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from vacnet.agent.events import Notify
-from vacnet.config.model import Settings, Target
+from vacnet.config.model import Target
+from vacnet.config.site import Settings
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import HostMonitor, tick
 from vacnet.factory.site_commands.epilogs import Epilogs

@@ -15,7 +15,8 @@ import msgspec
 from vacnet.agent.events import EVERY_TARGET
 from vacnet.api.conditions import NOT_HERE_EXIT, TargetProblem, Topic
 from vacnet.api.rules import Rule
-from vacnet.config.model import Settings, Target
+from vacnet.config.model import Target
+from vacnet.config.site import Settings
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.host import HostMonitor, boot_seconds
 from vacnet.fetch.commands import CommandFailedError, CommandRunner, Output, program_of

@@ -16,7 +16,8 @@ from types import MappingProxyType
 import msgspec
 
 from vacnet.api.space import MachineState, SpaceView, TargetState
-from vacnet.config.model import Settings, Target
+from vacnet.config.model import Target
+from vacnet.config.site import Settings
 from vacnet.outcomes import CODE_CLASSES, Blame, Kind
 
 QUERY_BYTES_MAX = 1024

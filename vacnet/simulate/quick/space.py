@@ -41,7 +41,7 @@ def _with_fewer_asks(site: Site) -> Site:
     targets = []
     for target in site.targets:
         least = int(site.payload(target.name).slack_seconds)
-        is_slowed = target.work_command and least > target.work_seconds
+        is_slowed = target.has_count and least > target.work_seconds
         targets.append(replace(target, work_seconds=least) if is_slowed else target)
     return replace(site, targets=tuple(targets))
 

@@ -22,7 +22,11 @@ async def test_a_server_gets_the_sites_metadata_networks_and_volume_type(cloud, 
 
 @pytest.mark.parametrize(
     ("target", "wanted", "is_shown"),
-    [(VM, True, True), (VM, False, False), (Target(name="t", root_image="debian:12"), True, False)],
+    [
+        (VM, True, True),
+        (VM, False, False),
+        (Target(name="t", root_image="debian:12", user_data="script"), True, False),
+    ],
     ids=["vm", "turned-off", "container"],
 )
 async def test_the_secret_is_in_the_metadata_only_for_virtual_machines_and_if_wanted(

@@ -1,0 +1,53 @@
+"""A private Podman service, with its own storage, and its own network and mount name spaces. Needs root."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.engines.ready import wait_until_it_answers
+
+PACKAGES = ("podman", "runc", "busybox-static")
+READY_SECONDS = 60
+# Podman's usual limits need CAP_SYS_RESOURCE, and its usual cgroups systemd. Test hosts lack both.
+_SETTINGS = """\
+[containers]
+default_ulimits = ["nofile=1024:1024", "nproc=4096:4096"]
+netns = "none"
+[engine]
+cgroup_manager = "cgroupfs"
+events_logger = "file"
+runtime = "runc"
+"""
+
+
+def probe_podman() -> str:
+    """Return why there can be no private Podman here; empty when there can."""
+    if os.geteuid():
+        return "a private Podman needs root"
+    return "" if shutil.which("podman") else "podman is not installed"
+
+
+@contextmanager
+def private_podman(home: Path) -> Iterator[str]:
+    """Run the service with all its files in `home`, and give its address."""
+    address, settings = f"unix://{home}/podman.sock", home / "containers.conf"
+    settings.write_text(_SETTINGS, encoding="utf-8")
+    places = [f"--{name}={home}/{name}" for name in ("root", "runroot", "tmpdir")]
+    command = ["podman", *places, "--storage-driver=vfs", "system", "service", "--time=0", address]
+    environment = {**os.environ, "CONTAINERS_CONF": str(settings)}
+    with (
+        (home / "log").open("wb") as log,
+        subprocess.Popen(["unshare", "--net", "--mount", *command], env=environment, stderr=log) as service,
+    ):
+        try:
+            wait_until_it_answers(
+                ["podman", "--url", address, "version"], service, home / "log", READY_SECONDS
+            )
+            yield address
+        finally:
+            service.terminate()

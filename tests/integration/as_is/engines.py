@@ -1,0 +1,41 @@
+"""The engines of these tests, and machines whose output can be read at once on all of them."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+PLAIN = pytest.param("none", marks=pytest.mark.medium)
+BWRAP, APPTAINER, DOCKER = (
+    pytest.param(name, marks=pytest.mark.engine(name)) for name in ("bwrap", "apptainer", "docker")
+)
+PODMAN = pytest.param("podman", marks=[pytest.mark.engine("podman"), pytest.mark.slow])
+ALL = (PLAIN, BWRAP, APPTAINER, DOCKER, PODMAN)
+
+
+def only_on(*engines):
+    return pytest.mark.parametrize("site", engines, indirect=True)
+
+
+def machine(site, script="", **options):
+    """Return a worker that stays. It can run `script` as `$JOBOUTPUTS/worker`."""
+    spec = site.spec(script)
+    (spec.directory / "joboutputs" / "worker").write_text(script)
+    return replace(spec, target=replace(spec.target, **{"idle_seconds": 60, "user_data": "", **options}))
+
+
+def said(spec):
+    path = spec.directory / "joboutputs" / "said"
+    return path.read_text().splitlines() if path.exists() else []
+
+
+async def until_said(spec, line):
+    for _ in range(3000):
+        if line in said(spec):
+            return
+        await asyncio.sleep(0.01)
+    pytest.fail(f"{line!r} is not in {said(spec)}")
+
+
+def allow(spec, what):
+    (spec.directory / "joboutputs" / what).touch()

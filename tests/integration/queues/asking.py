@@ -1,0 +1,45 @@
+"""Asks a queue as a factory does."""
+
+import asyncio
+import time
+
+import pytest
+
+from tests.integration.queues.brokers import PASSWORD
+from vacnet.config.model import Target
+from vacnet.config.queue import QUEUE
+from vacnet.fetch.queues.counter import QueueCounter
+from vacnet.machines.driver import UnavailableError
+
+PATIENCE_SECONDS = 60
+
+
+class Asker:
+    def __init__(self, table):
+        self.target = Target(name="shop", queue=QUEUE(table))
+        self.ca_file = ""
+        self.changes = asyncio.Queue()
+        self.counter = QueueCounter(lambda: self.changes.put_nowait(None))
+
+    async def count(self):
+        return await self.counter.count(self.target, self.target.queue, self.ca_file)
+
+    async def until(self, **wanted):
+        """Ask until the answer has these fields."""
+        end = time.monotonic() + PATIENCE_SECONDS
+        while True:
+            count = await self.count()
+            if all(getattr(count, field) == value for field, value in wanted.items()):
+                return count
+            assert time.monotonic() < end, count
+            await asyncio.sleep(0.05)
+
+    async def changed(self):
+        await asyncio.wait_for(self.changes.get(), PATIENCE_SECONDS)
+
+    async def failure(self):
+        """Return the code of the problem with which a question fails."""
+        with pytest.raises(UnavailableError) as caught:
+            await self.count()
+        assert PASSWORD not in str(caught.value)
+        return caught.value.problem.code

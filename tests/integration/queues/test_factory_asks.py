@@ -1,0 +1,60 @@
+"""A real factory and the commands, with a `queue`."""
+
+import json
+import subprocess
+import tarfile
+
+import pytest
+
+from tests.integration.queues.applications import Application
+from tests.integration.queues.brokers import PASSWORD, Redis
+from tools.space.space import COMMAND
+
+pytestmark = pytest.mark.engine("redis")
+TARGET = '[targets.shop]\ntarget_share = 1\nmachine_model = "process"\n'
+
+
+def vacnet(factory, *words):
+    done = subprocess.run(
+        [*COMMAND, *words, "--config", factory.config], capture_output=True, encoding="utf-8", check=False
+    )
+    return done.stdout + done.stderr
+
+
+def waiting(factory):
+    return factory.space().targets[0].waiting
+
+
+@pytest.mark.slow
+@pytest.mark.engine("workers")
+def test_a_new_task_starts_a_machine_without_waiting_for_the_next_question(site):
+    app = Application(site, "celery", Redis(site).url)
+    site.start(f"""{TARGET}command = "/bin/sleep 600"
+        work_seconds = 3600
+        environment = {{ BROKER_URL = "{app.url}" }}
+        queue = {{ kind = "celery", url = "${{BROKER_URL}}" }}""")
+    site.wait(lambda: waiting(site.factories[0]) == 0, "the queue is asked")
+    assert not site.machines()
+    app.submit()
+    site.wait(site.machines, "a machine starts")
+
+
+@pytest.mark.slow
+def test_a_wrong_password_is_named_and_shown_nowhere(site):
+    redis = Redis(site)
+    redis.run("lpush", "jobs", "one")
+    site.start(f"""{TARGET}command = "/bin/sleep 600"
+        queue = {{ kind = "list", url = "{redis.url}", name = "jobs" }}""")
+    (factory,) = site.factories
+    site.wait(site.machines, "a machine starts")
+    redis.change_password("another")
+    site.wait(lambda: "queues.bad" in factory.log.read_text(), "the factory warns")
+    problems = json.loads(vacnet(factory, "config", "check", "--json"))["problems"]
+    assert ("targets.shop.queue", "queue.wrong-password") in [(one["key"], one["code"]) for one in problems]
+    vacnet(factory, "support", site.directory / "support.tgz")
+    with tarfile.open(site.directory / "support.tgz") as archive:
+        shown = {one.name: archive.extractfile(one).read() for one in archive}
+    shown |= {line: vacnet(factory, *line.split()).encode() for line in ("config show", "health --space")}
+    shown |= {path: path.read_bytes() for path in (factory.log, *factory.state.rglob("*")) if path.is_file()}
+    assert b"redis://***@" in shown["config show"]
+    assert [where for where, content in shown.items() if PASSWORD.encode() in content] == []

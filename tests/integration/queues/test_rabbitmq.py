@@ -1,0 +1,101 @@
+"""The counts on a real RabbitMQ."""
+
+import asyncio
+import gc
+from contextlib import ExitStack
+
+import psutil
+import pytest
+
+from tests.integration.examples.site import Site
+from tests.integration.queues.applications import Application
+from tests.integration.queues.brokers import PASSWORD, RabbitMq
+from vacnet.fetch.queues.counts import Count
+
+pytestmark = [pytest.mark.engine("rabbitmq"), pytest.mark.engine("workers"), pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def rabbit(own_network):
+    with Site() as site:
+        yield RabbitMq(site, has_management=True)
+
+
+@pytest.mark.parametrize("kind", ["celery", "dramatiq"])
+async def test_the_broker_says_what_waits_and_the_management_api_the_rest(site, rabbit, asker, kind):
+    plain, full = asker(kind, rabbit.url), asker(kind, rabbit.url, management_url=rabbit.management_url)
+    assert (await plain.count(), await full.count()) == (Count(0), Count(0, 0))
+    app = Application(site, kind, rabbit.url)
+    for name in ("", "", "other"):
+        app.submit(queue=name)
+    assert (await plain.until(waiting=2), await full.count()) == (Count(2), Count(2, 0))
+    assert await asker("rabbitmq", rabbit.url, name=["none", app.queue, "nor this"]).count() == Count(2)
+    for _ in range(3):
+        app.submit(delay=3600)
+    await plain.until(waiting=5 if kind == "celery" else 3)
+    app.start_worker()
+    await plain.until(waiting=0, has_moved=True)
+    site.wait(lambda: len(app.ended()) == 2, "the jobs end")
+    await full.until(waiting=0, running=1, has_moved=False)
+    app.submit()
+    await full.until(waiting=0, has_moved=True)
+
+
+async def test_addresses_are_written_as_for_celery(rabbit, asker):
+    tls = f"amqps://shop:{PASSWORD}@127.0.0.1:{rabbit.tls_port}//"
+    for url in (
+        *(rabbit.url + end for end in ("/", "//", "/%2F", "/%2f?heartbeat=30")),
+        f"py{rabbit.url}",
+        f"amqp://127.0.0.1:1//;{rabbit.url}",
+        f"{tls}?ssl_ca_certs={rabbit.certificate}",
+    ):
+        assert await asker("celery", url, name="none").count() == Count(0)
+    assert await asker("celery", tls).failure() == "tls.untrusted"
+
+
+async def test_any_name_that_the_broker_takes_is_counted(site, rabbit, asker):
+    name = "größe {1}/a+b%"
+    Application(site, "celery", rabbit.url).submit(queue=name)
+    await asker("celery", rabbit.url, name=name, management_url=rabbit.management_url).until(waiting=1)
+    wrong = rabbit.management_url.replace("//", "//shop:wrong@")
+    assert (
+        await asker("celery", rabbit.url, name=name, management_url=wrong).failure() == "queue.wrong-password"
+    )
+
+
+async def test_a_missing_queue_can_be_asked_for_more_often_than_there_are_channels(rabbit, asker):
+    queue = asker("rabbitmq", rabbit.url, name=[f"none{number}" for number in range(64)])
+    for _ in range(34):
+        assert await queue.count() == Count(0)
+
+
+async def test_mistakes_are_named(rabbit, asker, caplog):
+    for url, code in {
+        rabbit.url.replace("@", "x@"): "queue.wrong-password",
+        f"{rabbit.url}/shop": "queue.no-virtual-host",
+        "amqp://127.0.0.1:1": "queue.unreachable",
+        rabbit.url.replace("amqp", "redis"): "queue.not-understood",
+        f"amqp://127.0.0.1:{rabbit.tls_port}": "queue.not-understood",
+    }.items():
+        assert await asker("celery", url).failure() == code
+    gc.collect()  # asyncio complains of lost tasks only then
+    assert not caplog.records
+
+
+async def test_a_broker_that_hangs_or_restarts_is_asked_again(rabbit, asker, monkeypatch, caplog):
+    queue = asker("celery", rabbit.url, name="none")
+    await queue.count()
+    with monkeypatch.context() as patch, ExitStack() as frozen:
+        patch.setattr("vacnet.fetch.queues.counter.TIMEOUT_SECONDS", 1)
+        for child in psutil.Process(rabbit.process.pid).children(recursive=True):
+            child.suspend()
+            frozen.callback(child.resume)
+        async with asyncio.timeout(5):
+            assert await queue.failure() == "queue.timeout"
+    await queue.count()
+    rabbit.stop()
+    assert await queue.failure() == "queue.unreachable"
+    rabbit.start()
+    assert await queue.count() == Count(0)
+    gc.collect()
+    assert not caplog.records

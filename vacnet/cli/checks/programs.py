@@ -1,0 +1,84 @@
+"""Checks the variables, command and directory of a target that runs a program as it is. Nothing is run."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from vacnet.config.model import Model, Target
+from vacnet.config.program import without_password
+from vacnet.config.show import SECRET_NAME
+from vacnet.config.site import Settings
+from vacnet.drivers.apptainer.driver import can_set
+from vacnet.drivers.apptainer.image_config import read_image_config
+from vacnet.drivers.apptainer.images import pulled_file, remote_image
+from vacnet.drivers.base import HangSafeReader
+from vacnet.drivers.process.prepare import Capabilities, find_capabilities
+from vacnet.factory.health.checks import check_open_secret
+from vacnet.fetch.user_data import local_path
+from vacnet.machines.driver import UnavailableError
+from vacnet.machines.environment import Launch, find_file, read_launch
+from vacnet.problems import Problem, ProblemError
+
+Found = tuple[str, Problem]
+"""An option, which is empty for the target as a whole, and what is wrong with it."""
+
+
+async def check_program(settings: Settings, target: Target) -> list[Found]:
+    """Return what would keep a target's program from running here as its settings say."""
+    host, state = None, Path(settings.state_directory)
+    if target.machine_model is Model.PROCESS:
+        with suppress(UnavailableError):  # reported with the setting that is wrong
+            host = await find_capabilities(target.process_settings(settings.process), state)
+    try:
+        return await HangSafeReader().run(f"{target.name}'s files", lambda: list(_check(target, host, state)))
+    except ProblemError as error:
+        return [("", error.problem)]
+    except OSError as error:
+        text = f"its command or working_directory cannot be checked ({error.strerror})"
+        return [("", Problem("program.unchecked", text, "run this check as the factory's user"))]
+
+
+def _check(target: Target, host: Capabilities | None, state: Path) -> Iterator[Found]:
+    launch = read_launch(target)
+    if host:
+        host.view_of(target).find_command(launch)
+    if target.machine_model is Model.APPTAINER:
+        yield from _check_apptainer(target, launch, state)
+    yield from _check_secrets(target, launch)
+
+
+def _check_apptainer(target: Target, launch: Launch, state: Path) -> Iterator[Found]:
+    if names := [name for name in launch.variables if not can_set(name)]:
+        text = f"Apptainer cannot set {', '.join(names)}"
+        yield "machine_model", Problem("apptainer.cannot-set", text, "do without, or use Docker or Podman")
+    if not (target.runs_as_is and target.root_image):
+        return
+    remote = remote_image(target)
+    image = pulled_file(state / "apptainer", remote) if remote else local_path(target, target.root_image)
+    if (user := read_image_config(image).user) and not target.process_user:
+        text = f"the image has USER {user!r}, but Apptainer runs it as process_user"
+        remedy = "set process_user in this target to accept that, or use Docker or Podman"
+        yield "root_image", Problem("apptainer.no-user", text, remedy)
+
+
+def _check_secrets(target: Target, launch: Launch) -> Iterator[Found]:
+    """Check who else could read the values that look secret."""
+    secrets = {
+        name: value
+        for name, value in launch.variables.items()
+        if value and (SECRET_NAME.search(name) or without_password(value) != value)
+    }
+    file = find_file(target) if secrets.keys() - target.environment.keys() else None
+    if file and (problem := check_open_secret(file)):
+        yield "environment_file", problem
+    written = " ".join(target.command).replace("$$", "")
+    for name in secrets:
+        if re.search(rf"\$\{{?{re.escape(name)}\b", written):
+            text = f"${{{name}}} becomes an argument, which `ps` shows to every user of this host"
+            yield (
+                "command",
+                Problem("program.secret-argument", text, "let the program read the variable itself"),
+            )

@@ -1,0 +1,201 @@
+"""Finds the options of a target that are valid one by one, but not together."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from vacnet.config.model import KIND_OF_MODEL, Metadata, Model, Network, Proof, Target
+from vacnet.config.reader import show_value
+from vacnet.problems import Problem
+
+MIN_AND_MAX = (
+    ("min_processors", "max_processors"),
+    ("min_wallclock_seconds", "max_wallclock_seconds"),
+    ("backoff_seconds", "backoff_max_seconds"),
+)
+
+PROGRAM_OPTIONS = ("command", "environment", "environment_file", "working_directory", "stop_signal")
+
+_Found = tuple[tuple[str, ...], Problem]
+"""The options involved, and the problem, which is reported at the first of them."""
+
+_CONTAINERS = frozenset({Model.DOCKER, Model.APPTAINER})
+_MOUNT_NAME_MAX = 36
+"""QEMU's limit for the name under which a guest mounts a directory of the host."""
+_CLOUD_IMAGES = frozenset({Model.VM, Model.VM_RAW})
+"""Models whose images support seed disks. CernVMs load their operating system over the network instead."""
+
+
+def find_contradictions(target: Target, *, may_run_processes: bool, from_pipe: bool) -> Iterator[_Found]:
+    """Yield all contradictions. `may_run_processes` is False if `machine_model` process would run as root."""
+    yield from _check_ranges(target)
+    yield from _check_payload(target)
+    yield from _check_program(target, from_pipe=from_pipe)
+    yield from _check_staying(target)
+    yield from _check_find_work(target)
+    yield from _check_spares(target)
+    yield from _check_virtual_machine(target)
+    yield from _check_network(target)
+    yield from _check_tokens(target)
+    if target.machine_model is Model.PROCESS and not (may_run_processes or target.process_user):
+        text = (
+            "machine_model is process, but this factory runs as root and process_user is not set, so "
+            "payloads would run as root"
+        )
+        yield (
+            ("machine_model", "process_user"),
+            Problem("target.runs-as-root", text, "set process_user in [runtimes.process]"),
+        )
+
+
+def _check_ranges(target: Target) -> Iterator[_Found]:
+    for least, most in MIN_AND_MAX:
+        low, high = getattr(target, least), getattr(target, most)
+        if high < low and least == "min_wallclock_seconds":  # the maximum is the one that people mean
+            text = f"{least} ({low}) is greater than {most} ({high})"
+            yield (least, most), Problem("target.min-above-max", text, f"lower {least} or raise {most}")
+        elif high < low:
+            text = f"{most} ({high}) is less than {least} ({low})"
+            yield (most, least), Problem("target.max-below-min", text, f"raise {most} or lower {least}")
+
+
+def _check_payload(target: Target) -> Iterator[_Found]:
+    model = target.machine_model
+    if model is not Model.PROCESS and not target.root_image:
+        text = f"{model} machines need an image, but root_image is not set"
+        yield ("root_image", "machine_model", "command"), Problem("target.no-image", text, "set root_image")
+    if target.root_image.startswith("docker://") and model not in _CONTAINERS:
+        text = (
+            f"root_image {show_value(target.root_image)} is a container image, but machine_model is {model}"
+        )
+        other = 'set root_image to ""' if model is Model.PROCESS else "choose another image"
+        remedy = f"set machine_model to docker or apptainer, or {other}"
+        yield ("root_image", "machine_model"), Problem("target.container-image", text, remedy)
+    if target.proof is Proof.HEARTBEAT and not target.heartbeat_file:
+        text = "proof is heartbeat, but heartbeat_file is not set"
+        remedy = "set heartbeat_file, or choose another proof"
+        yield ("proof", "heartbeat_file"), Problem("target.no-heartbeat-file", text, remedy)
+
+
+def _check_program(target: Target, *, from_pipe: bool) -> Iterator[_Found]:
+    model = target.machine_model
+    if KIND_OF_MODEL[model] == "VM":
+        for option in PROGRAM_OPTIONS:
+            if getattr(target, option):
+                text = f"{option} is for processes and containers, but machine_model is {model}"
+                remedy = "remove it: a virtual machine is set up by its user_data"
+                yield (option, "machine_model"), Problem("target.not-for-vm", text, remedy)
+        return
+    has_entry = target.container_command != "/user_data"
+    # A pipe that names no program has forgotten it: Vac never ran an image's own.
+    needs_program = model is Model.PROCESS or (from_pipe and not has_entry)
+    if needs_program and not (target.user_data or target.command):
+        text = f"user_data is not set, so {model} machines have nothing to run"
+        other = "container_command to a program in the image" if model in _CONTAINERS else "command"
+        problem = Problem("target.no-user-data", text, f"set user_data, or set {other}")
+        yield ("user_data", "machine_model", "container_command", "command"), problem
+    if target.command and has_entry:
+        text = "command and container_command cannot both be set"
+        yield ("command", "container_command"), Problem("target.two-commands", text, "remove one of them")
+    if from_pipe and target.environment_file:
+        text = "environment_file is set, but its values are never given to a pipe's machines"
+        remedy = "remove it, and put what the pipe's publisher may know in environment"
+        yield ("environment_file",), Problem("target.file-for-pipe", text, remedy)
+
+
+def _check_staying(target: Target) -> Iterator[_Found]:
+    if target.queue and target.work_command:
+        text = "queue and work_command cannot both be set"
+        yield ("queue", "work_command"), Problem("target.two-counts", text, "remove one of them")
+    if not target.stays:
+        return
+    if not target.has_count:
+        text = "idle_seconds is set, but no queue or work_command says when workers are needed"
+        remedy = "set one of them, or idle_seconds to 0"
+        yield ("idle_seconds", "queue", "work_command"), Problem("target.idle-needs-count", text, remedy)
+    if KIND_OF_MODEL[target.machine_model] == "VM" and not target.command:
+        text = "idle_seconds is set, but no signal can reach a worker in a virtual machine"
+        remedy = "set idle_seconds to 0, or run the worker as a process or container"
+        yield ("idle_seconds", "machine_model"), Problem("target.idle-on-vm", text, remedy)
+    if target.find_work_seconds:
+        text = "find_work_seconds is set, but these workers stay (idle_seconds): it would stop busy ones too"
+        remedy = "set find_work_seconds or idle_seconds to 0"
+        yield ("find_work_seconds", "idle_seconds"), Problem("target.idle-and-find-work", text, remedy)
+
+
+def _check_find_work(target: Target) -> Iterator[_Found]:
+    seconds = target.find_work_seconds
+    if not seconds or target.stays:
+        return
+    if target.proof is Proof.FIZZLE:
+        text = "find_work_seconds is set, but proof is fizzle: machines that do work would be stopped too"
+        remedy = "set proof to job_started and let the payload write that file, or set find_work_seconds to 0"
+        yield ("find_work_seconds", "proof"), Problem("target.find-work-needs-proof", text, remedy)
+    # A machine without its heartbeat file is stopped after `fizzle_seconds`.
+    limits = ("max_wallclock_seconds", *(("fizzle_seconds",) if target.proof is Proof.HEARTBEAT else ()))
+    for option in limits:
+        if seconds >= (limit := getattr(target, option)):
+            text = f"find_work_seconds ({seconds}) never applies: {option} ({limit}) ends the machine first"
+            remedy = f"lower find_work_seconds or raise {option}"
+            yield ("find_work_seconds", option), Problem("target.find-work-too-late", text, remedy)
+
+
+def _check_spares(target: Target) -> Iterator[_Found]:
+    if target.spare_machines and not target.has_count:
+        text = "spare_machines is set, but no queue or work_command: spare machines would seem useless"
+        remedy = "set queue or work_command, or spare_machines to 0"
+        yield ("spare_machines", "work_command", "queue"), Problem("target.spares-need-queue", text, remedy)
+    if target.spare_machines and target.proof is not Proof.JOB_STARTED and not target.stays:
+        text = f"spare_machines is set, but proof is {target.proof}: busy machines would be stopped as spare"
+        remedy = "set proof to job_started and let the worker write that file, or set spare_machines to 0"
+        yield ("spare_machines", "proof"), Problem("target.spares-need-proof", text, remedy)
+
+
+def _check_virtual_machine(target: Target) -> Iterator[_Found]:
+    model = target.machine_model
+    if KIND_OF_MODEL[model] != "VM":
+        return
+    for mount in target.mounts:
+        name = mount.removesuffix(":ro").rpartition(":")[2]
+        if len(name) > _MOUNT_NAME_MAX:
+            text = f"the mount path {name} in the virtual machine is longer than {_MOUNT_NAME_MAX} characters"
+            remedy = "write SOURCE:PATH with a shorter PATH"
+            yield ("mounts", "machine_model"), Problem("target.mount-too-long", text, remedy)
+    if target.metadata is Metadata.SEED and model not in _CLOUD_IMAGES:
+        text = f"metadata is seed, but {model} machines boot from their own CD-ROM and get metadata over HTTP"
+        remedy = "set metadata to http, or machine_model to vm or vm-raw"
+        yield ("metadata", "machine_model"), Problem("target.seed-unsupported", text, remedy)
+
+
+def _check_network(target: Target) -> Iterator[_Found]:
+    if target.network is not Network.NONE:
+        return
+    if target.machine_model not in _CLOUD_IMAGES:
+        text = "network is none, but only vm and vm-raw machines can run without a network"
+        remedy = "set network to nat, or machine_model to vm or vm-raw"
+        yield ("network", "machine_model"), Problem("target.model-needs-network", text, remedy)
+    if target.heartbeat_file:
+        text = (
+            "heartbeat_file is set, but network is none: without a network a machine cannot update the file "
+            "and would be stopped"
+        )
+        remedy = 'set network to nat, or heartbeat_file to ""'
+        yield ("heartbeat_file", "network"), Problem("target.heartbeat-needs-network", text, remedy)
+    if target.proof is not Proof.FIZZLE:
+        text = (
+            f"proof is {target.proof}, but network is none: without a network a machine cannot report that "
+            "it has found work"
+        )
+        remedy = "set network to nat, or proof to fizzle"
+        yield ("proof", "network"), Problem("target.proof-needs-network", text, remedy)
+
+
+def _check_tokens(target: Target) -> Iterator[_Found]:
+    if target.token_file and target.token_command:
+        text = "token_command and token_file cannot both be set"
+        yield ("token_command", "token_file"), Problem("target.two-tokens", text, "remove one of them")
+    if target.has_token and target.network is Network.NONE:
+        option = "token_file" if target.token_file else "token_command"
+        text = f"{option} is set, but network is none: a virtual machine gets its tokens over the network"
+        remedy = f'set network to nat, or {option} to ""'
+        yield (option, "network"), Problem("target.token-needs-network", text, remedy)

@@ -1,0 +1,95 @@
+"""Checks for the options that run a program as it is: its command, variables, directory and signal."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from vacnet.config import values
+from vacnet.config.patterns import SITE_FILE
+from vacnet.config.queue import Queue
+from vacnet.config.values import Check, RefusedError
+from vacnet.config.variables import NAME, VALUE_MAX
+
+WORDS_MAX = 256
+_OPERATOR = re.compile(r"(?:^|\s)(&&|\|\|?|[12&]?>>?(?:&[12])?|<|&)(?=\s|$)|(;)(?=\s)")
+_QUOTED = re.compile(r"""\\.|'[^']*'|"(?:[^"\\]|\\.)*\"""", re.DOTALL)
+_PASSWORD = re.compile(r"(?<=://)[^\s/]*@")
+
+_TEXT = values.accept(
+    f"text of at most {VALUE_MAX} characters",
+    lambda value: isinstance(value, str) and len(value) <= VALUE_MAX and "\0" not in value,
+)
+
+
+def _split(line: str) -> list[str]:
+    line = str(_TEXT(line)).replace("\\\n", "")
+    try:
+        words = shlex.split(line)
+    except ValueError:
+        raise RefusedError(": a quote is not closed") from None
+    if found := _OPERATOR.search(_QUOTED.sub("_", line)):
+        raise RefusedError(f": {found[0].strip()} needs a shell, as in \"sh -c 'a && b'\"")
+    return words
+
+
+def _command(value: object) -> tuple[str, ...]:
+    words = _split(value) if isinstance(value, str) else value
+    if not isinstance(words, list) or len(words) > WORDS_MAX or words[:1] == [""]:
+        raise RefusedError
+    command = tuple(str(values.as_word(_TEXT)(word)) for word in words)
+    if command and re.match(r"[A-Z_][A-Z0-9_]*=", command[0]):
+        raise RefusedError(": it begins with a variable, which belongs in environment")
+    return command
+
+
+def without_password(text: str) -> str:
+    """Hide the user and password of each address in a text."""
+    return _PASSWORD.sub("***@", text)
+
+
+COMMAND = values.secret(Check("a program with its arguments, as a line or a list", _command)).called(
+    "a line or a list"
+)
+
+_VARIABLES = values.table(NAME, "made of letters, digits and _ . -", values.as_word(_TEXT), 256)
+
+
+def _environment(value: object) -> object:
+    if isinstance(value, list) and all(
+        isinstance(item, str) and re.match(f"{NAME}=", item) for item in value
+    ):
+        value = dict(item.split("=", 1) for item in value)
+    return _VARIABLES(value)
+
+
+ENVIRONMENT = values.secret(
+    Check('a table such as { NAME = "value" }, or a list such as ["NAME=value"]', _environment)
+).called('a table such as `{ NAME = "value" }`')
+ENVIRONMENT_FILE = replace(
+    SITE_FILE, convert=lambda value: SITE_FILE(value.removeprefix("./") if isinstance(value, str) else value)
+)
+DIRECTORY = values.pattern("an absolute path", r"[/$][^\x00-\x1f\x7f]*")
+
+_SIGNALS = values.choice(
+    f"SIG{name}" for name in ("TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "WINCH", "PWR")
+)
+SIGNAL = replace(_SIGNALS, convert=lambda value: _SIGNALS("SIG" + str(value).upper().removeprefix("SIG")))
+
+
+def without_secrets(options: Mapping[str, object]) -> dict[str, object]:
+    """Return a target's options without the values of `environment` and the passwords in other options.
+
+    Digests are made of these, because a short secret could be guessed from a digest.
+    """
+    public = dict(options)
+    if isinstance(environment := options.get("environment"), Mapping):
+        public["environment"] = dict.fromkeys(environment, "")
+    if isinstance(command := options.get("command"), tuple):
+        public["command"] = tuple(map(without_password, command))
+    if isinstance(queue := options.get("queue"), Queue):
+        public["queue"] = queue.without_secrets().as_table()
+    return public

@@ -1,0 +1,246 @@
+"""`queue`: which queue of a target the factory counts, and where it is.
+
+Any text in the table may come from a secret variable, so messages quote none.
+"""
+
+import enum
+import re
+from collections.abc import Mapping
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from vacnet.config import values
+from vacnet.config.values import Check, RefusedError, RefusedPartError
+from vacnet.config.variables import expand
+
+NAMES_MAX = 64
+NAME_BYTES_MAX = 250
+_HIDDEN = "***"
+
+
+class QueueKind(enum.StrEnum):
+    """What keeps the jobs."""
+
+    CELERY = "celery"
+    RQ = "rq"
+    DRAMATIQ = "dramatiq"
+    SIDEKIQ = "sidekiq"
+    BULLMQ = "bullmq"
+    LIST = "list"
+    RABBITMQ = "rabbitmq"
+    HTTP = "http"
+
+
+class Service(enum.StrEnum):
+    """What a server speaks, by its usual scheme."""
+
+    REDIS = "redis"
+    AMQP = "amqp"
+    HTTP = "http"
+
+
+class _Rules(msgspec.Struct, frozen=True):
+    services: tuple[Service, ...] = (Service.REDIS,)
+    keys: tuple[str, ...] = ("name", "prefix")
+    """Besides `kind` and `url`."""
+    usual_name: str = ""
+
+
+_BOTH = (Service.REDIS, Service.AMQP), ("name", "prefix", "management_url")
+_RULES = {
+    QueueKind.CELERY: _Rules(*_BOTH, usual_name="celery"),
+    QueueKind.RQ: _Rules(usual_name="default"),
+    QueueKind.DRAMATIQ: _Rules(*_BOTH, usual_name="default"),
+    QueueKind.SIDEKIQ: _Rules(usual_name="default"),
+    QueueKind.BULLMQ: _Rules(),
+    QueueKind.LIST: _Rules(keys=("name",)),
+    QueueKind.RABBITMQ: _Rules((Service.AMQP,), ("name", "management_url")),
+    QueueKind.HTTP: _Rules((Service.HTTP,), ("waiting", "running", "token")),
+}
+
+
+class Queue(msgspec.Struct, frozen=True, kw_only=True):
+    """The validated value of a target's `queue`."""
+
+    kind: QueueKind
+    url: str
+    name: tuple[str, ...] = ()
+    prefix: str = ""
+    """What the keys in Redis begin with, if the application has changed that."""
+    management_url: str = ""
+    """RabbitMQ's HTTP API, which alone knows what workers hold and have taken."""
+    waiting: str = ""
+    running: str = ""
+    """Where the two counts are in the JSON, in JMESPath."""
+    token: str = ""
+
+    def as_table(self) -> dict[str, object]:
+        """Return the keys that are set."""
+        return {key: value for key, value in asdict(self).items() if value}
+
+    @property
+    def has_variables(self) -> bool:
+        return "$" in str(self.as_table())
+
+    def expanded(self, variables: Mapping[str, str]) -> "Queue":
+        """Fill in the variables; raises `VariableError`."""
+        texts = {key: expand(text, variables) for key, text in asdict(self).items() if type(text) is str}
+        return replace(self, name=tuple(expand(name, variables) for name in self.name), **texts)
+
+    def names(self) -> tuple[str, ...]:
+        """Return each queue once. As for `celery worker -Q`, commas separate them too.
+
+        Raises:
+            RefusedError: there are none, or too many.
+        """
+        names = dict.fromkeys(one.strip() for name in self.name for one in name.split(",") if one.strip())
+        if not 0 < len(names) <= NAMES_MAX or any(len(name.encode()) > NAME_BYTES_MAX for name in names):
+            raise RefusedError(f"name must give 1 to {NAMES_MAX} queues, of up to {NAME_BYTES_MAX} bytes")
+        return tuple(names)
+
+    def servers(self) -> tuple["Server", ...]:
+        """Parse `url`, which may list alternatives with semicolons, as in Celery; raises `RefusedError`."""
+        urls = re.split(r";\s*(?=[a-z+]+://)", self.url.strip().rstrip(";"))
+        return tuple(parse_server("url", url, _RULES[self.kind].services) for url in urls)
+
+    def without_secrets(self) -> "Queue":
+        """Hide the token, and the credentials and query values of addresses."""
+        url, management_url = (
+            re.sub(r"([?&][^=&]*=)[^&]+", rf"\1{_HIDDEN}", _without_credentials(text))
+            for text in (self.url, self.management_url)
+        )
+        return replace(self, url=url, management_url=management_url, token=self.token and _HIDDEN)
+
+    def secrets(self) -> set[str]:
+        """Return the passwords and the token that are written in the table itself."""
+        found = [
+            one
+            for url in (self.url, self.management_url)
+            for form in (r"://[^:/@]*:([^;]*)@", r"[?&]\w*(?:password|token|key|secret)=([^&]*)")
+            for one in re.findall(form, url)
+        ]
+        written = {one for one in (*found, self.token) if not re.fullmatch(r"|\$\w+|\$\{\w+\}", one)}
+        return written | set(map(unquote, written))
+
+
+def _without_credentials(url: str) -> str:
+    start, at, rest = url.rpartition("@")
+    scheme = re.match(r"[a-z+]+://", start)
+    # After a `?`, the `@` may as well be in the middle of a query value.
+    return f"{scheme[0] if scheme else ''}{_HIDDEN}@{_HIDDEN if '?' in start else rest}" if at else url
+
+
+# --- addresses --------------------------------------------------------------------------------------
+
+_SOCKETS = ("unix", "redis+socket", "valkey+socket")
+_SCHEMES = {
+    **dict.fromkeys(("redis", "valkey", *_SOCKETS), (Service.REDIS, 6379, False)),
+    **dict.fromkeys(("rediss", "valkeys"), (Service.REDIS, 6379, True)),
+    **dict.fromkeys(("amqp", "pyamqp", "librabbitmq"), (Service.AMQP, 5672, False)),
+    "amqps": (Service.AMQP, 5671, True),
+    "http": (Service.HTTP, 80, False),
+    "https": (Service.HTTP, 443, True),
+}
+"""The service, its usual port, and whether it has TLS."""
+
+
+class Server(msgspec.Struct, frozen=True, kw_only=True):
+    """A parsed address."""
+
+    url: str
+    service: Service
+    has_tls: bool
+    host: str
+    port: int
+    socket: str
+    """The path of a Unix socket, which replaces host and port."""
+    user: str
+    password: str
+    database: str
+    """The number of a database in Redis, or a virtual host of RabbitMQ."""
+    options: Mapping[str, str]
+
+
+def parse_server(key: str, url: str, services: tuple[Service, ...]) -> Server:
+    """Parse an address as the workers' libraries do; raises `RefusedError`."""
+    scheme = url.partition("://")[0].lower() if "://" in url else ""
+    if scheme not in _SCHEMES or _SCHEMES[scheme][0] not in services:
+        *others, last = (f"{service}{tls}://" for service in services for tls in ("", "s"))
+        raise RefusedError(f"{key} must begin with {', '.join(others)} or {last}")
+    service, port, has_tls = _SCHEMES[scheme]
+    malformed = f"{key} has no valid host and port (in a password, write / ? # [ ] as %2F %3F %23 %5B %5D)"
+    try:
+        parts = urlsplit(url)
+        port = parts.port or port
+    except ValueError:
+        raise RefusedError(malformed) from None
+    socket = unquote(parts.path) if scheme in _SOCKETS else ""
+    if service is not Service.HTTP and not socket and "@" in url and "@" not in parts.netloc:
+        raise RefusedError(malformed)
+    options = dict(parse_qsl(parts.query))
+    database = "" if socket else unquote(parts.path[1:])
+    if service is Service.REDIS:
+        database = options.get("db") or options.get("virtual_host") or database.strip("/") or "0"
+        if not re.fullmatch(r"[0-9]{1,9}", database):
+            raise RefusedError(f"{key} must name its database by a number, such as /0")
+    return Server(
+        url=url,
+        service=service,
+        has_tls=has_tls,
+        host=parts.hostname or "localhost",
+        port=port,
+        socket=socket,
+        user=unquote(parts.username or "") or options.get("username", ""),
+        password=unquote(parts.password or "") or options.get("password", ""),
+        database=database or "/",
+        options=options,
+    )
+
+
+# --- the table --------------------------------------------------------------------------------------
+
+_KIND = values.choice(QueueKind)
+_TEXT = values.line()
+
+
+def _convert(table: object) -> Queue | None:
+    if table == {}:  # undoes `[defaults]`
+        return None
+    if not isinstance(table, Mapping):
+        raise RefusedError(', such as { kind = "celery", url = "redis://HOST" }')
+    if "kind" not in table:
+        raise RefusedError(f": it needs a kind, {_KIND.expected}")
+    if not _KIND.accepts(table["kind"]):
+        raise RefusedPartError("item", table["kind"], _KIND.expected)
+    kind = QueueKind(table["kind"])
+    rules = _RULES[kind]
+    known = ("kind", "url", *rules.keys)
+    for key, value in table.items():
+        if key not in known:
+            raise RefusedPartError("name", key, f"a key of the kind {kind} ({', '.join(known)})")
+        if not all(map(_TEXT.accepts, value if key == "name" and isinstance(value, list) else [value])):
+            raise RefusedPartError("value", key, _TEXT.expected)
+    name = table.get("name", rules.usual_name or [])
+    queue = Queue(**{"url": "", **table, "kind": kind, "name": (name,) if type(name) is str else tuple(name)})
+    try:
+        _check_what_is_written(queue)
+    except RefusedError as error:
+        raise RefusedError(f": {error.why}") from None
+    return queue
+
+
+def _check_what_is_written(queue: Queue) -> None:
+    """Check all that has no variables. The rest is checked when it is used."""
+    if "$" not in queue.url:
+        queue.servers()
+    if queue.management_url and "$" not in queue.management_url:
+        parse_server("management_url", queue.management_url, (Service.HTTP,))
+    if queue.kind is not QueueKind.HTTP:
+        queue.names()
+
+
+QUEUE = values.secret(Check("a valid queue", _convert)).called(
+    'a table such as `{ kind = "celery", url = "${BROKER_URL}" }`'
+)

@@ -1,0 +1,31 @@
+"""The built-in values of a target whose workers stay. Those for pilots would not suit it."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+
+from msgspec.structs import replace
+
+from vacnet.config.model import Proof, Target
+
+IDLE_SECONDS = 120
+FIZZLE_SECONDS = 30
+MIN_WALLCLOCK_SECONDS = 600
+
+
+def with_staying_defaults(target: Target, written: Container[str]) -> Target:
+    """Return the target with these values for the options that are not `written`."""
+    if "idle_seconds" not in written and target.has_count and target.runs_as_is:
+        target = replace(target, idle_seconds=IDLE_SECONDS)
+    if not target.stays:
+        return target
+    defaults = {
+        "fizzle_seconds": FIZZLE_SECONDS,
+        "min_wallclock_seconds": min(MIN_WALLCLOCK_SECONDS, target.max_wallclock_seconds),
+    }
+    return replace(
+        target,
+        proof=Proof.FIZZLE,  # one that has no job is as sound as one that has
+        outlives_deadline="max_wallclock_seconds" not in written,
+        **{option: value for option, value in defaults.items() if option not in written},
+    )

@@ -1,0 +1,161 @@
+"""A target's variables: the syntax of `.env` files, and `${NAME}` in values. Both follow Docker Compose.
+
+Where Compose warns and inserts nothing, an unknown `${NAME}` is an error here, and an unknown `$word` is
+kept: it is usually part of a password, or meant for a shell. Messages never quote a value.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import ChainMap
+from collections.abc import Mapping
+
+from vacnet.config.text import WHITESPACE, decode_text, explain_decode_error, strip_whitespace
+from vacnet.problems import ProblemError
+
+NAME = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,254}"
+VALUE_MAX = 100_000
+"""Linux passes no longer variable or argument than 128 KiB to a program."""
+TOTAL_MAX = 1 << 19
+"""The limit for a file, and for all its values together."""
+_DEPTH_MAX = 16
+
+_REFERENCE = re.compile(r"\$(?:\$|(?P<bare>[A-Za-z_]\w*)|\{)", re.ASCII)
+_BRACED = re.compile(r"([A-Za-z_]\w{0,254})(?:(:?)([-+?])(.*))?", re.ASCII | re.DOTALL)
+_BRACE = re.compile(r"[{}]")
+_LITERAL = "write $$ for a dollar sign"
+
+
+class VariableError(ProblemError):
+    """A file of variables, or a reference to one, is not valid."""
+
+
+def expand(text: str, variables: Mapping[str, str], depth: int = 0) -> str:
+    """Replace `${NAME}`, `$NAME`, `${NAME:-DEFAULT}`, `${NAME:+OTHER}`, `${NAME:?}` and `$$`.
+
+    Raises:
+        VariableError: a variable is not set, a reference is not valid, or the result is too long.
+    """
+    done, at = "", 0
+    while (found := _REFERENCE.search(text, at)) and len(done) <= VALUE_MAX:
+        done += text[at : found.start()]
+        at = found.end()
+        if found[0] == "${":
+            inner = _until_closed(text, at)
+            done += _braced_value(inner, variables, depth)
+            at += len(inner) + 1
+        else:
+            done += variables.get(found["bare"], found[0]) if found["bare"] else "$"
+    done += text[at:]
+    if len(done.encode()) > VALUE_MAX:
+        raise VariableError(
+            "variable.too-long", f"the value is longer than {VALUE_MAX} bytes", "pass it in a file instead"
+        )
+    return done
+
+
+def _until_closed(text: str, start: int) -> str:
+    """Return the text up to the brace that closes the one before `start`; empty if none does."""
+    level = 1
+    for brace in _BRACE.finditer(text, start):
+        level += 1 if brace[0] == "{" else -1
+        if not level:
+            return text[start : brace.start()]
+    return ""
+
+
+def _braced_value(inner: str, variables: Mapping[str, str], depth: int) -> str:
+    found = _BRACED.fullmatch(inner)
+    if found is None or depth > _DEPTH_MAX:
+        text = "${ does not begin ${NAME} or ${NAME:-DEFAULT}"
+        raise VariableError("variable.bad-reference", text, f"correct it, or {_LITERAL}")
+    name, colon, operator, other = found.groups()
+    is_set = bool(variables.get(name)) if colon else name in variables
+    if operator == "+":
+        return expand(other, variables, depth + 1) if is_set else ""
+    if is_set:
+        return variables[name]
+    if operator == "-":
+        return expand(other, variables, depth + 1)
+    remedy = f"set it in environment_file or environment, or {_LITERAL}"
+    raise VariableError("variable.not-set", f"${{{name}}} has no value", remedy)
+
+
+# --- files ------------------------------------------------------------------------------------------
+
+_BLANK = f"[ \t{WHITESPACE}]"
+_LINE_END = re.compile(rf"{_BLANK}*+(?:#.*)?\n")
+_ASSIGNMENT = re.compile(rf"{_BLANK}*+(?:export{_BLANK}++)?({NAME}){_BLANK}*+(=|:(?!//)|(?=[#\n]))")
+_QUOTE = re.compile(rf"{_BLANK}*+(['\"\u2018\u201c\u201e])")
+_QUOTED = {quote: re.compile(rf"((?:[^{quote}\\]|\\.)*+){quote}", re.DOTALL) for quote in "'\""}
+_ESCAPES = {r"\n": "\n", r"\r": "\r", r"\t": "\t", r"\\": "\\", r"\"": '"', r"\$": "$$"}
+
+
+def parse_variables(data: bytes, known: Mapping[str, str]) -> dict[str, str]:
+    """Parse a `.env` file. Its values can refer to earlier ones, and to `known`.
+
+    Raises:
+        VariableError: the file is not valid; the text begins with the line.
+    """
+    text = _decode(data)
+    variables: dict[str, str] = {}
+    visible = ChainMap(variables, dict(known))
+    at = total = 0
+    try:
+        while at < len(text):
+            name, value, end = _read_line(text, at, visible)
+            total += len(value)
+            _check_value(value, total)
+            variables |= {name: value} if name else {}
+            at = end
+    except VariableError as error:
+        line = text.count("\n", 0, at) + 1
+        raise VariableError(error.problem.about(f"line {line}")) from None
+    return variables
+
+
+def _decode(data: bytes) -> str:
+    try:
+        return re.sub(r"\r+\n?", "\n", decode_text(data)).removesuffix("\x1a") + "\n"
+    except UnicodeDecodeError as error:
+        line, problem = explain_decode_error(error)
+        raise VariableError(problem.about(f"line {line}")) from None
+
+
+def _check_value(value: str, total: int) -> None:
+    if "\0" in value:
+        raise VariableError("variable.zero-byte", "the value contains a zero byte", "remove it")
+    if total > TOTAL_MAX:
+        text = f"the values are longer than {TOTAL_MAX} characters together"
+        raise VariableError("variable.too-many", text, "pass the long ones in files instead")
+
+
+def _read_line(text: str, at: int, variables: Mapping[str, str]) -> tuple[str, str, int]:
+    """Return a name, its value, and where the next line begins. The name is empty if nothing is set."""
+    if blank := _LINE_END.match(text, at):
+        return "", "", blank.end()
+    found = _ASSIGNMENT.match(text, at)
+    if found is None:
+        raise VariableError("variable.bad-line", "this is not NAME=VALUE", "correct it, or begin it with #")
+    end = text.index("\n", at)
+    if not found[2]:  # Compose would take the value from its shell, and a factory has none
+        return "", "", end + 1
+    if quote := _QUOTE.match(text, found.end()):
+        value, end = _read_quoted(text, quote.end(), quote[1])
+        return found[1], expand(value, variables), end
+    value = re.split(f"{_BLANK}#", text[found.end() : end], maxsplit=1)[0]
+    return found[1], expand(strip_whitespace(value), variables), end + 1
+
+
+def _read_quoted(text: str, at: int, quote: str) -> tuple[str, int]:
+    """Return a quoted value as `expand` takes it, and where the next line begins."""
+    if quote not in _QUOTED:
+        raise VariableError("variable.curly-quote", "the value begins with a curly quote", "use ' or \"")
+    found = _QUOTED[quote].match(text, at)
+    end = _LINE_END.match(text, found.end()) if found else None
+    if found is None or end is None:
+        remedy = f"close the quote, and write \\{quote} for one inside the value"
+        raise VariableError("variable.open-quote", f"the value does not end with its {quote}", remedy)
+    if quote == "'":
+        return found[1].replace("\\'", "'").replace("$", "$$"), end.end()
+    return re.sub(r"\\.", lambda escape: _ESCAPES.get(escape[0], escape[0]), found[1]), end.end()

@@ -1,0 +1,197 @@
+"""How many workers that stay a target needs, from the answers of its queue alone.
+
+All numbers are *slots*: a worker has one for each job that it runs at once. `Need` grows in steps while jobs
+wait, and `Keep` shrinks in steps once they have not for a while. Workers are started up to the first, and
+asked to leave down to the second.
+
+Such workers say nothing about themselves. But while jobs wait, every slot is either busy or *untried*: its
+worker was started, and has yet to take a job. So the slots that are needed are the busy ones, and one for
+each waiting job.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+
+import msgspec
+
+from vacnet.config.model import Target
+from vacnet.decide.target_status import QueueAnswer
+
+FIRST_STEP = 4
+"""So many workers start at once. Each further step doubles their number."""
+STEP_SECONDS = 4.5
+"""The least time between two steps; just below the built-in `work_seconds`."""
+DRAIN_SECONDS = 10.0
+"""No step is taken if the queue will be empty in this time anyway."""
+CONFIRM_SECONDS = 0.8
+"""Where running jobs are not counted, an idle worker gets this long to take a job before another starts."""
+TRIES = 3
+"""How many workers in a row are started for a job that none takes."""
+RETRY_SECONDS = 600.0
+"""How long such jobs are then set aside."""
+RECENT_PART = 1 / 8
+"""Slots that were in use within this part of `idle_seconds` stay. The last worker stays for all of it."""
+SHRINK_STEPS = 4
+"""So many steps down fit into that time."""
+FIRST_PART = 1 / 16
+"""The first step down. Each further one is twice as large."""
+MISTAKE_PART = 0.5
+"""A step down was a mistake if jobs wait again within this part of `idle_seconds`."""
+PATIENCE_FACTOR, PATIENCE_MAX = 4, 64
+
+
+def slots_each(target: Target) -> int:
+    """Return the slots of the smallest worker."""
+    return target.jobs_per_machine(target.min_processors)
+
+
+class Reading(msgspec.Struct, frozen=True):
+    """An answer of the queue, and the workers of the space at that time."""
+
+    answer: QueueAnswer
+    slots: int
+    """Of the workers that were not asked to leave."""
+    held: int
+    """Jobs that those are known to hold."""
+    is_exact: bool
+    """Whether they run no others."""
+    is_creating: bool
+    """Whether a worker has yet to begin its boot, for example because its image is being pulled."""
+
+
+class Need(msgspec.Struct):
+    """The slots that the jobs need now."""
+
+    slots: int = 0
+    is_settled: bool = True
+    """False while the next answer is likely to change `slots`."""
+    set_aside: int = 0
+    """Waiting jobs that no worker takes."""
+    failed_tries: int = 0
+    """How often new workers have taken no job since the count last fell."""
+    moved_at: float = -math.inf
+    """When a job was last seen to be taken, or the queue to be empty."""
+    _last: QueueAnswer = QueueAnswer()
+    _waiting_since: float = math.inf
+    _untried: int = 0
+    _tried_at: float = -math.inf
+    _written_off: int = 0
+    """Slots that have taken no job in time. They count as busy."""
+    _ceiling: int = 0
+    _stepped_at: float = -math.inf
+
+    def slots_changed(self, more: int, now: float) -> None:
+        """Note that workers were started, or are gone."""
+        self._untried = max(0, self._untried + more)
+        if more > 0:
+            self._tried_at = now
+
+    def try_again(self) -> None:
+        self.set_aside, self.failed_tries = 0, min(1, self.failed_tries)
+
+    def read(self, target: Target, reading: Reading) -> None:
+        """Follow a new answer."""
+        answer, last = reading.answer, self._last
+        self._follow_jobs(reading)
+        self._write_off(target, reading)
+        if waiting := answer.waiting - self.set_aside:
+            fall = last.waiting - answer.waiting
+            self._grow(target, reading, drains=fall * DRAIN_SECONDS > waiting * (answer.at - last.at))
+            return
+        # Only a live worker runs a delayed job, or recovers those of a dead one.
+        self.slots, self.is_settled = int(reading.held + self.set_aside > 0), True
+        self._waiting_since, self._untried, self._written_off = math.inf, 0, 0
+
+    def _follow_jobs(self, reading: Reading) -> None:
+        answer, last, self._last = reading.answer, self._last, reading.answer
+        taken = max(0, last.waiting - answer.waiting, answer.running - max(0, last.running))
+        if taken or answer.has_moved or not last.waiting:
+            self.moved_at = answer.at
+        if taken or reading.is_creating or not last.waiting:
+            self._tried_at = answer.at
+        if answer.waiting < (self.set_aside or last.waiting):
+            self.set_aside = self.failed_tries = 0
+        elif self.set_aside and answer.at >= self._stepped_at + RETRY_SECONDS:
+            self.try_again()
+        untried = (
+            reading.slots - reading.held - self._written_off if reading.is_exact else self._untried - taken
+        )
+        self._untried = min(reading.slots, max(0, untried))
+
+    def _write_off(self, target: Target, reading: Reading) -> None:
+        """Cease to count on workers that take no job. If that keeps happening, the jobs are to blame."""
+        at, waiting = reading.answer.at, reading.answer.waiting - self.set_aside
+        if (
+            not (waiting and self._untried)
+            or at < max(self._tried_at, self._waiting_since) + target.fizzle_seconds
+        ):
+            return
+        self.failed_tries += 1
+        if self.failed_tries >= TRIES and self._untried >= waiting:
+            self.set_aside, self._stepped_at = reading.answer.waiting, at
+        self._written_off, self._untried = self._written_off + self._untried, 0
+
+    def _grow(self, target: Target, reading: Reading, *, drains: bool) -> None:
+        at, slots = reading.answer.at, reading.slots
+        needed = slots - self._untried + reading.answer.waiting - self.set_aside
+        # While no job is taken, workers boot slowly or are of no use, so steps come ever further apart.
+        pause = max(STEP_SECONDS, self._stepped_at - self.moved_at if slots >= self._ceiling else 0.0)
+        if self._waiting_since == math.inf:
+            self._waiting_since = self._stepped_at = at
+            self._ceiling = slots + max(slots, FIRST_STEP * slots_each(target))
+        elif needed > self._ceiling and not drains and at >= self._stepped_at + pause:
+            self._ceiling, self._stepped_at = 2 * self._ceiling, at
+        is_sure = reading.is_exact or not slots or at >= self._waiting_since + CONFIRM_SECONDS
+        self.slots = min(needed, self._ceiling if is_sure else slots)
+        self.is_settled = self.slots == needed
+
+
+class Keep(msgspec.Struct):
+    """The slots that stay: the most that were in use lately, and those that no step down has reached yet."""
+
+    slots: int = 0
+    patience: int = 1
+    """Multiplies the time for which use counts. It grows when workers that seemed idle were not."""
+    _peaks: deque[tuple[float, int]] = msgspec.field(default_factory=deque)
+    """When so many slots were last in use; the greatest first."""
+    _used_at: float = -math.inf
+    _step: int = 0
+    _stepped_at: float | None = None
+
+    def seconds(self, target: Target) -> float:
+        """Return for how long use counts."""
+        return self.patience * RECENT_PART * target.idle_seconds
+
+    def note_use(self, slots: int, at: float) -> None:
+        if slots:
+            self._used_at = at
+        while self._peaks and self._peaks[-1][1] <= slots:
+            self._peaks.pop()
+        self._peaks.append((at, slots))
+        self.slots = max(self.slots, slots)
+
+    def read(self, target: Target, reading: Reading, needed: int) -> None:
+        """Follow a new answer, for which so many slots are needed."""
+        at = reading.answer.at
+        used = max(needed, reading.held, int(reading.answer.has_moved))
+        self.note_use(min(used, reading.slots), at)
+        self.slots = min(self.slots, reading.slots)
+        self._judge_step(target, at, lacks_slots=needed > reading.slots)
+        while self._peaks[0][0] <= at - self.seconds(target):
+            self._peaks.popleft()
+        peak = max(self._peaks[0][1], int(at < self._used_at + target.idle_seconds))
+        if self.slots <= peak:
+            self.slots, self._step = peak, 0
+        elif self._stepped_at is None or at >= self._stepped_at + self.seconds(target) / SHRINK_STEPS:
+            self._step = max(2 * self._step, slots_each(target), int(FIRST_PART * self.slots))
+            self.slots, self._stepped_at = max(peak, self.slots - self._step), at
+
+    def _judge_step(self, target: Target, at: float, *, lacks_slots: bool) -> None:
+        if self._stepped_at is None:
+            return
+        if at > self._stepped_at + MISTAKE_PART * target.idle_seconds:
+            self.patience, self._stepped_at = max(1, self.patience // 2), None
+        elif lacks_slots:
+            self.patience, self._stepped_at = min(PATIENCE_MAX, PATIENCE_FACTOR * self.patience), None

@@ -1,0 +1,179 @@
+"""Gives a worker the one signal that asks it to leave. Supervisors and the Docker driver both use this.
+
+A second signal, or one to the whole process group, makes most workers drop their job. So the signal goes to
+one process, which is found by walking down from the machine's first:
+
+- Launchers such as `npm` and `tini` are passed over, because they may hand the signal to a shell.
+- A shell with a trap is the worker. One without would die and take the machine with it, or not notice at all
+  as process 1. It is paused, so that it starts nothing new, and ends after its children.
+- The worker gets the signal once it has a handler. One that sets none gets it after `BOOT_SECONDS`.
+
+Supervisors import this file, so it imports nothing large. Sources: proc(5), pid_namespaces(7), signal(7).
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import time
+
+from vacnet.drivers.process import processes
+from vacnet.drivers.process.processes import Process
+
+TYPE_CHECKING = False
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+POLL_SECONDS = 0.1
+"""How often to call `Leaving.advance`."""
+BOOT_SECONDS = 10.0
+"""How long a process may take to set its handler."""
+CLEAN_UP_SECONDS = 2.0
+"""How long a script runs on after its worker has left. If it is still there then, it is probably a loop."""
+
+SHELLS = frozenset({"sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"})
+LAUNCHERS = frozenset(
+    {"appinit", "bwrap", "catatonit", "docker-init", "dumb-init", "podman-init", "sinit", "tini"}
+    | {"tini-static", "flock", "npm", "npx", "pnpm", "runuser", "su", "sudo", "time", "timeout", "uv", "yarn"}
+)
+
+
+class Candidate:
+    """A process, and what it would do with a signal."""
+
+    def __init__(self, process: Process, number: int) -> None:
+        self.process = process
+        self.name = _program_name(process.pid)
+        lines = processes.text(f"/proc/{process.pid}/status").splitlines()
+        status = {name: value for name, _, value in (line.partition(":") for line in lines)}
+        caught, ignored = (int(status.get(mask, "0"), 16) << 1 for mask in ("SigCgt", "SigIgn"))
+        self.catches, self.ignores = bool(caught >> number & 1), bool(ignored >> number & 1)
+        self.inner_pid = int(status.get("NSpid", "0").split()[-1])
+        """Its PID in its own name space."""
+        self.is_shell = self.name in SHELLS
+        # Shells catch SIGINT by themselves, and with a trap for EXIT, bash catches all that would end it.
+        self.has_trap = self.catches and number != signal.SIGINT and not caught >> signal.SIGXCPU & 1
+        self.key = f"{process.pid}:{process.start}:{'shell' if self.is_shell else 'program'}"
+        """The program that a shell becomes by `exec` knows nothing of the shell's signal."""
+
+    @property
+    def has_booted(self) -> bool:
+        return _now() - self.process.start / processes.TICKS_PER_SECOND >= BOOT_SECONDS
+
+    @property
+    def drops_signal(self) -> bool:
+        """Whether the kernel discards the signal, unless the process is in sigwait(3), which is not shown."""
+        return self.inner_pid == 1 and not self.catches
+
+
+class Leaving:
+    """The request that one machine leaves."""
+
+    def __init__(self, number: int, send: Callable[[Candidate, int], None], done: dict[str, float]) -> None:
+        """`done` has what was done to which process, and when. An entry is made before `send` is called."""
+        self._number = number
+        self._send = send
+        self._done = done
+
+    def advance(self, first: Process) -> None:
+        """Do what is due now, given the machine's first process. Call this until the machine has ended."""
+        one: Candidate | None = Candidate(first, self._number)
+        may_trap = None
+        while one and one.name and one.key not in self._done:
+            if one.is_shell and not one.has_trap:
+                may_trap = one if one.catches else may_trap
+                one = self._pass_shell(one)
+                continue
+            self._resume(one)  # it may have been a plain shell when we paused it
+            if one.name not in LAUNCHERS:
+                self._ask(one, may_trap)
+                return
+            one = next((Candidate(child, self._number) for child in children(one.process)), None)
+
+    def _ask(self, worker: Candidate, may_trap: Candidate | None) -> None:
+        """Signal a worker if it is ready. `may_trap` is a shell above it that could have a trap."""
+        # Node.js begins with a handler that only raises the signal again, which process 1 never gets.
+        is_unsure = worker.name == "node" and worker.inner_pid == 1
+        if worker.catches and (worker.has_booted or not is_unsure):
+            self._send_once(worker, worker.key, self._number)
+        elif not worker.has_booted or worker.ignores:
+            return
+        elif may_trap:
+            self._end_shell(may_trap)
+        else:
+            self._send_once(
+                worker, f"{worker.key}:dropped" if worker.drops_signal else worker.key, self._number
+            )
+
+    def _pass_shell(self, shell: Candidate) -> Candidate | None:
+        """Pause a shell and return the child to ask next. End the shell if it has none left."""
+        resumed = f"{shell.key}:resumed"
+        if _now() < self._done.get(resumed, 0.0) + CLEAN_UP_SECONDS:
+            self._resume(shell)
+            return None
+        below = [Candidate(child, self._number) for child in children(shell.process)]
+        if shell.ignores:  # it does not want to be interrupted
+            self._resume(shell)
+        elif shell.process.state != "T":
+            self._send(shell, signal.SIGSTOP)
+        elif not below and self._done and resumed not in self._done:
+            self._send_once(shell, resumed, signal.SIGCONT)
+        elif not below:
+            self._end_shell(shell)
+
+        def rank(one: Candidate) -> tuple[bool, ...]:
+            """Daemons, and programs that take the worker's output, have to outlive it."""
+            is_daemon = one.process.session != shell.process.session
+            return one.key in self._done, not is_daemon, not _reads_pipe(one.process)
+
+        return max(reversed(below), key=rank, default=None)
+
+    def _end_shell(self, shell: Candidate) -> None:
+        # Nothing else ends a process 1 without a handler, and this one has no child, so no job either.
+        self._send_once(shell, shell.key, signal.SIGKILL if shell.drops_signal else self._number)
+        self._send(shell, signal.SIGCONT)
+
+    def _resume(self, one: Candidate) -> None:
+        if one.process.state == "T":
+            self._send(one, signal.SIGCONT)
+
+    def _send_once(self, one: Candidate, key: str, number: int) -> None:
+        if key not in self._done:
+            self._done[key] = _now()
+            self._send(one, number)
+
+
+def children(parent: Process) -> list[Process]:
+    """Return the living children of a process, the oldest first."""
+    tasks = f"/proc/{parent.pid}/task"
+    try:
+        lists = [processes.read(f"{tasks}/{task}/children") for task in os.listdir(tasks)]  # noqa: PTH208 (pathlib is large)
+    except OSError:
+        return []
+    if None in lists:  # a kernel without CONFIG_PROC_CHILDREN
+        found = list(processes.table().values())
+    else:
+        pids = map(int, b" ".join(filter(None, lists)).split())
+        found = list(filter(None, map(processes.find_process, pids)))
+    living = (one for one in found if one.alive and one.parent == parent.pid)
+    return sorted(living, key=lambda one: (one.start, one.pid))
+
+
+def _program_name(pid: int) -> str:
+    """Return the name of a process's program; empty while it is changing to another, or has ended."""
+    words = processes.text(f"/proc/{pid}/cmdline").replace("\0", " ").split(maxsplit=2)
+    first, second = (word.rpartition("/")[2] for word in [*words, "", ""][:2])
+    script = second.partition(".")[0]
+    return script if first == "busybox" or (first == "node" and script in LAUNCHERS) else first
+
+
+def _reads_pipe(process: Process) -> bool:
+    try:
+        return os.readlink(f"/proc/{process.pid}/fd/0").startswith("pipe:")  # noqa: PTH115 (pathlib is large)
+    except OSError:  # it belongs to another user
+        return _program_name(process.pid) in {"cat", "logger", "tee"}
+
+
+def _now() -> float:
+    return time.clock_gettime(time.CLOCK_BOOTTIME)

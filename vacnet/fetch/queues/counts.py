@@ -1,0 +1,36 @@
+"""What a queue answers."""
+
+from __future__ import annotations
+
+import math
+import re
+from typing import Protocol
+
+import msgspec
+
+JOBS_MAX = 999_999_999
+"""A larger answer counts as this, which fits into a target's row."""
+_NUMBER = re.compile(r"[0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?")
+
+
+class Count(msgspec.Struct, frozen=True):
+    """The fields mean the same as in `QueueAnswered`."""
+
+    waiting: int
+    running: int | None = None
+    has_moved: bool = False
+
+
+class Client(Protocol):
+    """Counts a queue on one server, and stays connected between questions."""
+
+    async def count(self) -> Count:
+        """Connect if necessary, and ask. After any error, the caller calls `close`."""
+
+    async def close(self) -> None:
+        """Drop the connection, without waiting long for the server."""
+
+
+def parse_number(text: str) -> int | None:
+    """Read a count as monitoring systems print it: `3`, `3.0` or `1e+06`. A part of a job counts as one."""
+    return math.ceil(min(JOBS_MAX, float(text))) if _NUMBER.fullmatch(text) else None

@@ -1,0 +1,151 @@
+"""Counts queues on RabbitMQ.
+
+A passive declaration creates nothing, and says how many messages are ready now. Only the management API knows
+what workers hold and have taken, and it is some seconds behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from base64 import b64encode
+from typing import Any
+from urllib.parse import quote
+
+import aiormq
+import msgspec
+from aiormq.abc import AbstractChannel
+from aiormq.connection import TransportFactory
+from yarl import URL
+
+from vacnet.config.queue import Queue, QueueKind, Server, Service, parse_server
+from vacnet.fetch.queues.connections import WRONG_PASSWORD, Link
+from vacnet.fetch.queues.counts import Count
+from vacnet.fetch.queues.web import Endpoint
+from vacnet.machines.driver import UnavailableError
+
+CLOSE_SECONDS = 0.5
+_GUEST = "guest"
+
+logging.getLogger("aiormq").setLevel(logging.CRITICAL)  # it would log each attempt; we warn once
+
+
+class _Counters(msgspec.Struct, frozen=True):
+    deliver_get: int = 0
+    ack: int = 0
+
+
+class _Statistics(msgspec.Struct, frozen=True):
+    messages_unacknowledged: int = 0
+    message_stats: _Counters = _Counters()
+
+
+class _Management:
+    """The HTTP API. Unless its address names a user, it is asked as the broker's."""
+
+    def __init__(self, url: str, broker: Server, ca_file: str) -> None:
+        server = parse_server("management_url", url, (Service.HTTP,))
+        login = b64encode(f"{broker.user or _GUEST}:{broker.password or _GUEST}".encode()).decode()
+        self.endpoint = Endpoint(server, ca_file, "" if server.user else f"Basic {login}")
+        start = url.partition("#")[0].rstrip("/").removesuffix("/api")
+        self._queues = f"{start}/api/queues/{quote(broker.database, safe='')}"
+
+    async def statistics(self, name: str) -> _Statistics:
+        query = "columns=messages_unacknowledged,message_stats.deliver_get,message_stats.ack"
+        try:
+            answer = await self.endpoint.get(f"{self._queues}/{quote(name, safe='')}?{query}")
+        except UnavailableError as error:
+            raise UnavailableError(error.problem.about("management_url")) from None
+        return msgspec.convert(answer or {}, _Statistics)
+
+
+class _OwnSocket(TransportFactory):
+    def __init__(self, link: Link) -> None:
+        self._link = link
+
+    async def create(self, *_url: Any, **_options: Any) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        return await self._link.open()
+
+
+class RabbitClient:
+    """A `Client` for all kinds of queues on RabbitMQ."""
+
+    def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
+        self._kind, self._names = queue.kind, queue.names()
+        self._delay_names = [f"{name}.DQ" for name in self._names if queue.kind is QueueKind.DRAMATIQ]
+        self._link = Link(server, ca_file)
+        self._api = _Management(queue.management_url, server, ca_file) if queue.management_url else None
+        self._connection: aiormq.Connection | None = None
+        self._channel: AbstractChannel | None = None
+        self._ready: dict[str, int] = {}
+        self._handled: int | None = None
+
+    async def count(self) -> Count:
+        self._link.renew_limit()
+        before, self._ready = self._ready, await self._ask_broker()
+        waiting = self._total(self._ready)
+        has_moved = any(ready < before.get(name, 0) for name, ready in self._ready.items())
+        if self._api is None:
+            return Count(waiting, None, has_moved)
+        found = {name: await self._api.statistics(name) for name in self._ready}
+        handled = sum(one.message_stats.deliver_get + one.message_stats.ack for one in found.values())
+        has_moved |= self._handled is not None and handled > self._handled
+        self._handled = handled
+        running = self._total({name: one.messages_unacknowledged for name, one in found.items()})
+        # All that Celery's workers hold may be tasks for a later time.
+        return Count(waiting, min(running, 1) if self._kind is QueueKind.CELERY else running, has_moved)
+
+    def _total(self, counts: dict[str, int]) -> int:
+        """Add up the queues. One worker is enough to hold all delayed messages."""
+        return sum(counts.get(name, 0) for name in self._names) + any(map(counts.get, self._delay_names))
+
+    async def _ask_broker(self) -> dict[str, int]:
+        """Return the ready messages of the queues that exist."""
+        try:
+            return await self._declare(self._connection or await self._connect())
+        except aiormq.ChannelAccessRefused:
+            text = "the user in url may not look at the queue"
+            raise UnavailableError("queue.forbidden", text, "give it the workers' permissions") from None
+        except asyncio.CancelledError:
+            if (task := asyncio.current_task()) and task.cancelling():
+                raise
+            raise ConnectionResetError from None  # aiormq cancels its calls when it loses the connection
+
+    async def _declare(self, connection: aiormq.Connection) -> dict[str, int]:
+        ready = {}
+        for name in (*self._names, *self._delay_names):
+            self._channel = self._channel or await connection.channel(publisher_confirms=False)
+            try:
+                ready[name] = (await self._channel.queue_declare(name, passive=True)).message_count or 0
+            except aiormq.ChannelNotFoundEntity:  # the first job or worker will create it
+                self._channel = None
+        return ready
+
+    async def _connect(self) -> aiormq.Connection:
+        server = self._link.server
+        url = URL("amqp://broker/?name=vacnet").with_user(server.user or _GUEST)
+        url = url.with_password(server.password or _GUEST)
+        connection = aiormq.Connection(url, transport_factory=_OwnSocket(self._link))
+        connection.vhost = server.database
+        try:
+            await connection.connect()
+        except aiormq.ProbableAuthenticationError:
+            raise UnavailableError(WRONG_PASSWORD) from None
+        except aiormq.InvalidFrameError as error:
+            library_text = str(error)
+            if "Connection.OpenOk" not in library_text:
+                raise
+            text = "the virtual host does not exist, or the user may not use it"
+            raise UnavailableError("queue.no-virtual-host", text, "check the end of url") from None
+        self._connection = connection
+        return connection
+
+    async def close(self) -> None:
+        try:
+            if self._connection:  # RabbitMQ logs a warning for a client that just disappears
+                closing = asyncio.gather(self._connection.close(), return_exceptions=True)
+                await asyncio.wait([closing], timeout=CLOSE_SECONDS)
+        finally:
+            self._link.abort()
+            if self._api:
+                await self._api.endpoint.close()

@@ -1,0 +1,121 @@
+"""One connection to Redis or Valkey, which also hears when keys that it has read change."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from redis import exceptions
+from redis.asyncio.connection import Connection
+
+from vacnet.fetch.queues.connections import WRONG_PASSWORD, Link
+from vacnet.problems import Problem
+
+Command = tuple[str | bytes | float, ...]
+
+_REFUSALS = {
+    "without any password|no password is set": Problem(
+        "queue.no-password-needed", "url has a password, but the server has none", "remove it"
+    ),
+    "WRONGPASS|NOAUTH|AuthenticationError": WRONG_PASSWORD,
+    "NoPermissionError": Problem(
+        "queue.forbidden",
+        "the user in url may not read the queue",
+        "allow it +@read +@connection +@transaction on the queue's keys",
+    ),
+    "WRONGTYPE": Problem(
+        "queue.wrong-type", "a key holds something else than this queue", "check kind and name"
+    ),
+    "DB index": Problem("queue.no-database", "the server has no such database", "correct its number in url"),
+    "MovedError|Cluster|cluster mode": Problem(
+        "queue.cluster", "the server is part of a Redis Cluster", "count with a work_command instead"
+    ),
+    "BusyLoadingError|BUSY |MasterDownError|max number of clients": Problem(
+        "queue.busy", "the server is starting or overloaded", "see its log if this lasts"
+    ),
+    "protected mode": Problem(
+        "queue.protected", "the server is in protected mode and refuses other hosts", "give it a password"
+    ),
+    "ResponseError": Problem(
+        "queue.refused", "the server refused a command", "check that url names Redis itself"
+    ),
+}
+"""By words in the error or its class; the first that fits counts."""
+
+
+def refusal(error: exceptions.RedisError) -> Problem | None:
+    """Explain an error that the server has sent."""
+    said = f"{type(error).__name__} {error}"
+    return next((problem for pattern, problem in _REFUSALS.items() if re.search(pattern, said)), None)
+
+
+class RedisConnection(Connection):
+    """redis-py's connection on our own socket. The caller limits the time."""
+
+    def __init__(self, link: Link) -> None:
+        server = link.server
+        super().__init__(
+            db=int(server.database),
+            username=server.user or None,
+            password=server.password or None,
+            socket_timeout=None,
+            driver_info=None,
+        )
+        self._link = link
+        self._listener: asyncio.Task[None] | None = None
+
+    async def _connect(self) -> None:
+        self._reader, self._writer = await self._link.open()
+
+    async def run(self, *commands: Command) -> list[Any]:
+        """Send commands together, and return their replies; raises the first error among them."""
+        if commands:
+            await self.send_packed_command(self.pack_commands(commands))
+        replies = [await self._reply() for _ in commands]
+        if error := next((one for one in replies if isinstance(one, exceptions.ResponseError)), None):
+            raise error
+        return replies
+
+    async def _reply(self) -> Any:
+        try:
+            return await self.read_response()
+        except exceptions.ResponseError as error:
+            return error
+
+    async def allows(self, *commands: Command) -> bool:
+        """Run commands that the server may lack or forbid."""
+        try:
+            await self.run(*commands)
+        except exceptions.ResponseError:
+            return False
+        return True
+
+    async def track(self, on_change: Callable[[list[bytes]], None]) -> None:
+        """Have the server report changed keys, if it can and will. It does so once after each read."""
+
+        async def changed(message: list[Any]) -> list[Any]:
+            on_change(message[1] or [])
+            return message
+
+        if set_handler := getattr(self._parser, "set_invalidation_push_handler", None):  # not before RESP3
+            set_handler(changed)
+            await self.allows(("CLIENT", "TRACKING", "ON"))
+
+    def start_listening(self) -> None:
+        """Take the server's reports until `stop_listening`."""
+        self._listener = asyncio.create_task(self._listen())
+
+    async def _listen(self) -> None:
+        with suppress(Exception):  # the next question connects again, and says what is wrong
+            while True:
+                await self.read_response(push_request=True, disconnect_on_error=False)
+        await self.disconnect(nowait=True)
+
+    async def stop_listening(self) -> None:
+        listener, self._listener = self._listener, None
+        if listener:
+            listener.cancel()
+            await asyncio.wait([listener])

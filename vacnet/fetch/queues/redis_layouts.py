@@ -1,0 +1,285 @@
+"""Where each library keeps its jobs in Redis. Tests compare this with the libraries themselves."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from datetime import UTC, datetime
+from typing import Any, Generic, TypeVar
+
+import msgspec
+
+from vacnet.config.queue import Queue, QueueKind
+
+T = TypeVar("T")
+Run = Callable[..., Awaitable[list[Any]]]
+"""Sends commands together, and returns their replies."""
+
+READ_MAX = 2000
+"""How many entries of one key are looked at, where its length does not tell enough."""
+
+
+class Jobs(msgspec.Struct, frozen=True):
+    """The jobs of a target's queues."""
+
+    waiting: int
+    running: int | None = None
+    for_later: int = 0
+    """Those that are not due, or may not be, but need some worker."""
+
+    @property
+    def held(self) -> int:
+        return (self.running or 0) + self.for_later
+
+
+def _decode(raw: bytes | None, kind: type[T]) -> T | None:
+    """Decode an entry; None if it has just gone, or is in a format of the application's own."""
+    try:
+        return msgspec.json.decode(raw or b"", type=kind)
+    except (msgspec.DecodeError, UnicodeError, RecursionError):
+        return None
+
+
+class _Entries(Generic[T]):
+    """Reads each entry of a hash only once: it never changes, and contains a job's arguments."""
+
+    def __init__(self, run: Run, key: str, kind: type[T]) -> None:
+        self._run, self._key, self._kind = run, key, kind
+        self._known: dict[bytes, T | None] = {}
+
+    async def read(self, fields: list[bytes]) -> list[T]:
+        if new := [field for field in fields if field not in self._known]:
+            (found,) = await self._run(("HMGET", self._key, *new))
+            self._known |= {at: _decode(raw, self._kind) for at, raw in zip(new, found, strict=True) if raw}
+        self._known = {field: self._known[field] for field in fields if field in self._known}
+        return [entry for entry in self._known.values() if entry is not None]
+
+
+class Layout:
+    """Plain lists, and the base of all other kinds."""
+
+    usual_prefix = ""
+    reads_jobs = True
+    """False while the jobs themselves are too large to be read."""
+    guesses_keys = True
+    """False after an error: a key that only some applications use for jobs may hold something else."""
+
+    def __init__(self, queue: Queue, run: Run) -> None:
+        prefix = queue.prefix or self.usual_prefix
+        self._prefix = prefix and f"{prefix}:"
+        self._names = queue.names()
+        self._run = run
+
+    def lists(self) -> list[str]:
+        """Return the lists that jobs pass through, and that nothing else changes."""
+        return self._keys("{}")
+
+    def entrances(self) -> list[str]:
+        """Return the keys whose change may mean that a job waits."""
+        return self.lists()
+
+    async def count(self, lengths: Mapping[str, int], _now: float, /) -> Jobs:
+        """Count the jobs, given the lengths of `lists` and the Unix time."""
+        return Jobs(sum(lengths.values()))
+
+    def _keys(self, *forms: str) -> list[str]:
+        return [self._prefix + form.format(name) for form in forms for name in self._names]
+
+    async def _for_each(self, *commands: tuple[Any, ...]) -> list[list[int]]:
+        """Run commands for each queue, whose name replaces `{}` in the key; return the replies by command."""
+        filled = ((verb, key, *rest) for verb, form, *rest in commands for key in self._keys(form))
+        replies = iter(await self._run(*filled))
+        return [[int(next(replies)) for _ in self._names] for _ in commands]
+
+
+# --- Celery -----------------------------------------------------------------------------------------
+
+_SEPARATOR = "\x06\x16"
+
+
+class _Headers(msgspec.Struct):
+    eta: datetime | None = None
+
+
+class _Task(msgspec.Struct):
+    headers: _Headers
+
+
+class _Unacknowledged(msgspec.Struct, array_like=True):
+    task: _Task
+    exchange: str | None
+    routing_key: str
+
+    def is_due(self, now: float) -> bool:
+        eta = self.task.headers.eta
+        return eta is None or eta.replace(tzinfo=eta.tzinfo or UTC).timestamp() <= now
+
+
+class Celery(Layout):
+    """A list for each priority. One hash has the tasks of all queues that are not yet acknowledged."""
+
+    def __init__(self, queue: Queue, run: Run) -> None:
+        super().__init__(queue, run)
+        self._prefix = queue.prefix
+        self._held = _Entries(run, f"{self._prefix}unacked", _Unacknowledged)
+
+    def lists(self) -> list[str]:
+        # Celery's manual suggests a colon to those who want all ten priorities.
+        marks = (_SEPARATOR, ":") if self.guesses_keys else (_SEPARATOR,)
+        return self._keys("{}", *(f"{{}}{mark}{step}" for mark in marks for step in range(1, 10)))
+
+    async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
+        if not self.reads_jobs:
+            return Jobs(sum(lengths.values()))
+        # Workers recover only what is in the index.
+        (tags,) = await self._run(("ZREVRANGE", f"{self._prefix}unacked_index", 0, READ_MAX - 1))
+        held = await self._held.read(tags)
+        routes = await self._routes(list({one.exchange for one in held if one.exchange}))
+        ours = [one for one in held if routes & {(one.exchange or "", one.routing_key), (one.exchange, "*")}]
+        due = sum(one.is_due(now) for one in ours)
+        return Jobs(sum(lengths.values()), due, len(ours) - due)
+
+    async def _routes(self, exchanges: list[str]) -> set[tuple[str, str]]:
+        """Return the exchanges and routing keys that lead to our queues; any pattern is taken to fit all."""
+        routes = {("", name) for name in self._names}
+        tables = await self._run(*(("SMEMBERS", f"{self._prefix}_kombu.binding.{one}") for one in exchanges))
+        for exchange, table in zip(exchanges, tables, strict=True):
+            for binding in (one.decode(errors="replace") for one in table):
+                mark = _SEPARATOR if _SEPARATOR in binding else ":"
+                key = binding.partition(mark)[0]
+                if binding.endswith(tuple(mark + name for name in self._names)):
+                    routes.add((exchange, "*" if "*" in key or "#" in key else key))
+        return routes
+
+
+# --- Dramatiq ---------------------------------------------------------------------------------------
+
+
+class _Options(msgspec.Struct):
+    eta: float = 0
+    """In milliseconds."""
+
+
+class _Delayed(msgspec.Struct):
+    options: _Options
+
+
+class Dramatiq(Layout):
+    """A list of ids, a hash of messages, and a set for each worker. Delayed ones have a queue `NAME.DQ`."""
+
+    usual_prefix = "dramatiq"
+
+    def __init__(self, queue: Queue, run: Run) -> None:
+        super().__init__(queue, run)
+        self._delayed = {key: _Entries(run, f"{key}.msgs", _Delayed) for key in self._keys("{}.DQ")}
+
+    async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
+        stored, stored_delayed, delayed = await self._for_each(
+            ("HLEN", "{}.msgs"), ("HLEN", "{}.DQ.msgs"), ("LLEN", "{}.DQ")
+        )
+        ready = sum(lengths.values())
+        times = await self._due_times() if any(delayed) and self.reads_jobs else []
+        return Jobs(
+            ready + sum(due <= now for due in times),
+            await self._held("", sum(stored) - ready),
+            await self._held(".DQ", sum(stored_delayed) - sum(delayed)) + (len(times) < sum(delayed)),
+        )
+
+    async def _due_times(self) -> list[float]:
+        lists = await self._run(*(("LRANGE", key, 0, READ_MAX - 1) for key in self._delayed))
+        pairs = zip(self._delayed.values(), lists, strict=True)
+        return [one.options.eta / 1000 for entries, ids in pairs for one in await entries.read(ids)]
+
+    async def _held(self, suffix: str, unlisted: int) -> int:
+        """Return how many of the messages that are in no list some worker has. Nobody recovers the others."""
+        if unlisted <= 0:
+            return 0
+        (workers,) = await self._run(("ZRANGE", f"{self._prefix}__heartbeats__", 0, READ_MAX))
+        if len(workers) * len(self._names) > READ_MAX:
+            return unlisted
+        starts = (f"{self._prefix}__acks__.{worker.decode()}" for worker in workers)
+        sizes = await self._run(*(("SCARD", f"{at}.{name}{suffix}") for at in starts for name in self._names))
+        return min(unlisted, sum(map(int, sizes)))
+
+
+# --- the others -------------------------------------------------------------------------------------
+
+
+class Rq(Layout):
+    """A list of ids, and sorted sets of scheduled and started jobs."""
+
+    usual_prefix = "rq"
+
+    def lists(self) -> list[str]:
+        return self._keys("queue:{}")
+
+    async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
+        due, started, taken, suspended = await self._for_each(
+            ("ZCOUNT", "scheduled:{}", 0, now),
+            ("ZCOUNT", "wip:{}", 0, "+inf"),
+            ("LLEN", "queue:{}:intermediate"),
+            ("EXISTS", "suspended"),
+        )
+        return Jobs(0 if any(suspended) else sum(lengths.values()) + sum(due), sum(started) + sum(taken))
+
+
+class _InQueue(msgspec.Struct):
+    queue: str
+
+
+class Sidekiq(Layout):
+    """A list of jobs. Scheduled jobs, retries, and what each process last reported mix all queues."""
+
+    def lists(self) -> list[str]:
+        return self._keys("queue:{}")
+
+    async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
+        sets, ready = [f"{self._prefix}schedule", f"{self._prefix}retry"], sum(lengths.values())
+        # Any worker moves all due jobs to their queues, so one is enough for those that are not read.
+        if not self.reads_jobs:
+            return Jobs(ready + any(await self._run(*(("ZCOUNT", key, 0, now) for key in sets))))
+        *due, processes = await self._run(
+            *(("ZRANGEBYSCORE", key, 0, now, "LIMIT", 0, READ_MAX) for key in sets),
+            ("SRANDMEMBER", f"{self._prefix}processes", READ_MAX),
+        )
+        ends = (b":work", b":workers")  # by version
+        work = await self._run(
+            *(("HVALS", self._prefix.encode() + at + end) for at in processes for end in ends)
+        )
+        return Jobs(ready + max(self._ours(due), READ_MAX in map(len, due)), self._ours(work))
+
+    def _ours(self, replies: list[list[bytes]]) -> int:
+        jobs = (_decode(raw, _InQueue) for reply in replies for raw in reply)
+        return sum(job.queue in self._names for job in jobs if job)
+
+
+class BullMq(Layout):
+    """Lists of waiting and active ids, and sorted sets of those with a priority or a delay."""
+
+    usual_prefix = "bull"
+    _SCORES_PER_SECOND = 1000 * 4096
+
+    def lists(self) -> list[str]:
+        return self._keys("{}:wait", "{}:active")
+
+    def entrances(self) -> list[str]:
+        return self._keys("{}:wait", "{}:prioritized")
+
+    async def count(self, lengths: Mapping[str, int], now: float, /) -> Jobs:
+        replies = await self._for_each(
+            ("HEXISTS", "{}:meta", "paused"),
+            ("ZCARD", "{}:prioritized"),
+            ("ZCOUNT", "{}:delayed", 0, int(now * self._SCORES_PER_SECOND)),
+        )
+        queues = zip(self._keys("{}:wait"), *replies, strict=True)
+        waiting = sum(lengths[key] + ranked + due for key, is_paused, ranked, due in queues if not is_paused)
+        return Jobs(waiting, sum(lengths[key] for key in self._keys("{}:active")))
+
+
+LAYOUTS: Mapping[QueueKind, type[Layout]] = {
+    QueueKind.CELERY: Celery,
+    QueueKind.RQ: Rq,
+    QueueKind.DRAMATIQ: Dramatiq,
+    QueueKind.SIDEKIQ: Sidekiq,
+    QueueKind.BULLMQ: BullMq,
+    QueueKind.LIST: Layout,
+}

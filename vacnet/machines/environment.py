@@ -1,0 +1,148 @@
+"""Reads a target's variables, and fills them into its command.
+
+The file is read each time that it is needed, so its values are in nothing that is stored or sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+from vacnet.config.model import Target
+from vacnet.config.program import without_password
+from vacnet.config.variables import TOTAL_MAX, VariableError, expand, parse_variables
+from vacnet.machines.driver import UnavailableError
+from vacnet.machines.spec import Spec
+from vacnet.paths import is_file
+
+SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+class Launch(msgspec.Struct, frozen=True):
+    """A target's options with the variables filled in. All of it may be secret: never log or keep it."""
+
+    command: tuple[str, ...] = ()
+    variables: Mapping[str, str] = msgspec.field(default_factory=dict)
+    directory: str = ""
+
+    def as_written(self, message: str, target: Target) -> str:
+        """Take the variables out of the program and the directory again, where an error quotes them."""
+        pairs = (
+            *zip(self.command[:1], target.command, strict=False),
+            (self.directory, target.working_directory),
+        )
+        for filled, written in pairs:
+            message = message.replace(filled, written) if filled else message
+        return message
+
+
+NO_LAUNCH = Launch()
+
+
+def has_launch(target: Target) -> bool:
+    """Whether a target uses any of the options that make up a `Launch`."""
+    return bool(
+        target.runs_as_is or target.environment or target.environment_file or target.working_directory
+    )
+
+
+def public_command(target: Target) -> list[str]:
+    """Return `command` for logs: as it is written, and without passwords."""
+    return list(map(without_password, target.command))
+
+
+def read_launch(target: Target, spec: Spec | None = None) -> Launch:
+    """Return how to run a machine; by default, the target's smallest. May block.
+
+    Raises:
+        UnavailableError: the file cannot be read, or a value is not valid.
+    """
+    machine = (
+        _machine_variables(spec.name, spec.processors, spec.memory_bytes)
+        if spec
+        else _smallest_machine(target)
+    )
+    variables = read_variables(target, machine) | machine
+    directory = _expand(target, "working_directory", target.working_directory, variables)
+    if target.working_directory and not directory.startswith("/"):
+        text = f"{target.name}'s working_directory {target.working_directory} is not an absolute path"
+        raise UnavailableError("variable.relative-directory", text, "correct it, or its variable")
+    command = tuple(_expand(target, "command", word, variables) for word in target.command)
+    return Launch(command, variables, directory)
+
+
+def _machine_variables(name: str, processors: int, memory_bytes: int) -> dict[str, str]:
+    """Return the variables that describe a machine."""
+    return {
+        "VACNET_MACHINE_NAME": name,
+        "VACNET_PROCESSORS": str(processors),
+        "VACNET_MEMORY_BYTES": str(memory_bytes),
+        "VACNET_MEMORY_MB": str(memory_bytes >> 20),
+    }
+
+
+def _smallest_machine(target: Target) -> dict[str, str]:
+    processors = target.min_processors
+    return _machine_variables(target.name, processors, processors * target.memory_bytes_per_processor)
+
+
+def read_variables(target: Target, machine: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return the variables of `environment_file` and `environment`, which takes precedence. May block.
+
+    Their values can refer to those of `machine`; by default, that is the target's smallest.
+
+    Raises:
+        UnavailableError: the file cannot be read, or a value is not valid.
+    """
+    known = {"PATH": SYSTEM_PATH, **(machine or _smallest_machine(target))}
+    plain = {name: value for name, value in target.environment.items() if "$" not in value}
+    from_file = _read_file(target, known | plain) if target.environment_file else {}
+    known |= from_file | plain
+    return from_file | {
+        name: _expand(target, f"environment.{name}", value, known)
+        for name, value in target.environment.items()
+    }
+
+
+def _expand(target: Target, option: str, text: str, variables: Mapping[str, str]) -> str:
+    try:
+        return expand(text, variables)
+    except VariableError as error:
+        raise UnavailableError(error.problem.about(f"{target.name}'s {option}")) from None
+
+
+def find_file(target: Target) -> Path | None:
+    """Return the path of `environment_file`; None if there is no such file. Raises `OSError`."""
+    return next(filter(is_file, _possible_files(target)), None)
+
+
+def _possible_files(target: Target) -> list[Path]:
+    """Return where `environment_file` is looked for: in `files_directory`, then beside the settings."""
+    folders = [Path(target.files_directory)]
+    if place := target.places.get("environment_file"):
+        beside = Path(place.file).parent
+        folders += [beside, beside.parent] if beside.name == "conf.d" else [beside]
+    return list(dict.fromkeys(folder / target.environment_file for folder in folders))
+
+
+def _read_file(target: Target, known: Mapping[str, str]) -> dict[str, str]:
+    subject, paths = f"{target.name}'s environment_file", _possible_files(target)
+    try:
+        path = find_file(target)
+        if path is None:
+            text = f"{subject} is missing: there is no file {' or '.join(map(str, paths))}"
+            raise UnavailableError("variable.no-file", text, "create it on every host")
+        with path.open("rb") as file:
+            data = file.read(TOTAL_MAX + 1)
+    except OSError as error:
+        text = f"{subject} {error.filename or target.environment_file} cannot be read ({error.strerror})"
+        raise UnavailableError("variable.file-unreadable", text, "let the factory's user read it") from None
+    if len(data) > TOTAL_MAX:
+        text = f"{subject} {path} is larger than {TOTAL_MAX} bytes"
+        raise UnavailableError("variable.file-too-large", text, "check its name")
+    try:
+        return parse_variables(data, known)
+    except VariableError as error:
+        raise UnavailableError(error.problem.about(f"{subject} {path}")) from None

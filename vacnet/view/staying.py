@@ -1,0 +1,76 @@
+"""Warnings about workers that stay: they take no jobs, or do not leave when asked."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from vacnet.agent.agent import Agent
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.queues.staying import counts_all_running
+from vacnet.api.conditions import IDLE_LEAVING_SECONDS, LEAVING_SECONDS, UNTAKEN_SECONDS, TargetProblem
+from vacnet.config.model import Proof
+from vacnet.quantities import plural
+
+UNSIGNALLED_SECONDS = 30.0
+OTHER_SIGNAL = (
+    "set stop_signal to the one on which they finish their job, or yield_seconds to the longest job"
+)
+NO_SIGNAL = "if they wait for jobs for ever, set idle_seconds; if their jobs are long, raise yield_seconds"
+
+
+def queues_that_stand_still(agent: Agent, now: float) -> Iterator[TargetProblem]:
+    """Yield a warning for each target whose new workers take none of the jobs that wait."""
+    for name, target in agent.scheduler.targets.items():
+        if not (target.space.staying and target.demand.waiting and target.status.machines_running):
+            continue
+        need = target.space.staying.need
+        if need.set_aside or (need.failed_tries and now >= need.moved_at + UNTAKEN_SECONDS):
+            yield TargetProblem(
+                "queue.stands-still",
+                f"{name}'s workers run, but do not take the jobs that its queue counts",
+                "read a worker's output with `vacnet logs`, and check that it uses the same broker and queue "
+                "names; if it only starts slowly, raise fizzle_seconds",
+                target=name,
+            )
+
+
+class IgnoredRequests:
+    """Follows the machines that were asked to leave, and do not. Each is reported until it has ended."""
+
+    def __init__(self) -> None:
+        self._reported: set[str] = set()
+        self._idle_since: dict[str, float] = {}
+        """By target: since when its queue has said that no job runs."""
+
+    def find(self, agent: Agent, now: float) -> list[TargetProblem]:
+        targets, problems = agent.scheduler.targets, []
+        idle = (name for name, target in targets.items() if _runs_no_job(target))
+        self._idle_since = {name: self._idle_since.get(name, now) for name in idle}
+        before, self._reported = self._reported, set()
+        for name, target in targets.items():
+            machines = target.local.unfinished()
+            if late := {
+                one.uuid for one in machines if one.uuid in before or now >= self._late_at(target, one)
+            }:
+                self._reported |= late
+                text = f"{plural(len(late), 'machine')} of {name} did not leave when asked"
+                remedy = f"{OTHER_SIGNAL if target.definition.stays else NO_SIGNAL}; `vacnet stop` kills one"
+                problems.append(TargetProblem("machines.not-leaving", text, remedy, target=name))
+        return problems
+
+    def _late_at(self, target: ScheduledTarget, machine: OwnMachine) -> float:
+        if machine.leave_by is None:
+            return math.inf
+        if not machine.definition.stays:  # it may be a worker that waits for ever, and needs `idle_seconds`
+            may_wait = target.demand.is_empty and target.definition.proof is Proof.FIZZLE
+            has_shown_work = machine.proved_at is not None and not machine.proved_by_age
+            return machine.leave_by + UNSIGNALLED_SECONDS if may_wait and not has_shown_work else math.inf
+        idle_since = max(machine.leave_by, self._idle_since.get(target.name, math.inf))
+        longest = max(LEAVING_SECONDS, target.definition.yield_seconds)
+        return min(idle_since + IDLE_LEAVING_SECONDS, machine.leave_by + longest)
+
+
+def _runs_no_job(target: ScheduledTarget) -> bool:
+    return target.demand.has_count and counts_all_running(target.status) and not target.status.answer.running
