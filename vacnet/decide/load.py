@@ -144,7 +144,7 @@ class Need(msgspec.Struct):
         elif needed > self._ceiling and not drains and at >= self._stepped_at + pause:
             self._ceiling, self._stepped_at = 2 * self._ceiling, at
         is_sure = reading.is_exact or not slots or at >= self._waiting_since + CONFIRM_SECONDS
-        self.slots = min(needed, self._ceiling if is_sure else slots)
+        self.slots = min(needed, max(slots, self._ceiling if is_sure else 0))
         self.is_settled = self.slots == needed
 
 

@@ -1,0 +1,20 @@
+"""How many slots workers that stay need. `tests/simulation/test_staying.py` has whole sites."""
+
+from vacnet.config.model import Target
+from vacnet.decide.load import FIRST_STEP, Need, Reading
+from vacnet.decide.target_status import QueueAnswer
+
+TARGET = Target(name="t", idle_seconds=120, fizzle_seconds=30)
+
+
+def reading(at, waiting, slots):
+    return Reading(QueueAnswer(at, at, waiting), slots, held=0, is_exact=False, is_creating=False)
+
+
+def test_workers_beyond_the_first_step_are_needed_while_jobs_wait_for_them():
+    need = Need()
+    need.read(TARGET, reading(0, waiting=60, slots=0))
+    assert need.slots == FIRST_STEP
+    need.slots_changed(FIRST_STEP + 2, now=1)  # a late host has started the same ones as another
+    need.read(TARGET, reading(2, waiting=60, slots=FIRST_STEP + 2))
+    assert need.slots == FIRST_STEP + 2
