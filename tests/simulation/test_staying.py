@@ -138,7 +138,7 @@ def test_a_restarted_factory_neither_starts_nor_asks_a_worker_twice(site):
 
 @pytest.mark.parametrize("count", [0, 5])
 def test_without_answers_no_worker_leaves_and_at_most_one_starts(site, count, monkeypatch):
-    run = site(jobs((20, count), (9999, 1), seconds=20)).until(60)
+    run = site(jobs((20, count), (9999, 1), seconds=20)).until(33)
     with monkeypatch.context() as outage:
         outage.setattr(Node, "ask", lambda _, target: QueueAnswered(target.name, None))
         assert (len(run.until(600).machines("app")), run.asked_to_leave) == (max(1, count), [])
