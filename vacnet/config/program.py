@@ -15,7 +15,8 @@ from vacnet.config.values import Check, RefusedError
 from vacnet.config.variables import NAME, VALUE_MAX
 
 WORDS_MAX = 256
-_OPERATOR = re.compile(r"(?:^|\s)(&&|\|\|?|[12&]?>>?(?:&[12])?|<|&)(?=\s|$)|(;)(?=\s)")
+_OPERATOR = re.compile(r"&&|\$\(|`|(?:^|\s)(?:\|\|?|[12&]?>>?(?:&[12])?|<)|[;&](?=\s|$)")
+"""What only a shell understands. Inside a word, most of these are meant as they are, as in an address."""
 _QUOTED = re.compile(r"""\\.|'[^']*'|"(?:[^"\\]|\\.)*\"""", re.DOTALL)
 _PASSWORD = re.compile(r"(?<=://)[^\s/]*@")
 

@@ -18,6 +18,7 @@ from vacnet.config.variables import expand
 NAMES_MAX = 64
 NAME_BYTES_MAX = 250
 _HIDDEN = "***"
+_ALTERNATIVE = re.compile(r";\s*(?=[a-z+]+://)")
 
 
 class QueueKind(enum.StrEnum):
@@ -102,7 +103,7 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
 
     def servers(self) -> tuple["Server", ...]:
         """Parse `url`, which may list alternatives with semicolons, as in Celery; raises `RefusedError`."""
-        urls = re.split(r";\s*(?=[a-z+]+://)", self.url.strip().rstrip(";"))
+        urls = _ALTERNATIVE.split(self.url.strip().rstrip(";"))
         return tuple(parse_server("url", url, _RULES[self.kind].services) for url in urls)
 
     def without_secrets(self) -> "Queue":
@@ -117,8 +118,8 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
         """Return the passwords and the token that are written in the table itself."""
         found = [
             one
-            for url in (self.url, self.management_url)
-            for form in (r"://[^:/@]*:([^;]*)@", r"[?&]\w*(?:password|token|key|secret)=([^&]*)")
+            for url in (*_ALTERNATIVE.split(self.url), self.management_url)
+            for form in (r"://[^:/@]*:(.*)@", r"[?&]\w*(?:password|token|key|secret)=([^&]*)")
             for one in re.findall(form, url)
         ]
         written = {one for one in (*found, self.token) if not re.fullmatch(r"|\$\w+|\$\{\w+\}", one)}

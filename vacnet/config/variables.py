@@ -54,6 +54,11 @@ def expand(text: str, variables: Mapping[str, str], depth: int = 0) -> str:
     return done
 
 
+def references(text: str) -> set[str]:
+    """Return the names of all variables that `expand` may look up."""
+    return set(re.findall(r"\$\{?([A-Za-z_]\w*)", text.replace("$$", " "), re.ASCII))
+
+
 def _until_closed(text: str, start: int) -> str:
     """Return the text up to the brace that closes the one before `start`; empty if none does."""
     level = 1

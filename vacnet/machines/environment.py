@@ -6,13 +6,14 @@ The file is read each time that it is needed, so its values are in nothing that 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import msgspec
 
 from vacnet.config.model import Target
 from vacnet.config.program import without_password
-from vacnet.config.variables import TOTAL_MAX, VariableError, expand, parse_variables
+from vacnet.config.variables import TOTAL_MAX, VariableError, expand, parse_variables, references
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Spec
 from vacnet.paths import is_file
@@ -100,10 +101,22 @@ def read_variables(target: Target, machine: Mapping[str, str] | None = None) -> 
     plain = {name: value for name, value in target.environment.items() if "$" not in value}
     from_file = _read_file(target, known | plain) if target.environment_file else {}
     known |= from_file | plain
-    return from_file | {
-        name: _expand(target, f"environment.{name}", value, known)
-        for name, value in target.environment.items()
-    }
+    for name in _in_order_of_use(target):
+        known[name] = _expand(target, f"environment.{name}", target.environment[name], known)
+    return {name: known[name] for name in (*from_file, *target.environment)}
+
+
+def _in_order_of_use(target: Target) -> list[str]:
+    """Return the names in `environment`, each after the others that it refers to. A table has no order."""
+    names = target.environment.keys()
+    uses = {name: names & references(value) - {name} for name, value in target.environment.items()}
+    try:
+        return list(TopologicalSorter(uses).static_order())
+    except CycleError as error:
+        text = (
+            f"in {target.name}'s environment, {' and '.join(sorted(set(error.args[1])))} refer to each other"
+        )
+        raise UnavailableError("variable.circle", text, "write one of them without the others") from None
 
 
 def _expand(target: Target, option: str, text: str, variables: Mapping[str, str]) -> str:
