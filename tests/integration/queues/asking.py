@@ -37,9 +37,12 @@ class Asker:
     async def changed(self):
         await asyncio.wait_for(self.changes.get(), PATIENCE_SECONDS)
 
-    async def failure(self):
-        """Return the code of the problem with which a question fails."""
+    async def problem(self):
+        """Return the problem with which a question fails."""
         with pytest.raises(UnavailableError) as caught:
             await self.count()
         assert PASSWORD not in str(caught.value)
-        return caught.value.problem.code
+        return caught.value.problem
+
+    async def failure(self):
+        return (await self.problem()).code

@@ -26,7 +26,7 @@ async def test_the_broker_says_what_waits_and_the_management_api_the_rest(site, 
     plain, full = asker(kind, rabbit.url), asker(kind, rabbit.url, management_url=rabbit.management_url)
     assert (await plain.count(), await full.count()) == (Count(0), Count(0, 0))
     app = Application(site, kind, rabbit.url)
-    for name in ("", "", "other"):
+    for name in ("", "", "other" if kind == "celery" else "second"):  # they declare a queue differently
         app.submit(queue=name)
     assert (await plain.until(waiting=2), await full.count()) == (Count(2), Count(2, 0))
     assert await asker("rabbitmq", rabbit.url, name=["none", app.queue, "nor this"]).count() == Count(2)

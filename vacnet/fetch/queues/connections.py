@@ -10,6 +10,7 @@ import os
 import socket
 import ssl
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import SupportsIndex
 
 from vacnet.config.queue import Server
@@ -88,7 +89,8 @@ class Link:
     def abort(self) -> None:
         """Close the socket at once; TLS would wait for the server."""
         if self._streams:
-            self._streams[1].transport.abort()
+            with suppress(AttributeError):  # Python 3.11 raises it if a lost TLS connection has been closed
+                self._streams[1].transport.abort()
         self._streams = None
 
 
@@ -114,10 +116,18 @@ def _make_tls(server: Server, ca_file: str) -> ssl.SSLContext:
     return context
 
 
+def _causes(error: BaseException | None) -> list[BaseException]:
+    """Return an error and all that led to it. aiormq makes errors that are their own cause."""
+    causes: list[BaseException] = []
+    while error and error not in causes:
+        causes.append(error)
+        error = error.__cause__ or error.__context__
+    return causes
+
+
 def explain(error: BaseException) -> Problem:
     """Say why a question failed. Libraries wrap the cause in errors of their own."""
-    cause: BaseException | None = error
-    while cause:
+    for cause in _causes(error):
         match cause:
             case ProblemError():
                 return cause.problem
@@ -130,6 +140,5 @@ def explain(error: BaseException) -> Problem:
                 why = (getattr(cause, "reason", "") or "closed").replace("_", " ").lower()
                 remedy = "check that this port has TLS, and whether it needs ssl_certfile in url"
                 return Problem("queue.tls-failed", f"the TLS connection failed ({why})", remedy)
-        cause = cause.__cause__ or cause.__context__
     text = "the server closed the connection, or its answer was not understood"
     return Problem("queue.not-understood", text, f"{_CHECK_PORT} or a client certificate")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from base64 import b64encode
 from typing import Any
 from urllib.parse import quote
@@ -16,6 +17,7 @@ import aiormq
 import msgspec
 from aiormq.abc import AbstractChannel
 from aiormq.connection import TransportFactory
+from pamqp.constants import DOMAIN_REGEX
 from yarl import URL
 
 from vacnet.config.queue import Queue, QueueKind, Server, Service, parse_server
@@ -28,6 +30,7 @@ CLOSE_SECONDS = 0.5
 _GUEST = "guest"
 
 logging.getLogger("aiormq").setLevel(logging.CRITICAL)  # it would log each attempt; we warn once
+DOMAIN_REGEX["queue-name"] = re.compile(".*")  # aiormq's codec would refuse most names that RabbitMQ takes
 
 
 class _Counters(msgspec.Struct, frozen=True):

@@ -27,7 +27,7 @@ _REFUSALS = {
         "allow it +@read +@connection +@transaction on the queue's keys",
     ),
     "WRONGTYPE": Problem(
-        "queue.wrong-type", "a key holds something else than this queue", "check kind and name"
+        "queue.wrong-type", "a key holds something other than this queue", "check kind and name"
     ),
     "DB index": Problem("queue.no-database", "the server has no such database", "correct its number in url"),
     "MovedError|Cluster|cluster mode": Problem(

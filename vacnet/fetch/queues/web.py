@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from http import HTTPStatus
+from urllib.parse import urlsplit
 
 import aiohttp
 import jmespath
@@ -78,7 +79,7 @@ class _Path:
         found = found[0] if isinstance(found, list) and len(found) == 1 else found  # as filters return it
         if (number := parse_number(str(found))) is not None:
             return number
-        what = "nothing" if found in (None, []) else "something else than a count"
+        what = "nothing" if found in (None, []) else "something other than a count"
         remedy = f"set {self._key} to the path of one number, such as data.result[0].value[1] for Prometheus"
         raise UnavailableError("queue.no-number", f"{self._key} finds {what} in the answer", remedy)
 
@@ -87,6 +88,8 @@ class WebClient:
     """A `Client` for the kind `http`."""
 
     def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
+        if queue.token and "@" in urlsplit(server.url).netloc:
+            raise RefusedError("token and a user in url cannot both be set")
         self._url = server.url
         self._waiting = _Path("waiting", queue.waiting or "@")
         self._running = _Path("running", queue.running) if queue.running else None
