@@ -11,12 +11,13 @@ from vacnet.config.model import Model, Target
 from vacnet.config.program import without_password
 from vacnet.config.show import SECRET_NAME
 from vacnet.config.site import Settings
+from vacnet.config.variables import references
 from vacnet.drivers.apptainer.driver import can_set
 from vacnet.drivers.apptainer.image_config import read_image_config
 from vacnet.drivers.apptainer.images import pulled_file, remote_image
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.process.prepare import Capabilities, find_capabilities
-from vacnet.factory.health.checks import check_open_secret
+from vacnet.factory.health.checks import check_open_secret, with_effect
 from vacnet.fetch.user_data import local_path
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import Launch, find_file, read_launch
@@ -24,6 +25,8 @@ from vacnet.problems import Problem, ProblemError
 
 Found = tuple[str, Problem]
 """An option, which is empty for the target as a whole, and what is wrong with it."""
+
+_PASSWORD = re.compile(r"://[^\s/:]*:[^\s/]+@")
 
 
 async def check_program(settings: Settings, target: Target) -> list[Found]:
@@ -35,7 +38,7 @@ async def check_program(settings: Settings, target: Target) -> list[Found]:
     try:
         return await HangSafeReader().run(f"{target.name}'s files", lambda: list(_check(target, host, state)))
     except ProblemError as error:
-        return [("", error.problem)]
+        return [("", with_effect(error.problem, "this target's machines will not start here"))]
     except OSError as error:
         text = f"its command or working_directory cannot be checked ({error.strerror})"
         return [("", Problem("program.unchecked", text, "run this check as the factory's user"))]
@@ -74,11 +77,11 @@ def _check_secrets(target: Target, launch: Launch) -> Iterator[Found]:
     file = find_file(target) if secrets.keys() - target.environment.keys() else None
     if file and (problem := check_open_secret(file)):
         yield "environment_file", problem
-    written = " ".join(target.command).replace("$$", "")
-    for name in secrets:
-        if re.search(rf"\$\{{?{re.escape(name)}\b", written):
-            text = f"${{{name}}} becomes an argument, which `ps` shows to every user of this host"
-            yield (
-                "command",
-                Problem("program.secret-argument", text, "let the program read the variable itself"),
-            )
+    written = " ".join(target.command)
+    shown = [f"${{{name}}}" for name in sorted(secrets.keys() & references(written))]
+    if not shown and _PASSWORD.search(written):
+        shown = ["the password in an address"]
+    for what in shown:
+        text = f"{what} becomes an argument, which `ps` shows to every user of this host"
+        remedy = "let the program read it from a variable itself"
+        yield "command", Problem("program.secret-argument", text, remedy)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 
 from vacnet.config.model import Target
-from vacnet.config.queue import QueueKind
+from vacnet.config.queue import Queue, QueueKind
 from vacnet.factory.health.checks import with_effect
 from vacnet.fetch.queues.command import JobCounter
 from vacnet.fetch.queues.counter import QueueCounter
@@ -37,7 +37,8 @@ async def check_queue(target: Target, ca_file: str) -> list[tuple[str, Problem]]
         else:
             await JobCounter().count(target.work_command)
     except UnavailableError as error:
-        effect = "another host asks the queue, or machines look for work"
+        otherwise = "workers stay, and at least one runs" if target.stays else "machines look for work"
+        effect = f"another host asks the queue, or {otherwise}"
         found.append(("queue" if target.queue else "work_command", with_effect(error.problem, effect)))
     finally:
         await counter.close()
@@ -46,12 +47,22 @@ async def check_queue(target: Target, ca_file: str) -> list[tuple[str, Problem]]
 
 def _check_flags(target: Target) -> Iterator[Problem]:
     """Look only at a command that plainly is the library's own: a script or an image may have any flags."""
-    kind, line = target.queue.kind if target.queue else None, " ".join(target.command)
-    if kind is QueueKind.CELERY and re.search(r"\bcelery\b.* worker\b", line):
-        if lacking := [advice for form, advice in _CELERY_FLAGS.items() if not re.search(form, line)]:
-            effects, flags = zip(*lacking, strict=True)
-            text = f"by default Celery {', and '.join(effects)}"
-            yield Problem("queue.celery-flags", text, f"to start tasks sooner, add {', '.join(flags)}")
-    elif kind is QueueKind.RQ and re.search(r"\brq ?worker(?!\S)(?!.* (--with-scheduler|-s)\b)", line):
+    queue, line = target.queue, " ".join(target.command)
+    if queue is None:
+        return
+    if queue.kind is QueueKind.CELERY and (found := re.search(r"\bcelery\b.*? worker(?!\S)(.*)", line)):
+        yield from _check_celery(queue, found[1])
+    elif queue.kind is QueueKind.RQ and re.search(r"\brq ?worker(?!\S)(?!.* (--with-scheduler|-s)\b)", line):
         text = "delayed jobs and retries are counted when they are due, but this worker never starts them"
         yield Problem("queue.rq-scheduler", text, "add --with-scheduler")
+
+
+def _check_celery(queue: Queue, flags: str) -> Iterator[Problem]:
+    if lacking := [advice for form, advice in _CELERY_FLAGS.items() if not re.search(form, flags)]:
+        effects, additions = zip(*lacking, strict=True)
+        text = f"by default Celery {', and '.join(effects)}"
+        yield Problem("queue.celery-flags", text, f"to start tasks sooner, add {', '.join(additions)}")
+    served = re.search(r" (?:-Q ?|--queues[= ])['\"]?([^\s'\"]+)", flags)
+    if served and "$" not in f"{served[1]}{queue.name}" and set(served[1].split(",")) != set(queue.names()):
+        text = f"the worker serves {served[1]}, but queue counts the tasks in {','.join(queue.names())}"
+        yield Problem("queue.other-names", text, f'set name = "{served[1]}" in queue')
