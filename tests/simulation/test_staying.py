@@ -153,6 +153,26 @@ def test_workers_that_crash_at_their_start_back_off_and_recover(site):
     assert run.until(1150).processors() == {"app": 48}
 
 
+def test_workers_that_exit_after_one_job_are_replaced_without_a_back_off(site):
+    run = site(jobs((20, 60), seconds=2), hosts=1, processors=4)
+    workload = run.space.workloads["app"]
+    wants_job, done = workload._wants_job, workload._job_done
+
+    def exit_after_job(worker):
+        workload._wants_job = lambda one: one is not worker and wants_job(one)
+        done(worker)
+
+    workload._job_done = exit_after_job
+    assert finished(run.until(240)) == 60
+
+
+def test_workers_that_exit_at_once_without_an_error_back_off(site):
+    run = site(jobs((20, 60), seconds=2) + "error_part = 1\nerror_code = 500", hosts=1, processors=4)
+    workload = run.space.workloads["app"]
+    workload.payload = replace(workload.payload, error_code=200)
+    assert len(run.until(900).machines("app", since=300)) <= 4 * 600 / 80  # four after each pause of 80 s
+
+
 def test_a_job_that_no_worker_takes_neither_fills_the_site_nor_blocks_others(site):
     run = site(jobs((1200, 5), seconds=100) + "stuck_jobs = 1").until(1190)
     assert len(run.machines("app")) <= 6

@@ -71,8 +71,9 @@ class Need(msgspec.Struct):
     """Waiting jobs that no worker takes."""
     failed_tries: int = 0
     """How often new workers have taken no job since the count last fell."""
-    moved_at: float = -math.inf
-    """When a job was last seen to be taken, or the queue to be empty."""
+    taken_at: float = -math.inf
+    """When a job was last seen to be taken."""
+    _empty_at: float = -math.inf
     _last: QueueAnswer = QueueAnswer()
     _waiting_since: float = math.inf
     _untried: int = 0
@@ -81,6 +82,11 @@ class Need(msgspec.Struct):
     """Slots that have taken no job in time. They count as busy."""
     _ceiling: int = 0
     _stepped_at: float = -math.inf
+
+    @property
+    def moved_at(self) -> float:
+        """When a job was last seen to be taken, or the queue to be empty."""
+        return max(self.taken_at, self._empty_at)
 
     def slots_changed(self, more: int, now: float) -> None:
         """Note that workers were started, or are gone."""
@@ -107,8 +113,10 @@ class Need(msgspec.Struct):
     def _follow_jobs(self, reading: Reading) -> None:
         answer, last, self._last = reading.answer, self._last, reading.answer
         taken = max(0, last.waiting - answer.waiting, answer.running - max(0, last.running))
-        if taken or answer.has_moved or not last.waiting:
-            self.moved_at = answer.at
+        if taken or answer.has_moved:
+            self.taken_at = answer.at
+        if not last.waiting:
+            self._empty_at = answer.at
         if taken or reading.is_creating or not last.waiting:
             self._tried_at = answer.at
         if answer.waiting < (self.set_aside or last.waiting):

@@ -11,9 +11,11 @@ from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.queues.asking import GAP_SECONDS_MIN
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import Demand, DemandKind
+from vacnet.decide.host_failures import LocalBackOff
 from vacnet.decide.load import Keep, Need, Reading, slots_each
 from vacnet.decide.target_status import QueueAnswer, TargetReport, TargetStatus
 from vacnet.gossip.rows import NOT_COUNTED, RUNNING_MAX
+from vacnet.outcomes import Kind, means
 
 SAME_SECONDS = 0.5
 """Equal answers that are closer together are taken for one: times in rows are not exact."""
@@ -79,8 +81,20 @@ class StayingWorkers(msgspec.Struct):
         young = (one for one in local.unfinished() if one.created_at > now - 2 * target.fizzle_seconds)
         if need.failed_tries > failed_tries and any(young):
             local.self_check.doubt(now)
+        if self._has_ended_well():
+            local.back_off = LocalBackOff()
         if not need.is_settled:
             local.queue.hurry(max(GAP_SECONDS_MIN, HURRY_PART * target.work_seconds), now)
+
+    def _has_ended_well(self) -> bool:
+        """Return whether the last worker here exited without an error, and may have taken jobs before.
+
+        One that was too young for a proof has paused the target here, but it may just exit after some jobs.
+        """
+        local = self.local
+        if local.message_at is None or not means(local.message_code, Kind.OK):
+            return False
+        return self.need.taken_at >= local.message_at - local.target.fizzle_seconds
 
     def surplus(self, status: TargetStatus) -> int:
         """Return how many slots the space has too many; none while the queue cannot be asked."""
