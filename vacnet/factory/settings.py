@@ -255,6 +255,16 @@ def refuse_emptied(found: LoadedSettings, before: Settings) -> LoadedSettings:
     return LoadedSettings(None, (*found.problems, *problems), found.files) if problems else found
 
 
+def to_save(read: LoadedSettings) -> list[tuple[str, bytes]]:
+    """Return the files for the record, without the passwords of queues: that copy starts no machines."""
+    queues = [target.queue for target in read.settings.targets if target.queue] if read.settings else []
+    if not (secrets := "|".join(re.escape(secret) for queue in queues for secret in queue.secrets())):
+        return [(file.name, file.data) for file in read.files]
+    # Only where a password stands, because it may be a word such as the name of the target.
+    written = re.compile(rf"""(:(?=(?:{secrets})@)|[?&]\w+=|token\s*=\s*["'])(?:{secrets})(?=[@&;"'])""")
+    return [(file.name, written.sub(r"\1***", decode_text(file.data)).encode()) for file in read.files]
+
+
 def parse_saved(saved: Sequence[tuple[str, bytes]], places: Places) -> Settings | None:
     """Return the settings from the files saved in the record, or None if they are no longer valid."""
     files = [SourceFile(name, data) for name, data in saved]

@@ -8,15 +8,17 @@ import pytest
 
 from tests import wording
 from tests.builders import make_settings
-from vacnet.config.toml import FILE_BYTES_MAX
+from vacnet.config.toml import FILE_BYTES_MAX, SourceFile
 from vacnet.factory.daemon import usable_keys, usable_peers
 from vacnet.factory.settings import (
+    LoadedSettings,
     RunOptions,
     find,
     host_defaults,
     read,
     read_files,
     refuse_emptied,
+    to_save,
     waits_for_restart,
 )
 from vacnet.record.store import DATABASE, Record
@@ -266,3 +268,18 @@ def test_what_a_restart_would_do_with_a_new_name_or_directory(name, state, codes
     problems = list(waits_for_restart(settings(name, "/srv/a"), settings("new", state)))
     assert [problem.code for problem in problems] == codes
     wording.check(problems)
+
+
+@pytest.mark.parametrize(
+    "queue",
+    [
+        'kind = "rq", url = "redis://shop:{}@shop/0", name = "shop"',
+        'kind = "rq", url = "redis://shop?db=1&password={}"',
+        "kind = 'http', url = 'http://shop', token = '{}'",
+    ],
+)
+def test_the_saved_settings_lack_the_password_of_a_queue_and_nothing_else(queue):
+    text = f'[targets.shop]\nroot_image = "shop"\nqueue = {{ {queue} }}\n'
+    written = text.replace("{}", "shop")
+    loaded = LoadedSettings(make_settings(written), (), (SourceFile("a.toml", written.encode()),))
+    assert to_save(loaded) == [("a.toml", text.replace("{}", "***").encode())]
