@@ -166,11 +166,12 @@ def test_workers_that_exit_after_one_job_are_replaced_without_a_back_off(site):
     assert finished(run.until(240)) == 60
 
 
-def test_workers_that_exit_at_once_without_an_error_back_off(site):
+def test_workers_that_exit_at_once_without_an_error_back_off_and_are_reported(site):
     run = site(jobs((20, 60), seconds=2) + "error_part = 1\nerror_code = 500", hosts=1, processors=4)
     workload = run.space.workloads["app"]
     workload.payload = replace(workload.payload, error_code=200)
     assert len(run.until(900).machines("app", since=300)) <= 4 * 600 / 80  # four after each pause of 80 s
+    assert warnings(run, 920) == ["queue.workers-exit"]
 
 
 def test_a_job_that_no_worker_takes_neither_fills_the_site_nor_blocks_others(site):

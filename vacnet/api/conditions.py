@@ -329,7 +329,7 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         Status.WARNING, "targets need a CernVM-FS repository that is hung or unavailable"
     ),
     Topic.QUEUES: ConditionKind(
-        Status.WARNING, "a `work_command` fails here; another host asks the queue, or machines look for work"
+        Status.WARNING, "a `queue` or `work_command` gives no answer here; another host asks in its place"
     ),
     Topic.PROLOGS: ConditionKind(
         Status.WARNING,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import suppress
 from datetime import datetime
 from typing import Annotated
 
@@ -22,6 +23,7 @@ NO_TARGET = (
     "this factory has no targets; add a [targets.NAME] or [pipes.PREFIX] section to its settings, then run "
     "`vacnet config check`"
 )
+OUTPUT_LINES, LINE_MAX = 5, 300
 PROSE_COLUMNS = 100
 """Width of the text if there is no terminal."""
 
@@ -90,6 +92,15 @@ def _first_end(client: Client, state: WhyState, space: SpaceState) -> float | No
     return min((machine.deadline for machine in found.machines), default=None)
 
 
+def _last_lines(client: Client, space: SpaceState, target: str) -> list[str]:
+    """Return how the output of the last bad machine on this host ends. It is never sent to other hosts."""
+    with suppress(ClientError):
+        if machine := last_bad_machine(space, target, lambda _factory, ended: client.machines(ended)):
+            lines = client.log_tail(machine.id, OUTPUT_LINES).decode(errors="replace").splitlines()
+            return [f"of {machine.id} on this host:", *(line[:LINE_MAX] for line in lines)] if lines else []
+    return []
+
+
 def _explain(
     client: Client, state: WhyState, space: SpaceState, options: FactoryOptions, *, full: bool
 ) -> None:
@@ -100,7 +111,8 @@ def _explain(
         text = proof(state.why, _width())
     else:
         last = last_bad_machine(space, state.why.target, client.machines_of)
-        text = answer(state.why, _width(), space, _first_end(client, state, space), last)
+        lines = _last_lines(client, space, state.why.target) if last else []
+        text = answer(state.why, _width(), space, _first_end(client, state, space), last, lines)
     for paragraph in (text, *map(clean, state.flaws)):
         print(paragraph, end="\n\n")
 

@@ -48,11 +48,12 @@ def answer(
     space: SpaceState | None = None,
     first_end: float | None = None,
     last: MachineState | None = None,
+    output: Sequence[str] = (),
 ) -> str:
     """Return why machines are or are not starting, and what helps.
 
-    `space` tells how the target is doing, `first_end` when a machine of the factory must end (Unix time), and
-    `last` is what `last_bad_machine` has found.
+    `space` tells how the target is doing, `first_end` when a machine of the factory must end (Unix time),
+    `last` is what `last_bad_machine` has found, and `output` has the last lines of such a machine.
     """
     rules = [reason.rule for reason in (*why.vetoes, why.reason) if reason is not None] or [""]
     if waits_without_room(why):
@@ -66,7 +67,7 @@ def answer(
     facts: list[tuple[str, Sequence[str]]] = [("Here", proof["Here"])]
     if space and target and (trouble := _trouble(target, why)):
         head, remedies = f"{why.target}: {trouble}", _mending(target, last)
-        facts.insert(0, ("Last", [_last_end(target, last, space.time)]))
+        facts[:0] = [("Last", [_last_end(target, last, space.time)]), ("Output", output)]
     elif space and has_share and rules[0] in HOST_IN_USE:
         head, remedies = f"{why.target} has its share: {standing}", []
         facts = [("Next", [_next_start(why, rules[0], space.time, first_end)])]
@@ -121,9 +122,7 @@ def _mending(target: TargetState, last: MachineState | None) -> list[str]:
         look = f"`vacnet logs {last.id} --factory {last.factory}` shows that machine's output"
     then = [f"once that is mended, `vacnet target wake {target.name}` tries again at once"]
     if hindrance(target) != FAILS:
-        check = (
-            "check that machines may take these jobs (user, mounts, token) and work_command counts no others"
-        )
+        check = "check that machines may take these jobs (user, mounts, token) and its count has no others"
         then = [
             f"{check}; {then[0]}",
             *(["jobs that are added meanwhile get machines at once"] if target.set_aside else []),

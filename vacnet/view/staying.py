@@ -9,8 +9,15 @@ from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.own_machine import OwnMachine
 from vacnet.agent.queues.staying import counts_all_running
-from vacnet.api.conditions import IDLE_LEAVING_SECONDS, LEAVING_SECONDS, UNTAKEN_SECONDS, TargetProblem
+from vacnet.api.conditions import (
+    FAILING_STREAK,
+    IDLE_LEAVING_SECONDS,
+    LEAVING_SECONDS,
+    UNTAKEN_SECONDS,
+    TargetProblem,
+)
 from vacnet.config.model import Proof
+from vacnet.outcomes import Kind, means
 from vacnet.quantities import plural
 
 UNSIGNALLED_SECONDS = 30.0
@@ -23,10 +30,18 @@ NO_SIGNAL = "if they wait for jobs for ever, set idle_seconds; if their jobs are
 def queues_that_stand_still(agent: Agent, now: float) -> Iterator[TargetProblem]:
     """Yield a warning for each target whose new workers take none of the jobs that wait."""
     for name, target in agent.scheduler.targets.items():
-        if not (target.space.staying and target.demand.waiting and target.status.machines_running):
+        if not (target.space.staying and target.demand.waiting):
             continue
-        need = target.space.staying.need
-        if need.set_aside or (need.failed_tries and now >= need.moved_at + UNTAKEN_SECONDS):
+        need, local = target.space.staying.need, target.local
+        is_stuck = need.set_aside or (need.failed_tries and now >= need.moved_at + UNTAKEN_SECONDS)
+        if local.back_off.count >= FAILING_STREAK and means(local.back_off_code, Kind.OK):
+            yield TargetProblem(
+                "queue.workers-exit",
+                f"{name}'s workers exit without an error, but take none of the jobs that its queue counts",
+                "read a worker's output with `vacnet logs`; its command has to stay in the foreground",
+                target=name,
+            )
+        elif is_stuck and target.status.machines_running:
             yield TargetProblem(
                 "queue.stands-still",
                 f"{name}'s workers run, but do not take the jobs that its queue counts",

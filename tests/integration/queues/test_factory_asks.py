@@ -68,6 +68,14 @@ def test_a_wrong_password_is_named_and_shown_nowhere(site, is_in_file):
     shown |= {path: path.read_bytes() for path in (factory.log, *factory.state.rglob("*")) if path.is_file()}
     if not is_in_file:
         assert b"redis://***@" in shown["config show"]
-        for path in factory.state.glob("vacnet.db*"):  # it has a copy of the last good settings
-            del shown[path]
     assert [where for where, content in shown.items() if PASSWORD.encode() in content] == []
+
+
+@pytest.mark.slow
+def test_why_shows_the_last_lines_of_a_worker_that_crashes_at_its_start(site):
+    redis = Redis(site)
+    redis.run("lpush", "jobs", "one")
+    site.start(f"""{TARGET}command = "/usr/bin/python3 -c 'import shop'"
+        queue = {{ kind = "list", url = "{redis.url}", name = "jobs" }}""")
+    (factory,) = site.factories
+    site.wait(lambda: "ModuleNotFoundError" in vacnet(factory, "why", "shop"), "why shows the error")
