@@ -180,6 +180,37 @@ def test_a_job_that_no_worker_takes_neither_fills_the_site_nor_blocks_others(sit
     assert max(waits(run.until(1300))) < 25
 
 
+def test_a_backlog_that_no_worker_takes_does_not_keep_the_site_full():
+    assert Run(1, 16, {"app": (STAYS, f"{NO_JOBS}\nstuck_jobs = 30")}).until(400).processors() == {"app": 1}
+
+
+def test_workers_that_leave_with_one_long_job_do_not_make_the_others_look_idle():
+    batches = (20, 11), *((at, 1) for at in range(300, 3000, 300))
+    run = Run(1, 4, {"app": (STAYS + "jobs_per_processor = 10", jobs(*batches, seconds=9000))}).until(15)
+    queue, lengths = run.space.workloads["app"].queue, iter([20] * 10 + [9000] * 10)
+    take = queue.take
+    queue.take = lambda now: take(now) and next(lengths)
+    assert max(waits(run.until(3100))) < 15
+
+
+def test_a_start_that_hangs_holds_up_its_job_for_ten_minutes_at_most(site, monkeypatch):
+    run = site(jobs((20, 1), seconds=5))
+    with monkeypatch.context() as hang:
+        hang.setattr(Node, "_started", lambda *_: None)
+        hang.setattr(run.space.workloads["app"], "start", lambda _: None)
+        run.until(40)
+    assert finished(run.until(700)) == 1
+
+
+@pytest.mark.parametrize("hosts", [1, 3])
+def test_an_old_worker_that_hangs_is_not_kept_in_place_of_a_sound_one(hosts):
+    run = Run(hosts, 4, {"app": (STAYS, jobs(*((at, 1) for at in range(20, 1500, 100)), seconds=5))}).until(
+        100
+    )
+    run.space.workloads["app"]._listening.clear()
+    assert len(run.until(1500).machines("app")) == 2
+
+
 def test_jobs_go_to_another_host_if_workers_hang_on_one(site):
     run = site(jobs((20, 3), seconds=300))
     workload = run.space.workloads["app"]

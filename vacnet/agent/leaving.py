@@ -45,12 +45,16 @@ class Leaving(msgspec.Struct):
     """When the next look is needed."""
 
     def review(self) -> Iterator[AskToLeave]:
-        """Ask the workers that should go, the youngest first: they may still be booting."""
+        """Ask the workers that should go.
+
+        The oldest are first, so one that hangs does not stay for ever. But while jobs wait, those are the
+        nearest to the end of a slow boot.
+        """
         workers = [one for one in self.target.local.unfinished() if one.is_serving]
         if not workers:
             return
         for_all, surplus = self._why_none_stays(), self._own_surplus()
-        for machine in reversed(workers):
+        for machine in reversed(workers) if self.target.demand.waiting else workers:
             old_at = self._old_at(machine)
             if for_all or self.now >= old_at or machine.jobs <= surplus:
                 surplus -= machine.jobs

@@ -30,7 +30,7 @@ CONFIRM_SECONDS = 0.8
 TRIES = 3
 """How many workers in a row are started for a job that none takes."""
 RETRY_SECONDS = 600.0
-"""How long such jobs are then set aside."""
+"""How long such jobs are then set aside, and how long a worker may take to be created."""
 RECENT_PART = 1 / 8
 """Slots that were in use within this part of `idle_seconds` stay. The last worker stays for all of it."""
 SHRINK_STEPS = 4
@@ -59,6 +59,11 @@ class Reading(msgspec.Struct, frozen=True):
     """Whether they run no others."""
     is_creating: bool
     """Whether a worker has yet to begin its boot, for example because its image is being pulled."""
+
+    @property
+    def runs_no_job(self) -> bool:
+        """Whether there are workers, and it is certain that none has a job."""
+        return self.is_exact and self.slots > 0 and not self.held
 
 
 class Need(msgspec.Struct):
@@ -117,7 +122,7 @@ class Need(msgspec.Struct):
             self.taken_at = answer.at
         if not last.waiting:
             self._empty_at = answer.at
-        if taken or reading.is_creating or not last.waiting:
+        if taken or not last.waiting or (reading.is_creating and answer.at < self.moved_at + RETRY_SECONDS):
             self._tried_at = answer.at
         if answer.waiting < (self.set_aside or last.waiting):
             self.set_aside = self.failed_tries = 0
@@ -131,13 +136,12 @@ class Need(msgspec.Struct):
     def _write_off(self, target: Target, reading: Reading) -> None:
         """Cease to count on workers that take no job. If that keeps happening, the jobs are to blame."""
         at, waiting = reading.answer.at, reading.answer.waiting - self.set_aside
-        if (
-            not (waiting and self._untried)
-            or at < max(self._tried_at, self._waiting_since) + target.fizzle_seconds
-        ):
+        is_overdue = at >= max(self._tried_at, self._waiting_since) + target.fizzle_seconds
+        if not (waiting and is_overdue and (self._untried or reading.runs_no_job)):
             return
-        self.failed_tries += 1
-        if self.failed_tries >= TRIES and self._untried >= waiting:
+        self.failed_tries, self._tried_at = self.failed_tries + 1, at
+        # Otherwise jobs may be taken unseen, while more arrive.
+        if self.failed_tries >= TRIES and (self._untried >= waiting or reading.runs_no_job):
             self.set_aside, self._stepped_at = reading.answer.waiting, at
         self._written_off, self._untried = self._written_off + self._untried, 0
 

@@ -22,7 +22,8 @@ from vacnet.quantities import plural
 
 UNSIGNALLED_SECONDS = 30.0
 OTHER_SIGNAL = (
-    "set stop_signal to the one on which they finish their job, or yield_seconds to the longest job"
+    "set stop_signal to the one on which they finish their job, or yield_seconds to the longest job; a "
+    "script with a trap has to pass the signal on"
 )
 NO_SIGNAL = "if they wait for jobs for ever, set idle_seconds; if their jobs are long, raise yield_seconds"
 

@@ -78,8 +78,8 @@ class StayingWorkers(msgspec.Struct):
         reading, failed_tries = _reading_of(status), need.failed_tries
         need.read(target, reading)
         self.keep.read(target, reading, need.slots)
-        young = (one for one in local.unfinished() if one.created_at > now - 2 * target.fizzle_seconds)
-        if need.failed_tries > failed_tries and any(young):
+        since = -math.inf if reading.runs_no_job else now - 2 * target.fizzle_seconds
+        if need.failed_tries > failed_tries and any(one.created_at > since for one in local.unfinished()):
             local.self_check.doubt(now)
         if self._has_ended_well():
             local.back_off = LocalBackOff()
@@ -130,12 +130,12 @@ def counts_all_running(status: TargetStatus) -> bool:
 
 def _reading_of(status: TargetStatus) -> Reading:
     target, answer, slots = status.target, status.answer, status.jobs_unproven
-    machines = status.machines_running + status.machines_starting
-    leaving = max(0, machines * slots_each(target) - slots)
+    machines, each = status.machines_running + status.machines_starting, slots_each(target)
+    leaving = max(0, machines - math.ceil(slots / each))  # each has at least one job, or it would have gone
     return Reading(
         answer,
         slots,
         held=max(0, answer.running - leaving),
-        is_exact=counts_all_running(status),
+        is_exact=counts_all_running(status) and not (leaving and each > 1),
         is_creating=status.machines_starting > 0,
     )
