@@ -32,6 +32,12 @@ WORK_SECONDS = 5
 """The default, which the examples keep."""
 PAUSE_SECONDS = 0.2
 """Asking the factories more often would take the processors from what is measured."""
+STAYING = ("rq", "celery")
+"""Their workers are the library's own, which finish their job when stopped and do not hand it back."""
+SHORT_STAY = "idle_seconds = 8\n"
+"""Each part waits for a site without workers, which would otherwise take two minutes."""
+LAST_SECONDS = 10
+"""How long their jobs go on after a stop. After `grace_seconds`, they would be killed."""
 
 Submitters = Mapping[str, Callable[[str], object]]
 
@@ -50,10 +56,11 @@ def measure(_seconds: float) -> Iterator[Figure]:
             "slurm": Slurm(site, FACTORIES),
             "htcondor": HTCondor(site),
         }
-        site.start("\n".join(queue.settings for queue in queues.values()), FACTORIES)
+        settings = (one.settings + (SHORT_STAY if name in STAYING else "") for name, one in queues.items())
+        site.start("\n".join(settings), FACTORIES)
         submitters = {name: queue.submit for name, queue in queues.items()}
         jobs = Jobs(site)
-        for part in (_starts, _running_dry, _stops):
+        for part in (_starts, _running_dry, _stops, _stops_of_staying):
             yield from part(site, jobs, submitters)
 
 
@@ -93,6 +100,9 @@ def _running_dry(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Fig
     site.wait(is_over, "all jobs are done")
     for name in submitters:
         machines = [one for one in site.machines(name) if one.created >= int(began)]
+        if name in STAYING:  # they do not say whether they had a job
+            yield Figure(f"{name}: machines", len(machines), "", BURST, f"for {BURST} jobs")
+            continue
         useless = [one.created for one in machines if one.outcome != "ok"]
         # `created` has whole seconds, so of two answers in that second the larger one counts.
         since = useless[0] if useless else math.inf
@@ -102,9 +112,9 @@ def _running_dry(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Fig
         yield Figure(f"{name}: useless machines", len(useless), "", answer, how)
 
 
-def _stops(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
-    """Stop each system's machine in mid-job, and see whether the job runs again."""
-    running: dict[str, Job] = {name: jobs.new() for name in submitters}
+def _stop_in_mid_job(site: Site, jobs: Jobs, submitters: Submitters) -> tuple[dict[str, Job], float]:
+    """Give each system a job and stop all machines. Return the jobs, and the time of the stop."""
+    running = {name: jobs.new() for name in submitters}
     for name, job in running.items():
         submitters[name](job.command)
     site.wait(lambda: all(job.starts for job in running.values()), "all jobs run")
@@ -112,6 +122,13 @@ def _stops(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
     for machine in site.machines():
         if not machine.outcome:
             site.stop(machine)
+    return running, stopped
+
+
+def _stops(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
+    """Stop each system's machine in mid-job, and see whether the job runs again."""
+    others = {name: submit for name, submit in submitters.items() if name not in STAYING}
+    running, stopped = _stop_in_mid_job(site, jobs, others)
     with suppress(TimeoutError):
         site.wait(lambda: all(job.starts[1:] for job in running.values()), "all jobs run again")
     for name, job in running.items():
@@ -119,6 +136,18 @@ def _stops(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
         yield Figure(f"{name}: stopped to started again", again - stopped, "s", None, how)
     jobs.let_end()
     site.wait(lambda: _is_idle(site), "the site is idle")
+
+
+def _stops_of_staying(site: Site, jobs: Jobs, submitters: Submitters) -> Iterator[Figure]:
+    """Stop workers that stay in mid-job, and see whether the job gets to its end."""
+    running, _ = _stop_in_mid_job(site, jobs, {name: submitters[name] for name in STAYING})
+    time.sleep(LAST_SECONDS)
+    jobs.let_end()
+    site.wait(lambda: _is_idle(site), "the site is idle")
+    for name, job in running.items():
+        how = f"the job needed {LAST_SECONDS} s more; starts: {len(job.starts)}, ends: {len(job.ends)}"
+        is_whole = len(job.starts) == len(job.ends) == 1
+        yield Figure(f"{name}: jobs cut off by a stop", int(not is_whole), "", 0, how)
 
 
 def _is_idle(site: Site) -> bool:

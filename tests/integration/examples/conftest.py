@@ -20,7 +20,7 @@ from tests.integration.examples.site import EXAMPLES, Changes, Site
 from tools.space.space import Member, Space
 
 ELSEWHERE = "https://experiment.example.org"
-IN_OWN_NETWORK = {"htcondor", "slurm", "workers"}
+IN_OWN_NETWORK = {"htcondor", "redis", "slurm", "workers"}
 """Other people's programs, whose defaults may use well-known ports and addresses."""
 
 

@@ -42,12 +42,14 @@ class Site:
     def __exit__(self, *_: object) -> None:
         self.cleanup.close()
 
-    def copy(self, example: str, changes: Changes, settings: str = "vacnet.toml") -> str:
+    def copy(
+        self, example: str, changes: Changes, settings: str = "vacnet.toml", source: Path = EXAMPLES
+    ) -> str:
         """Copy an example's folder into `directory` with the changes, and return its settings.
 
         /etc/vacnet/examples and /opt/workers are always replaced. A change that fits nowhere is an error.
         """
-        texts = {file.name: file.read_text() for file in (EXAMPLES / example).iterdir() if file.is_file()}
+        texts = {file.name: file.read_text() for file in (source / example).iterdir() if file.is_file()}
         assert [old for old in changes if not any(old in text for text in texts.values())] == []
         usual = {"/etc/vacnet/examples": str(self.directory), "/opt/workers": str(WORKERS)}
         home = self.directory / example

@@ -1,4 +1,7 @@
-"""The examples for RQ, Celery, Dask and a directory of jobs, with the real programs on a real factory."""
+"""The examples whose workers end by themselves, with the real programs on a real factory.
+
+Those for RQ and Celery are the wrappers of 0.27, which have to keep working where a site has installed them.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ import time
 import pytest
 
 from tests.integration.examples.jobs import Jobs
-from tests.integration.examples.queues import Batch, Celery, Dask, Rq
+from tests.integration.examples.queues import Batch, Dask, OldCelery, OldRq, Rq
 from tests.integration.examples.site import Site
 from vacnet.api.answers import DrainOrder
 
@@ -17,7 +20,7 @@ needs_redis = pytest.mark.engine("redis")
 
 
 @pytest.fixture(
-    params=[pytest.param(Rq, marks=needs_redis), pytest.param(Celery, marks=needs_redis), Dask, Batch]
+    params=[pytest.param(OldRq, marks=needs_redis), pytest.param(OldCelery, marks=needs_redis), Dask, Batch]
 )
 def queue(request, site):
     return request.param(site)
@@ -35,6 +38,10 @@ def _state(site: Site) -> str:
 def _first_code(site: Site) -> str:
     site.wait(lambda: any(one.outcome for one in site.machines()[:1]), "the first machine ends")
     return site.machines()[0].message[:3]
+
+
+def _without_count(settings: str) -> str:
+    return re.sub(r"(?m)^(work_command|queue) = .*", "", settings)
 
 
 def _submit(queue, jobs: Jobs, count: int, then: str = ""):
@@ -56,7 +63,7 @@ def test_one_machine_does_each_job_once_and_says_that_the_queue_is_empty(site, q
 
 
 def test_a_machine_that_finds_no_job_says_so(site, queue):
-    site.start(re.sub(r"work_command = .*", "", queue.settings), processors=1)
+    site.start(_without_count(queue.settings), processors=1)
     assert _first_code(site) == "300"
 
 
@@ -86,7 +93,7 @@ def test_the_job_of_a_stopped_machine_is_done_by_the_next(site, queue, jobs):
 
 @needs_redis
 def test_celery_tasks_share_one_machine_that_is_no_larger_than_they_need(site, jobs):
-    queue = Celery(site)
+    queue = OldCelery(site)
     made = _submit(queue, jobs, 3)
     site.start(queue.settings.replace("max_processors = 1", "max_processors = 4"), processors=8)
     site.wait(lambda: all(job.starts for job in made), "all jobs run")
@@ -95,7 +102,7 @@ def test_celery_tasks_share_one_machine_that_is_no_larger_than_they_need(site, j
 
 @needs_redis
 def test_a_celery_task_that_crashes_its_process_runs_once(site, jobs):
-    queue = Celery(site)
+    queue = OldCelery(site)
     (crash,), (after,) = _submit(queue, jobs, 1, "; kill -SEGV $PPID"), _submit(queue, jobs, 1)
     jobs.let_end()
     site.start(queue.settings, processors=1)
@@ -105,8 +112,9 @@ def test_a_celery_task_that_crashes_its_process_runs_once(site, jobs):
 
 
 @needs_redis
-def test_rq_in_burst_mode_has_worked_if_it_ran_long_enough(site, jobs):
-    queue = Rq(site, "burst.toml")
+@pytest.mark.parametrize("example", [Rq, OldRq])
+def test_rq_in_burst_mode_has_worked_if_it_ran_long_enough(site, jobs, example):
+    queue = example(site, "burst.toml")
     (job,) = _submit(queue, jobs, 1)
     site.start(queue.settings, processors=1)
     site.wait(lambda: job.starts and time.time() > job.starts[0] + 11, "fizzle_seconds have passed")
@@ -116,6 +124,9 @@ def test_rq_in_burst_mode_has_worked_if_it_ran_long_enough(site, jobs):
 
 
 @needs_redis
-def test_rq_in_burst_mode_has_found_nothing_if_it_ends_at_once(site):
-    site.start(re.sub(r"work_command = .*", "", Rq(site, "burst.toml").settings), processors=1)
+@pytest.mark.parametrize("example", [Rq, OldRq])
+def test_rq_in_burst_mode_has_found_nothing_if_it_ends_at_once(site, example):
+    """RQ sometimes takes a minute to exit, so here that is still too short to count as work."""
+    settings = example(site, "burst.toml").settings.replace("fizzle_seconds = 10", "fizzle_seconds = 100")
+    site.start(_without_count(settings), processors=1)
     assert _first_code(site) == "300"

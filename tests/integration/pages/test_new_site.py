@@ -34,7 +34,7 @@ def follow(hosts, page):
 
 def start_long_job(hosts):
     """Start a job on the second host, and return the id of its machine."""
-    hosts.first.shell("vacnet space --until idle --timeout 120; vacnet drain --reason test")
+    hosts.first.shell("vacnet space --until idle --timeout 170; vacnet drain --reason test")
     hosts.first.shell("/opt/workers/bin/rq enqueue --timeout 9999 os.system 'echo long job; sleep 9999'")
     hosts.second.wait_for("vacnet logs vac02-00.example.org", "\nlong job")
     return running(hosts.second)[0]

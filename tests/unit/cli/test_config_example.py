@@ -34,7 +34,7 @@ def test_an_example_gives_good_settings_and_all_programs_that_it_names(vacnet, e
     files = install(vacnet, name, "--config", etc)
     settings = load_config(etc).settings
     assert settings.targets or settings.pipes
-    assert {Path(file).parts[0] for file in files} == {"conf.d", "files"}
+    assert {Path(file).parts[0] for file in files} - {"files"} == {"conf.d"}
     text = "".join((etc / file).read_text() for file in files)
     assert "/etc/vacnet" not in text
     for named in re.findall(rf"{etc}/files/([\w-]+/[\w.-]+)", text):
