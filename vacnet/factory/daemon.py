@@ -238,7 +238,7 @@ async def _open(places: Places) -> OpenedRecord:
         if saved and (problems := files.refuse_emptied(read, saved).problems):
             logs.print_stderr(map(str, problems))
             return OpenedRecord(record, saved, problems, watch)
-        record.save_settings(files.to_save(read))
+        record.save_settings(read.to_save())
         return OpenedRecord(record, settings, (), watch)
     logs.print_stderr(map(str, read.problems))
     if not exists(places.state_directory / DATABASE):

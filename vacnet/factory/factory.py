@@ -61,14 +61,7 @@ from vacnet.factory.queries.remote import CONFIG, SOCKET, QueryResponder, Remote
 from vacnet.factory.queries.space_troubles import SpaceTroubles
 from vacnet.factory.queues import QueueAsker
 from vacnet.factory.repositories import Repositories
-from vacnet.factory.settings import (
-    NO_KEY,
-    LoadedSettings,
-    for_agent,
-    overrides_in_force,
-    to_save,
-    waits_for_restart,
-)
+from vacnet.factory.settings import NO_KEY, LoadedSettings, for_agent, overrides_in_force, waits_for_restart
 from vacnet.factory.site_commands.commands import SiteCommands
 from vacnet.factory.systemd import feed_watchdog, notify_systemd
 from vacnet.factory.targets import TargetCatalog
@@ -366,7 +359,7 @@ class Factory:
         if read.settings is None:
             return
         self._warnings.replace(Topic.RESTART, waits_for_restart(self.settings, read.settings))
-        self._record.save_settings(to_save(read))
+        self._record.save_settings(read.to_save())
         self._restrictions.pop("settings", None)
         self.settings = settings = until_restart(self.settings, read.settings)
         self._drivers.use(settings)

@@ -227,6 +227,16 @@ class LoadedSettings(msgspec.Struct, frozen=True):
     problems: tuple[FileProblem, ...]
     files: tuple[SourceFile, ...]
 
+    def to_save(self) -> list[tuple[str, bytes]]:
+        """Return the files for the record, without the passwords of queues: that copy starts no machines."""
+        queues = [target.queue for target in self.settings.targets if target.queue] if self.settings else []
+        if not (secrets := "|".join(re.escape(secret) for queue in queues for secret in queue.secrets())):
+            return [(file.name, file.data) for file in self.files]
+        # Only where a password stands, because it may be a word such as the name of the target.
+        before = rf""":(?=(?:{secrets})@)|[?&]\w+=|token\s*=\s*["']"""
+        written = re.compile(rf"""({before})(?:{secrets})(?=[@&;"'])""")
+        return [(file.name, written.sub(r"\1***", decode_text(file.data)).encode()) for file in self.files]
+
 
 def read(places: Places) -> LoadedSettings:
     """Read all settings files. If there is any problem, `settings` is None."""
@@ -253,16 +263,6 @@ def refuse_emptied(found: LoadedSettings, before: Settings) -> LoadedSettings:
     used = {place.file for place in before.places.values()}
     problems = empty_files([file for file in found.files if file.name in used], fatal=True)
     return LoadedSettings(None, (*found.problems, *problems), found.files) if problems else found
-
-
-def to_save(read: LoadedSettings) -> list[tuple[str, bytes]]:
-    """Return the files for the record, without the passwords of queues: that copy starts no machines."""
-    queues = [target.queue for target in read.settings.targets if target.queue] if read.settings else []
-    if not (secrets := "|".join(re.escape(secret) for queue in queues for secret in queue.secrets())):
-        return [(file.name, file.data) for file in read.files]
-    # Only where a password stands, because it may be a word such as the name of the target.
-    written = re.compile(rf"""(:(?=(?:{secrets})@)|[?&]\w+=|token\s*=\s*["'])(?:{secrets})(?=[@&;"'])""")
-    return [(file.name, written.sub(r"\1***", decode_text(file.data)).encode()) for file in read.files]
 
 
 def parse_saved(saved: Sequence[tuple[str, bytes]], places: Places) -> Settings | None:

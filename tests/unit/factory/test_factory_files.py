@@ -18,7 +18,6 @@ from vacnet.factory.settings import (
     read,
     read_files,
     refuse_emptied,
-    to_save,
     waits_for_restart,
 )
 from vacnet.record.store import DATABASE, Record
@@ -282,4 +281,4 @@ def test_the_saved_settings_lack_the_password_of_a_queue_and_nothing_else(queue)
     text = f'[targets.shop]\nroot_image = "shop"\nqueue = {{ {queue} }}\n'
     written = text.replace("{}", "shop")
     loaded = LoadedSettings(make_settings(written), (), (SourceFile("a.toml", written.encode()),))
-    assert to_save(loaded) == [("a.toml", text.replace("{}", "***").encode())]
+    assert loaded.to_save() == [("a.toml", text.replace("{}", "***").encode())]
