@@ -21,6 +21,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "gossip-cpu": (),
     "decide": (),
     "gossip-real": ("serf",),
+    "staying": ("redis", "workers", "bwrap"),
     "workers": ("redis", "slurm", "htcondor", "workers"),
     "ci-runners": ("gitea", "bwrap"),
     "project": (),

@@ -76,7 +76,8 @@ class Application:
 
     def start_worker(self, *flags: str) -> subprocess.Popen[bytes]:
         """Start a worker without vacnet."""
-        return self._start([*self.command, *flags], stdin=subprocess.DEVNULL)
+        with (self.directory / "output").open("ab") as file:
+            return self._start([*self.command, *flags], stdin=subprocess.DEVNULL, stdout=file, stderr=file)
 
     def _start(self, words: list[str], **options) -> subprocess.Popen[bytes]:
         variables = {"PATH": os.environ["PATH"], "LANG": "C.UTF-8", **self.environment}
