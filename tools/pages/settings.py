@@ -91,7 +91,7 @@ _PURPOSES = {
 
 _COMPUTED_DEFAULTS = {
     "backoff_max_seconds": f"{BACKOFF_MAX_FACTOR} x `backoff_seconds`",
-    "idle_seconds": f"`{IDLE_SECONDS}` with a count and a `command` or the image's own, else `0`",
+    "idle_seconds": f"`0`; `{IDLE_SECONDS}` with a count and a `command` or the image's own",
     "machine_model": '`"docker"`; `"process"` for a `command` without an image',
     "max_processors": "as `min_processors`",
     "min_wallclock_seconds": f"as `max_wallclock_seconds`; `{MIN_WALLCLOCK_SECONDS}` with `idle_seconds`",

@@ -109,7 +109,7 @@ def untold_deadlines(stage):
         for view in stage.manager.live()
         if view.id in harness.engine.running
         and (harness.state / "machines" / view.id / "machinefeatures" / "shutdowntime").read_text()
-        != str(int(view.deadline))
+        != str(int(view.leave_by or view.deadline))
     ]
 
 

@@ -69,7 +69,7 @@ def test_every_built_in_value_can_be_written_back_so_that_a_site_can_undo_what_a
             next((to for start, to in sections.items() if title.startswith(start)), title.strip("`"))
         )
         rows = (line.split(" | ") for line in part.splitlines() if line.startswith("| `"))
-        written = ((row[0], row[-1].removesuffix(" |")) for row in rows)
+        written = ((row[0], row[-1].removesuffix(" |").partition("; ")[0]) for row in rows)
         lines += [
             f"{key.strip('|` ')} = {value.strip('`')}" for key, value in written if value.startswith("`")
         ]
