@@ -122,6 +122,18 @@ def test_workers_leave_when_their_target_is_no_longer_wanted(site, change):
     assert (run.until(100).processors(), finished(run)) == ({}, 3)
 
 
+def test_pilots_that_find_no_work_after_an_edit_do_not_count_as_workers():
+    payload = jobs((20, 2), (600, 1), seconds=5) + "boot_seconds = 60"
+    run = Run(1, 4, {"app": ('target_share = 1\nwork_command = "/bin/count"', payload)}).until(40)
+    (node,), workload = run.nodes, run.space.workloads["app"]
+    targets = (replace(node.settings.targets[0], idle_seconds=60),)
+    node.tell(SettingsChanged(replace(node.settings, targets=targets)))
+    for _ in range(2):
+        workload.queue.take(run.clock.now)
+    assert run.until(500).useless("app") == 2
+    assert run.until(700).space.workloads["app"].queue.waiting(700) == 0
+
+
 def test_workers_are_replaced_before_their_deadline(site):
     run = site(jobs((20, 300), seconds=5), "max_wallclock_seconds = 200", hosts=1, processors=4).until(500)
     assert (finished(run), len(run.machines("app"))) == (300, 12)

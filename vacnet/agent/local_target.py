@@ -340,10 +340,10 @@ class LocalTarget(msgspec.Struct):
             machine.jobs = 0
         self.times.own_nowork_life.note(lived_seconds, now)
         self.jobs.has_target_error = outcome.kind is not Kind.NOWORK
-        if machine.is_counted and outcome.kind is Kind.NOWORK:
-            self.jobs.unjudged.append(machine)
-        else:
+        if not (machine.is_counted and outcome.kind is Kind.NOWORK):
             self.count_nowork(machine)
+        elif not self.target.stays:  # after such an edit, nothing would judge it
+            self.jobs.unjudged.append(machine)
 
     def count_unjudged(self) -> None:
         """Count the machines that found no work, because no answer of the queue will say why."""
