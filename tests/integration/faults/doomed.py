@@ -37,6 +37,7 @@ from vacnet.machines.spec import Spec
 from vacnet.outcomes import SPARE_NOT_NEEDED
 
 FATE = msgspec.json.decode(os.environ.get(VARIABLE, "{}"), type=Fate)
+WHEN_READY = " when ready"
 
 
 def die() -> None:
@@ -74,29 +75,32 @@ class Told(MachineManager):
             die_soon(FATE.delay_seconds)
 
     def _act(self, act: str) -> None:
-        for worker in self._workers:
-            if worker.machine.spec.target.name != STAR:
-                continue
-            if act == "stop":
-                self.stop(worker.machine.spec.uuid, REASON)
-            elif act == "stop as spare":
-                self.stop(worker.machine.spec.uuid, SPARE_NOT_NEEDED)
-            elif act.endswith("when ready"):
-                reason = SPARE_NOT_NEEDED if "spare" in act else REASON
-                self._waiting.add(asyncio.create_task(self._stop_when_ready(worker.machine.spec, reason)))
-            elif act == "prove":
-                (worker.machine.spec.directory / "joboutputs" / "job_started").touch()
-            elif act == "lower":
-                self.lower_deadline(boot_seconds() + 3600)
-            elif act == "ask to leave":
-                self.ask_to_leave(AskToLeave(worker.machine.spec.uuid, boot_seconds(), "", REASON))
-            elif act == "remove":
-                remove(worker.machine.spec.directory)
+        for spec in (one.machine.spec for one in self._workers if one.machine.spec.target.name == STAR):
+            if act.endswith(WHEN_READY):
+                self._waiting.add(
+                    asyncio.create_task(self._do_when_ready(act.removesuffix(WHEN_READY), spec))
+                )
+            else:
+                self._do(act, spec)
 
-    async def _stop_when_ready(self, spec: Spec, reason: str) -> None:
+    def _do(self, act: str, spec: Spec) -> None:
+        if act == "stop":
+            self.stop(spec.uuid, REASON)
+        elif act == "stop as spare":
+            self.stop(spec.uuid, SPARE_NOT_NEEDED)
+        elif act == "prove":
+            (spec.directory / "joboutputs" / "job_started").touch()
+        elif act == "lower":
+            self.lower_deadline(boot_seconds() + 3600)
+        elif act == "ask to leave":
+            self.ask_to_leave(AskToLeave(spec.uuid, boot_seconds(), "", REASON))
+        elif act == "remove":
+            remove(spec.directory)
+
+    async def _do_when_ready(self, act: str, spec: Spec) -> None:
         while not (spec.directory / "joboutputs" / "ready").exists():  # noqa: ASYNC110 (another process makes it)
             await asyncio.sleep(0.02)
-        self.stop(spec.uuid, reason)
+        self._do(act, spec)
 
 
 def main() -> int:

@@ -29,7 +29,7 @@ SCRIPTS: Mapping[str, str] = MappingProxyType(
             f"{_SAY}bye() {{ : >$JOBOUTPUTS/job_started; sleep 1; message '100 bye'; say ended; exit; }}\n"
             f"trap bye TERM\n: >$JOBOUTPUTS/ready\n{_WAIT}message '200 done'\nsay ended\n"
         ),
-        "stays": f"{_SAY}trap : TERM\n{_WAIT}message '200 done'\nsay ended\n",
+        "stays": f"{_SAY}trap : TERM\n: >$JOBOUTPUTS/ready\n{_WAIT}message '200 done'\nsay ended\n",
         "no-program": "begun as no program\n",
         "short": f'{_SAY}: >"$JOBOUTPUTS/job_started"\nsleep 0.3\nmessage "200 done"\nsay ended\n',
         "empty": f'{_SAY}sleep 0.2\nmessage "300 no more work"\nsay ended\n',

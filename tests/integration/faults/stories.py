@@ -76,7 +76,7 @@ STORIES: Mapping[str, Story] = MappingProxyType(
         "starting-lowered": Story(acts={PREPARES: "lower"}),
         "running-proved": Story(crowd=True, payload="proves"),
         "running-lowered": Story(acts={RUNS: "lower"}),
-        "running-leave": Story(acts={RUNS: "ask to leave"}, payload="stays"),
+        "running-leave": Story(acts={RUNS: "ask to leave when ready"}, payload="stays"),
         "running-stop": Story(acts=_STOPPED),
         "running-over": Story(crowd=True, ends=True),
         "running-gone": Story(acts={RUNS: "remove"}),

@@ -26,10 +26,11 @@ OLDER = "from vacnet.agent import members, readiness; members.RULE_VERSION = rea
 
 
 def options_of(options):
-    """Return the drawn options of a target for plain processes."""
-    return {key: options[key] for key in options if key not in NEED_OTHER_ENGINES} | {
-        "machine_model": "process"
-    }
+    """Return the drawn options of a target for plain processes, whose jobs only a command can count."""
+    kept = {key: options[key] for key in options if key not in {*NEED_OTHER_ENGINES, "queue"}}
+    return (
+        kept | {"machine_model": "process"} | ({"work_command": "/bin/count"} if "queue" in options else {})
+    )
 
 
 class RealStorm:
@@ -141,6 +142,7 @@ class RealStorm:
             "boot": target.payload.boot_seconds[0],
             "life": target.payload.work_seconds,
             "says": "yes" if target.payload.job_started_seconds else "no",
+            "idle": options.get("idle_seconds", 0),
             "spare": options.get("spare_machines", 0),
         }
         return options | {

@@ -1,5 +1,6 @@
 #!/bin/sh
-# A worker that takes one job from a folder, and suffers the faults that `real_storm.py` names in files.
+# A worker that takes one job from a folder, or with idle_seconds job after job until it is signalled.
+# It suffers the faults that `real_storm.py` names in files.
 root=##user_data_option_root##
 target=##user_data_machinetype##
 faults=$root/faults/${HOSTNAME%%-*}
@@ -29,17 +30,26 @@ take() {
     done
     return 1
 }
+work() {
+    [ "##user_data_option_says##" = no ] || : >"$JOBOUTPUTS/job_started"
+    suffer after-job
+    for _ in $(seq "##user_data_option_life##"); do
+        has oldest-job-fails && mkdir "$root/taken/failed.${HOSTNAME%%-*}.$target" 2>/dev/null && end "$detail"
+        pause
+    done
+}
 
+leaves=
+[ "##user_data_option_idle##" = 0 ] || trap leaves=yes TERM
 for _ in $(seq "##user_data_option_boot##"); do pause; done
 suffer before-job
+while [ "##user_data_option_idle##" != 0 ]; do
+    [ -z "$leaves" ] || end ""
+    if take; then work; else pause; fi
+done
 until take; do
     [ "##user_data_option_spare##" != 0 ] || end "300 no job"
     pause
 done
-[ "##user_data_option_says##" = no ] || : >"$JOBOUTPUTS/job_started"
-suffer after-job
-for _ in $(seq "##user_data_option_life##"); do
-    has oldest-job-fails && mkdir "$root/taken/failed.${HOSTNAME%%-*}.$target" 2>/dev/null && end "$detail"
-    pause
-done
+work
 end "200 done"
