@@ -46,7 +46,12 @@ def test_an_edit_that_changes_nothing_does_not_touch_the_file(tmp_path):
     (tmp_path / "file").write_text("old")
     before = (tmp_path / "file").stat()
     assert edit(tmp_path / "file", lambda text: text, never) is False
-    assert (tmp_path / "file").stat() == before
+    after = (tmp_path / "file").stat()  # reading it may change the time of access
+    assert (after.st_ino, after.st_mtime_ns, after.st_ctime_ns) == (
+        before.st_ino,
+        before.st_mtime_ns,
+        before.st_ctime_ns,
+    )
 
 
 def test_a_comment_stays_byte_for_byte(tmp_path):
