@@ -324,6 +324,8 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """The prefix of the pipe that chose `root_image`; empty if the site did."""
     from_outside: frozenset[str] = frozenset()
     """The options with an address that a pipe from outside chose. It must not be loopback or link-local."""
+    revision: bytes = b""
+    """Identifies what its machines run on this host, with the contents of their files; empty if unknown."""
 
     @property
     def has_count(self) -> bool:
@@ -403,6 +405,6 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         return content_digest(b"vacnet-target", program.without_secrets(fields))
 
 
-_NOT_IN_DIGEST = {"origin", "places", "host_gives", "image_pipe", "from_outside"} | {
+_NOT_IN_DIGEST = {"origin", "places", "host_gives", "image_pipe", "from_outside", "revision"} | {
     option.field for option in declared_in(Target).values() if not option.in_digest
 }
