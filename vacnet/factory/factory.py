@@ -12,7 +12,6 @@ import math
 import random
 import secrets
 import time
-from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextlib import AsyncExitStack, suppress
 from functools import partial
@@ -43,14 +42,14 @@ from vacnet.factory.control.server import ControlServer
 from vacnet.factory.counts import Counts
 from vacnet.factory.credentials import CredentialWatch
 from vacnet.factory.drivers import Drivers
+from vacnet.factory.event_log import EventLog
 from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers, restore
 from vacnet.factory.health.conditions import ConditionWatch
 from vacnet.factory.health.crashes import CrashWatch
 from vacnet.factory.health.user_data import watch_user_data
-from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity
-from vacnet.factory.logs import log_event, log_failure
+from vacnet.factory.logs import log_event
 from vacnet.factory.metrics import RecordCounts, counters
 from vacnet.factory.metrics_server import MetricsServer
 from vacnet.factory.past.recorder import Recorder
@@ -63,7 +62,7 @@ from vacnet.factory.queues import QueueAsker
 from vacnet.factory.repositories import Repositories
 from vacnet.factory.settings import NO_KEY, LoadedSettings, for_agent, overrides_in_force, waits_for_restart
 from vacnet.factory.site_commands.commands import SiteCommands
-from vacnet.factory.systemd import feed_watchdog, notify_systemd
+from vacnet.factory.systemd import feed_watchdog
 from vacnet.factory.targets import TargetCatalog
 from vacnet.factory.udp import Endpoint, ListenError, watch_losses
 from vacnet.factory.vacquery.server import VacResponder
@@ -71,20 +70,15 @@ from vacnet.fetch.downtimes import Downtimes
 from vacnet.fetch.fetcher import Fetcher
 from vacnet.fetch.pipes import PipePoller
 from vacnet.fetch.user_data import UserDataSource
-from vacnet.gossip.constants import SENDER_WARNING_SECONDS
 from vacnet.gossip.messages import Address
 from vacnet.machines.manager import MachineManager
 from vacnet.problems import Problem
 from vacnet.quantities import plural
 from vacnet.record.rows import RecordError
 from vacnet.record.store import Record
-from vacnet.view.notices import OTHER_VERSION, wrong_key_warnings
+from vacnet.view.notices import wrong_key_warnings
 from vacnet.view.work import queues_in_use
 
-TRACEBACKS_MAX = 10
-"""How many datagrams that crashed the agent are logged with a traceback. All of them are counted."""
-OTHER_VERSION_SHOWN_SECONDS = 2 * SENDER_WARNING_SECONDS
-"""Longer than the agent takes to repeat this warning, so that it stays visible while it is true."""
 CLOSE_SECONDS = 0.5
 """A factory promises to stop within a second."""
 KEEP_USAGE_SECONDS = 0.2
@@ -118,11 +112,11 @@ class Factory:
         self._restrictions = {"keys": str(NO_KEY)}  # until the key file is read
         self._early_events: list[Event] | None = []
         """Events that wait for the agent to be created; then None."""
-        self._event_counts: Counter[str] = Counter()
         self._background: set[asyncio.Task[None]] = set()
         self._servers = AsyncExitStack()
         self._has_keys = False
-        self._warnings = Warnings(self._notify)
+        self._log = EventLog(record)
+        self._notify, self._warnings = self._log.notify, self._log.warnings
         try:
             self._endpoint = Endpoint(settings.space.listen, self._datagram)
         except ListenError as error:
@@ -151,7 +145,7 @@ class Factory:
             record, lambda: self.settings, partial(self._warnings.replace, Topic.ACCOUNTING)
         )
         self._remote = RemoteFactories(lambda: self._agent.gossip, self._endpoint.send)
-        counted = self._queues.failure_counts, self._event_counts
+        counted = self._queues.failure_counts, self._log.counts
         self._counts = Counts(record, RecordCounts(record.counts), self._endpoint, self._warnings, *counted)
         self._use_settings_problems(problems)
         self._restrictions["settings"] = LAST_GOOD_SETTINGS if problems else ""
@@ -159,7 +153,9 @@ class Factory:
     def _make_watches(self) -> None:
         """Create the parts that check something regularly."""
         self._crashes = CrashWatch(self._record, self._host, self._warnings)
-        self._repositories = Repositories(self._needed_repositories, self._use_repositories)
+        self._repositories = Repositories(
+            lambda: self._targets.repositories() | self._manager.repositories(), self._use_repositories
+        )
         self._credentials = CredentialWatch(self._targets, self._sources, self._host, self._warnings)
         self._commands = SiteCommands(
             lambda: self.settings, self._targets.all, self._host, self._warnings, self._notify
@@ -235,7 +231,7 @@ class Factory:
                 self._queues.ask,
             ),
             self._endpoint.drain,
-            self._datagram_broke_agent,
+            self._log.datagram_broke_agent,
         )
         early, self._early_events = self._early_events or [], None
         for event in (HostChanged(self._host.facts), *early):  # the host first: it may forbid a start
@@ -261,19 +257,7 @@ class Factory:
         vac.start()
         servers.callback(vac.close)
         snapshots.begin(answers)
-        machines = len(self._manager.live())
-        fields = {
-            "factory": settings.factory.name,
-            "space": settings.space.name,
-            "version": __version__,
-            "listen": ", ".join(settings.space.listen),
-            "control": settings.control.socket,
-            "state_directory": settings.state_directory,
-            "machines": machines,
-            "targets": len(self._targets.all()),
-        }
-        self._notify(Notify("factory.started", fields))
-        notify_systemd(READY=1, STATUS=f"{plural(machines, 'machine')} adopted")
+        self._log.started(settings, len(self._manager.live()), len(self._targets.all()))
 
     async def _answers(self, snapshots: Snapshots) -> FactoryAnswers:
         return FactoryAnswers(
@@ -426,9 +410,6 @@ class Factory:
         deadline = self._orders.deadline()
         return None if deadline is None else boot_seconds() + deadline - time.time()
 
-    def _needed_repositories(self) -> set[str]:
-        return self._targets.repositories() | self._manager.repositories()
-
     def _use_repositories(self, found: Mapping[str, Problem | None]) -> None:
         self._host.set_repositories(found)
         self._warnings.replace(Topic.CVMFS, filter(None, found.values()))
@@ -465,22 +446,9 @@ class Factory:
         if not self._remote.take(data):
             self._feed(DatagramReceived(data, address))
 
-    def _datagram_broke_agent(self, error: Exception) -> None:
-        if self._loop.counters["datagrams_broke_the_agent"] <= TRACEBACKS_MAX:
-            log_failure("datagram.broke", error)
-
     async def _tell_agent(self, order: Event) -> None:
         self._feed(order)
         await self._loop.settled()
-
-    def _notify(self, event: Notify) -> None:
-        """Write an event to the log and to the record. If the disk is full, the log still gets it."""
-        self._event_counts[event.name] += 1
-        log_event(event.name, event.fields, warning=event.warning)
-        self._record.add_event(event.name, event.fields, warning=event.warning)
-        if event.name == OTHER_VERSION:
-            problem = Problem(event.name, str(event.fields["why"]))
-            self._warnings.show_for(OTHER_VERSION_SHOWN_SECONDS, problem)
 
     # --- numbers ----------------------------------------------------------------------------------------
 
