@@ -83,7 +83,8 @@ def probe_sshd() -> str:
     """Return why tests cannot have hosts that log in to each other; empty when they can."""
     if os.geteuid() != 0:
         return "hosts in name spaces take root"
-    return lacks({"sshd": "openssh-server", "ssh": "openssh-client", "ip": "iproute2", "pgrep": "procps"})
+    ssh = {"sshd": "openssh-server", "ssh": "openssh-client", "sudo": "sudo"}
+    return lacks(ssh | {"ip": "iproute2", "pgrep": "procps"})
 
 
 def probe_slurm() -> str:

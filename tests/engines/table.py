@@ -146,7 +146,7 @@ ENGINES: Mapping[str, Engine] = {
         Engine(
             name="sshd",
             probe=probe_sshd,
-            packages=("openssh-server", "openssh-client", "iproute2", "procps"),
+            packages=("openssh-server", "openssh-client", "iproute2", "procps", "sudo"),
             on_demand=True,
         ),
         Engine(name="systemd", probe=probe_systemd_guest, packages=SYSTEMD_PACKAGES),

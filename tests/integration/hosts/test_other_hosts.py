@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import os
 import pty
-import shutil
 import subprocess
-import tempfile
-from pathlib import Path
 
 import pytest
 
-from tests.integration.hosts.site import SECONDS, Site
+from tests.integration.hosts.site import SECONDS, booted_site
 from tools.space.space import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("sshd")]
@@ -42,11 +39,7 @@ def add_target(hosts, name, program, more=""):
 @pytest.fixture(scope="module")
 def site():
     """The second host also has a factory whose name is no host name, with its files in no usual place."""
-    directory = Path(tempfile.mkdtemp(prefix="vn-"))
-    directory.chmod(0o755)
-    with Site(directory, 3) as made:
-        made.callback(shutil.rmtree, directory)  # runs last
-        made.boot()
+    with booted_site(3) as made:
         add_target(made.hosts, "work", WORKS)
         made.hosts[1].add_factory("cloud-a.example.org", SECOND, 8886)
         made.hosts[2].shell("mkdir /var/lib/vacnet; mount -t tmpfs -o size=8g,mode=755 tmpfs /var/lib/vacnet")
