@@ -1,0 +1,44 @@
+"""The record of the last `vacnet config push` that a settings directory got.
+
+`vacnet config push` sends this module to hosts with other releases, so it imports only the standard library
+and msgspec. Later releases may add fields with defaults, but must keep these.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import msgspec
+
+PUSH_DIRECTORY = ".push"
+CURRENT = f"{PUSH_DIRECTORY}/current"
+RECORD = "push.json"
+RECORD_BYTES_MAX = 1 << 20
+
+
+class Push(msgspec.Struct, frozen=True, kw_only=True):
+    """One push. Any user may read it."""
+
+    generation: int
+    """Counts the pushes of a site, from 1. An undo counts too; pushing the same contents again does not."""
+    id: str
+    """16 random hexadecimal digits, which tell two pushes of one generation apart."""
+    time: float
+    """When it was made, in Unix time."""
+    author: str
+    """`user@host`."""
+    is_undo: bool = False
+    own_files: tuple[str, ...] = ()
+    """Files that options name, or once named, as credentials of a host."""
+    switched_at: float = 0.0
+    """When this host got it, in Unix time."""
+
+
+def read_push(config: Path) -> Push | None:
+    """Return the last push; None if there was none, or its record cannot be read."""
+    try:
+        with (config / CURRENT / RECORD).open("rb") as file:
+            return msgspec.convert(json.loads(file.read(RECORD_BYTES_MAX)), Push)
+    except (OSError, ValueError, RecursionError, msgspec.MsgspecError):
+        return None

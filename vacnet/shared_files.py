@@ -1,0 +1,123 @@
+"""Which files in `conf.d` and `files` all hosts share, and which belong to one host.
+
+Paths are relative to the settings directory, such as `files/app/run.sh`. `vacnet config push` sends this
+module to hosts with other releases, so it imports only the standard library and msgspec.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+import tomllib
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+FOLDERS = ("conf.d", "files")
+SETTINGS_BYTES_MAX = 1 << 20
+
+_IGNORED = re.compile(r"__pycache__|\.git|\..+\.sw[a-p]|.+~|#.+#|\.#.+|\.nfs[0-9a-f]{8,}", re.DOTALL)
+_LOCAL = re.compile(r".+\.local(\.toml)?", re.DOTALL)
+_X509_FILES = ("files/x509cert.pem", "files/x509key.pem")
+_OWN_FILE_OPTIONS = ("user_data_proxy_cert", "user_data_proxy_key", "token_file", "key_file", "peers_file")
+
+
+def is_ignored(path: str) -> bool:
+    """Return whether a file is, or is in, something that Python, git or an editor leaves behind."""
+    return any(_IGNORED.fullmatch(name) for name in path.split("/"))
+
+
+def is_local(path: str) -> bool:
+    """Return whether a file's name, or that of a directory above it, says that it belongs to one host."""
+    return any(_LOCAL.fullmatch(name) for name in path.split("/"))
+
+
+def lineage(path: str) -> Iterator[str]:
+    """Yield a path and each directory above it."""
+    while path:
+        yield path
+        path = path.rpartition("/")[0]
+
+
+class Ownership(msgspec.Struct, frozen=True):
+    """What a host's settings say about who owns which file."""
+
+    own_files: frozenset[str]
+    """X.509 credentials, tokens and keys that options name."""
+    own_folders: frozenset[str]
+    """The folders of targets and pipes in `vacnet.toml` and `conf.d/*.local.toml`."""
+    shared_folders: frozenset[str]
+    """The folders of the other targets and pipes. A folder that is in both sets is shared."""
+
+    def is_own(self, path: str) -> bool:
+        """Return whether a path belongs to this host."""
+        return is_local(path) or any(
+            one in self.own_files or (one in self.own_folders and one not in self.shared_folders)
+            for one in lineage(path)
+        )
+
+    def is_shared(self, path: str) -> bool:
+        """Return whether a push from this host would send a path."""
+        return path.partition("/")[0] in FOLDERS and not is_ignored(path) and not self.is_own(path)
+
+
+def read_ownership(config: Path, own_files: Iterable[str] = ()) -> Ownership:
+    """Read the settings in a directory; `own_files` are files that options named earlier."""
+    files, own, shared = {*_X509_FILES, *own_files}, set[str](), set[str]()
+    for path in (config / "vacnet.toml", *(config / "conf.d").glob("*.toml")):
+        settings = _read_toml(path)
+        targets = [*_tables(settings.get("targets")).items(), *_tables(settings.get("pipes")).items()]
+        for section in (*_tables(settings).values(), *(target for _, target in targets)):
+            files.update(_inside(config, section.get(option)) for option in _OWN_FILE_OPTIONS)
+        folders = own if path.parent == config or is_local(path.name) else shared
+        for name, target in targets:
+            folders.update((f"files/{name}", _inside(config, target.get("files_directory"))))
+    above_shared = {one for folder in shared for one in lineage(folder)}
+    return Ownership(frozenset(files - {""}), frozenset(own - {""}), frozenset(above_shared))
+
+
+def _read_toml(path: Path) -> dict[str, Any]:
+    """Return nothing for a file that cannot be read; whoever checks the settings reports it."""
+    with suppress(OSError, ValueError, RecursionError):
+        status = path.stat()
+        if stat.S_ISREG(status.st_mode) and status.st_size <= SETTINGS_BYTES_MAX:
+            return tomllib.loads(path.read_text(encoding="utf-8-sig"))
+    return {}
+
+
+def _tables(table: object) -> dict[str, dict[str, Any]]:
+    items = table.items() if isinstance(table, dict) else ()
+    return {name: value for name, value in items if isinstance(value, dict)}
+
+
+def _inside(config: Path, value: object) -> str:
+    """Return an option's absolute path as one below `conf.d` or `files`; empty if it is elsewhere."""
+    if not isinstance(value, str) or not value.startswith("/") or "\0" in value:
+        return ""
+    real = os.path.realpath(value)
+    for folder in FOLDERS:
+        if real.startswith(above := os.path.realpath(config / folder) + "/"):
+            return f"{folder}/{real.removeprefix(above)}"
+    return ""
+
+
+def walk(config: Path, skip: Callable[[str], bool] = is_ignored) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield `conf.d`, `files` and all in them, parents first. Only these two may be reached through a link.
+
+    Raises:
+        OSError: a directory cannot be read. What vanishes meanwhile is left out.
+    """
+    ahead = list(reversed(FOLDERS))
+    while ahead:
+        path = ahead.pop()
+        try:
+            status = (config / path).stat(follow_symlinks=path in FOLDERS)
+            names = os.listdir(config / path) if stat.S_ISDIR(status.st_mode) else []  # noqa: PTH208 (faster)
+        except (FileNotFoundError, NotADirectoryError):
+            continue
+        yield path, status
+        ahead += (inner for name in sorted(names, reverse=True) if not skip(inner := f"{path}/{name}"))
