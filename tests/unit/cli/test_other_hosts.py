@@ -15,7 +15,7 @@ from vacnet.api.client import ClientError
 from vacnet.cli.errors import UsageError
 from vacnet.cli.hosts.messages import Wanted
 from vacnet.cli.hosts.ranges import expand
-from vacnet.cli.hosts.ssh import host_for
+from vacnet.cli.hosts.names import host_for
 
 pytestmark = pytest.mark.medium
 

@@ -1,1 +1,1 @@
-"""`--factory`: commands for other hosts, through the admin's own ssh."""
+"""Commands for other hosts, through the admin's own ssh."""

@@ -7,6 +7,8 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 
+from msgspec.structs import replace
+
 from vacnet.api.answers import Route
 from vacnet.api.client import Client, ClientError
 from vacnet.cli import output
@@ -29,12 +31,14 @@ def route_to(factory: str, options: FactoryOptions) -> Route:
     """Return how to reach a factory; raise ClientError if this host's factory does not know it."""
     check_factory_name(factory)
     try:
-        return output.client_for(options, ROUTE_SECONDS).route(factory)
+        route = output.client_for(options, ROUTE_SECONDS).route(factory)
     except ClientError as error:
         is_chosen = bool(options.socket or options.config) and error.exit_code == Exit.NO_DAEMON
         if error.problem.code not in NO_ROUTES or is_chosen:
             raise
-    return Route(factory=factory, hosts=(factory,))
+        return Route(factory=factory, hosts=(factory,))
+    is_short = factory != route.factory  # ssh may know it only as it was typed
+    return replace(route, hosts=(factory, *route.hosts)) if is_short else route
 
 
 @contextmanager

@@ -1,0 +1,281 @@
+"""Which hosts a command for the whole site serves, and which of them may get secrets.
+
+Any member can gossip any name and address. So a host is trusted only by a name that comes from the admin: in
+the peer list, on the command line, or confirmed on a terminal.
+"""
+
+from __future__ import annotations
+
+import socket
+import sys
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from vacnet.api.answers import PeerState, Route
+from vacnet.api.client import Client, ClientError
+from vacnet.cli import output
+from vacnet.cli.app import FactoryOptions
+from vacnet.cli.edit_file import edit
+from vacnet.cli.errors import CommandError, UsageError
+from vacnet.cli.hosts.far_end import Factory
+from vacnet.cli.hosts.names import HOST, addresses_of, best_name, host_for
+from vacnet.cli.hosts.ranges import expand
+from vacnet.cli.hosts.reach import ROUTE_SECONDS
+from vacnet.cli.load_config import existing_config, read_peers_file
+from vacnet.config.peers_file import Peer
+from vacnet.config.text import clean, parse_address, parse_ip
+from vacnet.exits import Exit
+from vacnet.gossip.liveness import Liveness
+from vacnet.paths import exists, is_dir
+from vacnet.quantities import plural
+
+CONFIRMED = "confirmed-hosts"
+"""A file beside the settings."""
+HEADER = "# Hosts outside the peer list that may get this site's secrets through ssh, one on each line.\n"
+LOOKUPS_AT_ONCE = 16
+
+
+class Host(msgspec.Struct, frozen=True, kw_only=True):
+    """One factory, and the way to it."""
+
+    name: str
+    """For people: the factory's name or, if it was never heard from, what the admin wrote."""
+    ssh: str = ""
+    """The name for ssh; empty for this host's own factory."""
+    itself: bool = False
+    state: str = Liveness.UNKNOWN.value
+    factory: str = ""
+    """Its name in gossip; empty: never heard from."""
+    version: str = ""
+    address: str = ""
+    """Its IP address in gossip."""
+    peer: Peer | None = None
+    is_named: bool = False
+    """Whether it is on the command line."""
+    is_trusted: bool = False
+
+    @property
+    def is_peer(self) -> bool:
+        return self.peer is not None
+
+    @property
+    def port(self) -> int:
+        return self.peer.port if self.peer else 0
+
+
+class Site(msgspec.Struct, frozen=True, kw_only=True):
+    """This factory and the others that a command is for."""
+
+    own: Host
+    others: tuple[Host, ...] = ()
+    config: Path
+    client: Client
+    """Of this host's factory, which may not be running."""
+    space: str
+    is_cloud: bool
+    key_file: Path
+    fingerprints: frozenset[str]
+    excluded: frozenset[str]
+    peers: tuple[Peer, ...]
+    listens: tuple[tuple[str, int], ...]
+
+
+def find_site(names: Sequence[str], options: FactoryOptions) -> Site:
+    """Return the members of the space and the peer list, or those of them and other hosts that are named."""
+    site = _own_site(options)
+    without = "serving only the hosts in the peer list and on the command line"
+    answer = output.ask_if_running(lambda client: client.peers(), options, without)
+    if answer:
+        own = replace(site.own, name=answer.factory, factory=answer.factory, state=Liveness.LIVE.value)
+        site = replace(site, own=own)
+    known = _known_hosts(site, answer.peers if answer else ())
+    chosen = [(one, "") for one in known]
+    if names:
+        chosen = list(
+            {
+                host.name: (host, name) for name in expand(names) if (host := _named(name, known, site))
+            }.values()
+        )
+    trusted = _confirmed(site.config) | {peer.host for peer in site.peers}
+    beside: dict[str, list[Host]] = {}
+    for one in known:
+        beside.setdefault(one.address, []).append(one)
+    with output.WaitingLine("looking up the hosts"), ThreadPoolExecutor(LOOKUPS_AT_ONCE) as pool:
+        others = pool.map(
+            lambda pair: _with_ssh_name(*pair, beside.get(pair[0].address, ()), trusted), chosen
+        )
+        return replace(site, others=tuple(others))
+
+
+def _own_site(options: FactoryOptions) -> Site:
+    """Read this host's settings as a login would, so that those with errors can be rolled back."""
+    loaded = existing_config(options.config)
+    config = loaded.places.config.absolute()
+    if not is_dir(config):
+        text = f"{config} is a file, but this command needs a directory of settings"
+        raise UsageError("hosts.no-directory", text, "give --config the directory that has vacnet.toml")
+    own = Factory(config)
+    peers, problems = read_peers_file(config / str(own.value("space", "peers_file") or "peers.toml"))
+    for problem in problems:
+        if problem.fatal:
+            raise CommandError(problem.code, str(problem), "nothing was changed", exit_code=Exit.BAD_SETTINGS)
+        output.print_message(f"vacnet: {problem}")
+    listens = map(parse_address, _texts(own.value("space", "listen")) or ["0.0.0.0"])  # noqa: S104 (the default)
+    return Site(
+        own=Host(name=own.name, itself=True, is_trusted=True),
+        config=config,
+        client=output.client_for(options, ROUTE_SECONDS),
+        space=str(own.value("space", "name") or ""),
+        is_cloud=bool(own.value("runtimes", "openstack", "cloud")),
+        key_file=own.key_file,
+        fingerprints=frozenset(own.fingerprints()),
+        excluded=frozenset(name.lower() for name in _texts(own.value("space", "exclude"))),
+        peers=peers,
+        listens=tuple(filter(None, listens)),
+    )
+
+
+def _texts(value: object) -> list[str]:
+    return [one for one in (value if isinstance(value, list) else [value]) if isinstance(one, str)]
+
+
+def _known_hosts(site: Site, states: Sequence[PeerState]) -> list[Host]:
+    """Return each factory once. The peers come from the file, which the factory may not have read yet."""
+    listed = {state.name: state for state in states if state.configured}
+    members = {state.factory.lower(): state for state in states if state.factory}
+    hosts: dict[str, Host] = {}
+    for peer in site.peers:
+        state = listed.get(peer.name_as_written)
+        if state is None and _is_own(peer, site):
+            continue
+        if state is None and (member := members.get(peer.host)) and member.address.endswith(f":{peer.port}"):
+            state = member
+        host = replace(
+            _member(state) if state and state.factory else Host(name=peer.name_as_written), peer=peer
+        )
+        hosts.setdefault(host.name, host)
+    for state in members.values():
+        hosts.setdefault(clean(state.factory), _member(state))
+    return [one for one in hosts.values() if one.name.lower() not in site.excluded]
+
+
+def _member(state: PeerState) -> Host:
+    address, _ = parse_address(state.address) or ("", 0)
+    return Host(
+        name=clean(state.factory),
+        state=state.state,
+        factory=state.factory,
+        version=state.version,
+        address=address,
+    )
+
+
+def _is_own(peer: Peer, site: Site) -> bool:
+    """Return whether a peer is this factory; many sites have one list for all hosts."""
+    bound = {address for address, port in site.listens if port == peer.port}
+    if not bound or peer.host == site.own.name:
+        return bool(bound)
+    is_on_all = any((found := parse_ip(address)) and found.is_unspecified for address in bound)
+    return any(one in bound or (is_on_all and _is_local(one)) for one in addresses_of(peer.host))
+
+
+def _is_local(address: str) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            probe.connect((address, 9))  # this sends nothing
+            return address.startswith("127.") or bool(probe.getsockname()[0] == address)
+    except OSError:
+        return False
+
+
+def _named(name: str, known: Sequence[Host], site: Site) -> Host | None:
+    """Return the factory that a name means, or else a host of that name; None for this host's own."""
+
+    def names_of(host: Host) -> set[str]:
+        return {
+            host.name.lower(),
+            *((host.peer.name_as_written.lower(), host.peer.host) if host.peer else ()),
+        }
+
+    wanted, candidates = name.lower(), (site.own, *known)
+    found = (
+        [one for one in candidates if one.name.lower() == wanted]
+        or [one for one in candidates if one.name.lower().startswith(f"{wanted}.")]
+        or [one for one in candidates if any(f"{each}.".startswith(f"{wanted}.") for each in names_of(one))]
+    )
+    if len(found) > 1:
+        text = f"{name!r} can mean {', '.join(one.name for one in found[:3])}"
+        raise UsageError("hosts.ambiguous", text, "give the full name of the factory")
+    if not found and not HOST.fullmatch(name):
+        raise UsageError(
+            "hosts.invalid", f"{name!r} is not the name of a host", "`vacnet factories` lists them"
+        )
+    host = replace(found[0] if found else Host(name=name), is_named=True)
+    return None if host.itself else host
+
+
+def _with_ssh_name(host: Host, typed: str, beside: Sequence[Host], trusted: set[str]) -> Host:
+    """Choose the name for ssh: one from the admin if ssh can use it, or else one from gossip."""
+    given = [name for name in (typed, host.peer.host if host.peer else "") if HOST.fullmatch(name)]
+    gossiped = (
+        [one.factory for one in (host, *beside[:8]) if HOST.fullmatch(one.factory)] if host.address else []
+    )
+    best = best_name(given)
+    if host.peer and parse_ip(host.peer.host) and not (best and best.has_known_key and best.is_configured):
+        other = best_name((*given, *gossiped))  # ssh may know a listed address only by a name
+        best = other if other and host.peer.host in other.addresses else best
+    if best:
+        return replace(host, ssh=best.name, is_trusted=True)
+    if host.peer or (given and not host.address):  # ssh will say what is wrong with it
+        return replace(host, ssh=given[-1] if given else "", is_trusted=bool(given))
+    listed = [one.peer.host for one in beside if one.peer and host.address]
+    if known := [
+        name for name in (*gossiped, *listed, host.address) if name in trusted and HOST.fullmatch(name)
+    ]:
+        best = best_name(known)
+        return replace(host, ssh=best.name if best else known[0], is_trusted=True)
+    try:
+        ssh = host_for(Route(factory=host.factory, hosts=(host.factory, *gossiped), address=host.address))
+    except ClientError:
+        return host
+    return replace(host, ssh=ssh, is_trusted=ssh in trusted)
+
+
+# --- confirming ---------------------------------------------------------------------------------------------
+
+
+def _confirmed(config: Path) -> set[str]:
+    path = config / CONFIRMED
+    lines = path.read_text(errors="replace").splitlines() if exists(path) else []
+    return {word for line in lines for word in line.partition("#")[0].split()}
+
+
+def confirm(site: Site) -> Site:
+    """On a terminal, ask whether the hosts that only gossip names may get secrets; remember a yes."""
+    doubtful = [one for one in site.others if one.ssh and not one.is_trusted]
+    if not doubtful or not sys.stdin.isatty():
+        return site
+    output.print_message(
+        f"Only gossip names {plural(len(doubtful), 'host')}, and any member can say anything:"
+    )
+    for one in doubtful:
+        output.print_message(f"  {one.name}: ssh {one.ssh}")
+    if not ask("Trust all of these with this site's secrets, now and later?"):
+        return site
+    lines = "".join(f"{name}\n" for name in dict.fromkeys(one.ssh for one in doubtful))
+    edit(site.config / CONFIRMED, lambda text: f"{text.rstrip()}\n{lines}", lambda: HEADER)
+    return replace(site, others=tuple(replace(one, is_trusted=bool(one.ssh)) for one in site.others))
+
+
+def ask(question: str) -> bool:
+    """Return whether the admin answers yes; False without a terminal."""
+    if not sys.stdin.isatty():
+        return False
+    output.clear_status()
+    sys.stdout.flush()
+    print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
+    return sys.stdin.readline().strip().lower() in {"y", "yes"}
