@@ -75,6 +75,19 @@ local SHAPES = {
         { "half_life", "int" },
         { "has_factor", "bool" },
     },
+    Rollout = {
+        { "restarts", "int" },
+        { "outdated", "int" },
+        { "on_trial", "int" },
+        { "passed", "int" },
+        { "failed", "int" },
+        { "slots_outdated", "int" },
+        { "slots_on_trial", "int" },
+        { "slots_vacated", "int" },
+        { "can_vacate", "bool" },
+        { "stopped", "bool" },
+        { "has_run", "bool" },
+    },
     TargetRow = {
         { "target", "str" },
         { "version", "int" },
@@ -125,6 +138,7 @@ local SHAPES = {
         { "marks", "int" },
         { "use", "shape", "Use" },
         { "running", "int" },
+        { "rollout", "shape", "Rollout" },
     },
     Announce = {
         { "start", "int" },
@@ -225,6 +239,7 @@ local SHAPES = {
         { "outcome", "str" },
         { "message", "str" },
         { "by_vacnet", "bool" },
+        { "outdated", "bool" },
     },
     Detail = {
         { "name", "str" },

@@ -117,6 +117,23 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         ),
         "use": ("", "what the target has had on this factory; left out while shares have no memory"),
         "running": ("jobs", "that workers which stay held at that answer; left out if they are not counted"),
+        "rollout": ("", "the replacing of outdated machines on this factory; left out if all of it is 0"),
+    },
+    "Rollout": {
+        "restarts": ("", "how often a restart of the target was ordered: the highest number in any row"),
+        "outdated": (
+            "machines",
+            "workers that stay and spare machines which are to be replaced, until they end",
+        ),
+        "on_trial": ("machines", "successors that have yet to show that they work"),
+        "passed": ("machines", "successors that have shown it, and have not failed since"),
+        "failed": ("machines", "successors that have failed, or could not be created"),
+        "slots_outdated": ("jobs", "that the outdated machines can run, except those asked to leave"),
+        "slots_on_trial": ("jobs", "that the successors on trial can run"),
+        "slots_vacated": ("jobs", "of machines that were asked to leave before their successors ran"),
+        "can_vacate": ("", "whether only a lack of room keeps a successor from starting here"),
+        "stopped": ("", "whether successors have failed here, and the space has stopped replacing"),
+        "has_run": ("", "whether a machine has worked here since the target last changed what it runs"),
     },
     "Use": {
         "had_millionths": ("millionths", "processors x weight, as an average in which the past fades"),
@@ -258,6 +275,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "outcome": ("word", "`ok`, `nowork`, `error` or `neutral`; empty if it has not ended"),
         "message": ("text", "its shutdown code and text, or why it is being stopped"),
         "by_vacnet": ("", "the factory wrote the message, not the machine"),
+        "outdated": ("", "its target has changed what it runs since it was started"),
     },
     "Detail": {"name": ("key", "words joined by dots"), "value": ("text", "only shown to people")},
     "Answer": {

@@ -18,6 +18,8 @@ from collections.abc import Sequence
 from random import Random
 from typing import ClassVar, assert_never
 
+from msgspec.structs import replace
+
 from vacnet.agent import events
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.events import AgentSettings, Effect, Notify, Restored
@@ -94,6 +96,8 @@ class Agent:
             if self._find(event.machine.uuid) is None:
                 replay(self.scheduler, [event.machine], now, self._report_bug)
                 self.scheduler.target_changed(event.machine.target, now)
+        elif isinstance(event, events.TargetEvent):
+            self._target_changed(event, now)
         else:
             self._control(event, now)
         self._follow_up(now)
@@ -133,6 +137,7 @@ class Agent:
     def _record_news(
         self, local: LocalTarget, machine: OwnMachine, event: events.MachineNews, now: float
     ) -> None:
+        rollout = self.scheduler.targets[local.target.name].rollout
         match event:
             case events.MachineStarted() if machine.started_at is None:
                 machine.silent = event.silent
@@ -144,12 +149,16 @@ class Agent:
                 if machine.is_idle:  # if it was being stopped, it now stays
                     machine.is_leaving, machine.leave_by = False, None
                 local.prove(machine, now)
+            case events.MachineRevised():
+                machine.definition = replace(machine.definition, revision=event.revision)
             case events.MachineEnded() if machine.unfinished:
                 local.end(machine, event.outcome, event.lived_seconds, now)
+                rollout.note_end(machine, event.outcome)
                 code = event.outcome.wire_code
                 self.activity.add_end(local.target.name, self.settings.factory, code, now)
             case events.MachineNotMade():
                 local.drop(event.uuid, event.reason, event.retry_seconds, now)
+                rollout.note_not_made(machine, local.not_made_until if event.is_failure else now)
             case _:
                 return
         self.scheduler.target_changed(local.target.name, now)
@@ -164,8 +173,6 @@ class Agent:
                 self.gossip.set_config(_gossip_config(event.settings), now)
                 self.scheduler.members_changed()
                 self.scheduler.wake(now)
-            case events.HoldOrdered() | events.WakeOrdered() | events.QueueAnswered() | events.QueueChanged():
-                self._target_changed(event, now)
             case events.PeersChanged():
                 self.gossip.met.unresolved = event.unresolved
                 self.gossip.set_peers(event.addresses, now)
@@ -186,11 +193,7 @@ class Agent:
             case _:
                 assert_never(event)
 
-    def _target_changed(
-        self,
-        event: events.HoldOrdered | events.WakeOrdered | events.QueueAnswered | events.QueueChanged,
-        now: float,
-    ) -> None:
+    def _target_changed(self, event: events.TargetEvent, now: float) -> None:
         if (target := self.scheduler.targets.get(event.target)) is None:
             return
         local = target.local
@@ -202,6 +205,9 @@ class Agent:
                 self._effects.append(events.PersistHold(event.target, local.hold))
             case events.WakeOrdered():
                 target.space.wake(now)
+            case events.RestartOrdered():
+                local.restarts += 1
+                self._effects.append(events.PersistRestart(event.target, local.restarts))
             case events.QueueAnswered():
                 local.queue.record(event.waiting, now)
                 if local.target.stays and event.waiting is not None:

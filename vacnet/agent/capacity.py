@@ -12,6 +12,7 @@ import msgspec
 
 from vacnet.agent.claims import AwaitedRoom, OwnClaim, OwnReservation, OwnTurn
 from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.own_rollout import OwnRollout
 from vacnet.agent.readiness import Host
 from vacnet.agent.space_target import SpaceTarget, new_space_target
 from vacnet.api.rules import Reason, Rule
@@ -40,6 +41,7 @@ class ScheduledTarget(msgspec.Struct):
     reservation: OwnReservation
     awaited: AwaitedRoom = msgspec.field(default_factory=AwaitedRoom)
     turn: OwnTurn = msgspec.field(default_factory=OwnTurn)
+    rollout: OwnRollout = msgspec.field(default_factory=OwnRollout)
     offered: bool = True
     """Whether the settings offer it. If not, it stays only until its last machine has ended."""
     drawn_at: float = -math.inf
@@ -66,6 +68,11 @@ class ScheduledTarget(msgspec.Struct):
     @property
     def has_bug(self) -> bool:
         return self.resume_at < math.inf
+
+    @property
+    def may_roll_out(self) -> bool:
+        """Return whether it may have machines to replace, or awaits the first one of a new revision."""
+        return self.has_staying or self.has_spares or self.rollout.has_run is False
 
     def pause_after_bug(self, now: float) -> None:
         """Leave it out of decisions for a while, and give up its claims, its room and its turn to ask."""

@@ -103,6 +103,13 @@ class PersistHold(msgspec.Struct, frozen=True):
     hold: Hold
 
 
+class PersistRestart(msgspec.Struct, frozen=True):
+    """Save how often a target was restarted. The daemon then pulls its image, and gives it a new revision."""
+
+    target: str
+    number: int
+
+
 class PersistUse(msgspec.Struct, frozen=True):
     """Save what each target has had on this host."""
 
@@ -153,6 +160,7 @@ Effect = (
     | PersistWindow
     | PersistSuspicion
     | PersistHold
+    | PersistRestart
     | PersistUse
     | PersistMembers
     | Notify
@@ -207,6 +215,7 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
     windows: Mapping[str, BackoffWindow] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     suspicions: Mapping[str, Suspicion] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     holds: Mapping[str, Hold] = msgspec.field(default_factory=lambda: MappingProxyType({}))
+    restarts: Mapping[str, int] = msgspec.field(default_factory=lambda: MappingProxyType({}))
     members: tuple[MetMember, ...] = ()
     use: UseLedger | None = None
 
@@ -238,6 +247,13 @@ class MachineProved(msgspec.Struct, frozen=True):
     uuid: str
 
 
+class MachineRevised(msgspec.Struct, frozen=True):
+    """Which revision of its target a machine runs has become known only after its start."""
+
+    uuid: str
+    revision: bytes
+
+
 class MachineEnded(msgspec.Struct, frozen=True):
     """The machine has ended and its outcome is in the record."""
 
@@ -252,6 +268,8 @@ class MachineNotMade(msgspec.Struct, frozen=True):
     uuid: str
     reason: str
     retry_seconds: float
+    is_failure: bool = True
+    """False if it only had to wait, for example for an image that is being pulled."""
 
 
 EVERY_TARGET = ""
@@ -345,6 +363,12 @@ class WakeOrdered(msgspec.Struct, frozen=True):
     target: str
 
 
+class RestartOrdered(msgspec.Struct, frozen=True):
+    """The admin has a target's workers replaced across the space."""
+
+    target: str
+
+
 class QueueAnswered(msgspec.Struct, frozen=True):
     """The answer to `AskQueue`."""
 
@@ -396,18 +420,7 @@ class Woke(msgspec.Struct, frozen=True):
     """How late the event loop was; after more than 2 s the agent settles again."""
 
 
-MachineNews = MachineStarted | MachineProved | MachineEnded | MachineNotMade
-ControlEvent = (
-    HostChanged
-    | SettingsChanged
-    | HoldOrdered
-    | WakeOrdered
-    | QueueAnswered
-    | QueueChanged
-    | PeersChanged
-    | KeysChanged
-    | QuestionAnswered
-    | Stopping
-    | Woke
-)
-Event = DatagramReceived | MachineAdopted | MachineNews | ControlEvent
+MachineNews = MachineStarted | MachineProved | MachineRevised | MachineEnded | MachineNotMade
+TargetEvent = HoldOrdered | WakeOrdered | RestartOrdered | QueueAnswered | QueueChanged
+ControlEvent = HostChanged | SettingsChanged | PeersChanged | KeysChanged | QuestionAnswered | Stopping | Woke
+Event = DatagramReceived | MachineAdopted | MachineNews | TargetEvent | ControlEvent

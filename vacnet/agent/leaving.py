@@ -1,4 +1,4 @@
-"""Asks workers that stay to leave: those that are surplus, old, or not wanted on this host.
+"""Asks workers that stay to leave: those that are surplus, outdated, old, or not wanted on this host.
 
 Nobody needs to know which of them is busy, because a busy one finishes its job first. `take_back.py` asks
 workers to leave for other targets.
@@ -15,6 +15,7 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.events import AskToLeave
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.replacing import Replacing
 from vacnet.agent.spares import jobs_stopped_first
 from vacnet.api.rules import Rule
 from vacnet.decide import tickets
@@ -22,6 +23,7 @@ from vacnet.decide import tickets
 NOT_NEEDED = "it is not needed"
 DRAINED = "its host is drained"
 OLD = "its time is nearly up"
+OUTDATED = "it is outdated"
 EDITED = "its target's workers no longer stay"
 NOT_WANTED = {
     Rule.SHARE_NONE: "its target has no share",
@@ -61,6 +63,9 @@ class Leaving(msgspec.Struct):
                 yield self._ask(machine, for_all or (OLD if self.now >= old_at else NOT_NEEDED))
             else:
                 self.due = min(self.due, old_at)
+        if self.target.space.replacement.is_active and all(one.is_serving for one in workers):
+            for machine in Replacing(self.target, self.capacity, self.now).leavers(workers, self._surplus()):
+                yield self._ask(machine, OUTDATED if self.target.rollout.is_outdated(machine) else NOT_NEEDED)
 
     def _why_none_stays(self) -> str:
         if self.capacity.host.facts.draining:
@@ -75,9 +80,12 @@ class Leaving(msgspec.Struct):
         left = LAST_PART * (1 + tickets.lot(machine.uuid) % LOTS / LOTS)
         return machine.created_at + (1 - left) * (deadline_at - machine.created_at)
 
-    def _own_surplus(self) -> int:
+    def _surplus(self) -> int:
         space = self.target.space
-        surplus = space.staying.surplus(space.status) if space.staying else 0
+        return space.staying.surplus(space.status) if space.staying else 0
+
+    def _own_surplus(self) -> int:
+        surplus = 0 if self.target.space.replacement.is_active else self._surplus()
         return surplus and surplus - jobs_stopped_first(self.target)
 
     def _ask(self, machine: OwnMachine, reason: str) -> AskToLeave:

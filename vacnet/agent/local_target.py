@@ -51,6 +51,7 @@ class LocalTarget(msgspec.Struct):
     digest: bytes
     """Digest of the target's definition; cached because every row has it."""
     hold: Hold = NO_HOLD
+    restarts: int = 0
     machines: dict[str, OwnMachine] = msgspec.field(default_factory=dict)
     nowork_ends: list[float] = msgspec.field(default_factory=list)
     """When machines ended without work. Cleared when a machine that started later finds work."""

@@ -25,6 +25,7 @@ def row_of(scheduler: Scheduler, target: ScheduledTarget, now: float) -> TargetR
         processors_claimed=target.processors_claimed,
         processors_awaited=target.awaited.processors,
         use=scheduler.memory.use_of(target.name),
+        rollout=target.rollout.row(target.local, now),
     )
 
 

@@ -24,11 +24,12 @@ def restore(scheduler: Scheduler, restored: Restored, now: float, report_bug: _R
     """Restore the state of a factory, as far as the record has it."""
     scheduler.memory.ledger = restored.use
     last = {end.target: end for end in restored.ends}
-    for name in {*restored.windows, *restored.suspicions, *restored.holds, *last}:
+    for name in {*restored.windows, *restored.suspicions, *restored.holds, *restored.restarts, *last}:
         saved = SavedTarget(
             window=restored.windows.get(name),
             suspicion=restored.suspicions.get(name, NOT_SUSPECTED),
             hold=restored.holds.get(name, NO_HOLD),
+            restarts=restored.restarts.get(name, 0),
             message_code=last[name].code if name in last else 0,
             message_at=last[name].at if name in last else None,
         )

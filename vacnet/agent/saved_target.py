@@ -21,6 +21,7 @@ class SavedTarget(msgspec.Struct, frozen=True, kw_only=True):
     window: BackoffWindow | None = None
     suspicion: Suspicion = host_failures.NOT_SUSPECTED
     hold: Hold = NO_HOLD
+    restarts: int = 0
     message_code: int = 0
     message_at: float | None = None
 
@@ -31,13 +32,14 @@ class SavedTarget(msgspec.Struct, frozen=True, kw_only=True):
             window=local.window,
             suspicion=local.self_check.saved_suspicion,
             hold=local.hold,
+            restarts=local.restarts,
             message_code=local.message_code,
             message_at=local.message_at,
         )
 
     def is_worth_keeping(self, now: float) -> bool:
         """Return whether any of it may still matter. A pipe may send new names for ever, so old ones go."""
-        if self.hold.held:
+        if self.hold.held or self.restarts:
             return True
         tried = self.window is not None and self.window.number > 0
         says_anything = tried or self.suspicion != host_failures.NOT_SUSPECTED or self.hold != NO_HOLD
@@ -48,6 +50,7 @@ class SavedTarget(msgspec.Struct, frozen=True, kw_only=True):
     def restore(self, local: LocalTarget) -> None:
         """Copy what was remembered into a new target."""
         local.hold = self.hold  # first, because a start goes on if a later step fails
+        local.restarts = self.restarts
         if self.window is not None:
             local.adopt(self.window)
         local.self_check.restore(self.suspicion)

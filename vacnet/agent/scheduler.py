@@ -34,11 +34,12 @@ from vacnet.agent.leaving import Leaving
 from vacnet.agent.local_target import LocalTarget, new_local_target
 from vacnet.agent.members import CountedMembers, members_of, rule_version_of
 from vacnet.agent.readiness import Host
+from vacnet.agent.replacing import Replacing
 from vacnet.agent.reservation import KeepRoom
 from vacnet.agent.saved_target import SavedTarget
 from vacnet.agent.share_memory import ShareMemory
 from vacnet.agent.space_target import new_space_target
-from vacnet.agent.spares import Spares, replace_machine
+from vacnet.agent.spares import Spares, edit
 from vacnet.agent.standing import announce_possible, standings
 from vacnet.agent.starts import Starts
 from vacnet.agent.take_back import TakeBack
@@ -111,12 +112,7 @@ class Scheduler:
         self._totalled = None
         for definition in settings.targets:
             target = self._add(definition, now)
-            before = target.local.digest
-            target.local.define(definition)
-            if target.local.digest != before:
-                target.space.edited(now)
-                for machine in [one for one in target.local.unfinished() if one.is_idle]:
-                    replace_machine(target, machine, now)
+            edit(target, definition, now)
             target.offered = True
             target.has_spares |= definition.spare_machines > 0
             target.has_staying |= definition.stays
@@ -236,6 +232,7 @@ class Scheduler:
                 self._update(target, now)
         self._review_fitness(members, now)
         self.memory.review(members, self.space_capacity, now)
+        self._review_rollouts(now)
         self._review_staying(now)
         self._review_spares(now)
         self._take_back(members, now)
@@ -308,6 +305,13 @@ class Scheduler:
     def pause(self) -> float:
         """Return the seconds between two choices of this factory."""
         return self.rules.choice_seconds(self.settings.processors)
+
+    def _review_rollouts(self, now: float) -> None:
+        for target in self.in_turn(one for one in self.targets.values() if one.may_roll_out):
+            look = Replacing(target, self.capacity, now)
+            if look.review():
+                self._update(target, now)
+            self.wake(look.due)
 
     def _review_staying(self, now: float) -> None:
         for target in self.in_turn(one for one in self.targets.values() if one.has_staying):

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.agent.events import AgentSettings, AskQueue, PersistHold, PersistWindow
+from vacnet.agent.events import AgentSettings, AskQueue, PersistHold, PersistRestart, PersistWindow
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.queues.answers import CountedQueue
@@ -26,6 +26,7 @@ from vacnet.agent.waking import WakeOrders
 from vacnet.decide import backoff
 from vacnet.decide.backoff import Scale, Strays, WindowState
 from vacnet.decide.host_failures import fails_on_most_hosts
+from vacnet.decide.rollout import Replacement
 from vacnet.decide.shares import Turnover
 from vacnet.decide.target_status import (
     RESERVATION_SECONDS_MAX,
@@ -67,6 +68,8 @@ class SpaceTarget(msgspec.Struct):
     backlog: Backlog = msgspec.field(default_factory=Backlog)
     spares_allowed: int = 0
     """For how many more spare machines this host sees room and share in the space."""
+    replacement: Replacement = Replacement()
+    """How far the space is with replacing outdated machines."""
     _valid_until: float | None = None
     """When the time alone outdates the status; None if a change already has."""
     _members: CountedMembers | None = None
@@ -135,10 +138,10 @@ class SpaceTarget(msgspec.Struct):
 
     def update(
         self, settings: AgentSettings, members: CountedMembers, scale: Scale, now: float
-    ) -> Iterator[PersistWindow | PersistHold | AskQueue]:
+    ) -> Iterator[PersistWindow | PersistHold | PersistRestart | AskQueue]:
         """Update the window and the status, and yield what to do about them."""
         self._scale = scale
-        local, window, hold = self.local, self.local.window, self.local.hold
+        local, window, hold, restarts = self.local, self.local.window, self.local.hold, self.local.restarts
         self._read_rows(members, now)
         status = self._update_window(settings, now)
         local.self_check.review(local.target, local.counts(now).unfinished, self.others, now)
@@ -160,6 +163,8 @@ class SpaceTarget(msgspec.Struct):
             yield PersistWindow(local.target.name, local.window)
         if hold.identity != local.hold.identity:
             yield PersistHold(local.target.name, local.hold)
+        if restarts != local.restarts:
+            yield PersistRestart(local.target.name, local.restarts)
 
     # --- rows of others -----------------------------------------------------------------------------------
 
@@ -182,9 +187,9 @@ class SpaceTarget(msgspec.Struct):
         name = self.local.target.name
         if not self.totals.reports:
             reports = members.reports(name)
-            holds = [report for report in reports if report.row.hold.number]  # a call for each costs a tenth
-            for report in holds:
-                self._merge_hold(report)
+            # A call for each row would cost a tenth.
+            for report in [one for one in reports if one.row.hold.number or one.row.rollout.restarts]:
+                self._merge_orders(report)
             if reports:
                 self._new_windows = [merge_windows(name, [report.row.window for report in reports])]
                 self.totals = TargetTotals(self._new_windows[0].identity, reports)
@@ -202,7 +207,7 @@ class SpaceTarget(msgspec.Struct):
             return
         self._put(report, now)
         self._new_windows.append(report.row.window)
-        self._merge_hold(report)
+        self._merge_orders(report)
 
     def _put(self, report: TargetReport, now: float) -> None:
         if self.counted and (before := self.totals.reports.get(report.factory)):
@@ -215,7 +220,8 @@ class SpaceTarget(msgspec.Struct):
             self.staying.read_row(before, report, now)
         self.totals.put(report)
 
-    def _merge_hold(self, report: TargetReport) -> None:
+    def _merge_orders(self, report: TargetReport) -> None:
+        self.local.restarts = max(self.local.restarts, report.row.rollout.restarts)
         if report.row.hold.number:
             self.local.hold = merge_holds(self.local.target.name, self.local.hold, report.row.hold)
 
@@ -230,7 +236,7 @@ class SpaceTarget(msgspec.Struct):
         if self.counted:
             self._read_answer(self.counted, settings, now)
         elif self.staying:
-            self.staying.read_status(self._add_up(settings, now), now)
+            self.staying.read_status(self._add_up(settings, now), self.replacement, now)
         status = self._count(settings, now)
         if local.forget_nowork_life(_news_at(status)):
             status = self._count(settings, now)
@@ -299,10 +305,14 @@ class SpaceTarget(msgspec.Struct):
         """Return the status, with this factory's own machines counted again and with what the queue says."""
         status, queue = self._add_up(settings, now), self.local.queue
         if self.staying:
-            return self.staying.apply(status, now)
+            return self.staying.apply(status, self.replacement, now)
         if not queue.has_answer(status, now):
             return queue.without_answer(status, now)
-        return self.counted.apply(status, now) if self.counted else queue.apply_version_3(status)
+        return (
+            self.counted.apply(status, self.replacement, now)
+            if self.counted
+            else queue.apply_version_3(status)
+        )
 
     def _add_up(self, settings: AgentSettings, now: float) -> TargetStatus:
         local = self.local

@@ -15,10 +15,13 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.events import StopMachine
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.replacing import Replacing
 from vacnet.agent.standing import ROUNDING
 from vacnet.api.rules import Rule
+from vacnet.config.model import Target
 from vacnet.decide import placement, tickets
 from vacnet.decide.host_order import Fitness
+from vacnet.decide.load import slots_each
 from vacnet.decide.shares import deficit
 from vacnet.outcomes import FOUND_NO_WORK, SPARE_NOT_NEEDED
 
@@ -66,6 +69,17 @@ def replace_machine(target: ScheduledTarget, machine: OwnMachine, now: float) ->
     target.local.give_up(machine)
     target.space.mark_changed()
     machine.replaced_at = min(machine.replaced_at, now)
+
+
+def edit(target: ScheduledTarget, definition: Target, now: float) -> None:
+    """Give a target its definition. After an edit, idle machines go, unless `replacing` sees to them."""
+    before, local = target.local.digest, target.local
+    local.define(definition)
+    if target.rollout.follow_revision(local) or local.digest != before:
+        target.space.edited(now)
+        for machine in [one for one in local.unfinished() if one.is_idle and local.digest != before]:
+            if not (definition.spare_machines and definition.revision != machine.definition.revision):
+                replace_machine(target, machine, now)
 
 
 def stop(target: ScheduledTarget, machine: OwnMachine, reason: str, now: float) -> StopMachine:
@@ -142,7 +156,11 @@ class Spares(msgspec.Struct):
                 yield stop(target, machine, SPARE_NOT_NEEDED, self.now)
             elif self._has_missed_jobs(target, machine):
                 yield stop(target, machine, FOUND_NO_WORK, self.now)
-        surplus = self._own_surplus(target)
+        is_replacing = target.space.replacement.is_active
+        if is_replacing and all(one.leave_by is None for one in idle):
+            for machine in Replacing(target, self.capacity, self.now).leavers(idle, _surplus_slots(target)):
+                yield stop(target, machine, SPARE_NOT_NEEDED, self.now)
+        surplus = 0 if is_replacing else _own_surplus(target)
         target.surplus_since = min(target.surplus_since, self.now) if surplus else math.inf
         if self._has_passed(target.surplus_since + SURPLUS_SECONDS):
             target.surplus_since = math.inf
@@ -182,18 +200,24 @@ class Spares(msgspec.Struct):
         """Return how long a machine may take to boot and get a job that waits."""
         return float(target.definition.find_work_seconds or target.definition.fizzle_seconds)
 
-    def _own_surplus(self, target: ScheduledTarget) -> int:
-        """Return how many of the machines beyond `spare_machines` are this host's to stop.
-
-        While jobs wait, nobody knows which machines will take them.
-        """
-        status, definition, demand = target.space.status, target.definition, target.demand
-        if demand.spare <= definition.spare_machines or demand.waiting > status.jobs_set_aside:
-            return 0
-        each = definition.jobs_per_machine(definition.min_processors)
-        return max(0, status.demand.spare - definition.spare_machines - jobs_stopped_first(target) // each)
-
     def _has_passed(self, at: float) -> bool:
         if self.now < at:
             self.due = min(self.due, at)
         return self.now >= at
+
+
+def _surplus_slots(target: ScheduledTarget) -> int:
+    """Return for how many jobs the space has idle machines beyond `spare_machines`.
+
+    While jobs wait, nobody knows which machines will take them.
+    """
+    definition, demand = target.definition, target.demand
+    if demand.waiting > target.space.status.jobs_set_aside:
+        return 0
+    return max(0, demand.spare - definition.spare_machines) * slots_each(definition)
+
+
+def _own_surplus(target: ScheduledTarget) -> int:
+    """Return how many of those machines are this host's to stop."""
+    slots, each = _surplus_slots(target), slots_each(target.definition)
+    return slots and max(0, slots // each - jobs_stopped_first(target) // each)

@@ -23,7 +23,8 @@ from msgspec.structs import replace
 from vacnet.config.model import Target
 from vacnet.decide.backoff import ANY_SCALE, Scale, WindowState, gain_of, state_of, tickets_available
 from vacnet.decide.demand import Demand
-from vacnet.gossip.rows import NO_CLAIM, NOT_COUNTED, RESERVATION, BackoffWindow, TargetRow
+from vacnet.decide.rollout import is_under_way
+from vacnet.gossip.rows import NO_CLAIM, NO_ROLLOUT, NOT_COUNTED, RESERVATION, BackoffWindow, TargetRow
 
 TICKET_KEEP_SECONDS = 600.0
 """A factory loses its tickets after it has been silent for this long."""
@@ -123,6 +124,8 @@ class TargetTotals:
         """These count under any window."""
         self.set_aside: dict[str, int] = {}
         """Jobs that live factories have set aside in this window."""
+        self.rollouts = {report.factory: report for report in reports if _is_replacing(report)}
+        """Live factories that have outdated machines, or successors."""
         self._candidates = dict.fromkeys([report.factory for report in reports if _is_candidate(report)])
         self._names: tuple[str, ...] | None = None
         for report in reports:
@@ -148,6 +151,8 @@ class TargetTotals:
         self.sums = Sums(*map(operator.add, self.sums, _sums((report,), self.identity)))
         self.maxima = Maxima(*map(_greater, self.maxima, _maxima((report,))))
         self._add_claim(report)
+        if _is_replacing(report):
+            self.rollouts[report.factory] = report
         if _is_candidate(report) and report.factory not in self._candidates:
             self._candidates[report.factory] = None
             self._names = None
@@ -158,7 +163,7 @@ class TargetTotals:
         if before is None:
             return
         self.sums = Sums(*map(operator.sub, self.sums, _sums((before,), self.identity)))
-        for counted in (self.bits, self.claims, self.reservations, self.set_aside):
+        for counted in (self.bits, self.claims, self.reservations, self.set_aside, self.rollouts):
             counted.pop(factory, None)
         if factory in self._candidates and not (replacement and _is_candidate(replacement)):
             del self._candidates[factory]
@@ -267,6 +272,10 @@ def _has_same_counts(before: TargetReport, report: TargetReport) -> bool:
     if row.tickets or row.proofs or row.noworks or row.uncontradicted or row.claim != NO_CLAIM:
         return False
     return not row.jobs_set_aside and replace(before, row=replace(was, window=row.window)) == report
+
+
+def _is_replacing(report: TargetReport) -> bool:
+    return report.row.rollout is not NO_ROLLOUT and report.live and is_under_way(report.row.rollout)
 
 
 def _is_candidate(report: TargetReport) -> bool:

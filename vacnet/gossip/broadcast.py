@@ -67,9 +67,9 @@ def is_urgent(before: TargetRow | None, after: TargetRow, owner: str) -> bool:
     """Return whether other factories need this change at once.
 
     They do if `owner` opened a window, set a hold, changed a claim, ticket or proof, found a queue newly
-    empty or no longer so, or takes more processors back. Counts, messages and free room can wait and be sent
-    together, and so can copies of another factory's window. Otherwise 1,000 machines that find an empty queue
-    at the same time would cause N^2 urgent datagrams.
+    empty or no longer so, takes more processors back, or saw a successor fail. Counts, messages and free room
+    can wait and be sent together, and so can copies of another factory's window. Otherwise 1,000 machines
+    that find an empty queue at the same time would cause N^2 urgent datagrams.
     """
     if before is None:  # a new target may be claimed at once; its window and hold can wait
         before = TargetRow(target=after.target, window=after.window, hold=after.hold)
@@ -81,7 +81,8 @@ def is_urgent(before: TargetRow | None, after: TargetRow, owner: str) -> bool:
         after.processors_awaited > before.processors_awaited
         or after.processors_leaving > before.processors_leaving
     )
-    return not after.gone and (held or opened or taken or queue_changed or takes_back)
+    has_failed = after.rollout.failed > before.rollout.failed
+    return not after.gone and (held or opened or taken or queue_changed or takes_back or has_failed)
 
 
 def is_same_answer(before: TargetRow | None, after: TargetRow, now: float) -> bool:

@@ -10,13 +10,23 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
-from msgspec.structs import replace
+from msgspec import convert
+from msgspec.structs import asdict, replace
 
 from vacnet.gossip import constants
-from vacnet.gossip.messages import WireCondition, WireFactory, WireHold, WireTarget, WireUse, WireWindow
+from vacnet.gossip.messages import (
+    WireCondition,
+    WireFactory,
+    WireHold,
+    WireRollout,
+    WireTarget,
+    WireUse,
+    WireWindow,
+)
 from vacnet.gossip.rows import (
     CAN_START_MAX,
     NO_HOLD,
+    NO_ROLLOUT,
     NOT_COUNTED,
     RUNNING_MAX,
     Asking,
@@ -25,6 +35,7 @@ from vacnet.gossip.rows import (
     Flags,
     Hold,
     PastUse,
+    Rollout,
     RowCondition,
     TargetRow,
 )
@@ -132,6 +143,16 @@ def _use_from_wire(wire: WireUse, now: float) -> PastUse:
     return PastUse(had, correction, from_age(wire.age, now), wire.half_life / 10, wire.has_factor)
 
 
+def _rollout_to_wire(rollout: Rollout) -> WireRollout | None:
+    if rollout == NO_ROLLOUT:
+        return None
+    machines = (rollout.outdated, rollout.on_trial, rollout.passed, rollout.failed)
+    slots = (rollout.slots_outdated, rollout.slots_on_trial, rollout.slots_vacated)
+    counts = (clamp(count, constants.CODE_MAX) for count in (*machines, *slots))
+    fields = (clamp(rollout.restarts), *counts, rollout.can_vacate, rollout.stopped, rollout.has_run)
+    return convert(fields, WireRollout)
+
+
 def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
     """Convert a target's row for the wire."""
     wire = WireTarget(
@@ -174,6 +195,7 @@ def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:
         processors_leaving=clamp(row.processors_leaving),
         processors_possible=clamp(row.processors_possible),
         use=None if row.use is None else _use_to_wire(row.use, now),
+        rollout=_rollout_to_wire(row.rollout),
     )
     return _add_queue_to_wire(wire, row, now)
 
@@ -236,6 +258,7 @@ def target_from_wire(wire: WireTarget, now: float) -> TargetRow:
         processors_leaving=wire.processors_leaving,
         processors_possible=wire.processors_possible,
         use=None if wire.use is None else _use_from_wire(wire.use, now),
+        rollout=NO_ROLLOUT if wire.rollout is None else Rollout(**asdict(wire.rollout)),
     )
     return _add_queue_to_row(row, wire, now)
 

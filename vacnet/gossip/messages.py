@@ -79,6 +79,8 @@ class Topic(enum.IntEnum):
     """A document: the words for the conditions in its row."""
     ACCOUNTING = 7
     """A document, only under a member key: what the factory's machines have used."""
+    ROLLOUTS = 9
+    """A document: how far the factory is with replacing outdated machines."""
 
 
 class WireWindow(Struct, array_like=True, frozen=True, gc=False):
@@ -110,6 +112,22 @@ class WireUse(Struct, array_like=True, frozen=True, gc=False):
     age: Age
     half_life: Annotated[int, Meta(ge=1, le=constants.U32_MAX)]
     has_factor: bool
+
+
+class WireRollout(Struct, array_like=True, frozen=True, gc=False):
+    """A `Rollout` on the wire."""
+
+    restarts: U32
+    outdated: U16
+    on_trial: U16
+    passed: U16
+    failed: U16
+    slots_outdated: U16
+    slots_on_trial: U16
+    slots_vacated: U16
+    can_vacate: bool
+    stopped: bool
+    has_run: bool
 
 
 class WireTarget(Struct, array_like=True, frozen=True, gc=False):
@@ -164,6 +182,7 @@ class WireTarget(Struct, array_like=True, frozen=True, gc=False):
     marks: U7 = 0
     use: WireUse | None = None
     running: U16 | None = None
+    rollout: WireRollout | None = None
 
 
 class WireCondition(Struct, array_like=True, frozen=True):
@@ -353,6 +372,7 @@ class WireMachine(Struct, array_like=True, frozen=True):
     message: Line
     """Its shutdown code and text, or why it is being stopped."""
     by_vacnet: bool
+    outdated: bool = False
     """The factory wrote the message, not the machine."""
 
 
@@ -393,15 +413,17 @@ _decoders = {kind: msgspec.msgpack.Decoder(shape) for kind, shape in SHAPES.item
 
 
 def encode(value: object) -> bytes:
-    """Encode a message or a part of one. A row's last two fields are sent only where they are used."""
+    """Encode a message or a part of one. A row's last three fields are sent only where they are used."""
     return _encode(_shortened(value))
 
 
 def _shortened(value: object) -> object:
     match value:
-        case WireTarget(use=None, running=None):
+        case WireTarget(use=None, running=None, rollout=None):
+            return msgspec.structs.astuple(value)[:-3]
+        case WireTarget(running=None, rollout=None):
             return msgspec.structs.astuple(value)[:-2]
-        case WireTarget(running=None):
+        case WireTarget(rollout=None):
             return msgspec.structs.astuple(value)[:-1]
         case Announce() | Origin() if value.rows:
             return msgspec.structs.replace(value, rows=[*map(_shortened, value.rows)])

@@ -46,7 +46,7 @@ from vacnet.gossip.security import Reject, Rejected
 ANSWER_HEAD_BYTES = 24
 """Echo 9, topic 2, more 1, headers of three arrays 7, and some spare bytes."""
 TEXTS = ("id", "name", "target", "kind", "state", "outcome", "message")
-UNCHANGED = (*TEXTS, "processors", "proven", "ticket", "by_vacnet")
+UNCHANGED = (*TEXTS, "processors", "proven", "ticket", "by_vacnet", "outdated")
 """Fields of a `MachineItem` that are the same on the wire."""
 ROWS_HEAD_BYTES = constants.BODY_BYTES_MAX - replication.PAGE_BYTES
 
@@ -152,6 +152,7 @@ def machine_to_wire(item: MachineItem, now: float) -> WireMachine:
         outcome=truncate(item.outcome, constants.WORD_BYTES_MAX),
         message=printable(item.message, constants.LINE_BYTES_MAX),
         by_vacnet=item.by_vacnet,
+        outdated=item.outdated,
     )
 
 

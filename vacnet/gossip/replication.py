@@ -234,13 +234,13 @@ def origins(member: Member, start: int, counter: int, now: float) -> Iterator[Or
 
 
 def _fitted(origin: Origin) -> Origin:
-    """Cut a row with the longest names to size: first the address, only a hint, then its last two fields."""
+    """Cut a row with the longest names to size: first the address, only a hint, then its last fields."""
     if len(encode(origin)) <= PAGE_BYTES:
         return origin
     origin = msgspec.structs.replace(origin, ip="", port=0)
     if len(encode(origin)) <= PAGE_BYTES:
         return origin
-    row = msgspec.structs.replace(origin.rows[0], use=None, running=None)
+    row = msgspec.structs.replace(origin.rows[0], use=None, running=None, rollout=None)
     return msgspec.structs.replace(origin, rows=[row])
 
 

@@ -231,6 +231,38 @@ class PastUse(msgspec.Struct, frozen=True, gc=False):
     """Whether its own share depends on this, and not only those of other targets."""
 
 
+class Rollout(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """How far one host is with replacing a target's outdated workers and spare machines.
+
+    A machine has one slot for each job that it can run at once.
+    """
+
+    restarts: int = 0
+    """How often `vacnet target restart` was ordered. Each factory repeats the highest number in any row."""
+    outdated: int = 0
+    """Machines that are to be replaced, until they have ended."""
+    on_trial: int = 0
+    """Successors that have yet to show that they work."""
+    passed: int = 0
+    """Successors that have shown it, and still run or have ended well."""
+    failed: int = 0
+    """Successors that have failed, or could not be created."""
+    slots_outdated: int = 0
+    """Of the outdated machines that were not asked to leave."""
+    slots_on_trial: int = 0
+    slots_vacated: int = 0
+    """Of the machines that were asked to leave before there was a successor."""
+    can_vacate: bool = False
+    """Whether nothing but a lack of room keeps a successor from starting here."""
+    stopped: bool = False
+    """Whether successors have failed here, and so many in the space that nothing more is replaced."""
+    has_run: bool = False
+    """Whether a machine has worked here since the target last changed what it runs."""
+
+
+NO_ROLLOUT = Rollout()
+
+
 class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """What a factory says about one target.
 
@@ -319,6 +351,7 @@ class TargetRow(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Whether its host is unfit, or a machine has lately failed there, missed jobs or been late."""
     use: PastUse | None = None
     """None while shares have no memory."""
+    rollout: Rollout = NO_ROLLOUT
 
 
 class MachineItem(msgspec.Struct, frozen=True, kw_only=True):
@@ -345,6 +378,7 @@ class MachineItem(msgspec.Struct, frozen=True, kw_only=True):
     outcome: str = ""
     message: str = ""
     by_vacnet: bool = False
+    outdated: bool = False
 
 
 class Detail(msgspec.Struct, frozen=True):

@@ -32,6 +32,7 @@ from vacnet.agent.events import (
     PersistEpoch,
     PersistHold,
     PersistMembers,
+    PersistRestart,
     PersistSuspicion,
     PersistUse,
     PersistWindow,
@@ -106,6 +107,7 @@ class Disk(msgspec.Struct):
     windows: dict[str, BackoffWindow] = msgspec.field(default_factory=dict)
     suspicions: dict[str, Suspicion] = msgspec.field(default_factory=dict)
     holds: dict[str, Hold] = msgspec.field(default_factory=dict)
+    restarts: dict[str, int] = msgspec.field(default_factory=dict)
     members: tuple[MetMember, ...] = ()
     use: UseLedger | None = None
 
@@ -117,6 +119,7 @@ PERSISTED: Mapping[type, Callable[[Disk, Any], None]] = {
     PersistWindow: lambda disk, effect: disk.windows.update({effect.target: effect.window}),
     PersistSuspicion: lambda disk, effect: disk.suspicions.update({effect.target: effect.suspicion}),
     PersistHold: lambda disk, effect: disk.holds.update({effect.target: effect.hold}),
+    PersistRestart: lambda disk, effect: disk.restarts.update({effect.target: effect.number}),
 }
 """How each effect for the record is written."""
 
@@ -168,6 +171,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             windows=dict(disk.windows),
             suspicions=dict(disk.suspicions),
             holds=dict(disk.holds),
+            restarts=dict(disk.restarts),
             members=disk.members,
             use=disk.use,
         )

@@ -21,6 +21,7 @@ from vacnet.gossip.rows import (
     Flags,
     Hold,
     PastUse,
+    Rollout,
     RowCondition,
     TargetRow,
 )
@@ -67,6 +68,13 @@ ROWS = st.builds(
         st.floats(0.0, NOW),
         st.integers(1, 10**7),
         st.booleans(),
+    ),
+    rollout=st.builds(
+        Rollout,
+        restarts=COUNTS,
+        outdated=st.integers(0, 65535),
+        failed=st.integers(0, 9),
+        stopped=st.booleans(),
     ),
     claim_at=TIMES,
     message_code=st.integers(0, 999),
@@ -133,6 +141,7 @@ LONGEST = TargetRow(
     jobs_served=1 << 31, jobs_unproven=65535, jobs_set_aside=1 << 31, unneeded=127, doubted=True,
     hold=Hold((1 << 32) - 1, "a" * 253, 0.0, held=True, reason="r" * 64),
     use=PastUse(1e12, -1e12, 0.0, 4e8, has_factor=True), running=1 << 31, has_moved=True,
+    rollout=Rollout(restarts=1 << 40, outdated=1 << 20, slots_outdated=1 << 20, has_run=True),
 )  # fmt: skip
 
 
@@ -319,10 +328,12 @@ def test_the_longest_rows_of_the_longest_names_fit_into_datagrams():
 
 
 def test_a_row_without_use_is_sent_without_its_field():
-    wire = codec.target_to_wire(structs.replace(LONGEST, use=None, running=NOT_COUNTED), 1, NOW)
+    wire = codec.target_to_wire(
+        structs.replace(LONGEST, use=None, running=NOT_COUNTED, rollout=Rollout()), 1, NOW
+    )
     message = messages.Announce(0, 1, 1, urgent=False, factory=None, rows=[wire])
     (sent,) = msgspec.msgpack.decode(messages.encode(message))[5]
-    assert len(sent) == len(wire.__struct_fields__) - 2
+    assert len(sent) == len(wire.__struct_fields__) - 3
     assert messages.decode(messages.Type.ANN, messages.encode(message)) == message
 
 

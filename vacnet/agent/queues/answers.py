@@ -21,6 +21,7 @@ from vacnet.config.model import Proof
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.host_order import Fitness
+from vacnet.decide.rollout import Replacement
 from vacnet.decide.target_status import TargetStatus, WindowIdentity
 from vacnet.outcomes import Kind, means
 
@@ -136,13 +137,13 @@ class CountedQueue(msgspec.Struct):
                 if age > patience:
                     local.give_up(machine)
 
-    def apply(self, status: TargetStatus, now: float) -> TargetStatus:
+    def apply(self, status: TargetStatus, replacement: Replacement, now: float) -> TargetStatus:
         """Return the status with what the queue says, and with its spare machines."""
         status = self._with_jobs(status)
         if not status.target.spare_machines:
             return status
         expected = self.on_the_way.jobs_expected(status.target, status.jobs_unproven)
-        return self.spares.apply(status, expected, now, is_fit=self.local.fitness is Fitness.FIT)
+        return self.spares.apply(status, expected, replacement, now, is_fit=self.local.fitness is Fitness.FIT)
 
     def _with_jobs(self, status: TargetStatus) -> TargetStatus:
         """Return the status with what the queue says: open while jobs need machines, even in a back-off."""

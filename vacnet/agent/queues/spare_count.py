@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from vacnet.config.model import Target
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import DemandKind
+from vacnet.decide.rollout import Replacement
 from vacnet.decide.target_status import TargetStatus
 from vacnet.gossip.rows import TargetRow
 from vacnet.outcomes import Kind, means
@@ -56,7 +57,9 @@ class SpareCount(msgspec.Struct):
         elif not status.jobs_unproven and now > self.paused_until + status.target.backoff_max_seconds:
             self.retried = 1
 
-    def apply(self, status: TargetStatus, jobs_expected: int, now: float, *, is_fit: bool) -> TargetStatus:
+    def apply(
+        self, status: TargetStatus, jobs_expected: int, replacement: Replacement, now: float, *, is_fit: bool
+    ) -> TargetStatus:
         """Return the status with its spare machines; it must have the queue's answer already.
 
         A host that `is_fit` does not rely on those that are not. While jobs wait, their machines may only be
@@ -72,7 +75,8 @@ class SpareCount(msgspec.Struct):
         spare = max(0, min(status.jobs_unproven, jobs_expected - waiting)) // each
         fails = status.needs_probe and not status.jobs_set_aside
         may_start = not (status.demand.wanted or fails or now < self.paused_until)
-        missing = target.spare_machines - spare
+        successors = replacement.slots_missing(spare * each, target.spare_machines * each, each)
+        missing = max(target.spare_machines - spare, math.ceil(successors / each))
         if is_fit and status.jobs_doubted:
             on_fit_hosts = (status.jobs_unproven - status.jobs_doubted) // each
             missing = max(missing, (1 if waiting else target.spare_machines) - on_fit_hosts)

@@ -13,6 +13,7 @@ from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.host_failures import LocalBackOff
 from vacnet.decide.load import Keep, Need, Reading, slots_each
+from vacnet.decide.rollout import Replacement
 from vacnet.decide.target_status import QueueAnswer, TargetReport, TargetStatus
 from vacnet.gossip.rows import NOT_COUNTED, RUNNING_MAX
 from vacnet.outcomes import Kind, means
@@ -46,10 +47,10 @@ class StayingWorkers(msgspec.Struct):
     def has_started(self, factory: str) -> bool:
         return factory in self._started_at
 
-    def read_status(self, status: TargetStatus, now: float) -> None:
+    def read_status(self, status: TargetStatus, replacement: Replacement, now: float) -> None:
         """Follow the workers of the space, and the queue's answer if it is new."""
         local, slots = self.local, status.jobs_unproven
-        is_new = slots > self._slots or self._answer is None
+        is_new = (slots > self._slots and not replacement.is_active) or self._answer is None
         if is_new and slots > self._spare_slots:  # whoever started them had a reason
             self.keep.note_use(slots, now)
         self._slots = slots
@@ -62,6 +63,10 @@ class StayingWorkers(msgspec.Struct):
     @property
     def _spare_slots(self) -> int:
         return self.local.target.spare_machines * slots_each(self.local.target)
+
+    @property
+    def _slots_kept(self) -> int:
+        return max(self.need.slots, self.keep.slots, self._spare_slots)
 
     def _is_new(self, answer: QueueAnswer) -> bool:
         last = self._answer
@@ -100,14 +105,16 @@ class StayingWorkers(msgspec.Struct):
         """Return how many slots the space has too many; none while the queue cannot be asked."""
         if self._answer is None:
             return 0
-        return max(0, status.jobs_unproven - max(self.need.slots, self.keep.slots, self._spare_slots))
+        return max(0, status.jobs_unproven - self._slots_kept)
 
-    def apply(self, status: TargetStatus, now: float) -> TargetStatus:
+    def apply(self, status: TargetStatus, replacement: Replacement, now: float) -> TargetStatus:
         """Return the status with the missing workers. Without an answer, one keeps the jobs going."""
         if self._answer is None and now < self.local.queue.expires_at(status):
             return self.local.queue.without_answer(status, now)
         slots, each = status.jobs_unproven, slots_each(status.target)
         missing = max(0, (self.need.slots if self._answer else 1) - slots)
+        if self._answer:
+            missing = max(missing, replacement.slots_missing(slots, self._slots_kept, each))
         may_add_spares = not missing and not status.needs_probe
         demand = Demand(
             DemandKind.STAYING if self._answer else DemandKind.UNANSWERED,

@@ -1,0 +1,165 @@
+"""What this factory knows of a target's outdated machines, and of how their successors do here."""
+
+from __future__ import annotations
+
+import math
+
+import msgspec
+
+from vacnet.agent.local_target import LocalTarget
+from vacnet.agent.own_machine import EndKind, OwnMachine
+from vacnet.gossip.rows import Rollout
+from vacnet.outcomes import Kind, Outcome
+
+SPARE_TRIAL_SECONDS = 120.0
+"""A spare machine that gets no job has passed after `fizzle_seconds`, but at the latest after this time."""
+VACANCY_SECONDS = 60.0
+"""How long a successor is awaited in the room of an outdated machine. Another target may have taken it."""
+
+
+class Vacancy(msgspec.Struct, frozen=True):
+    """An outdated machine that was asked to leave before there was a successor."""
+
+    machine: OwnMachine
+    slots: int
+
+
+class OwnRollout(msgspec.Struct):
+    """One target on this host. It is all about the target's present revision, and is not saved."""
+
+    revision: bytes = b""
+    """The last one that was known."""
+    is_active: bool = False
+    """Whether any host is replacing machines of the target, so that new ones are successors."""
+    is_stopped: bool = False
+    can_vacate: bool = False
+    waits_since: float = math.inf
+    """Since when successors have been missing."""
+    vacancies: list[Vacancy] = msgspec.field(default_factory=list)
+    has_run: bool | None = None
+    """None until the revision changes."""
+    not_made_until: float = -math.inf
+    """A successor could not be created. That counts as a failure only until the next attempt."""
+    _on_trial: dict[str, bool] = msgspec.field(default_factory=dict)
+    """By UUID, whether a successor has begun to run."""
+    _passed: int = 0
+    _failed: int = 0
+    _quit: int = 0
+    """Successors that ended early without an error. That is a failure only while it endangers old ones."""
+    _is_excused: bool = False
+    """Whether the target failed on this host before, so that more failures say nothing of the revision."""
+
+    def follow_revision(self, local: LocalTarget) -> bool:
+        """Begin again if the target runs something else now; return whether it does."""
+        before, self.revision = self.revision, local.target.revision or self.revision
+        if is_new := before not in {b"", self.revision}:
+            self._begin(local)
+            self.has_run, self._on_trial, self.not_made_until = False, {}, -math.inf
+        return is_new
+
+    def set_active(self, local: LocalTarget, *, is_active: bool) -> None:
+        if is_active and not self.is_active:
+            self._begin(local)
+        elif self.is_active and not (is_active or self.is_stopped):
+            self._failed = 0
+        self.is_active = is_active
+        if not is_active:
+            self._passed = self._quit = 0
+
+    def _begin(self, local: LocalTarget) -> None:
+        self._passed = self._failed = self._quit = 0
+        self._is_excused = local.failed_last() and not local.unfinished()
+
+    def excuse_failures(self) -> None:
+        self._failed = self._quit = 0
+
+    def is_outdated(self, machine: OwnMachine) -> bool:
+        """Return whether a machine runs something else than its target, and is of a kind that is replaced."""
+        is_replaced = machine.definition.stays or machine.is_idle
+        return is_replaced and bool(self.revision) and machine.definition.revision not in {b"", self.revision}
+
+    def _is_current(self, machine: OwnMachine) -> bool:
+        return bool(self.revision) and machine.definition.revision == self.revision
+
+    def _is_on_trial(self, machine: OwnMachine, now: float) -> bool:
+        """Return whether a machine is a successor that has yet to pass."""
+        is_successor = machine.uuid in self._on_trial or (self.is_active and self._is_current(machine))
+        is_offered = (machine.is_serving or machine.is_idle) and machine.leave_by is None
+        return is_successor and is_offered and now < _passes_at(machine)
+
+    def review(self, local: LocalTarget, now: float) -> float:
+        """Note which successors have started or passed; return when time alone changes the row."""
+        before, self._on_trial, due = self._on_trial, dict(self._on_trial), [self.not_made_until]
+        for machine in filter(self._is_current, local.unfinished()):
+            has_passed = now >= _passes_at(machine)
+            if self._is_on_trial(machine, now):
+                self._on_trial[machine.uuid] = machine.running
+                if machine.running and not before.get(machine.uuid):
+                    self.vacancies = self.vacancies[1:]
+            elif self._on_trial.pop(machine.uuid, None) is not None and has_passed:
+                self._passed += 1
+            if has_passed and self.has_run is False:
+                self.has_run = True
+            if has_passed and not self.is_active and machine.created_at > (local.message_at or math.inf):
+                self.excuse_failures()
+            due.append(_passes_at(machine))
+        if not local.not_made_seconds:  # otherwise a successor waits for its image
+            self.vacancies = [one for one in self.vacancies if now < _expires_at(one)]
+        return min((at for at in (*due, *map(_expires_at, self.vacancies)) if at > now), default=math.inf)
+
+    def note_end(self, machine: OwnMachine, outcome: Outcome) -> None:
+        """Count a machine that has ended, if it was a successor."""
+        was_on_trial = self._on_trial.pop(machine.uuid, None) is not None
+        if not self._is_current(machine):
+            return
+        has_worked = machine.end_kind in {EndKind.OK, EndKind.EMPTIED}
+        if has_worked and self.has_run is False:
+            self.has_run = True
+        is_asked = machine.leave_by is not None or outcome.stopped
+        if is_asked or self._is_excused or not (was_on_trial or self.is_active):
+            return
+        if outcome.kind is Kind.ERROR:
+            self._failed += 1
+            self._passed = max(0, self._passed - (not was_on_trial))
+        elif was_on_trial:
+            self._passed += has_worked
+            self._quit += not has_worked
+
+    def note_not_made(self, machine: OwnMachine, failed_until: float) -> None:
+        was_on_trial = self._on_trial.pop(machine.uuid, None) is not None
+        if (was_on_trial or self.is_active) and self._is_current(machine) and not self._is_excused:
+            self.not_made_until = failed_until
+
+    def row(self, local: LocalTarget, now: float) -> Rollout:
+        """Return what the other factories get. It includes machines that were started since the review."""
+        machines = local.unfinished() if self.revision else ()
+        outdated = [one for one in machines if self.is_outdated(one)]
+        on_trial = [one for one in machines if self._is_on_trial(one, now)]
+        failed = self._failed + self._quit + (now < self.not_made_until)
+        return Rollout(
+            restarts=local.restarts,
+            outdated=len(outdated),
+            on_trial=len(on_trial),
+            passed=self._passed,
+            failed=failed,
+            slots_outdated=sum(one.jobs for one in outdated),
+            slots_on_trial=sum(one.jobs for one in on_trial),
+            slots_vacated=sum(one.slots for one in self.vacancies),
+            can_vacate=self.can_vacate,
+            stopped=self.is_stopped and failed > 0,
+            has_run=bool(self.has_run),
+        )
+
+
+def _passes_at(machine: OwnMachine) -> float:
+    """Return when a machine has shown that it works, as far as that is known."""
+    if machine.proved_at is not None:
+        return machine.proved_at
+    if machine.waits and machine.started_at is not None and machine.ages:
+        return machine.started_at + min(SPARE_TRIAL_SECONDS, machine.definition.fizzle_seconds)
+    return math.inf
+
+
+def _expires_at(vacancy: Vacancy) -> float:
+    ended_at = vacancy.machine.ended_at
+    return math.inf if ended_at is None else ended_at + VACANCY_SECONDS
