@@ -183,7 +183,7 @@ class Route(msgspec.Struct, frozen=True, kw_only=True):
     """With `socket`, the paths on its host; empty if it did not say."""
 
 
-class DrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class DrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """`POST /v1/drain`."""
 
     reason: str
@@ -194,6 +194,8 @@ class DrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     until_reboot: bool = False
     who: str = ""
     """The user who ran sudo. It is used only if root sends the order; otherwise the kernel names the user."""
+    range_id: str = ""
+    """The same in all orders for one range of hosts, which keep other drains. Older factories refuse it."""
 
 
 class DrainState(Response, frozen=True, kw_only=True):
@@ -229,12 +231,15 @@ class DrainState(Response, frozen=True, kw_only=True):
     """Epilogs of ended machines that have not been tried to their end yet."""
     epilogs_failed: int = 0
     """Epilogs that have failed and will be tried again; a drain does not wait for them."""
+    earlier: str = ""
+    """Earlier drains that are in force too, because an order for a range of hosts has kept them."""
 
 
-class UndrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class UndrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """`POST /v1/undrain`."""
 
     who: str = ""
+    range_id: str = ""
 
 
 class StopOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

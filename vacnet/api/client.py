@@ -176,9 +176,9 @@ class Client:
         """Drain the factory, so that it starts no new machines. This replaces an earlier drain."""
         return self._post("/v1/drain", order, DrainState)
 
-    def undrain(self, who: str = "") -> DrainState:
+    def undrain(self, who: str = "", range_id: str = "") -> DrainState:
         """End an ordered drain."""
-        return self._post("/v1/undrain", UndrainOrder(who=who), DrainState)
+        return self._post("/v1/undrain", UndrainOrder(who=who, range_id=range_id), DrainState)
 
     def stop(self, machine: str, order: StopOrder) -> Stopped:
         """Stop a machine, given by id or name. If several had that name, the newest is stopped."""

@@ -63,8 +63,9 @@ def _format_time(at: float, now: float) -> str:
 def drained(state: DrainState) -> str:
     """Return the answer to an order to drain."""
     before = [f"this replaces: {_previous(state)}"] if state.before else []
+    kept = [f"this keeps: {clean(state.earlier)}"] if state.earlier else []
     return "\n".join(
-        (f"{state.factory}: {clean(state.words)}", *before, left(state), *_failed_epilogs(state))
+        (f"{state.factory}: {clean(state.words)}", *before, *kept, left(state), *_failed_epilogs(state))
     )
 
 
@@ -74,7 +75,7 @@ def _previous(state: DrainState) -> str:
 
 def over(state: DrainState, *, is_here: bool = True) -> str:
     """Return the message for a finished drain."""
-    until = "the host is rebooted or you" if state.until_reboot else "you"
+    until = "the host is rebooted or you" if state.until_reboot and not state.earlier else "you"
     command = "vacnet undrain" if is_here else f"vacnet undrain {state.factory}"
     text = f"{state.factory}: nothing is running and nothing will start until {until} run `{command}`"
     return "\n".join((text, *_failed_epilogs(state)))
@@ -87,6 +88,10 @@ def _failed_epilogs(state: DrainState) -> list[str]:
 
 def undrained(state: DrainState) -> str:
     """Return the answer to an order to undrain."""
+    if state.words:
+        ended = [f"ended: {_previous(state)}"] if state.before else []
+        kept = f"{state.factory} keeps its drain for {clean(state.reason)!r} ({clean(state.who)})"
+        return "\n".join((kept, f"to end that too, run `vacnet undrain {state.factory}`", *ended))
     if not state.before:
         return f"{state.factory} is not draining; nothing was changed"
     return f"{state.factory} is no longer draining\nbefore: {_previous(state)}"

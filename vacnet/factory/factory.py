@@ -399,9 +399,9 @@ class Factory:
 
     def _apply_orders(self) -> None:
         """Apply drains, holds, deadlines and restrictions to the machines and the host's facts."""
-        drain, deadline_at = self._orders.ordered_drain, self._deadline_at()
+        deadline_at = self._deadline_at()
         self._manager.lower_deadline(math.inf if deadline_at is None else deadline_at)
-        self._manager.end_all(drain.reason if drain and drain.now else "")
+        self._manager.end_all(self._orders.reason_to_stop_all())
         self._host.set_holds(self._orders.holds.summaries())
         self._host.set_limits(self._orders.draining(), deadline_at, self._restriction_reason())
 

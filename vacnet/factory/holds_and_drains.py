@@ -5,14 +5,18 @@ reboot. They use wall time, because admins do, and because it survives a reboot.
 
 The settings apply as well: `[factory] draining` also drains the host, and if both `shutdown_time` and a drain
 set a deadline, the earlier one counts.
+
+A host may have several drains, oldest first, because an order for a range of hosts keeps those with other
+reasons. Each has its own deadline and its own end.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import msgspec
+from msgspec.structs import asdict, replace
 
 from vacnet.config.sections import FactorySettings
 from vacnet.fetch.gocdb import Outage
@@ -39,6 +43,10 @@ class Drain(msgspec.Struct, frozen=True, kw_only=True):
     """Whether all machines are stopped at once."""
     boot_id: str = ""
     """The boot with which the drain ends. Empty: only `vacnet undrain` ends it."""
+    range_id: str = ""
+    """Identifies the range of hosts for which it was ordered. Empty: it was ordered for this host alone."""
+    is_kept: bool = False
+    """Whether the host has had a drain for another range meanwhile. Undraining that range must not end it."""
 
     def summary(self) -> str:
         """Return a short description for tables, which show the deadline in a column."""
@@ -56,19 +64,64 @@ class Drain(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.summary()}{gone}; the drain ends with {end}"
 
 
-def decode_drain(stored: str, boot_id: str) -> Drain | None:
-    """Return the drain from the record, or None if there is none or a reboot has ended it.
+def with_drain(drains: Sequence[Drain], new: Drain) -> tuple[Drain, ...]:
+    """Return a host's drains after an order to drain.
+
+    An order replaces the drain with the same reason. Otherwise, an order for a range replaces only the one
+    for the same range, and an order for this host alone replaces all.
+    """
+    same = next((one for one in drains if one.reason == new.reason), None)
+    if new.range_id:
+        others = (one for one in drains if one is not same and one.range_id != new.range_id)
+        return *(replace(one, is_kept=True) for one in others), new
+    if same is None:
+        return (replace(new, is_kept=any(one.range_id or one.is_kept for one in drains)),)
+    others = (one for one in drains if one is not same)
+    return *others, replace(new, range_id=same.range_id, is_kept=same.is_kept)
+
+
+def after_undrain(drains: Sequence[Drain], range_id: str) -> tuple[Drain, ...]:
+    """Return the drains that an order to undrain leaves; an order for this host alone leaves none."""
+    if not range_id:
+        return ()
+    if any(one.range_id == range_id for one in drains):
+        return tuple(one for one in drains if one.range_id != range_id)
+    return tuple(one for one in drains if one.is_kept)
+
+
+class _LaterDrains(msgspec.Struct, frozen=True):
+    """The record has these beside the fields of the oldest drain, which is all that older releases read."""
+
+    later: tuple[Drain, ...] = ()
+
+
+def encode_drains(drains: Sequence[Drain]) -> str:
+    """Return the JSON for the record, or an empty string if there is no drain."""
+    return msgspec.json.encode({**asdict(drains[0]), "later": drains[1:]}).decode() if drains else ""
+
+
+def decode_drains(stored: str) -> tuple[Drain, ...]:
+    """Return the drains from the record.
 
     Raises:
         ValueError: the record was written by an unknown version.
     """
-    drain = msgspec.json.decode(stored, type=Drain) if stored else None
-    return drain if drain and drain.boot_id in {"", boot_id} else None
+    if not stored:
+        return ()
+    return msgspec.json.decode(stored, type=Drain), *msgspec.json.decode(stored, type=_LaterDrains).later
 
 
-def draining(settings: FactorySettings, drain: Drain | None, outage: Outage | None = None) -> str:
+def summaries(drains: Sequence[Drain]) -> str:
+    return "; ".join(one.summary() for one in drains)
+
+
+def in_full(drains: Sequence[Drain]) -> str:
+    return "; ".join(one.in_full() for one in drains)
+
+
+def draining(settings: FactorySettings, drains: Sequence[Drain], outage: Outage | None = None) -> str:
     """Return why the host is drained, by an order or for another reason, or an empty string."""
-    return "; ".join(filter(None, (drain.summary() if drain else "", drained_by_settings(settings, outage))))
+    return "; ".join(filter(None, (summaries(drains), drained_by_settings(settings, outage))))
 
 
 def drained_by_settings(settings: FactorySettings, outage: Outage | None) -> str:
@@ -85,10 +138,12 @@ def describe_outage(outage: Outage) -> str:
     return f"an outage announced in GOCDB, {times}: {outage.description or 'no description'}"
 
 
-def deadline(settings: FactorySettings, drain: Drain | None, outage_at: float | None = None) -> float | None:
+def deadline(
+    settings: FactorySettings, drains: Sequence[Drain], outage_at: float | None = None
+) -> float | None:
     """Return when all machines must have ended, in Unix seconds, or None."""
-    ordered = drain and (drain.since if drain.now else drain.by)
-    return min((at for at in (settings.shutdown_time, ordered, outage_at) if at), default=None)
+    ordered = (one.since if one.now else one.by for one in drains)
+    return min((at for at in (settings.shutdown_time, *ordered, outage_at) if at), default=None)
 
 
 class HostHold(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,7 +185,7 @@ class Holds(msgspec.Struct, frozen=True, kw_only=True):
     def with_here(self, target: str, hold: HostHold | None) -> Holds:
         """Return a copy in which a target's hold on this host is replaced, or removed if `hold` is None."""
         others = {name: other for name, other in self.here.items() if name != target}
-        return msgspec.structs.replace(self, here=others | ({target: hold} if hold else {}))
+        return replace(self, here=others | ({target: hold} if hold else {}))
 
     def with_space(self, target: str, hold: Hold, wall: float, now: float) -> Holds:
         """Return a copy with a new hold for the space; `wall` and `now` are the same moment on two clocks."""
@@ -141,7 +196,7 @@ class Holds(msgspec.Struct, frozen=True, kw_only=True):
             held=hold.held,
             reason=hold.reason,
         )
-        return msgspec.structs.replace(self, space={**self.space, target: stored})
+        return replace(self, space={**self.space, target: stored})
 
     def summaries(self) -> dict[str, str]:
         """Return the targets that are held on this host, each with a description of the hold."""
@@ -155,9 +210,9 @@ class Holds(msgspec.Struct, frozen=True, kw_only=True):
         }
 
 
-def encode(stored: Drain | Holds | None) -> str:
-    """Return the JSON for the record, or an empty string for None."""
-    return msgspec.json.encode(stored).decode() if stored else ""
+def encode_holds(holds: Holds) -> str:
+    """Return the JSON for the record."""
+    return msgspec.json.encode(holds).decode()
 
 
 def decode_holds(stored: str) -> Holds:

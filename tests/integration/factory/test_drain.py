@@ -18,7 +18,7 @@ from tools.space.space import CHECKOUT, Member, Space, until
 from vacnet.api.answers import DrainOrder, DrainState
 from vacnet.api.client import ClientError
 from vacnet.api.space import MachineState
-from vacnet.factory.holds_and_drains import DRAIN_KEY, Drain, encode
+from vacnet.factory.holds_and_drains import DRAIN_KEY, Drain, encode_drains
 from vacnet.machines.lifecycle import GRACE_SECONDS
 
 MakeSpace = Callable[[int], Space]
@@ -191,7 +191,7 @@ def test_now_ends_all_neutral_with_the_reason_and_what_they_had_to_say_counts(fa
 def test_what_was_ordered_now_is_done_by_the_factory_that_is_started_after_a_kill(factory: Member) -> None:
     factory.stop()
     order = Drain(reason="new DIMMs", who="andrew", since=time.time(), now=True)
-    _keep(factory, encode(order))
+    _keep(factory, encode_drains([order]))
     factory.start()
     until(lambda: _left(factory) == (), PATIENCE_SECONDS, "all are ended")
     assert ended(factory) == ["100 new DIMMs", "100 new DIMMs"]
@@ -205,7 +205,7 @@ def test_until_reboot_ends_with_the_boot(factory: Member) -> None:
     assert (kept.draining, kept.until_reboot) == (True, True)
     factory.stop()
     order = Drain(reason="kernel", who="andrew", since=time.time(), boot_id="of the boot before")
-    _keep(factory, encode(order))
+    _keep(factory, encode_drains([order]))
     factory.start()
     until(lambda: len(running(factory)) == 2, PATIENCE_SECONDS, "it is back")
     assert drained(factory).draining is False

@@ -60,9 +60,16 @@ def test_what_is_left(case):
     wording.check(orders.left(_state(**LEFT[case])))
 
 
+def test_a_drain_that_is_kept_is_named():
+    drained = _state(earlier="draining since 09:12: bad memory (bob)", until_reboot=True)
+    undrained = _state(before="draining since 11:50: new switch (bob)")
+    wording.check([orders.drained(drained), orders.over(drained), orders.undrained(undrained)])
+
+
 @pytest.mark.parametrize("answer", [orders.drained, orders.undrained])
 def test_the_previous_drain_is_shown_without_its_end(answer):
     state = _state(left=("a",), before="kernel (bob); UNTIL", before_summary="kernel (bob)")
+    state = replace(state, words="") if answer is orders.undrained else state
     assert "UNTIL" not in answer(state)
     assert state.before in answer(replace(state, before_summary="")), "from an older factory"
     wording.check(answer(state))

@@ -3,6 +3,7 @@
 import time
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from tests import wording
@@ -12,11 +13,14 @@ from vacnet.factory.holds_and_drains import (
     Drain,
     Holds,
     HostHold,
+    after_undrain,
     deadline,
-    decode_drain,
+    decode_drains,
     decode_holds,
     draining,
-    encode,
+    encode_drains,
+    encode_holds,
+    with_drain,
 )
 from vacnet.fetch.gocdb import Outage
 from vacnet.gossip.rows import Hold
@@ -57,40 +61,72 @@ def test_another_day_is_reported_with_its_date():
     wording.check(_drain(since=0.0, by=90_000.0, boot_id="b").in_full())
 
 
-def test_a_stored_drain_is_restored_unless_a_reboot_ends_it():
-    lasting, passing = _drain(by=5.0), _drain(boot_id="boot-1")
-    assert decode_drain(encode(lasting), "boot-2") == lasting
-    assert decode_drain(encode(passing), "boot-1") == passing
-    assert decode_drain(encode(passing), "boot-2") is None
-    assert decode_drain(encode(None), "boot-1") is None
+def test_stored_drains_are_restored_and_older_releases_read_the_oldest():
+    drains = _drain(by=5.0), _drain(reason="switch", boot_id="boot-1", range_id="rack")
+    assert decode_drains(encode_drains(drains)) == drains
+    assert msgspec.json.decode(encode_drains(drains), type=Drain) == drains[0]
+    assert decode_drains(encode_drains(())) == ()
+
+
+@pytest.mark.parametrize(
+    ("given", "left"),
+    [
+        ("memory, switch@rack", "memory switch"),
+        ("memory, switch@rack, @rack", "memory"),
+        ("memory, switch@rack, @rack, @rack", "memory"),
+        ("memory, switch@rack, @half", "memory"),
+        ("memory, switch@rack, @", ""),
+        ("memory, switch@rack, hurry@rack", "memory hurry"),
+        ("memory, switch@rack, switch@half", "memory switch"),
+        ("memory, switch@rack, switch, @rack", "memory"),
+        ("memory, switch@rack, memory, @half", "memory"),
+        ("memory, switch@rack, disk", "disk"),
+        ("switch@rack, memory, @rack", "memory"),
+        ("switch@rack, switch, @rack", ""),
+        ("switch@rack, @half", ""),
+        ("switch@rack, power@row, @row, @row", "switch"),
+        ("switch@rack, power@row, @rack", "power"),
+        ("switch@rack, power@row, @row, @rack", ""),
+        ("kernel, @rack", ""),
+        ("kernel, kernel@rack, @rack", ""),
+    ],
+)
+def test_an_order_for_a_range_keeps_drains_with_other_reasons(given, left):
+    """`REASON@RANGE` drains, and `@RANGE` undrains; without a range, the order is for this host alone."""
+    drains = ()
+    for reason, _, range_id in (order.partition("@") for order in given.split(", ")):
+        new = _drain(reason=reason, range_id=range_id)
+        drains = with_drain(drains, new) if reason else after_undrain(drains, range_id)
+    assert [one.reason for one in drains] == left.split()
 
 
 @pytest.mark.parametrize("kept", ["{", "[]", '{"reason": 1}'])
 def test_an_invalid_stored_drain_is_an_error(kept):
     with pytest.raises(ValueError, match=r"."):
-        decode_drain(kept, "boot-1")
+        decode_drains(kept)
 
 
 def test_either_the_settings_or_an_order_drain():
-    assert draining(_settings(), None) == ""
-    assert draining(_settings(draining=True), None) == "[factory] draining = true"
-    assert draining(_settings(), _drain(since=0.0)) == _drain(since=0.0).summary()
-    both = draining(_settings(draining=True), _drain(since=0.0))
+    assert draining(_settings(), ()) == ""
+    assert draining(_settings(draining=True), ()) == "[factory] draining = true"
+    assert draining(_settings(), [_drain(since=0.0)]) == _drain(since=0.0).summary()
+    both = draining(_settings(draining=True), [_drain(since=0.0)])
     assert both.endswith("(andrew); [factory] draining = true")
 
 
 def test_an_outage_of_the_site_drains_beside_an_order_with_its_own_deadline():
     outage = Outage(start=21_600.0, end=140_400.0, description="Cooling")
-    told = draining(_settings(draining=True), _drain(since=0.0), outage)
+    told = draining(_settings(draining=True), [_drain(since=0.0)], outage)
     wording.check(told)
-    assert deadline(_settings(shutdown_time=500), _drain(by=400.0), 300.0) == 300.0
+    assert deadline(_settings(shutdown_time=500), [_drain(by=400.0)], 300.0) == 300.0
 
 
 def test_the_earlier_of_two_deadlines_counts():
-    assert deadline(_settings(), _drain()) is None
-    assert deadline(_settings(shutdown_time=500), _drain(by=400.0)) == 400.0
-    assert deadline(_settings(shutdown_time=300), _drain(by=400.0)) == 300
-    assert deadline(_settings(), _drain(since=100.0, now=True)) == 100.0
+    assert deadline(_settings(), [_drain()]) is None
+    assert deadline(_settings(shutdown_time=500), [_drain(by=400.0)]) == 400.0
+    assert deadline(_settings(shutdown_time=300), [_drain(by=400.0)]) == 300
+    assert deadline(_settings(), [_drain(since=100.0, now=True)]) == 100.0
+    assert deadline(_settings(), [_drain(by=300.0), _drain(), _drain(by=400.0)]) == 300.0
 
 
 HERE = HostHold(reason="bad image", who="andrew", since=1_700_000_000.0)
@@ -99,7 +135,7 @@ SAID = Hold(3, "f2", 90.0, held=True, reason="ticket 4711")
 
 def test_stored_holds_are_restored():
     holds = Holds().with_here("a", HERE).with_space("b", SAID, wall=1000.0, now=100.0)
-    assert decode_holds(encode(holds)) == holds
+    assert decode_holds(encode_holds(holds)) == holds
     assert decode_holds("") == Holds()
 
 

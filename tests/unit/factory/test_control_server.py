@@ -145,7 +145,7 @@ class Ordered:
     async def drain(self, order, who):
         return _drain_state(f"{order.reason} by={order.by} now={order.now}", who)
 
-    async def undrain(self, who):
+    async def undrain(self, _order, who):
         return _drain_state("", who)
 
     async def drain_state(self):

@@ -14,7 +14,7 @@ from tests.unit.record.record_samples import accounting_rows
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, HostChanged, HostFacts, KeysChanged, Restored
 from vacnet.config.model import Target
-from vacnet.factory.holds_and_drains import DRAIN_KEY, HOLDS_KEY, decode_drain, decode_holds
+from vacnet.factory.holds_and_drains import DRAIN_KEY, HOLDS_KEY, decode_drains, decode_holds
 from vacnet.factory.past.snapshots import Snapshots
 from vacnet.machines import directory
 from vacnet.machines.driver import MachineStatus
@@ -95,8 +95,7 @@ async def test_what_runs_goes_on_under_its_name_and_deadline(harness):
 
 
 async def test_the_drain_and_the_hold_of_its_admin_are_in_force(harness):
-    drained = decode_drain(await harness.record.text(DRAIN_KEY), BOOT_ID)
-    assert drained is not None
+    (drained,) = decode_drains(await harness.record.text(DRAIN_KEY))
     assert (drained.reason, drained.who, drained.now) == ("new memory on Monday", "root", False)
     held = decode_holds(await harness.record.text(HOLDS_KEY)).summaries()
     assert list(held) == ["good"]

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import hashlib
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
+from functools import partial
 from typing import Annotated
 
 import msgspec
@@ -66,7 +68,8 @@ def drain(
 ) -> int:
     """Start no new machines on a host; let running ones finish, or stop them now or at a deadline.
 
-    A second drain replaces the first. A drain survives restarts and reboots until
+    A second drain replaces the first, but an order for several hosts keeps a drain
+    with another reason. A drain survives restarts and reboots until you run
     `vacnet undrain`. With --wait the exit code is 0 when the engines show that
     nothing runs, and 75 after --timeout. Other hosts are reached by your own ssh.
 
@@ -103,6 +106,9 @@ def drain(
 def undrain(*hosts: Annotated[str, FACTORY], factory: Factories = (), options: FactoryOptions = LOCAL) -> int:
     """End a drain: start machines again, and give running ones their original deadlines back.
 
+    A drain that an order for several hosts has kept stays, until you undrain that
+    host alone.
+
     Example: vacnet undrain
 
     Example: vacnet undrain 'wn[01-12]'
@@ -114,12 +120,7 @@ def undrain(*hosts: Annotated[str, FACTORY], factory: Factories = (), options: F
     """
     names = _names(hosts, factory)
     if len(names) > 1:
-        given = _on_each(
-            names,
-            lambda client, route: client.undrain(author(by_ssh=route is not None)),
-            ("undrain",),
-            options,
-        )
+        given = _on_each(names, partial(_undrain_in_range, _range_id(names)), ("undrain",), options)
         return _report(map(_unless_still_draining, given), orders.undrained, options)
     route = route_to(names[0], options) if names else None
     with connected(route, options, ("undrain",), DRAIN_ANSWER_SECONDS) as client:
@@ -211,12 +212,8 @@ def _drain_several(
     wait: bool,
 ) -> int:
     """Give the order to all hosts first; then, with `wait`, wait for one after another."""
-    given = _on_each(
-        names,
-        lambda client, route: client.drain(replace(order, who=author(by_ssh=route is not None))),
-        words,
-        options,
-    )
+    give = partial(_drain_in_range, replace(order, range_id=_range_id(names)))
+    given = _on_each(names, give, words, options)
     if not wait:
         return _report(given, orders.drained, options)
     results = []
@@ -239,6 +236,41 @@ def _drain_several(
     return _report(map(finish, results), lambda state: orders.over(state, is_here=False), options)
 
 
+def _range_id(names: Sequence[str]) -> str:
+    """Return the same text for the same hosts, in any order, and with or without their domains."""
+    hosts = sorted(name.partition(".")[0] for name in names)
+    return hashlib.blake2b(",".join(hosts).encode(errors="replace"), digest_size=8).hexdigest()
+
+
+def _drain_in_range(order: DrainOrder, client: Client, route: Route | None) -> DrainState:
+    order = replace(order, who=author(by_ssh=route is not None))
+    with _unless_older():
+        return client.drain(order)
+    before = client.drain_state()
+    if before.reason not in {"", " ".join(order.reason.split())}:
+        text = f"it is already drained for {before.reason!r}, and its release cannot keep two drains"
+        remedy = "nothing was changed there; leave it out when you undrain the others, or drain it alone"
+        raise CommandError("drain.would-replace", text, remedy)
+    return client.drain(replace(order, range_id=""))
+
+
+def _undrain_in_range(range_id: str, client: Client, route: Route | None) -> DrainState:
+    who = author(by_ssh=route is not None)
+    with _unless_older():
+        return client.undrain(who, range_id)
+    return client.undrain(who)
+
+
+@contextmanager
+def _unless_older() -> Iterator[None]:
+    """Ignore the error with which a factory of an older release refuses a `range_id`."""
+    try:
+        yield
+    except ClientError as error:
+        if error.problem.code != "request.bad-json":
+            raise
+
+
 def _on(name: str, give: Give, words: Sequence[str], options: FactoryOptions) -> HostResult:
     try:
         route = route_to(name, options)
@@ -252,7 +284,7 @@ def _on(name: str, give: Give, words: Sequence[str], options: FactoryOptions) ->
 def _on_each(
     names: Sequence[str], give: Give, words: Sequence[str], options: FactoryOptions
 ) -> Iterator[HostResult]:
-    from vacnet.cli.hosts.ssh import end_all  # late: most drains are for this host
+    from vacnet.cli.hosts.connection import end_all  # late: most drains are for this host
 
     pool = ThreadPoolExecutor(AT_ONCE)
     try:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from http import HTTPStatus
 
@@ -24,6 +24,7 @@ from vacnet.api.answers import (
     RefusedError,
     StopOrder,
     Stopped,
+    UndrainOrder,
     WakeResult,
     WakeState,
 )
@@ -38,14 +39,19 @@ from vacnet.factory.holds_and_drains import (
     Holds,
     HostHold,
     _outage_notice,
+    after_undrain,
     clock_time,
     deadline,
-    decode_drain,
+    decode_drains,
     decode_holds,
     describe_outage,
     drained_by_settings,
     draining,
-    encode,
+    encode_drains,
+    encode_holds,
+    in_full,
+    summaries,
+    with_drain,
 )
 from vacnet.factory.host import boot_id, boot_seconds
 from vacnet.fetch.downtimes import Downtimes
@@ -61,6 +67,7 @@ from vacnet.throttle import Throttle
 from vacnet.view.work import effect_of_waking
 
 REASON_CHARACTERS_MAX = 200
+DRAINS_MAX = 8
 BY_SECONDS_MAX = 366 * 86_400.0
 LOCAL_TIME_MAX = 1e11
 """The largest Unix time that is converted to a date."""
@@ -80,8 +87,8 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     downtimes: Downtimes
     tell_agent: Callable[[HoldOrdered | WakeOrdered], Awaitable[None]]
     changed: Callable[[], None]
-    """Called when `ordered_drain` or `holds` has changed."""
-    ordered_drain: Drain | None = None
+    """Called when `drains` or `holds` has changed."""
+    drains: tuple[Drain, ...] = ()
     holds: Holds = msgspec.field(default_factory=Holds)
     _woken: Throttle = msgspec.field(default_factory=lambda: Throttle(WAKE_LOG_SECONDS))
 
@@ -91,14 +98,15 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             self.holds = decode_holds(await self.record.text(HOLDS_KEY))
         except ValueError as error:
             self.notify(Notify("factory.holds-unreadable", {"why": str(error)}, warning=True))
-        stored = await self.record.text(DRAIN_KEY)
         try:
-            self.ordered_drain = decode_drain(stored, boot_id())
+            stored = decode_drains(await self.record.text(DRAIN_KEY))
         except ValueError as error:
             self.notify(Notify("factory.drain-unreadable", {"why": str(error)}, warning=True))
             return
-        if stored and self.ordered_drain is None:
-            self.record.save_text(DRAIN_KEY, "")
+        self.drains = tuple(one for one in stored if one.boot_id in {"", boot_id()})
+        if self.drains != stored:
+            self.record.save_text(DRAIN_KEY, encode_drains(self.drains))
+        if stored and not self.drains:
             self.notify(Notify("factory.undrained", {"why": "the host was rebooted"}))
 
     async def drain(self, order: DrainOrder, who: str) -> DrainState:
@@ -112,41 +120,55 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             by=None if order.by is None else max(order.by, now + GRACE_SECONDS),
             now=order.now,
             boot_id=boot_id() if order.until_reboot else "",
+            range_id=order.range_id,
         )
-        return await self._replace_drain(drain, "factory.drained-by-order", who)
+        drains = with_drain(self.drains, drain)
+        if len(drains) > DRAINS_MAX:
+            text = f"this host already has {DRAINS_MAX} drains with other reasons"
+            remedy = "drain this host alone, which replaces them"
+            raise RefusedError(HTTPStatus.CONFLICT, "drain.too-many", text, remedy)
+        kept = {one.reason for one in drains[:-1]}
+        replaced = [one for one in self.drains if one.reason not in kept]
+        return await self._set_drains(drains, replaced, "factory.drained-by-order", who)
 
-    async def undrain(self, who: str) -> DrainState:
+    async def undrain(self, order: UndrainOrder, who: str) -> DrainState:
         """End an ordered drain. Machines get back their original deadlines."""
-        if self.ordered_drain is None:
+        drains = after_undrain(self.drains, order.range_id)
+        if not (ended := [one for one in self.drains if one not in drains]):
             return await self.drain_state()
-        return await self._replace_drain(None, "factory.undrained", who)
+        return await self._set_drains(drains, ended, "factory.undrained", who)
 
-    async def _replace_drain(self, drain: Drain | None, event: str, who: str) -> DrainState:
-        replaced, self.ordered_drain = self.ordered_drain, drain
-        before = replaced.in_full() if replaced else ""
-        self.record.save_text(DRAIN_KEY, encode(drain))
+    async def _set_drains(
+        self, drains: tuple[Drain, ...], replaced: Sequence[Drain], event: str, who: str
+    ) -> DrainState:
+        self.drains = drains
+        self.record.save_text(DRAIN_KEY, encode_drains(drains))
         self.changed()
         await self.record.flush()
-        fields = {"who": who, "drain": drain.in_full() if drain else "", "before": before}
-        self.notify(Notify(event, fields, warning=drain is not None))
+        fields = {"who": who, "drain": in_full(drains), "before": in_full(replaced)}
+        self.notify(Notify(event, fields, warning=bool(drains)))
         return await self.drain_state(replaced)
 
     def draining(self) -> str:
         """Return why the host is drained, or an empty string."""
-        return draining(self.settings().factory, self.ordered_drain, self.downtimes.draining())
+        return draining(self.settings().factory, self.drains, self.downtimes.draining())
 
     def drained(self) -> str:
-        """Return the details of an ordered drain and of the site's outage, or an empty string."""
-        ordered = self.ordered_drain.in_full() if self.ordered_drain else ""
-        return "; ".join(filter(None, (ordered, _outage_notice(self.downtimes.draining()))))
+        """Return the details of ordered drains and of the site's outage, or an empty string."""
+        return "; ".join(filter(None, (in_full(self.drains), _outage_notice(self.downtimes.draining()))))
 
     def deadline(self) -> float | None:
         """Return when all machines must have ended, in Unix seconds, or None."""
-        return deadline(self.settings().factory, self.ordered_drain, self.downtimes.deadline())
+        return deadline(self.settings().factory, self.drains, self.downtimes.deadline())
 
-    async def drain_state(self, replaced: Drain | None = None) -> DrainState:
-        """Return why the host is drained, which machines are left, and which drain an order has replaced."""
-        drain, settings = self.ordered_drain, self.settings().factory
+    def reason_to_stop_all(self) -> str:
+        """Return the reason of a drain that stops all machines now, or an empty string."""
+        return next((one.reason for one in self.drains if one.now), "")
+
+    async def drain_state(self, replaced: Sequence[Drain] = ()) -> DrainState:
+        """Return why the host is drained, which machines are left, and which drains an order has replaced."""
+        drains, settings = self.drains, self.settings().factory
+        drain = drains[-1] if drains else None
         remaining = await self.manager.find_remaining()
         running, failed = self.manager.epilogs_left()
         outage = self.downtimes.draining()
@@ -165,8 +187,9 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             in_settings=drained_by_settings(settings, outage),
             setting=IN_SETTINGS if settings.draining else "",
             outage=describe_outage(outage) if outage else "",
-            before=replaced.in_full() if replaced else "",
-            before_summary=replaced.summary() if replaced else "",
+            before=in_full(replaced),
+            before_summary=summaries(replaced),
+            earlier=summaries(drains[:-1]),
             left=tuple(sorted(remaining.ids)),
             epilogs_running=running,
             epilogs_failed=failed,
@@ -239,7 +262,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
     def _store_holds(self, holds: Holds) -> None:
         self.holds = holds
-        self.record.save_text(HOLDS_KEY, encode(holds))
+        self.record.save_text(HOLDS_KEY, encode_holds(holds))
 
     async def stop(self, machine: str, order: StopOrder, who: str) -> Stopped:
         """Stop one machine, given by id, uuid or name. If several had that name, the newest is stopped."""

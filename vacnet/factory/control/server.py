@@ -269,7 +269,7 @@ class ControlServer:
 
         async def undrain(request: web.Request) -> msgspec.Struct:
             order = await _order(request, UndrainOrder)
-            return await orders.undrain(_client_user(request, order.who))
+            return await orders.undrain(order, _client_user(request, order.who))
 
         async def stop(request: web.Request) -> msgspec.Struct:
             order = await _order(request, StopOrder)
