@@ -9,10 +9,11 @@ from tests.simulation import yardstick
 from tests.simulation.test_queues import LONG_BACK_OFF, break_command, jobs
 from tests.simulation.workers import ASKS, Run, at_hour
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, WakeOrdered
+from vacnet.agent.events import HoldOrdered, HostChanged, HostFacts, SettingsChanged, WakeOrdered
 from vacnet.agent.readiness import Host
 from vacnet.decide.backoff import WindowState
 from vacnet.simulate.payloads import Workload
+from vacnet.view.why import why_of
 
 pytestmark = pytest.mark.medium
 
@@ -213,6 +214,16 @@ def test_a_host_that_drains_asks_only_if_no_other_can():
     for node in run.nodes:
         node.tell(HostChanged(HostFacts(draining="repair")))
     assert run.until(180).askers(since=130) == {first}
+
+
+def test_why_does_not_blame_the_queue_of_a_removed_target_whose_machine_still_runs():
+    run = Run(1, 4, {"t": (SHARE + ASKS, jobs((0, 1), seconds=3600))}).until(60)
+    (node,) = run.nodes
+    assert why_of(node.agent, "t", node.now).queue is not None
+    node.tell(SettingsChanged(replace(node.settings, targets=())))
+    run.until(200)
+    why = why_of(node.agent, "t", node.now)
+    assert (why.has[0].machines_running, why.queue) == (1, None)
 
 
 def test_the_queue_of_a_held_target_is_not_asked_until_it_is_released():

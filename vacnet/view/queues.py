@@ -16,9 +16,9 @@ from vacnet.gossip.rows import Asking
 
 
 def queue_of(target: ScheduledTarget, rules: Rules, now: float) -> QueueFacts | None:
-    """Return what is known about a target's queue; None if it has no count."""
+    """Return what is known about a target's queue; None if it has no count, or is no longer defined."""
     status, reports = target.status, target.space.totals.reports.values()
-    if not target.definition.has_count:
+    if not (target.offered and target.definition.has_count):
         return None
     at, staying, definition = status.answer.at, target.space.staying, target.definition
     unserved = 0 if status.demand.is_for_spares else status.demand.unserved
