@@ -343,6 +343,23 @@ def drop(
     print_result(result, f"key {_id(found)} was dropped from {ring.path}", options)
 
 
+@app.command
+def rotate(*, options: FactoryOptions = LOCAL) -> int:
+    """Change the key on all hosts, through your own ssh: add a new one, use it, drop the old ones.
+
+    Nothing changes unless every member and every peer is reached. After an interruption
+    the space stays whole; run the command again. Observe keys are kept.
+
+    Example: vacnet key rotate
+
+    Args:
+        options: Which factory of this host knows the members, and how to print.
+    """
+    from vacnet.cli.hosts.rotate import rotate_key  # late: the other commands stay on this host
+
+    return rotate_key(options)
+
+
 def _check_unused(key: ListedKey) -> None:
     if not key.seals and not key.peers:
         return

@@ -119,6 +119,7 @@ def examine(wanted: dict[str, Any]) -> dict[str, Any]:
     found = {
         "name": factory.name,
         "config": str(factory.config),
+        "key_file": str(factory.key_file),
         "space": str(factory.value("space", "name") or ""),
         "fingerprints": factory.fingerprints(),
         "is_cloud": bool(factory.value("runtimes", "openstack", "cloud")),

@@ -49,6 +49,7 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     config: str
+    key_file: str
     space: str
     fingerprints: tuple[str, ...]
     """Of its member keys; it sends with the first."""
@@ -72,7 +73,7 @@ class Login(Connection):
             text = f"the ssh key of {self.host} is not known, or has changed"
             remedy = f"check it, and log in once with `ssh {self.host}`"
             return ClientError("ssh.unknown-key", text, remedy, exit_code=Exit.NO_PERMISSION)
-        if said.startswith("sudo:") or any(word in said for word in ("sudoers", "not allowed to execute")):
+        if any(word in said for word in ("sudo:", "sudoers", "not allowed to execute")):
             text = f"your user may not write the settings on {self.host}, and sudo fails ({said})"
             remedy = "allow sudo without a password there, or log in as root (`User root` in ~/.ssh/config)"
             return ClientError("ssh.no-sudo", text, remedy, exit_code=Exit.NO_PERMISSION)

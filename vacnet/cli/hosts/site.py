@@ -77,7 +77,6 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     """Of this host's factory, which may not be running."""
     space: str
     is_cloud: bool
-    key_file: Path
     fingerprints: frozenset[str]
     excluded: frozenset[str]
     peers: tuple[Peer, ...]
@@ -104,11 +103,13 @@ def find_site(names: Sequence[str], options: FactoryOptions) -> Site:
     beside: dict[str, list[Host]] = {}
     for one in known:
         beside.setdefault(one.address, []).append(one)
+
+    def complete(pair: tuple[Host, str]) -> Host:
+        host, typed = pair
+        return _with_ssh_name(host, typed, beside.get(host.address, ()), trusted)
+
     with output.WaitingLine("looking up the hosts"), ThreadPoolExecutor(LOOKUPS_AT_ONCE) as pool:
-        others = pool.map(
-            lambda pair: _with_ssh_name(*pair, beside.get(pair[0].address, ()), trusted), chosen
-        )
-        return replace(site, others=tuple(others))
+        return replace(site, others=tuple(pool.map(complete, chosen)))
 
 
 def _own_site(options: FactoryOptions) -> Site:
@@ -131,7 +132,6 @@ def _own_site(options: FactoryOptions) -> Site:
         client=output.client_for(options, ROUTE_SECONDS),
         space=str(own.value("space", "name") or ""),
         is_cloud=bool(own.value("runtimes", "openstack", "cloud")),
-        key_file=own.key_file,
         fingerprints=frozenset(own.fingerprints()),
         excluded=frozenset(name.lower() for name in _texts(own.value("space", "exclude"))),
         peers=peers,

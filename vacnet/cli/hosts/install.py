@@ -1,0 +1,258 @@
+"""Adds bare hosts to the space, and upgrades others with a package, for `vacnet config push`."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import msgspec
+
+from vacnet.api.answers import PeerState
+from vacnet.api.client import ClientError
+from vacnet.cli import output
+from vacnet.cli.errors import CommandError
+from vacnet.cli.hosts import new_settings
+from vacnet.cli.hosts.connection import ENDING
+from vacnet.cli.hosts.far_end import USUAL
+from vacnet.cli.hosts.login import log_in
+from vacnet.cli.hosts.package import Package, is_older, read_package
+from vacnet.cli.hosts.root_steps import Facts, run_step, send_package, survey
+from vacnet.cli.hosts.side_by_side import Failure, side_by_side
+from vacnet.cli.hosts.site import Host, Site
+from vacnet.cli.load_config import join_problems, load_config
+from vacnet.config.key_file import format_key
+from vacnet.config.text import is_named, parse_ip
+from vacnet.console.host_names import as_ranges
+from vacnet.exits import Exit
+from vacnet.gossip.liveness import Liveness
+
+LIVE_SECONDS = 60.0
+PACKAGE_PROGRAM, PACKAGE_FILES = "/usr/bin/vacnet", "/usr/lib/vacnet/"
+
+
+class Plan(msgspec.Struct, kw_only=True):
+    """What is to be installed where."""
+
+    package: Package | None = None
+    new: tuple[Host, ...] = ()
+    older: tuple[Host, ...] = ()
+    """In the order of their upgrade."""
+    problems: dict[Host, Failure] = {}
+    facts: dict[Host, Facts] = {}
+    configs: dict[Host, str] = {}
+    """The settings directories of the hosts that are not bare."""
+
+    def gets_package(self, host: Host) -> bool:
+        facts = self.facts[host]
+        if self.package is None or not facts.takes(self.package):
+            return False
+        return is_older(facts.installed, self.package.version) if facts.installed else not facts.has_vacnet
+
+    def lines(self) -> list[str]:
+        version = self.package.version if self.package else ""
+        steps: dict[str, list[str]] = {}
+        for host in self.new:
+            install = f"install vacnet {version}, " if self.gets_package(host) else ""
+            step = f"new host: {install}give it its own settings, the key and the process users, and start it"
+            steps.setdefault(step, []).append(host.name)
+        for host in self.older:
+            step = f"upgrade from {self.facts[host].installed} to {version}, one host after another"
+            steps.setdefault(step, []).append(host.name)
+        return [f"{','.join(as_ranges(names))}: {step}" for step, names in steps.items()]
+
+
+# --- planning -----------------------------------------------------------------------------------------------
+
+
+def plan_installs(site: Site, bare: Sequence[Host], package: Path | None) -> Plan:
+    """Look at the bare hosts and, with a package, at all others; change nothing."""
+    plan = Plan(package=read_package(package) if package else None)
+    is_bare = set(bare).__contains__
+    members = [one for one in (*site.others, site.own) if not is_bare(one)] if package else []
+
+    def examine(host: Host) -> Facts:
+        if not is_bare(host):
+            with log_in(site, host, "") as login:  # this refuses a host of another space
+                plan.configs[host] = login.factory.config
+        elif not host.is_peer or site.is_cloud:
+            text = f"{host.name} has no factory whose settings can be found, and is not to be set up"
+            remedy = (
+                "to add it, run `vacnet peers add HOST` and push again, on a host that is no cloud's factory"
+            )
+            raise ClientError("host.not-listed", text, remedy, exit_code=Exit.NO_INPUT)
+        return survey(host)
+
+    hosts = (*bare, *members)
+    for host, facts in zip(hosts, side_by_side(hosts, examine, "looking at the hosts"), strict=True):
+        if not isinstance(facts, Facts):
+            plan.problems[host] = facts
+            continue
+        plan.facts[host] = facts
+        if problem := _why_not_new(plan, host) if is_bare(host) else _why_not_upgraded(plan, host):
+            plan.problems[host] = problem
+    fine = [one for one in hosts if one not in plan.problems]
+    plan.new = tuple(filter(is_bare, fine))
+    plan.older = tuple(
+        one for one in fine if not is_bare(one) and plan.facts[one].installed and plan.gets_package(one)
+    )
+    if (plan.new or plan.older) and site.own.state != Liveness.LIVE:
+        text = "this host's factory does not answer, so it cannot see whether another comes up"
+        raise CommandError("host.no-observer", text, "start it, and push again", exit_code=Exit.NO_DAEMON)
+    return plan
+
+
+def _why_not_new(plan: Plan, host: Host) -> Failure | None:
+    facts = plan.facts[host]
+    if not facts.is_unfinished and (host.state == Liveness.LIVE or facts.has_settings):
+        text = f"{host.name} already has a factory or settings, so it is not set up as a new host"
+        remedy = (
+            f"link its `vacnet` into /usr/local/bin, and settings in another place as {USUAL}-NAME; or, to "
+            f"start afresh, stop its factory and move {USUAL} aside"
+        )
+        return ClientError("host.not-bare", text, remedy)
+    if not facts.has_systemd:
+        text = f"{host.name} has no systemd to start a factory"
+        return ClientError("host.no-systemd", text, "set it up by hand, with `vacnet config init --key FILE`")
+    if facts.has_vacnet or plan.gets_package(host):
+        return None
+    if plan.package:
+        return _other_kind(host, plan.package)
+    text = f"vacnet is not installed on {host.name}"
+    remedy = "give a deb or an rpm with --package, or install it there so that ssh finds it in its PATH"
+    return ClientError("host.needs-package", text, remedy, exit_code=Exit.NO_INPUT)
+
+
+def _why_not_upgraded(plan: Plan, host: Host) -> Failure | None:
+    facts, package = plan.facts[host], plan.package
+    assert package is not None  # noqa: S101 (without one, members are not examined)
+    if facts.installed:
+        is_stuck = is_older(facts.installed, package.version) and not facts.takes(package)
+        return _other_kind(host, package) if is_stuck else None
+    if host.version and is_older(host.version, package.release):
+        text = f"{host.name} has release {host.version}, but not from a package, so it is not upgraded"
+        return ClientError("host.no-package", text, "upgrade it in the way that it was installed")
+    return None
+
+
+def _other_kind(host: Host, package: Package) -> ClientError:
+    text = f"{host.name} has no {'apt-get' if package.kind == 'deb' else 'dnf'} to install the {package.kind}"
+    return ClientError("host.other-package", text, "push to it with the other kind of package")
+
+
+# --- upgrading ----------------------------------------------------------------------------------------------
+
+
+def upgrade(site: Site, plan: Plan) -> dict[Host, Failure]:
+    """Upgrade one host after another, and this one last; return those that were not upgraded.
+
+    If this command's own files were replaced, it starts again as the new release and does not return.
+    """
+    package = plan.package
+    if package is None or not plan.older:
+        return {}
+    failed: dict[Host, Failure] = {}
+    culprit = next((one for one in plan.configs if _has_failed_before(plan, package, one)), None)
+    for count, host in enumerate(plan.older, start=1):
+        if culprit:
+            text = f"{host.name} was not upgraded, because {culprit.name} has not come back from its upgrade"
+            failed[host] = ClientError(
+                "upgrade.stopped", text, "fix that host or stop its unit, and push again"
+            )
+            continue
+        try:
+            with output.WaitingLine(f"upgrading {host.name}, {count} of {len(plan.older)}"):
+                send_package(host, package, "upgrade", plan.configs[host])
+                if host.state == Liveness.LIVE:
+                    _await_live(site, host, package.release)
+        except ClientError as error:
+            failed[host], culprit = error, host
+        else:
+            output.print_message(f"{host.name}: upgraded to {package.version}")
+    if site.own in plan.older and not failed and sys.executable.startswith(PACKAGE_FILES):
+        sys.stdout.flush()
+        os.execv(PACKAGE_PROGRAM, (PACKAGE_PROGRAM, *sys.argv[1:]))  # noqa: S606 (a fixed program)
+    return failed
+
+
+def _has_failed_before(plan: Plan, package: Package, host: Host) -> bool:
+    """Return whether an earlier push broke a host with this package; repeating it must not break the next."""
+    facts = plan.facts.get(host)
+    return bool(
+        facts and facts.installed == package.version and facts.is_started and host.state != Liveness.LIVE
+    )
+
+
+def _await_live(site: Site, host: Host, release: str = "") -> None:
+    """Wait until this host's factory hears from another; raise ClientError if it does not."""
+    began = time.monotonic()
+
+    def is_back(state: PeerState) -> bool:
+        is_meant = state.name == host.peer.name_as_written if host.peer else state.factory == host.factory
+        is_news = state.heard_seconds is not None and state.heard_seconds < time.monotonic() - began
+        return is_meant and is_news and state.state == Liveness.LIVE and release in {"", state.version}
+
+    for answer in output.poll(site.client.peers, LIVE_SECONDS):
+        if not isinstance(answer, ClientError) and (host.itself or any(map(is_back, answer.peers))):
+            return
+        if ENDING.is_set():
+            break
+    text = f"{host.name} has started, but is not live in the space after {LIVE_SECONDS:g} s"
+    remedy = "`vacnet peers check` looks for the cause, such as a firewall; then push again"
+    raise ClientError("host.not-live", text, remedy, exit_code=Exit.TOO_SLOW)
+
+
+# --- adding -------------------------------------------------------------------------------------------------
+
+
+def prepare(site: Site, plan: Plan) -> dict[Host, Failure]:
+    """Give the new hosts all but the shared settings; return those on which that failed."""
+    if not plan.new:
+        return {}
+    loaded = load_config(site.config)
+    if (own := loaded.settings) is None or not loaded.keys:
+        problem = join_problems(loaded.problems).about("no host can be added")
+        return dict.fromkeys(plan.new, CommandError(problem, exit_code=Exit.BAD_SETTINGS))
+    keys = "".join(f"{format_key(key.secret, key.role)}\n" for key in loaded.keys)
+    users = [word for pair in new_settings.process_users(own).items() for word in pair]
+    peers, names = new_settings.peers_file(site), _factory_names(site, plan)
+
+    def prepare_one(host: Host) -> None:
+        if plan.package and plan.gets_package(host):
+            send_package(host, plan.package, "install_package")
+        run_step(host, "adding users", "add_users", *users)
+        settings = new_settings.main_file(site, own, host, plan.facts[host], names[host])
+        run_step(host, "writing the settings", "write_settings", settings, keys, peers)
+
+    return _failures(plan.new, prepare_one, "setting up")
+
+
+def _factory_names(site: Site, plan: Plan) -> dict[Host, str]:
+    """Name each after its host or, if hosts made from one image share that name, after the peer."""
+    taken = Counter(one.name for one in (site.own, *site.others) if one not in plan.new)
+    taken.update(plan.facts[one].node for one in plan.new)
+    names = {}
+    for host in plan.new:
+        node, listed = plan.facts[host].node, host.peer.host if host.peer else ""
+        is_fine = is_named(node) and taken[node] == 1
+        names[host] = node if is_fine or parse_ip(listed) else listed
+    return names
+
+
+def start(site: Site, hosts: Sequence[Host]) -> dict[Host, Failure]:
+    """Start the factories of new hosts, and wait until they are live; return those that are not."""
+
+    def start_one(host: Host) -> None:
+        run_step(host, "starting the factory", "start")
+        _await_live(site, host)
+        run_step(host, "finishing", "finish")
+
+    return _failures(hosts, start_one, "starting")
+
+
+def _failures(hosts: Sequence[Host], work: Callable[[Host], None], doing: str) -> dict[Host, Failure]:
+    results = zip(hosts, side_by_side(hosts, work, doing), strict=True)
+    return {host: error for host, error in results if error is not None}

@@ -1,0 +1,226 @@
+"""`vacnet key rotate`: the three steps of changing the key, on all hosts.
+
+No step begins before every factory has finished the last, so any two always share a key. Nothing is
+remembered: each run makes a new key and drops all others, also those of an interrupted run, which somebody
+who has left since may know.
+"""
+
+from __future__ import annotations
+
+import inspect
+import secrets
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from typing import TypeVar
+
+import msgspec
+
+from vacnet.api.answers import Peers
+from vacnet.api.client import ClientError
+from vacnet.cli import output
+from vacnet.cli.app import FactoryOptions
+from vacnet.cli.errors import CommandError
+from vacnet.cli.hosts import rotate_there
+from vacnet.cli.hosts.connection import ENDING
+from vacnet.cli.hosts.login import BARE, Login, log_in
+from vacnet.cli.hosts.side_by_side import Failure, side_by_side
+from vacnet.cli.hosts.site import Host, Site, confirm, find_site
+from vacnet.config.key_file import KEY_BYTES, KEYS_MAX, format_key
+from vacnet.config.text import clean
+from vacnet.console.host_names import as_ranges
+from vacnet.console.peers import KeyList
+from vacnet.exits import Exit
+from vacnet.gossip.liveness import Liveness
+from vacnet.gossip.security import key_id
+from vacnet.problems import Problem
+from vacnet.quantities import plural
+
+RELOAD_SECONDS = 60.0
+ANSWER_BYTES_MAX = 1 << 24
+NO_MEMBER = (*BARE, "host.other-space", "host.excluded")
+"""The codes of a listed host that does not get the key."""
+_Answer = TypeVar("_Answer")
+
+
+class KeyRotated(msgspec.Struct, frozen=True, kw_only=True):
+    """What `vacnet key rotate` did."""
+
+    schema: int = 1
+    key: str | None = None
+    """Id of the new key; `null`: the change is not finished."""
+    dropped: tuple[str, ...] = ()
+    """Ids of the old member keys."""
+    factories: tuple[str, ...]
+    failed: dict[str, Problem] = {}
+    """What has stopped the change, by factory."""
+
+
+class _Done(msgspec.Struct, frozen=True):
+    code: int
+    stdout: str
+    stderr: str
+
+
+class _StoppedError(Exception):
+    def __init__(self, failed: dict[str, Failure], state: str) -> None:
+        self.failed, self.state = failed, state
+
+
+class _KeyRing:
+    """The keys of one factory, changed by that host's own `vacnet key`."""
+
+    def __init__(self, host: Host, login: Login) -> None:
+        self.host, self._login = host, login
+        self.names = {host.factory.lower(), login.factory.name}
+        self._listed = self._list()
+        self.sees: set[str] = set()
+        """The factories that it has heard lately."""
+
+    @property
+    def members(self) -> list[str]:
+        """The ids of its member keys; it sends with the first."""
+        return [key.id for key in self._listed.keys if key.role == "member"]
+
+    @property
+    def is_full(self) -> bool:
+        return len(self._listed.keys) >= KEYS_MAX
+
+    def add(self, secret: bytes, new: str) -> None:
+        self._key("add", "-", stdin=f"{format_key(secret)}\n")
+        self._await(lambda loaded: new in loaded)
+
+    def use(self, new: str) -> None:
+        self._key("use", new)
+        self._await(lambda loaded: loaded.get(new, False))
+
+    def drop(self, old: set[str]) -> None:
+        """Use --force: all members are known to have switched, also those that it has not heard since."""
+        for key in old.intersection(self.members):
+            try:
+                self._key("drop", key, "--force")
+            except ClientError:
+                if any(one.id == key for one in self._list().keys):  # two factories may share the file
+                    raise
+        self._await(old.isdisjoint)
+
+    def _await(self, is_done: Callable[[dict[str, bool]], bool]) -> None:
+        """Wait until the factory has read its key file. One that is stopped reads it when it starts."""
+        for peers in output.poll(lambda: self._run(Peers, "peers", "list"), RELOAD_SECONDS):
+            if isinstance(peers, ClientError):
+                raise peers
+            self.sees = {one.factory for one in peers.peers if one.state == Liveness.LIVE}
+            if not peers.factory or is_done({key.id: key.seals for key in peers.keys}):
+                return
+            if ENDING.is_set():
+                break
+        text = f"the factory has not read its key file within {RELOAD_SECONDS:g} s"
+        raise ClientError("rotate.not-loaded", text, "run `vacnet doctor` there", exit_code=Exit.TOO_SLOW)
+
+    def _list(self) -> KeyList:
+        return self._run(KeyList, "key", "list", f"--file={self._login.factory.key_file}")
+
+    def _key(self, *words: str, stdin: str = "") -> None:
+        self._run(object, "key", *words, f"--file={self._login.factory.key_file}", stdin=stdin)
+
+    def _run(self, answer: type[_Answer], *words: str, stdin: str = "") -> _Answer:
+        login = self._login
+        login.send(msgspec.json.encode({"words": words, "stdin": stdin}) + b"\n")
+        try:
+            done = msgspec.json.decode(login.line(limit=ANSWER_BYTES_MAX), type=_Done)
+            if done.stdout:  # `key list` fails for a line that is no key, and lists the others
+                return msgspec.json.decode(done.stdout, type=answer)
+        except msgspec.MsgspecError as error:
+            raise login.bad_answer() from error
+        if done.code == rotate_there.BUSY:
+            raise ClientError("rotate.busy", "another `vacnet key rotate` is at work there", "let it finish")
+        said = clean(done.stderr.strip().rpartition("\n")[2].removeprefix("vacnet: ")[:500])
+        raise ClientError("rotate.step-failed", f"`vacnet {' '.join(words[:2])}` failed there: {said}")
+
+
+def rotate_key(options: FactoryOptions) -> int:
+    output.client_for(options).health()  # only a running factory knows the members
+    site = confirm(find_site((), options))
+    if site.own.state != Liveness.LIVE:
+        raise CommandError("rotate.no-members", "this host's factory has not named the members", "try again")
+    names = tuple(one.name for one in (site.own, *site.others))
+    try:
+        with ExitStack() as logins:
+            result = _change(site, _log_in_everywhere(site, logins))
+    except _StoppedError as stop:
+        return _report(stop, names, options)
+    dropped = f"dropped {', '.join(result.dropped)}"
+    text = f"all of {plural(len(result.factories), 'host')} now use the key {result.key}; {dropped}"
+    output.print_result(result, text, options)
+    return Exit.OK
+
+
+def _log_in_everywhere(site: Site, logins: ExitStack) -> list[_KeyRing]:
+    """Each login holds a lock on its host until it is closed, so two runs cannot drop each other's key."""
+    program = inspect.getsource(rotate_there)
+
+    def reach(host: Host) -> _KeyRing:
+        return _KeyRing(host, logins.enter_context(log_in(site, host, program, is_new=True)))
+
+    hosts, rings, failed = (site.own, *site.others), [], {}
+    for host, ring in zip(hosts, side_by_side(hosts, reach, "logging in"), strict=True):
+        if isinstance(ring, _KeyRing):
+            rings.append(ring)
+        elif not host.factory and ring.problem.code in NO_MEMBER:
+            output.print_message(f"{host.name} is left out: {ring.problem.text}")
+        else:
+            failed[host.name] = ring
+    if failed:
+        raise _StoppedError(failed, "no key was changed")
+    return rings
+
+
+def _change(site: Site, rings: Sequence[_KeyRing]) -> KeyRotated:
+    secret = secrets.token_bytes(KEY_BYTES)
+    new, old = key_id(secret).hex(), {key for ring in rings for key in ring.members}
+
+    def step(doing: str, work: Callable[[_KeyRing], None], state: str) -> None:
+        results = zip(rings, side_by_side(rings, work, doing), strict=True)
+        if failed := {ring.host.name: error for ring, error in results if error}:
+            raise _StoppedError(failed, state)
+
+    in_use = "the old key is still accepted"
+    if any(ring.is_full for ring in rings):  # of interrupted runs
+        unused = old - {key for ring in rings for key in ring.members[:1]}
+        step("dropping unused keys", lambda ring: ring.drop(unused), in_use)
+    step("adding the new key", lambda ring: ring.add(secret, new), in_use)
+    _check_no_stranger(site, rings, in_use)
+    step("switching to the new key", lambda ring: ring.use(new), in_use)
+    _check_no_stranger(site, rings, in_use)
+    step("dropping the old key", lambda ring: ring.drop(old), "some hosts still accept the old key")
+    return KeyRotated(key=new, dropped=tuple(sorted(old)), factories=tuple(ring.host.name for ring in rings))
+
+
+def _check_no_stranger(site: Site, rings: Sequence[_KeyRing], state: str) -> None:
+    """Stop if a host hears a member that has joined meanwhile, or that this host does not hear."""
+    served = site.excluded.union(name for ring in rings for name in ring.names)
+    failed: dict[str, Failure] = {
+        clean(name): ClientError(
+            "rotate.unknown-member",
+            f"{ring.host.name} hears this member, which was not known here",
+            "add it to the peer list",
+        )
+        for ring in rings
+        for name in ring.sees
+        if name.lower() not in served
+    }
+    if failed:
+        raise _StoppedError(failed, state)
+
+
+def _report(stop: _StoppedError, names: tuple[str, ...], options: FactoryOptions) -> int:
+    problems = {name: error.problem for name, error in stop.failed.items()}
+    if options.json:
+        output.print_json(KeyRotated(factories=names, failed=problems))
+    else:
+        print("\n".join(f"{name}: FAILED: {problem}" for name, problem in problems.items()), flush=True)
+    output.print_message(
+        f"vacnet: {stop.state}, because of {','.join(as_ranges(problems))}; fix that, or remove a host that "
+        "is gone with `vacnet peers remove HOST`, and run `vacnet key rotate` again"
+    )
+    codes = {error.exit_code for error in stop.failed.values()}
+    return codes.pop() if len(codes) == 1 else Exit.FAILED
