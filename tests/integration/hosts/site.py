@@ -10,7 +10,9 @@ import os
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tempfile
+import venv
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -65,8 +67,9 @@ SUDO = """
 useradd --no-log-init --password '*' --create-home --home-dir /var/lib/deploy --no-user-group deploy
 mv /etc/ssh/root.pub /etc/ssh/deploy.pub
 """
-RELEASE = """#!/bin/sh
-PYTHONPATH={code} exec {python} -P -c "from vacnet.cli import main; raise SystemExit(main())" "$@"
+PROGRAM = """#!{python}
+from vacnet.cli import main
+raise SystemExit(main())
 """
 SETTINGS = """
 [space]
@@ -82,6 +85,19 @@ overload_per_processor = 1000
 [runtimes.process]
 process_user = "nobody"
 """
+
+
+def _program_of(commit: str, environment: Path) -> Path:
+    """Return `vacnet` in a virtual environment that has the code of a commit and today's libraries."""
+    program = environment / "bin/vacnet"
+    if not program.exists():
+        venv.create(environment, symlinks=True)
+        packages = Path(sysconfig.get_path("purelib", "venv", {"base": str(environment)}))
+        export(commit, packages, "vacnet")
+        (packages / "libraries.pth").write_text(sysconfig.get_path("purelib"))
+        program.write_text(PROGRAM.format(python=environment / "bin/python"))
+        program.chmod(0o755)
+    return program
 
 
 class Host:
@@ -127,15 +143,9 @@ class Host:
 
     def install(self, commit: str | None) -> None:
         """Make `vacnet` the release of a commit, or with None today's. A factory that runs is left alone."""
-        program = "/usr/local/bin/vacnet"
-        self.path(program).unlink()
-        if commit is None:
-            self.path(program).symlink_to(VACNET)
-            return
-        code = self._site.directory / commit
-        if not code.exists():
-            export(commit, code, "vacnet")
-        self.write(program, RELEASE.format(code=code, python=sys.executable), 0o755)
+        link = self.path("/usr/local/bin/vacnet")
+        link.unlink()
+        link.symlink_to(_program_of(commit, self._site.directory / commit) if commit else VACNET)
 
     def use_small_disk(self, size: str = "1m") -> None:
         """Put /etc/vacnet on a disk of its own until the next boot."""

@@ -1,4 +1,4 @@
-"""Two new Debian hosts, with systemd and ssh, on which a page's commands run as they are written. Needs root.
+"""New Debian hosts, with systemd and ssh, on which a page's commands run as they are written. Needs root.
 
 The hosts reach only each other. Lines that install packages use this machine's network instead; services
 that they install are started by the host's systemd, and so stay inside.
@@ -10,6 +10,7 @@ import os
 import re
 import shutil
 import subprocess
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -21,7 +22,9 @@ from tests.integration.pages.blocks import EVERY_HOST, Block
 from tests.newcomer import NETWORK_FILES, NETWORK_VARIABLES, SUITE
 from tools.space.space import CHECKOUT, until
 
-ADDRESSES = {"vac01": "10.213.202.1", "vac02": "10.213.202.2"}
+SUBNET = "10.213.202"
+SWITCH_ADDRESS = f"{SUBNET}.254"
+"""For servers that run on none of the hosts."""
 PACKAGES = "systemd-sysv,dbus,openssh-server,iproute2,ca-certificates,curl"
 REPOSITORY = "/srv/vacnet.git"
 """Has the last commit of the checkout."""
@@ -37,23 +40,28 @@ set -eu -o pipefail
 
 
 class DebianHost:
-    def __init__(self, name: str, root: Path) -> None:
-        self.name, self.root, self.pid = name, root, 0
+    def __init__(self, site: DebianHosts, number: int) -> None:
+        self.name, self.address = f"vac{number:02}", f"{SUBNET}.{number}"
+        self.root, self.pid, self.boots = site.directory / self.name, 0, 0
+        self._site, self._number = site, number
 
-    def boot(self, stack: ExitStack) -> None:
+    def boot(self) -> None:
+        """Start the host, also after it has shut down. It does not come back by itself from a reboot."""
+        site = self._site
+        self.boots += 1
         (self.root / "etc/hostname").write_text(f"{self.name}.example.org\n")
-        groups = _make_cgroups(f"vacnet-page-{os.getpid()}-{self.name}", stack)
+        groups = _make_cgroups(f"vacnet-page-{os.getpid()}-{self.name}-{self.boots}", site)
         enter = "".join(f"echo $$ >{group}/cgroup.procs; " for group in groups)
         command = [
             *("sh", "-ec", f'{enter}exec "$@"', "sh", "setpriv", "--pdeathsig", "TERM", "systemd-nspawn"),
             *("--boot", "--private-network", "--register=no", "--keep-unit", "--quiet", "--console=passive"),
             *("--resolv-conf=off", "--link-journal=no", "--kill-signal=SIGKILL"),
-            *(f"--machine={groups[0].name}", f"--directory={self.root}"),
+            *(f"--machine={groups[0].name}", f"--directory={self.root}", *site.nspawn_options),
         ]
-        process = stack.enter_context(
+        self._process = process = site.enter_context(
             subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         )
-        stack.callback(process.terminate)
+        site.callback(process.terminate)
 
         def is_up() -> bool:
             assert process.poll() is None, f"{self.name} does not boot"
@@ -64,6 +72,19 @@ class DebianHost:
             return bool(self.pid) and self.run("systemctl is-active ssh").returncode == 0
 
         until(is_up, SECONDS, f"{self.name} has booted")
+        # The same hardware address after each boot, because the other hosts remember it.
+        card = f"name eth0 address 02:00:00:00:00:{self._number:02x} netns {self.pid}"
+        cable = f"ip link add v{self._number}-{self.boots} up master br0 type veth peer {card}"
+        run(*site.on_switch(*cable.split()))
+        self.shell(f"ip address add {self.address}/24 dev eth0 && ip link set eth0 up")
+
+    @property
+    def is_off(self) -> bool:
+        return self._process.poll() is not None
+
+    def power_off(self) -> None:
+        self._process.terminate()
+        self._process.wait()
 
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
         is_online = "\n" not in script and _INSTALLS.search(script)
@@ -111,19 +132,35 @@ class DebianHost:
 class DebianHosts(ExitStack):
     """At the end of a `with`, all that runs on the hosts is gone."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, count: int = 2, nspawn_options: Sequence[str] = ()) -> None:
         super().__init__()
-        self.first, self.second = self.all = [DebianHost(name, directory / name) for name in ADDRESSES]
+        self.directory, self.nspawn_options, self._switch = directory, nspawn_options, 0
+        self.all = [DebianHost(self, number) for number in range(1, count + 1)]
+        self.first, self.second = self.all[:2]
 
-    def boot(self) -> None:
-        _install_debian(self.first.root)
-        run("cp", "--archive", str(self.first.root), str(self.second.root))
+    def boot(self, *packages: str) -> None:
+        """Install Debian, with these packages too, and start the hosts."""
+        _install_debian(self.first.root, packages, self.all)
+        for host in self.all[1:]:
+            run("cp", "--archive", str(self.first.root), str(host.root))
+        self._start_switch()
         for host in self.all:
-            host.boot(self)
-        cable = f"ip link add eth0 type veth peer name eth0 netns {self.second.pid}"
-        run("nsenter", f"--target={self.first.pid}", "--net", *cable.split())
-        for host in self.all:
-            host.shell(f"ip address add {ADDRESSES[host.name]}/24 dev eth0 && ip link set eth0 up")
+            host.boot()
+
+    def on_switch(self, *words: str) -> tuple[str, ...]:
+        """Return the command that runs a program of this machine in the hosts' network."""
+        return ("nsenter", f"--target={self._switch}", "--net", *words)
+
+    def _start_switch(self) -> None:
+        script = (
+            f"ip link add br0 up address 02:00:00:00:00:fe type bridge; ip link set lo up\n"
+            f"ip address add {SWITCH_ADDRESS}/24 dev br0; echo ready; exec sleep infinity"
+        )
+        command = ("setpriv", "--pdeathsig", "KILL", "unshare", "--net", "sh", "-ec", script)
+        process = self.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
+        self.callback(process.kill)
+        assert process.stdout.readline()
+        self._switch = process.pid
 
     def do(self, block: Block) -> str:
         hosts = [host for host in self.all if block.host in {host.name, EVERY_HOST}]
@@ -131,12 +168,13 @@ class DebianHosts(ExitStack):
         return "".join(host.do(block) for host in hosts)
 
 
-def _install_debian(root: Path) -> None:
-    run("mmdebstrap", "--mode=root", "--variant=minbase", f"--include={PACKAGES}", SUITE, str(root), mirror())
+def _install_debian(root: Path, packages: Sequence[str], hosts: Sequence[DebianHost]) -> None:
+    include = ",".join((PACKAGES, *packages))
+    run("mmdebstrap", "--mode=root", "--variant=minbase", f"--include={include}", SUITE, str(root), mirror())
     for file in filter(os.path.exists, NETWORK_FILES):
         shutil.copyfile(file, f"{root}{file}")
-    with (root / "etc/hosts").open("a") as hosts:
-        hosts.writelines(f"\n{address} {name}.example.org {name}\n" for name, address in ADDRESSES.items())
+    with (root / "etc/hosts").open("a") as names:
+        names.writelines(f"\n{host.address} {host.name}.example.org {host.name}\n" for host in hosts)
     (root / "root/.exported").touch()
     ssh = root / "root/.ssh"
     ssh.mkdir(mode=0o700, exist_ok=True)
