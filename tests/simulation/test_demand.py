@@ -260,3 +260,11 @@ def test_with_a_hook_a_machine_starts_without_the_wait_for_rival_claims():
         )
         run.nodes[node].tell(WakeOrdered("t"))
         assert [span.began < 100.25 for span in run.until(110).machines("t")] == [True]
+
+
+def test_workers_that_empty_a_seldom_asked_queue_without_a_proof_do_not_set_its_jobs_aside():
+    trickle = [[at_hour(at), 1] for at in range(20, 3000, 100)]
+    payload = f"jobs = {trickle}\nwork_seconds = 10\nstays = true\ndrained_code = 390"
+    run = Run(2, 4, {"t": (ONLY_THE_COMMAND + "work_seconds = 100", payload)}, writes_job_started=False)
+    assert [at for at in range(100, 3200, 10) if run.until(at).status("t").jobs_set_aside] == []
+    assert len(taken(run)) == len(trickle)

@@ -345,6 +345,8 @@ class LocalTarget(msgspec.Struct):
             self.count_nowork(machine)
         elif not self.target.stays:  # after such an edit, nothing would judge it
             self.jobs.unjudged.append(machine)
+            if self.fitness is not Fitness.UNFIT:
+                self.queue.ask_why_no_work(self.target, now)
 
     def count_unjudged(self) -> None:
         """Count the machines that found no work, because no answer of the queue will say why."""

@@ -15,7 +15,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.config.model import Target
+from vacnet.config.model import Proof, Target
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.demand import Demand, DemandKind
 from vacnet.decide.target_status import TargetReport, TargetStatus
@@ -39,6 +39,8 @@ GAP_SECONDS_COLD = 0.1
 AGAIN_SECONDS = 2.0
 """After a wake, a factory asks again at doubling intervals while jobs are counted: a new job may be hidden
 behind one that was just taken, and `work_seconds` may be long."""
+SOON_SECONDS = 10.0
+"""If answers come this often, the next one is early enough to say why a machine found no work."""
 SAME_SECONDS = 0.9
 """Two rows may give times this far apart for the same answer. So new answers are at least a second apart."""
 
@@ -97,6 +99,11 @@ class QueueWatch(msgspec.Struct):
         if self.since is not None and not self.is_held:
             gap = GAP_SECONDS_FAILING if self.failures else GAP_SECONDS_MIN
             self.is_wanted_now, self.due = True, min(self.due, max(now, self._asked_at + gap))
+
+    def ask_why_no_work(self, target: Target, now: float) -> None:
+        """Count before new jobs come: a machine that shows no work may just have emptied the queue."""
+        if target.proof is not Proof.JOB_STARTED and target.work_seconds > SOON_SECONDS:
+            self.ask_soon(now)
 
     def hurry(self, gap: float, now: float) -> None:
         """Ask again `gap` seconds after the last time, if it is still this factory's turn."""
