@@ -8,6 +8,7 @@ import msgspec
 
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.own_machine import EndKind, OwnMachine
+from vacnet.agent.self_check import SelfCheck
 from vacnet.gossip.rows import Rollout
 from vacnet.outcomes import Kind, Outcome
 
@@ -53,6 +54,8 @@ class OwnRollout(msgspec.Struct):
         """Begin again if the target runs something else now; return whether it does."""
         before, self.revision = self.revision, local.target.revision or self.revision
         if is_new := before not in {b"", self.revision}:
+            if self._failed:  # that was the revision's fault, although no other host has tried it
+                local.self_check = SelfCheck(saved_suspicion=local.self_check.saved_suspicion)
             self._begin(local)
             self.has_run, self._on_trial, self.not_made_until = False, {}, -math.inf
         return is_new

@@ -103,6 +103,8 @@ class SpaceTarget(msgspec.Struct):
         """End the back-off after an edit of the target, on the first and on the last host that gets it."""
         self.local.end_pauses(now)
         self.local.queue.restart(now)
+        if self.counted:
+            self.counted.spares.paused_until = -math.inf
         if self.staying:
             self.staying.need.try_again()
         has_it = {report.row.digest == self.local.digest for report in self.others() if report.live}

@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 import tomlkit
+from msgspec.structs import replace
 
 from tests.simulation.site_storms.faults import REPOSITORY, Fault, Kind, troubles
 from vacnet.agent.members import RULE_VERSION
@@ -105,7 +106,8 @@ def definition(name, options):
     scenario = tomlkit.dumps({"factories": {"host": {"processors": 1}}, "targets": {name: options}})
     reading = read_site([SourceFile("storm.toml", scenario.encode())])
     assert not reading.problems, reading.problems
-    return reading.site.targets[0]
+    target = reading.site.targets[0]
+    return replace(target, revision=target.digest())  # so every edit outdates the machines
 
 
 def between(rng, least, most):

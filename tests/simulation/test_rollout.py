@@ -1,0 +1,212 @@
+"""Outdated workers and spare machines are replaced a few at a time, and only by successors that work."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.simulation.workers import ASKS, Run
+from vacnet.agent.events import MachineNotMade, RestartOrdered, SettingsChanged
+from vacnet.simulate.node import Node
+
+pytestmark = pytest.mark.medium
+
+STAYS = 'target_share = 1\nwork_command = "/bin/count"\nidle_seconds = 120\n'
+BUSY = "jobs = [[0, 100000]]\nwork_seconds = 5"
+NO_JOBS = "jobs = [[99, 1]]"
+OLD, NEW, BROKEN, MISSING, PULLED = b"old", b"new", b"broken", b"missing", b"pulled"
+SITES = {
+    "full-hosts": (4, 4, STAYS, BUSY),
+    "at-its-cap": (4, 16, STAYS + "max_machines_running = 16", BUSY),
+    "spare-workers": (8, 4, STAYS + "spare_machines = 16", NO_JOBS),
+    "spare-machines": (8, 4, f"target_share = 1\n{ASKS}spare_machines = 16", NO_JOBS),
+    "spare-machines-on-full-hosts": (4, 4, f"target_share = 1\n{ASKS}spare_machines = 16", NO_JOBS),
+}
+"""Each has 16 machines."""
+WITH_ROOM = ("spare-workers", "spare-machines")
+
+
+class Site:
+    """The target `app`. Its machines crash after `crash_seconds` if their revision is `BROKEN`."""
+
+    def __init__(self, monkeypatch, hosts, processors, options, payload):
+        self.run, self.crash_seconds = Run(hosts, processors, {"app": (options, payload)}), 2
+        self.nodes, self.clock, self.fewest, self.most = self.run.nodes, self.run.clock, 1000, 0
+        start = Node._start_machine
+        monkeypatch.setattr(Node, "_start_machine", lambda node, order: self._start(start, node, order))
+        self.deploy(OLD)
+        self.run.until(200)
+
+    def _start(self, start, node, order):
+        if (revision := order.target.revision) in {MISSING, PULLED}:
+            event = MachineNotMade(order.uuid, "no image", 20, is_failure=revision == MISSING)
+            self.clock.after(1, node.tell, event)
+            return
+        start(node, order)
+        if revision == BROKEN:
+            self.clock.after(self.crash_seconds, node.end_machine, order.uuid, "700 crashed", 30)
+
+    def deploy(self, revision, nodes=None):
+        for node in nodes or self.nodes:
+            targets = tuple(replace(one, revision=revision) for one in node.settings.targets)
+            node.settings = replace(node.settings, targets=targets)
+            node.tell(SettingsChanged(node.settings))
+
+    def serving(self):
+        """Return the revision of each machine that takes jobs."""
+        targets = (node.agent.scheduler.targets["app"] for node in self.nodes if node.agent)
+        return [
+            one.definition.revision for app in targets for one in app.local.unfinished() if not one.leave_by
+        ]
+
+    def watch(self, seconds):
+        """Let time pass; note the fewest machines that work, and the most that there are."""
+        for _ in range(seconds):
+            self.run.until(self.clock.now + 1)
+            serving = self.serving()
+            self.fewest = min(self.fewest, serving.count(OLD) + serving.count(NEW))
+            self.most = max(self.most, len(serving))
+        return self.serving()
+
+    def rows(self):
+        return [node.agent.gossip.table.me.targets["app"].rollout for node in self.nodes]
+
+    @property
+    def is_stopped(self):
+        return any(row.stopped for row in self.rows())
+
+
+@pytest.mark.parametrize("name", SITES)
+def test_a_new_version_replaces_all_machines_a_few_at_a_time(monkeypatch, name):
+    site = Site(monkeypatch, *SITES[name])
+    assert site.serving() == [OLD] * 16
+    site.deploy(NEW)
+    assert site.watch(25).count(NEW) == 1
+    assert site.watch(700) == [NEW] * 16
+    assert site.fewest >= (16 if name in WITH_ROOM else 13)
+    assert site.most <= 19
+    assert len(site.run.machines("app")) == 32
+    assert not any(row.outdated or row.on_trial or row.stopped for row in site.rows())
+    assert any(row.has_run for row in site.rows())
+
+
+@pytest.mark.parametrize("revision", [BROKEN, MISSING])
+@pytest.mark.parametrize("name", SITES)
+def test_a_broken_version_costs_at_most_one_machine_and_its_undo_keeps_the_others(
+    monkeypatch, name, revision
+):
+    site = Site(monkeypatch, *SITES[name])
+    site.deploy(revision)
+    site.watch(300)
+    assert site.fewest == (16 if name in WITH_ROOM else 15)
+    assert site.is_stopped or (site.watch(3) and site.is_stopped)  # a missing image is asked for again
+    site.deploy(OLD)
+    began = site.clock.now
+    assert (site.watch(90), site.is_stopped) == ([OLD] * 16, False)
+    assert len(site.run.machines("app", since=began)) <= 2  # a host may hear of the undo on others late
+
+
+@pytest.mark.parametrize("seconds", [35, 50, 70])
+def test_a_version_that_crashes_after_its_trial_leaves_three_quarters_of_the_workers(monkeypatch, seconds):
+    site = Site(monkeypatch, *SITES["full-hosts"])
+    site.crash_seconds = seconds
+    site.deploy(BROKEN)
+    site.watch(600)
+    assert (site.fewest >= 12, site.is_stopped) == (True, True)
+
+
+def test_a_slow_pull_holds_the_replacing_up_without_stopping_it(monkeypatch):
+    site = Site(monkeypatch, *SITES["full-hosts"])
+    site.deploy(PULLED)
+    site.watch(600)
+    assert (site.fewest, site.is_stopped) == (15, False)
+
+
+def test_a_successor_starts_on_another_host_before_the_only_worker_leaves(monkeypatch):
+    site = Site(monkeypatch, 2, 1, STAYS + "spare_machines = 1", NO_JOBS)
+    site.deploy(NEW)
+    assert (site.watch(60), site.fewest) == ([NEW], 1)
+
+
+def test_the_only_worker_of_the_only_processor_is_replaced(monkeypatch):
+    site = Site(monkeypatch, 1, 1, STAYS, BUSY)
+    site.deploy(BROKEN)
+    assert (OLD in site.watch(60), site.is_stopped) == (False, True)
+    site.deploy(NEW)
+    assert (site.watch(60), site.is_stopped) == ([NEW], False)
+
+
+@pytest.mark.parametrize("counts_running", ["true", "false"])
+def test_successors_do_not_inflate_the_workers_of_a_steady_flow(monkeypatch, counts_running):
+    flow = f"jobs_per_hour = 7200\nwork_seconds = 4\ncounts_running = {counts_running}"
+    most = {}
+    for revision in (OLD, NEW):
+        with monkeypatch.context() as patch:
+            site = Site(patch, 4, 32, STAYS, flow)
+            site.deploy(revision)
+            assert set(site.watch(400)) == {revision}
+            most[revision] = site.most
+    assert most[NEW] <= 1.25 * most[OLD]
+
+
+def test_workers_with_many_slots_are_replaced(monkeypatch):
+    site = Site(monkeypatch, 3, 8, STAYS + "jobs_per_processor = 2\nmax_processors = 8", BUSY)
+    site.deploy(NEW)
+    assert set(site.watch(600)) == {NEW}
+
+
+def test_one_crash_among_many_successors_does_not_stop_the_replacing(monkeypatch):
+    site = Site(monkeypatch, *SITES["full-hosts"])
+    site.deploy(NEW)
+    while sum(row.passed for row in site.rows()) < 6:
+        site.watch(1)
+    node, uuid = next(
+        (node, uuid)
+        for node in site.nodes
+        for uuid in node.workers
+        if node.machines[uuid].definition.revision == NEW
+    )
+    node.end_machine(uuid, "700 crashed", 30)
+    assert (site.watch(600), site.is_stopped) == ([NEW] * 16, False)
+
+
+def test_after_a_stop_old_workers_are_the_last_to_leave(monkeypatch):
+    site = Site(monkeypatch, *SITES["full-hosts"])
+    site.deploy(NEW)
+    while sum(row.passed for row in site.rows()) < 2:
+        site.watch(1)
+    for node in site.nodes:
+        for uuid in [uuid for uuid in node.workers if node.machines[uuid].definition.revision == NEW][:1]:
+            node.end_machine(uuid, "700 crashed", 30)
+    old = site.watch(120).count(OLD)
+    assert (site.is_stopped, 0 < old < 16, NEW in site.serving()) == (True, True, True)
+    site.run.space.workloads["app"].queue.waiting = lambda _now: 0
+    while serving := site.watch(1):
+        assert NEW not in serving or serving.count(OLD) == old
+
+
+def test_an_edit_on_one_host_is_not_vouched_for_by_the_old_workers_of_others(monkeypatch):
+    site = Site(monkeypatch, *SITES["full-hosts"])
+    site.deploy(BROKEN, site.nodes[:1])
+    site.watch(600)
+    assert (site.fewest, site.is_stopped) == (15, True)
+
+
+def test_restarts_of_factories_do_not_let_a_broken_version_go_on(monkeypatch):
+    site = Site(monkeypatch, *SITES["full-hosts"])
+    site.deploy(BROKEN)
+    for node in site.nodes:
+        site.watch(100)
+        node.crash()
+        node.boot()
+    site.watch(300)
+    assert (site.fewest >= 14, site.is_stopped) == (True, True)
+
+
+def test_a_restart_reaches_all_hosts_and_one_that_was_down(monkeypatch):
+    site = Site(monkeypatch, *SITES["full-hosts"])
+    site.nodes[3].crash()
+    for node in site.nodes[:2]:
+        node.tell(RestartOrdered("app"))
+        site.watch(5)
+    site.nodes[3].boot()
+    site.watch(30)
+    assert [node.disk.restarts for node in site.nodes] == [{"app": 2}] * 4
