@@ -1,7 +1,8 @@
-"""`vacnet config`: creates, imports, checks and shows the settings of this host's factory."""
+"""`vacnet config`: creates, imports, checks and shows this host's settings, and pushes them to others."""
 
 from vacnet.cli.app import group
 from vacnet.cli.config import check, example, import_vac, init, show
+from vacnet.cli.push.command import push
 
 app = group("config")
 app.command(init.init)
@@ -9,3 +10,4 @@ app.command(example.example)
 app.command(import_vac.import_vac, name="import")
 app.command(check.check)
 app.command(show.show)
+app.command(push)

@@ -1,0 +1,203 @@
+"""What a push prints: before it asks, what would change where; afterwards, what has become of each host.
+
+The contents of `files` are never shown, because any of them may have a password.
+"""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Literal
+
+import msgspec
+
+from vacnet.cli.push.changed_settings import changed_settings
+from vacnet.cli.push.contents import Contents
+from vacnet.cli.push.destination import Destination
+from vacnet.cli.push.far.compare import SETTINGS_FILE
+from vacnet.cli.push.far.messages import Entry, digest_of
+from vacnet.cli.push.plan import Goal, Plan, describe
+from vacnet.cli.push.steps import keeps_old
+from vacnet.config.text import clean
+from vacnet.console.host_names import as_ranges
+from vacnet.problems import Problem
+from vacnet.quantities import plural
+from vacnet.shared_files import lineage
+
+LINES_MAX = 40
+"""For each kind of change, in each group of hosts."""
+NAMES_MAX = 8
+Change = Literal["add", "change", "remove"]
+
+
+class FileChange(msgspec.Struct, frozen=True):
+    """What a push does to one file, directory or link."""
+
+    path: str
+    """Relative to the settings directory."""
+    change: Change
+
+
+class HostPushed(msgspec.Struct, frozen=True, kw_only=True):
+    """How a push went on one host."""
+
+    factory: str
+    switched: bool
+    """Whether this command has put the push in force there."""
+    changes: tuple[FileChange, ...] = ()
+    """What differed, or with `switched` false, still differs."""
+    warnings: tuple[str, ...] = ()
+    kept: str = ""
+    """The directory there with replaced files that no undo brings back."""
+    problem: Problem | None = None
+    """null: all went well there."""
+    exit_code: int = 0
+    """What the command would have returned for this host alone."""
+
+
+class PushResult(msgspec.Struct, frozen=True, kw_only=True):
+    """What `vacnet config push --json` prints."""
+
+    schema: int = 1
+    generation: int
+    """Counts the site's pushes and undos."""
+    hosts: tuple[HostPushed, ...]
+    """This host first."""
+
+
+def names_of(hosts: Iterable[Destination]) -> str:
+    return ",".join(as_ranges(host.name for host in hosts))
+
+
+def _groups(hosts: Iterable[Destination], key: Callable[[Destination], object]) -> list[list[Destination]]:
+    """Return the hosts for which `key` is the same, the largest group first."""
+    alike: dict[object, list[Destination]] = {}
+    for host in hosts:
+        alike.setdefault(key(host), []).append(host)
+    return sorted(alike.values(), key=len, reverse=True)
+
+
+def _listed(paths: Sequence[str]) -> str:
+    more = f" and {len(paths) - NAMES_MAX} more" if len(paths) > NAMES_MAX else ""
+    return clean(", ".join(paths[:NAMES_MAX])) + more
+
+
+def _change(old: Entry | None, new: Entry | None) -> Change:
+    return "add" if old is None else "remove" if new is None else "change"
+
+
+# --- the plan ---------------------------------------------------------------------------------------
+
+
+def plan_lines(plan: Plan, contents: Contents) -> Iterator[str]:
+    if plan.last and plan.goal is not Goal.PUSH:
+        yield {
+            Goal.UNDO_EDIT: "This host was edited since {}. Undoing that edit; another --undo goes further.",
+            Goal.UNDO_PUSH: "Going back to the settings before {}."
+            if not plan.last.is_undo
+            else "Going back one more step after {}.",
+            Goal.FINISH_UNDO: "Bringing {} to the hosts that have missed it.",
+        }[plan.goal].format(describe(plan.last))
+    for newer in plan.overwritten:
+        yield f"This overwrites {describe(newer.push)}."
+    changing = (host for host in plan.due if host.survey.differing)
+    for group in _groups(changing, lambda host: digest_of((host.survey.differing, host.survey.edited))):
+        yield f"{names_of(group)}:"
+        yield from (f"  {line}" for line in _file_lines(plan, group[0], contents))
+    with_more = (host for host in plan.others if host.is_compared and host.survey.unshared)
+    for group in _groups(with_more, lambda host: host.survey.unshared):
+        yield f"Only on {names_of(group)}, and left there: {_listed(group[0].survey.unshared)}"
+    if plan.goal is Goal.PUSH and plan.due and plan.own.survey.own:
+        yield f"This host's own, and not sent: {_listed(plan.own.survey.own)}"
+
+
+def _file_lines(plan: Plan, host: Destination, contents: Contents) -> Iterator[str]:
+    differing, wanted = host.survey.differing, plan.wanted.tree.paths
+    parents = {above for path in differing for above in lineage(path.rpartition("/")[0])}
+    for change in ("change", "add", "remove"):
+        paths = [
+            path
+            for path, old in differing.items()
+            if _change(old, wanted.get(path)) == change and (change == "change" or path not in parents)
+        ]
+        for path in paths[:LINES_MAX]:
+            old, new = differing[path], wanted.get(path)
+            notes = [*_attributes(old, new), *(["edited by hand"] * (path in host.survey.edited))]
+            yield f"{change:<6} {clean(path)}" + (f" ({', '.join(notes)})" if notes else "")
+            yield from (f"         {line}" for line in _setting_lines(path, host, new, contents))
+        if len(paths) > LINES_MAX:
+            yield f"{change:<6} {len(paths) - LINES_MAX} more, which --json lists"
+
+
+def _attributes(old: Entry | None, new: Entry | None) -> Iterator[str]:
+    if new and new.kind == "link" and (old is None or old.content != new.content):
+        yield f"a link to {clean(new.content)}"
+    elif old and new and old.kind != new.kind:
+        yield f"now a {new.kind}"
+    elif old and new and old.mode != new.mode:
+        yield f"mode {old.mode:03o} -> {new.mode:03o}"
+    if old and new and (old.owner, old.group) != (new.owner, new.group):
+        yield "another owner"
+
+
+def _setting_lines(path: str, host: Destination, new: Entry | None, contents: Contents) -> list[str]:
+    entries = [entry for entry in (host.survey.differing[path], new) if entry]
+    if not SETTINGS_FILE.fullmatch(path) or any(entry.kind != "file" for entry in entries):
+        return []
+    is_private = any(not entry.mode & stat.S_IROTH for entry in entries)
+    text = contents.read(new.content) if new else b""
+    lines = changed_settings(host.survey.settings.get(path, b""), text, is_private=is_private)
+    return lines if len(lines) <= LINES_MAX else [*lines[:LINES_MAX], f"and {len(lines) - LINES_MAX} more"]
+
+
+def failure_lines(hosts: Iterable[Destination]) -> Iterator[str]:
+    for group in _groups((host for host in hosts if host.error), lambda host: str(host.error)):
+        yield f"{names_of(group)}: FAILED: {group[0].error}"
+
+
+# --- the result -------------------------------------------------------------------------------------
+
+
+def result_lines(plan: Plan) -> Iterator[str]:
+    for group in _groups((host for host in plan.due if host.warnings), lambda host: host.warnings):
+        yield from (f"{names_of(group)}: warning: {warning}" for warning in group[0].warnings)
+    for host in plan.due:
+        if host.old_tree and keeps_old(plan, host) and host.survey.push:
+            yield f"{host.name}: the replaced files are kept in {host.old_tree}"
+    hosts = (plan.own, *plan.others)
+    if any(host.has_switched for host in hosts) and plan.goal is not Goal.UNDO_EDIT:
+        count = sum(host.error is None for host in hosts)
+        where = f"{count} of {len(hosts)} hosts" if count < len(hosts) else plural(count, "host")
+        changed = sum(host.has_switched and bool(host.survey.differing) for host in hosts)
+        name = "Undo" if plan.push.is_undo else "Push"
+        yield f"{name} {plan.push.generation} is in force on {where}; files changed on {changed}."
+
+
+def unchanged_lines(plan: Plan, *, dry_run: bool) -> Iterator[str]:
+    fine = [host for host in (plan.own, *plan.others) if host.error is None]
+    if not plan.due:
+        yield f"Nothing to change: {describe(plan.push)} is in force on {plural(len(fine), 'host')}."
+    elif dry_run:
+        checked = sum(host.error is None for host in plan.due)
+        yield f"{plural(checked, 'host')} would switch. This was a dry run, so nothing was changed."
+
+
+def result(plan: Plan) -> PushResult:
+    hosts = tuple(_host_result(plan, host) for host in (plan.own, *plan.others))
+    return PushResult(generation=plan.push.generation, hosts=hosts)
+
+
+def _host_result(plan: Plan, host: Destination) -> HostPushed:
+    differing = host.survey.differing if host.is_compared else {}
+    wanted = plan.wanted.tree.paths
+    return HostPushed(
+        factory=host.name,
+        switched=host.has_switched,
+        changes=tuple(
+            FileChange(clean(path), _change(old, wanted.get(path))) for path, old in differing.items()
+        ),
+        warnings=host.warnings,
+        kept=host.old_tree if host.old_tree and keeps_old(plan, host) else "",
+        problem=host.error.problem if host.error else None,
+        exit_code=host.error.exit_code if host.error else 0,
+    )

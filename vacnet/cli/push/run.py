@@ -1,0 +1,137 @@
+"""The course of one push: compare, show, ask, install, check, switch and report."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+
+import msgspec
+
+from vacnet.cli import output
+from vacnet.cli.app import FactoryOptions
+from vacnet.cli.checks.settings import host_problems
+from vacnet.cli.errors import CommandError, UsageError
+from vacnet.cli.hosts.site import ask, confirm, find_site
+from vacnet.cli.load_config import load_config
+from vacnet.cli.push import report
+from vacnet.cli.push.contents import Contents
+from vacnet.cli.push.plan import Plan, Planner
+from vacnet.cli.push.site_hosts import SiteHosts
+from vacnet.cli.push.steps import Steps
+from vacnet.exits import Exit
+from vacnet.quantities import plural
+
+
+class Choices(msgspec.Struct, frozen=True, kw_only=True):
+    """The options of the command."""
+
+    yes: bool
+    dry_run: bool
+    undo: bool
+    force: bool
+    package: Path | None
+    json: bool
+
+
+def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions) -> tuple[int, bool]:
+    """Return the exit code, and whether any host has switched."""
+    site = find_site(names, options)
+    if not choices.undo:
+        _check_here(site.config)
+    say = _printer(to_stderr=choices.json)
+    with (
+        closing(SiteHosts(site if choices.dry_run else confirm(site))) as hosts,
+        closing(Contents()) as contents,
+    ):
+        planner = Planner(hosts.own, hosts.others, contents, _author(site.own.name), force=choices.force)
+        plan = planner.plan(undo=choices.undo)
+        installs = [] if choices.undo else hosts.plan_installs(choices.package)
+        say((*report.plan_lines(plan, contents), *installs, *report.failure_lines(hosts.all)))
+        told = {host for host in hosts.all if host.error}
+        if not choices.dry_run and (installs or any(host.survey.differing for host in plan.due)):
+            _ask(yes=choices.yes)
+        may_go_on = True
+        if installs and not choices.dry_run:
+            may_go_on = hosts.upgrade()
+            plan = planner.admit(plan, hosts.prepare()) if may_go_on else plan
+        directory = _working_directory()
+        if may_go_on := may_go_on and carry_out(plan, contents, dry_run=choices.dry_run):
+            hosts.start()
+    say(report.failure_lines(host for host in hosts.all if host not in told))
+    say(report.result_lines(plan) if may_go_on else ())
+    if may_go_on and not installs:
+        say(report.unchanged_lines(plan, dry_run=choices.dry_run))
+    if directory != _working_directory():
+        output.print_message(f"vacnet: your shell is now in the old files; run `cd {directory}`")
+    if choices.json:
+        output.print_json(report.result(plan))
+    return _exit_code(plan, was_stopped=not may_go_on), any(host.has_switched for host in hosts.all)
+
+
+def carry_out(plan: Plan, contents: Contents, *, dry_run: bool = False) -> bool:
+    """Check and switch; return False if an error on one host has kept all from switching."""
+    steps = Steps(plan, contents)
+    may_go_on = steps.stage() and (dry_run or steps.switch())
+    steps.discard()
+    return may_go_on
+
+
+def _printer(*, to_stderr: bool) -> Callable[[Iterable[str]], None]:
+    def say(lines: Iterable[str]) -> None:
+        for line in lines:
+            print(line, file=sys.stderr if to_stderr else sys.stdout, flush=True)
+
+    return say
+
+
+def _check_here(config: Path) -> None:
+    """Do what `vacnet config check` does. Other hosts only read the settings, which is much faster."""
+    loaded = load_config(config)
+    if any(problem.code == "file.no-permission" for problem in loaded.problems):
+        return  # only sudo may read them
+    with output.WaitingLine("checking this host"):
+        problems = (*loaded.problems, *host_problems(loaded))
+    for problem in problems:
+        output.print_message(str(problem) if problem.fatal else f"warning: {problem}")
+    if any(problem.fatal for problem in problems):
+        text = "this host's settings have errors, so nothing was pushed"
+        remedy = "correct them, or go back with `vacnet config push --undo`"
+        raise CommandError("push.bad-settings", text, remedy, exit_code=Exit.BAD_SETTINGS)
+
+
+def _author(factory: str) -> str:
+    user = os.environ.get("SUDO_USER", "")
+    with suppress(KeyError, OSError):  # this user has no name
+        user = user or getpass.getuser()
+    return f"{user or os.getuid()}@{factory}"
+
+
+def _ask(*, yes: bool) -> None:
+    if not yes and not sys.stdin.isatty():
+        raise UsageError("push.no-terminal", "nothing was changed, because nobody can be asked", "add --yes")
+    if not yes and not ask("Make these changes?"):
+        raise CommandError("push.declined", "nothing was changed")
+
+
+def _working_directory() -> Path | None:
+    with suppress(OSError):  # it was removed
+        return Path.cwd()
+    return None
+
+
+def _exit_code(plan: Plan, *, was_stopped: bool) -> int:
+    """Name the hosts that failed. Return the exit code that all failures share, or else 1."""
+    hosts = (plan.own, *plan.others)
+    failed = {host: host.error for host in hosts if host.error}
+    if not failed:
+        return Exit.OK
+    again = "push again without --undo" if plan.push.is_undo else "push again"
+    then = "no host has switched" if was_stopped else f"when that is fixed, {again}"
+    count = f"{len(failed)} of {plural(len(hosts), 'host')}"
+    output.print_message(f"vacnet: failed on {count}: {report.names_of(failed)}; {then}")
+    codes = {error.exit_code for error in failed.values()}
+    return codes.pop() if len(codes) == 1 else Exit.FAILED
