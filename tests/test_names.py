@@ -56,7 +56,8 @@ def test_every_state_of_the_host_has_its_condition():
 
 
 def test_every_flag_on_the_wire_has_a_name():
-    assert [flag.name for flag in Flags] == [flag.name for flag in FactoryFlag]
+    shown = [flag for flag in Flags if flag is not Flags.REMOVED]  # a removed factory is not listed
+    assert [flag.name for flag in shown] == [flag.name for flag in FactoryFlag]
 
 
 def test_every_state_has_its_look():

@@ -95,9 +95,8 @@ groups:
             silent factories in the space: {{ $value }}
           runbook: >-
             `vacnet factories` on any host names them. On each of them: `systemctl status vacnet`;
-            if it is running, `vacnet peers check` there and on another host. A host that is gone for good
-            is forgotten after a day; on each host whose peers file lists it, run `vacnet peers
-            remove NAME`
+            if it is running, `vacnet peers check` there and on another host. If a host is gone for good,
+            run `vacnet peers remove NAME` on any host, and on each whose peers file lists it
       - alert: VacnetBadFiles
         expr: vacnet_problems{about=~"settings|keys|peers|pipes|targets|metrics"} > 0
         for: 15m

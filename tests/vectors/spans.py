@@ -58,6 +58,17 @@ def _lives() -> Iterator[Story]:
     )
     late = _told(4, FIRST_LIFE, 2, 3, {"a": 3})
     yield after_proof("of an earlier life nothing is taken", old, begins, ends, late, then=whole)
+    removal = Step(PEER.says(Type.ROWS, NEW + 2, [[_removal()], True]), TAKEN)
+    removed = {THIRD: Held(FIRST_LIFE + 1, 1, {})}
+    yield after_proof("a factory that is removed loses its rows", old, removal, then=removed)
+    yield after_proof("and a late span does not bring them back", old, removal, late, then=removed)
+    back = _told(3, LATER_LIFE, 0, 1, {"a": 1})
+    yield after_proof("but a new start does", old, removal, back, then={THIRD: Held(LATER_LIFE, 1, {"a": 1})})
+
+
+def _removal() -> list[Any]:
+    factory = [1, "", b"removed", 0, 0, 1000, 128, None, 1, b"", "", 0, 0, 0, 6010]
+    return [THIRD, FIRST_LIFE + 1, 0, 1, 1, 0, 300, "192.0.2.3", 8885, factory, []]
 
 
 def _hearsay() -> Iterator[Story]:

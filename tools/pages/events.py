@@ -51,6 +51,7 @@ WORDS: Mapping[str, str] = {
     "factory.conflict": "another running factory has this one's name; neither starts anything",
     "factory.conflict-over": "the other factory of that name has been silent for a minute",
     "factory.departed": "a factory has stopped",
+    "factory.removed": "somebody removed a stopped or silent factory from the space",
     "factory.drain-unreadable": "the stored drain cannot be read and is forgotten",
     "factory.drained-by-order": "somebody drained this host",
     "factory.failed": "an internal error ended the daemon; machines keep running; with its traceback",

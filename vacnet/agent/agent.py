@@ -179,6 +179,8 @@ class Agent:
                 self.scheduler.wake(now)
             case events.KeysChanged():
                 self.gossip.set_keys(KeyRing(event.keys, self.settings.space), now)
+            case events.RemovalOrdered():
+                self.gossip.remove_factory(event.factory, now)
             case events.QuestionAnswered():
                 self.gossip.answer(event.question, event.items, now)
             case events.Stopping():

@@ -369,6 +369,12 @@ class RestartOrdered(msgspec.Struct, frozen=True):
     target: str
 
 
+class RemovalOrdered(msgspec.Struct, frozen=True):
+    """The admin removes a stopped or silent factory from the space."""
+
+    factory: str
+
+
 class QueueAnswered(msgspec.Struct, frozen=True):
     """The answer to `AskQueue`."""
 
@@ -422,5 +428,6 @@ class Woke(msgspec.Struct, frozen=True):
 
 MachineNews = MachineStarted | MachineProved | MachineRevised | MachineEnded | MachineNotMade
 TargetEvent = HoldOrdered | WakeOrdered | RestartOrdered | QueueAnswered | QueueChanged
-ControlEvent = HostChanged | SettingsChanged | PeersChanged | KeysChanged | QuestionAnswered | Stopping | Woke
+Changed = HostChanged | SettingsChanged | PeersChanged | KeysChanged
+ControlEvent = Changed | RemovalOrdered | QuestionAnswered | Stopping | Woke
 Event = DatagramReceived | MachineAdopted | MachineNews | TargetEvent | ControlEvent

@@ -102,6 +102,8 @@ class HealthNumbers(msgspec.Struct, frozen=True, kw_only=True):
     disk_free_bytes: int
     """Space that users other than root can use on the state directory's file system."""
     disk_total_bytes: int
+    peers_stopped: tuple[str, ...] = ()
+    """Factories that were stopped over ten minutes ago, and were not removed."""
 
 
 class Readiness(enum.StrEnum):
@@ -240,6 +242,12 @@ class UndrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
     who: str = ""
     range_id: str = ""
+
+
+class RemoveOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """`POST /v1/factories/{name}/remove`."""
+
+    who: str = ""
 
 
 class StopOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -38,6 +38,8 @@ from vacnet.api.answers import (
     Machines,
     PastState,
     Peers,
+    RemoveOrder,
+    Response,
     Route,
     SpaceHistory,
     SpaceMachines,
@@ -179,6 +181,10 @@ class Client:
     def undrain(self, who: str = "", range_id: str = "") -> DrainState:
         """End an ordered drain."""
         return self._post("/v1/undrain", UndrainOrder(who=who, range_id=range_id), DrainState)
+
+    def remove_factory(self, factory: str, who: str = "") -> None:
+        """Remove a stopped or silent factory from the whole space."""
+        self._post(f"/v1/factories/{quote(factory, safe='')}/remove", RemoveOrder(who=who), Response)
 
     def stop(self, machine: str, order: StopOrder) -> Stopped:
         """Stop a machine, given by id or name. If several had that name, the newest is stopped."""

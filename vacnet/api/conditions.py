@@ -98,6 +98,8 @@ class TargetProblem(Problem, frozen=True, kw_only=True):
     target: str
 
 
+START_OR_REMOVE = "start it, or run `vacnet peers remove HOST` if it is gone for good"
+"""What to do about a host that was stopped and has not come back."""
 DISK_FREE_PERCENT_WARNING, DISK_FREE_PERCENT_CRITICAL = 10, 5
 
 

@@ -11,6 +11,7 @@ import enum
 import msgspec
 
 from vacnet.api.past_share import PastShare
+from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS
 from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem
 
@@ -150,6 +151,11 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_silent(self) -> bool:
         return self.state == _SILENT
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether it has been stopped for longer than a reboot takes."""
+        return (self.heard_seconds or 0) >= DEPARTED_COUNTED_SECONDS and self.state == Liveness.DEPARTED
 
     @property
     def is_draining(self) -> bool:

@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from functools import reduce
 from pathlib import Path
 from random import SystemRandom
 from typing import Annotated
@@ -38,6 +39,7 @@ from vacnet.cli.edit_file import edit
 from vacnet.cli.errors import CommandError, UsageError, suggest
 from vacnet.cli.load_config import load_config, peers_file, read_peers_file
 from vacnet.cli.remote import DATAGRAM_BYTES_MAX, access_for, address_family, resolve_peer
+from vacnet.cli.remove_host import STILL_RUNS, known_as, remove_if_away
 from vacnet.config.file_problems import EditError
 from vacnet.config.show import example_peers
 from vacnet.config.text import ADDRESS_FORM, format_address, parse_address
@@ -62,6 +64,8 @@ class PeersFileChanged(msgspec.Struct, frozen=True, kw_only=True):
     peer: str
     changed: bool
     """False: no change was needed."""
+    removed_factory: str = ""
+    """The stopped or silent factory that was removed from the whole space; empty: none."""
 
 
 app = group("peers")
@@ -162,43 +166,36 @@ def _edit(config: Path | None, change: Callable[[str], str]) -> tuple[Path, bool
         raise CommandError(error.problem.about(f"{path} was not changed")) from error
 
 
-DISCOVERED = (
-    "this factory learned of the peer from another host, or from the peer itself. To shut the peer out, add "
-    "the name of its factory to `exclude` in [space] on all hosts"
-)
-
-
 @app.command
 def remove(peer: Annotated[str, PEER], /, *, options: FactoryOptions = LOCAL) -> None:
-    """Remove a peer from the peers file.
+    """Remove a host from the peers file and, if it is stopped or dead, from the space.
 
-    A running peer stays in the space. To shut it out, add the name of its factory
-    to `exclude` in [space] on all hosts.
+    All hosts then stop expecting it and counting its machines. If its factory is
+    started again, it is back. A running peer stays in the space; to shut it out,
+    add the name of its factory to `exclude` in [space] on all hosts.
 
     Example: vacnet peers remove vac02.example.org
 
     Args:
-        peer: host, host:port or [IPv6]:port, as in the file.
+        peer: The name of its factory, or host, host:port or [IPv6]:port as in the file.
         options: Settings that name the peers file, whom to ask who was met, and how to print.
     """
     from vacnet.config.peers_file import remove_peer  # late: it imports an editor of TOML
 
-    path, changed = _edit(options.config, lambda toml: remove_peer(toml, peer))
-    if not changed:
-        hint = _why_not_listed(peer, path, options)
+    known = known_as(peer, options)
+    entries = [one.name for one in known if one.configured]
+    path, changed = _edit(options.config, lambda toml: reduce(remove_peer, (peer, *entries), toml))
+    factory = remove_if_away(known, options)
+    if not (changed or factory):
+        hint = STILL_RUNS if known else _why_not_listed(peer, path)
         raise CommandError("peer.not-listed", f"{peer} is not in {path}", hint, exit_code=Exit.NO_INPUT)
-    text = f"{peer} was removed from {path}"
-    output.print_result(PeersFileChanged(file=str(path), peer=peer, changed=changed), text, options)
+    places = filter(None, (str(path) if changed else "", "the whole space" if factory else ""))
+    text = f"{peer} was removed from {' and from '.join(places)}"
+    result = PeersFileChanged(file=str(path), peer=peer, changed=changed, removed_factory=factory)
+    output.print_result(result, f"{text}; {STILL_RUNS}" if known and not factory else text, options)
 
 
-def _why_not_listed(peer: str, path: Path, options: FactoryOptions) -> str:
-    """Explain why a peer is not in the file: the factory learned of it elsewhere, or the name is misspelt."""
-    try:
-        discovered = [one for one in output.client_for(options).peers().peers if not one.configured]
-    except ClientError:
-        discovered = []
-    if any(peer in {one.name, one.factory, one.address} for one in discovered):
-        return DISCOVERED
+def _why_not_listed(peer: str, path: Path) -> str:
     names = [one.name_as_written for one in read_peers_file(path)[0]]
     listed = "`vacnet peers list` shows the peers in the file" if names else "the file lists no peers"
     return suggest(peer, names) or listed

@@ -20,6 +20,7 @@ from vacnet.api.conditions import (
     CONDITION_KINDS,
     DISK_FREE_PERCENT_CRITICAL,
     DISK_FREE_PERCENT_WARNING,
+    START_OR_REMOVE,
     HostCondition,
     Measure,
     Status,
@@ -64,7 +65,7 @@ class Thresholds(msgspec.Struct, frozen=True, kw_only=True):
     """What counts as a warning or as critical; options of `vacnet health` change it."""
 
     silent: Limits = Limits(1, None)
-    """Limits on the number of peers that are silent or were never heard from."""
+    """Limits on the number of peers that are silent, stay stopped, or were never heard from."""
     dropped: Limits = Limits(1, None)
     """Limits on the number of datagrams that were dropped in the last hour."""
     disk_free: Limits = Limits(DISK_FREE_PERCENT_WARNING, DISK_FREE_PERCENT_CRITICAL, below=True)
@@ -127,21 +128,27 @@ def _conditions(health: Health, thresholds: Thresholds) -> Iterator[Finding]:
             yield Finding(thresholds.severities.get(name, Status.WARNING), name, problem)
 
 
+def _absent(numbers: HealthNumbers) -> int:
+    return len(numbers.peers_silent) + len(numbers.peers_unheard) + len(numbers.peers_stopped)
+
+
 def _numbers(numbers: HealthNumbers | None, thresholds: Thresholds) -> Iterator[Finding]:
     """Yield a finding for each number that has reached a limit."""
     if numbers is None:
         return
-    kinds = ((numbers.peers_silent, "silent"), (numbers.peers_unheard, "never heard from"))
+    kinds = (
+        (numbers.peers_silent, "silent"),
+        (numbers.peers_unheard, "never heard from"),
+        (numbers.peers_stopped, "stopped and not back"),
+    )
     peers = (
         f"{quantities.plural(len(names), 'peer')} {how} ({model.summarize_names(names)})"
         for names, how in kinds
         if names
     )
-    silent = len(numbers.peers_silent) + len(numbers.peers_unheard)
-    if status := thresholds.silent.status(silent):
-        yield Finding(
-            status, Measure.SILENT, Problem("peers.silent", ", ".join(peers), "run `vacnet peers check`")
-        )
+    if status := thresholds.silent.status(absent := _absent(numbers)):
+        remedy = START_OR_REMOVE if absent == len(numbers.peers_stopped) else "run `vacnet peers check`"
+        yield Finding(status, Measure.SILENT, Problem("peers.silent", ", ".join(peers), remedy))
     if status := thresholds.dropped.status(numbers.dropped_last_hour):
         yield Finding(status, Measure.DROPPED, datagrams_dropped(numbers.dropped_last_hour))
     disk = numbers.disk_free_bytes, numbers.disk_total_bytes
@@ -153,7 +160,7 @@ def _summary(health: Health) -> str:
     numbers = health.numbers
     if numbers is None:
         return f"{health.factory} answers"
-    peers = numbers.peers_live + len(numbers.peers_silent) + len(numbers.peers_unheard)
+    peers = numbers.peers_live + _absent(numbers)
     return (
         f"{health.factory}: {quantities.plural(numbers.machines_running, 'machine')} running, "
         f"{numbers.peers_live} of {quantities.plural(peers, 'peer')} live, "
@@ -165,7 +172,7 @@ def _performance(health: Health, thresholds: Thresholds) -> str:
     numbers = health.numbers
     if numbers is None:
         return f"up={health.up_seconds:.0f}s"
-    silent = len(numbers.peers_silent) + len(numbers.peers_unheard)
+    silent = _absent(numbers)
     total = numbers.disk_total_bytes
     peers = numbers.peers_live + silent
     data = {

@@ -182,6 +182,8 @@ def _noted(state: SpaceState) -> Iterator[FactoryState]:
 def _host_urgency(host: FactoryState, state: SpaceState) -> Urgency:
     if host.is_live and not host.flags:  # a hold, an edit or one failure; what lasts gets a line of its own
         return Urgency.WARNING if state.troubles is None else Urgency.INTENDED
+    if host.is_overdue:
+        return Urgency.WARNING
     return URGENCIES.get(status_of(host).flag, Urgency.WARNING)
 
 
@@ -212,6 +214,8 @@ def _sentence(host: FactoryState, *, count_machines: bool = True) -> str:
         running = f" with {machines}" if host.machines_running else ""
         since = quantities.duration(host.heard_seconds or 0)
         return f"silent for {since}{running}; check the host and its network"
+    if host.is_overdue:
+        return f"stopped {quantities.duration(host.heard_seconds or 0)} ago: {host.detail}"
     verb, note = VERBS.get(status.flag, status.name), host.detail or host.note or status.meaning
     is_drain = status.flag is FactoryFlag.DRAINING
     names_drain = is_drain and host.processors_by_target is not None  # not older releases

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from vacnet.api.answers import SpaceState
-from vacnet.api.conditions import HostCondition, Measure, SpaceCondition, Status
+from vacnet.api.conditions import START_OR_REMOVE, HostCondition, Measure, SpaceCondition, Status
 from vacnet.api.processors import processors_of
 from vacnet.api.space import Trouble
 from vacnet.console import model
@@ -59,14 +59,18 @@ def _finding(trouble: Trouble, now: float, domain: str, thresholds: Thresholds) 
 def _absent(state: SpaceState, domain: str, thresholds: Thresholds) -> Iterator[Finding]:
     """Yield the factories that cannot report anything: silent ones, and those that were stopped."""
     silent = tuple(one.name for one in state.factories if one.is_silent or one.state == Liveness.UNKNOWN)
-    if status := thresholds.silent.status(len(silent)):
-        text = f"{_hosts(silent, domain)} not heard"
-        yield Finding(
-            status, Measure.SILENT, Problem("peers.silent", text, "run `vacnet peers check`"), silent
-        )
-    if stopped := tuple(one.name for one in state.factories if one.state == Liveness.DEPARTED):
-        problem = Problem("peers.stopped", "its factory was stopped", "run `systemctl start vacnet` there")
-        status = thresholds.severities.get(SpaceCondition.STOPPED, Status.WARNING)
+    overdue = tuple(one.name for one in state.factories if one.is_overdue)
+    status = thresholds.silent.status(len(silent) + len(overdue))
+    if status and silent:
+        problem = Problem("peers.silent", f"{_hosts(silent, domain)} not heard", "run `vacnet peers check`")
+        yield Finding(status, Measure.SILENT, problem, silent)
+    if status and overdue:
+        problem = Problem("peers.not-back", "its factory was stopped and has not come back", START_OR_REMOVE)
+        yield Finding(status, Measure.SILENT, problem.about(_hosts(overdue, domain)), overdue)
+    departed = (one for one in state.factories if one.state == Liveness.DEPARTED)
+    if stopped := tuple(one.name for one in departed if not one.is_overdue):
+        problem = Problem("peers.stopped", "its factory was stopped in the last ten minutes, as for a reboot")
+        status = thresholds.severities.get(SpaceCondition.STOPPED, Status.OK)
         yield Finding(status, SpaceCondition.STOPPED, problem.about(_hosts(stopped, domain)), stopped)
 
 

@@ -22,12 +22,11 @@ from prometheus_client import Histogram
 from vacnet.api.answers import SpaceState
 from vacnet.api.conditions import CONDITIONS, TOPICS
 from vacnet.api.processors import due_of, in_use_by_target, processors_of
-from vacnet.api.space import FactoryState, MachineState, Unscheduled
+from vacnet.api.space import FactoryFlag, FactoryState, MachineState, Unscheduled
 from vacnet.decide.backoff import WindowState
 from vacnet.factory.udp import Endpoint
 from vacnet.gossip import security
 from vacnet.gossip.liveness import Liveness
-from vacnet.gossip.rows import Flags
 from vacnet.machines.lifecycle import State
 from vacnet.outcomes import Kind
 from vacnet.record.machines import COUNTED_AS_ENDED, NOT_MADE, STARTED
@@ -146,7 +145,7 @@ def _build(scrape: Scrape) -> Samples:
 
 
 def _flags(scrape: Scrape) -> Samples:
-    names = ((flag.name or "").lower() for flag in Flags if flag)
+    names = (flag.value for flag in FactoryFlag)
     return [((name,), float(name in scrape.itself.flags)) for name in names]
 
 
@@ -168,7 +167,7 @@ def _machines(scrape: Scrape) -> Samples:
 
 
 def _factories(scrape: Scrape) -> Samples:
-    states = [factory.state for factory in scrape.space.factories]
+    states = [Liveness.SILENT if one.is_overdue else one.state for one in scrape.space.factories]
     return [((state,), states.count(state)) for state in FACTORY_STATES]
 
 
@@ -316,7 +315,12 @@ METRICS: tuple[MetricSpec, ...] = (
         "receive_buffer_bytes",
     ),
     # --- the space as this factory sees it
-    MetricSpec("vacnet_space_factories", "Factories in the space.", _factories, ("state",)),
+    MetricSpec(
+        "vacnet_space_factories",
+        "Factories in the space. One that has been stopped for ten minutes counts as silent.",
+        _factories,
+        ("state",),
+    ),
     _attribute_metric(
         "vacnet_space_rule_version",
         "Version of the space's scheduling rules; 0 if unknown.",

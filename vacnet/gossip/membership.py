@@ -19,7 +19,7 @@ from collections.abc import Collection, Iterable
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.gossip import constants, messages, replication
+from vacnet.gossip import codec, constants, messages, replication
 from vacnet.gossip.core import (
     AddressGivenUp,
     AddressValidated,
@@ -35,6 +35,7 @@ from vacnet.gossip.core import (
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, Announce, Origin
 from vacnet.gossip.packed import Evidence, unpack
+from vacnet.gossip.rows import FactoryRow, Flags
 from vacnet.gossip.security import Header, Reject
 from vacnet.gossip.table import Link, Member
 
@@ -43,6 +44,9 @@ LIVENESS_EVENTS: dict[Liveness, type[FactoryLive | FactorySilent | FactoryDepart
     Liveness.SILENT: FactorySilent,
     Liveness.DEPARTED: FactoryDeparted,
 }
+
+REMOVED_INSTANCE = b"removed"
+"""No start has it, so a factory that starts with the epoch of its removal learns that the epoch is taken."""
 
 
 class Membership:
@@ -163,6 +167,22 @@ class Membership:
         for member in self._core.table.others():
             if member.factory_id in self._core.excluded:
                 self._forget(member)
+
+    def remove(self, name: str) -> None:
+        """Remove a factory that is not live from the whole space.
+
+        It gets a last incarnation, which has no targets and left long ago. Syncs spread that like any other,
+        also through older releases. If the factory runs again, it takes a higher epoch and is back.
+        """
+        now, member = self._core.now, self._core.table.factories.get(name)
+        if member is None or member.is_removed or member.liveness(now) is Liveness.LIVE:
+            return
+        if member.epoch >= constants.EPOCH_MAX:
+            return
+        row = FactoryRow(name=name, instance=REMOVED_INSTANCE, flags=Flags.REMOVED)
+        wire = codec.factory_to_wire(row, 1, now - constants.DEPARTED_COUNTED_SECONDS - 1, now)
+        self._begin_incarnation(member, member.epoch + 1)
+        self.apply(member, Announce(0, 1, 1, urgent=False, factory=wire, rows=[]))
 
     def _forget(self, member: Member) -> None:
         self._core.table.remove(member.name)

@@ -225,6 +225,11 @@ class Gossip:
         self._core.configure(config)
         self._membership.drop_excluded()
 
+    def remove_factory(self, name: str, now: float) -> None:
+        """Remove another factory from the whole space, unless it is live."""
+        self._core.now = now
+        self._membership.remove(name)
+
     def answer(self, query: PendingQuery, result: QueryResult, now: float) -> None:
         """Send the answer to a `QueryReceived` event."""
         self._core.now = now

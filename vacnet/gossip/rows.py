@@ -161,6 +161,8 @@ class Flags(enum.IntFlag):
     """Machines of some target fail or find no work only on this factory, so it seldom tries that target."""
     TROUBLE = 64
     """Machines are stuck, the record cannot be written, or the host keeps crashing."""
+    REMOVED = 128
+    """An admin has removed it. This is the only row that another factory writes."""
 
 
 class RowCondition(msgspec.Struct, frozen=True):

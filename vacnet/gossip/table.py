@@ -21,7 +21,7 @@ import msgspec
 from vacnet.gossip import codec, constants
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, WireTarget
-from vacnet.gossip.rows import FactoryRow, TargetRow
+from vacnet.gossip.rows import FactoryRow, Flags, TargetRow
 from vacnet.gossip.security import ReplayWindow, factory_id
 
 
@@ -207,6 +207,11 @@ class Member(msgspec.Struct, eq=False):
             return now - self.departed_at < constants.DEPARTED_COUNTED_SECONDS
         return self.liveness(now) is not Liveness.FORGOTTEN
 
+    @property
+    def is_removed(self) -> bool:
+        """Whether an admin has removed it, and it has not started since."""
+        return self.departed_at is not None and Flags.REMOVED in self.row.flags
+
     def note_conflict(self, address: Address, now: float) -> None:
         """Remember that another incarnation of this name has validated its address."""
         last = self.conflict
@@ -307,6 +312,11 @@ class Table:
     def counted(self, now: float) -> list[Member]:
         """Return the factories whose machines and tickets count: live, silent and recently departed ones."""
         return [member for member in self.factories.values() if member.is_counted(now)]
+
+    def expected(self, now: float) -> list[Member]:
+        """Return the counted factories, and those that were stopped earlier but not removed."""
+        known = (member for member in self.factories.values() if not member.is_removed)
+        return [member for member in known if member.liveness(now) is not Liveness.FORGOTTEN]
 
     def others(self) -> list[Member]:
         """Return all factories except this one."""

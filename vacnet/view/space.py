@@ -24,7 +24,7 @@ from vacnet.agent.events import AgentSettings
 from vacnet.agent.members import members_of
 from vacnet.agent.readiness import Host
 from vacnet.agent.scheduler import Scheduler
-from vacnet.api.conditions import Topic
+from vacnet.api.conditions import START_OR_REMOVE, Topic
 from vacnet.api.processors import count_processors
 from vacnet.api.space import (
     FactoryFlag,
@@ -41,6 +41,7 @@ from vacnet.config.text import format_address
 from vacnet.decide.backoff import WindowState
 from vacnet.decide.target_status import TargetReport, TargetTotals, status_of
 from vacnet.gossip.activity import RecentActivity
+from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS
 from vacnet.gossip.core import RowsChanged
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.observer import Observer
@@ -59,6 +60,7 @@ from vacnet.view.why import first_in_line
 TOO_OLD = "too old to say why: run `vacnet space` there"
 WHY_THERE = "run `vacnet space` there to see why"
 """For a factory of this release whose row was passed on by an older one, which leaves out the note."""
+NOT_BACK = f"it has not come back; {START_OR_REMOVE}"
 _EXPLAINED_THERE = Flags.DRAINING | Flags.CONFLICT | Flags.VETO | Flags.SUSPECT | Flags.TROUBLE
 
 
@@ -82,8 +84,10 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
     now: float
 
     def view(self) -> SpaceView:
-        members = sorted(self._members, key=lambda member: member.name)
-        factories = tuple(map(self._factory, members))
+        members = sorted(self.scheduler.table.expected(self.now), key=lambda member: member.name)
+        factories = tuple(
+            self._factory(one) if one.is_counted(self.now) else _overdue(one, self.now) for one in members
+        )
         counts = count_processors(factories)
         usable = counts.in_use + counts.idle
         return SpaceView(
@@ -117,7 +121,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             itself=itself,
             state=state.value,
             heard_seconds=0.0 if itself or member.heard_at is None else max(0.0, self.now - member.heard_at),
-            address=row.advertise or (format_address(*member.address) if member.address else ""),
+            address=_address(member),
             flags=_flag_names(row.flags),
             processors_total=row.processors_total,
             processors_free=row.processors_free,
@@ -347,6 +351,24 @@ def _fails(row: TargetRow) -> bool:
 def _fraction(value: float, values: Iterable[float]) -> float:
     total = sum(values)
     return value / total if total else 0.0
+
+
+def _overdue(member: Member, now: float) -> FactoryState:
+    """Return a factory that was stopped so long ago that its machines and processors no longer count."""
+    return FactoryState(
+        name=member.name,
+        state=Liveness.DEPARTED.value,
+        heard_seconds=max(member.silence(now), DEPARTED_COUNTED_SECONDS),
+        address=_address(member),
+        version=member.row.software_version,
+        note=f"{Liveness.DEPARTED}: {NOT_BACK}",
+        detail=NOT_BACK,
+        processors_by_target={},
+    )
+
+
+def _address(member: Member) -> str:
+    return member.row.advertise or (format_address(*member.address) if member.address else "")
 
 
 def _explain_absence(member: Member, state: Liveness) -> str:

@@ -5,6 +5,7 @@ import { isPrintable } from "./messages.mjs";
 
 const FORGET = 86400;
 const DEPARTED_COUNTED = 600;
+const REMOVED = 128;
 const RELAY_AGE = 1;
 const FLAGS = ["draining", "veto", "settling", "isolated", "conflict"];
 const MIB = 2 ** 20;
@@ -115,24 +116,26 @@ export class Table {
   }
 
   shown(now) {
-    const counted = [...this.factories.values()]
-      .filter((one) => one.departed === null || now - one.departed < DEPARTED_COUNTED)
+    const expected = [...this.factories.values()]
+      .filter((one) => one.departed === null || !(one.row.flags & REMOVED))
       .sort((a, b) => (a.name < b.name ? -1 : 1));
+    const isCounted = (one) => one.departed === null || now - one.departed < DEPARTED_COUNTED;
+    const counted = expected.filter(isCounted);
     const names = counted.flatMap((one) => [...one.rows.values()].filter((row) => !row.gone).map((row) => row.target));
     return {
-      factories: counted.map((one) => this.#factory(one, now)),
+      factories: expected.map((one) => this.#factory(one, now, isCounted(one))),
       targets: [...new Set(names)].sort().map((name) => this.#target(name, counted, now)),
     };
   }
 
-  #factory(one, now) {
-    const rows = [...one.rows.values()];
-    const row = one.row;
+  #factory(one, now, isCounted) {
+    const rows = isCounted ? [...one.rows.values()] : [];
+    const row = isCounted ? one.row : null;
     return {
       name: one.name,
       state: this.stateOf(one, now),
       heard_seconds: Math.max(0, now - one.heard),
-      address: row?.advertise || one.address,
+      address: one.row?.advertise || one.address,
       flags: FLAGS.filter((_, bit) => (row?.flags ?? 0) & (1 << bit)),
       processors_total: row?.processors_total ?? 0,
       processors_free: row?.processors_free ?? 0,
@@ -142,7 +145,7 @@ export class Table {
       memory_free_bytes: Number(row?.memory_free_mib ?? 0) * MIB,
       disk_free_bytes: Number(row?.disk_free_mib ?? 0) * MIB,
       deadline_seconds: row === null || row.deadline_in === null ? null : row.at + row.deadline_in / 10 - now,
-      version: row?.software_version ?? "",
+      version: one.row?.software_version ?? "",
     };
   }
 

@@ -16,7 +16,7 @@ from tests.support import scenes
 from tests.support.canned_factory import answering, answers
 from tests.unit.cli.conftest import PROGRAM, ROOT
 from vacnet.cli.app import LOCAL, RemoteOptions
-from vacnet.cli.peers import DISCOVERED, Prober, check_peers
+from vacnet.cli.peers import Prober, check_peers
 from vacnet.console.peers import PeerCheck
 from vacnet.exits import Exit
 from vacnet.gossip import messages
@@ -87,10 +87,20 @@ def test_a_factory_cannot_be_its_own_peer(vacnet, config, peer):
     assert (config / "peers.toml").read_text() == PEERS
 
 
-def test_removing_a_discovered_peer_explains_how_to_exclude_it(vacnet, config, daemon):
-    done = vacnet("peers", "remove", "vac05.example.org", "--config", config, socket=daemon)
-    assert done.returncode == Exit.NO_INPUT
-    assert DISCOVERED in done.stderr
+@pytest.mark.parametrize(
+    ("name", "code"), [("vac05.a", Exit.NO_INPUT), ("vac05", Exit.WRONG_USE), ("vac05.b", Exit.OK)]
+)
+def test_a_discovered_peer_is_removed_only_if_it_is_away_and_clearly_meant(
+    vacnet, config, short_path, name, code
+):
+    some = msgspec.structs.replace(scenes.PEERS["one-silent"].peers[0], configured=False)
+    states = {"vac05.a": "live", "vac05.b": "silent"}
+    peers = [msgspec.structs.replace(some, name=one, factory=one, state=states[one]) for one in states]
+    met = msgspec.structs.replace(scenes.PEERS["empty"], peers=tuple(peers))
+    with answering(short_path / "s", {"/v1/peers": met, "/v1/factories/vac05.b/remove": met}) as asked:
+        done = vacnet("peers", "remove", name, "--config", config, socket=asked)
+    assert (done.returncode, (config / "peers.toml").read_text()) == (code, PEERS)
+    wording.check(done.stdout + done.stderr)
 
 
 def test_a_missing_file_is_made_from_the_example(vacnet, config):

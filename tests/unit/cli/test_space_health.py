@@ -11,9 +11,10 @@ from tests.support.canned_factory import answering
 from tests.support.scenes import NOW
 from vacnet.api.space import Trouble
 from vacnet.console.health import Thresholds, line
-from vacnet.console.needs import needs_of
+from vacnet.console.needs import Urgency, needs_of
 from vacnet.console.space_health import judge_space
 from vacnet.problems import Problem
+from vacnet.view import space as view
 
 NAMES = tuple(f"wn{number:03}.example.org" for number in range(1, 201))
 WELL = make_view(tuple(map(make_factory, NAMES)), troubles=())
@@ -29,6 +30,8 @@ def with_first(**changes):
 
 
 OLD = replace(with_first(version="0.18.0"), unreported=NAMES[:1])
+REBOOTING = with_first(state="departed", heard_seconds=599.0, detail="it had no machines left")
+NOT_BACK = with_first(state="departed", heard_seconds=660.0, detail=view.NOT_BACK)
 
 
 @pytest.mark.parametrize(
@@ -43,7 +46,10 @@ OLD = replace(with_first(version="0.18.0"), unreported=NAMES[:1])
         (replace(OLD, troubles=(NOT_MADE,)), (), 1, ["not-made", "unreported"]),
         (with_first(state="silent"), (), 1, ["silent"]),
         (with_first(state="silent"), ("--silent", "2,"), 0, []),
-        (with_first(state="departed"), (), 1, ["stopped"]),
+        (REBOOTING, (), 0, ["stopped"]),
+        (REBOOTING, ("--level", "stopped=warning"), 1, ["stopped"]),
+        (NOT_BACK, (), 1, ["silent"]),
+        (NOT_BACK, ("--level", "stopped=ok", "--silent", ",1"), 2, ["silent"]),
         (replace(WELL, troubles=None), (), 3, [""]),
         (WELL, ("--disk-free", "2,1"), 3, [""]),
     ],
@@ -52,6 +58,12 @@ def test_the_exit_code_is_the_worst_status_of_any_host(vacnet, short_path, state
     with answering(short_path / "control.sock", {"/v1/space": state}) as socket:
         done = vacnet("health", "--space", "--json", *options, socket=socket)
     assert (done.returncode, [one["name"] for one in json.loads(done.stdout)["findings"]]) == (code, names)
+
+
+def test_a_stopped_host_needs_somebody_only_once_it_is_overdue():
+    (rebooting,), (not_back,) = (needs_of(state, ".example.org") for state in (REBOOTING, NOT_BACK))
+    assert (rebooting.urgency, not_back.urgency) == (Urgency.INTENDED, Urgency.WARNING)
+    wording.check([not_back.text, *(line(judge_space(one, Thresholds())) for one in (REBOOTING, NOT_BACK))])
 
 
 def test_a_line_that_would_be_too_long_names_all_troubles_without_their_remedies():

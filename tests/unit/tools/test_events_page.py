@@ -33,7 +33,7 @@ LOGGERS = frozenset(
         "warning",
         "debug",
         "notify_of",
-        "_replace_drain",
+        "_set_drains",
         "_members_changed",
     }
 )

@@ -92,6 +92,20 @@ def test_settings_differ_where_a_live_factory_tells_other_ones(theirs, departs, 
     assert (seen.settings_differ, "settings differ" in seen.note) == (differ, differ)
 
 
+def test_a_stopped_host_is_shown_for_a_day_but_counts_for_ten_minutes():
+    net = space(2)
+    net.set_row("f1", _row("free", machines_running=2, processors_running=2), urgent=True)
+    net.gossip("f1").goodbye(net.now)
+    net.collect(net.nodes["f1"])
+    net.run(1.0)
+    early, late, forgotten = (
+        _view(net.gossip("f0").table, net.now + ago, FREE) for ago in (590, 610, 86_500)
+    )
+    assert (early.factories[1].is_overdue, early.processors.total, early.processors.in_use) == (False, 16, 2)
+    assert (late.factories[1].is_overdue, late.processors.total, late.processors.in_use) == (True, 8, 0)
+    assert [one.name for one in forgotten.factories] == ["f0"]
+
+
 @pytest.mark.parametrize("every", [10, 60, 600])
 def test_each_start_elsewhere_is_counted_however_many_came_before(every):
     local, starts, counted = new_local_target(FREE, 0.0), RecentActivity(), 0

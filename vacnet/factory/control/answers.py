@@ -101,6 +101,7 @@ def numbers(
         dropped_last_hour=dropped,
         disk_free_bytes=disk.f_bavail * disk.f_frsize,
         disk_total_bytes=disk.f_blocks * disk.f_frsize,
+        peers_stopped=tuple(sorted(factory.name for factory in others if factory.is_overdue)),
     )
 
 

@@ -1,4 +1,4 @@
-"""The orders of admins: drain and undrain a host, hold, release and wake a target, and stop a machine.
+"""The orders of admins: drain and undrain a host, hold, release and wake a target, stop a machine, and so on.
 
 Drains and holds are stored in the record before the order is answered. Each answer asks the engines which
 machines are left, and does not conclude it from earlier orders.
@@ -15,13 +15,14 @@ from http import HTTPStatus
 import msgspec
 
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import HoldOrdered, Notify, PersistHold, WakeOrdered
+from vacnet.agent.events import HoldOrdered, Notify, PersistHold, RemovalOrdered, WakeOrdered
 from vacnet.api.answers import (
     DrainOrder,
     DrainState,
     HoldOrder,
     HoldState,
     RefusedError,
+    Response,
     StopOrder,
     Stopped,
     UndrainOrder,
@@ -56,6 +57,8 @@ from vacnet.factory.holds_and_drains import (
 from vacnet.factory.host import boot_id, boot_seconds
 from vacnet.fetch.downtimes import Downtimes
 from vacnet.gossip.constants import TEXT_BYTES_MAX
+from vacnet.gossip.liveness import Liveness
+from vacnet.gossip.table import Member
 from vacnet.machines.lifecycle import GRACE_SECONDS, State
 from vacnet.machines.machine import IDLE_REASONS, VERDICT_REASONS
 from vacnet.machines.manager import MachineManager
@@ -85,7 +88,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     targets: Callable[[], tuple[Target, ...]]
     agent: Callable[[], Agent]
     downtimes: Downtimes
-    tell_agent: Callable[[HoldOrdered | WakeOrdered], Awaitable[None]]
+    tell_agent: Callable[[HoldOrdered | RemovalOrdered | WakeOrdered], Awaitable[None]]
     changed: Callable[[], None]
     """Called when `drains` or `holds` has changed."""
     drains: tuple[Drain, ...] = ()
@@ -129,17 +132,17 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             raise RefusedError(HTTPStatus.CONFLICT, "drain.too-many", text, remedy)
         kept = {one.reason for one in drains[:-1]}
         replaced = [one for one in self.drains if one.reason not in kept]
-        return await self._set_drains(drains, replaced, "factory.drained-by-order", who)
+        return await self._set_drains(drains, "factory.drained-by-order", replaced, who)
 
     async def undrain(self, order: UndrainOrder, who: str) -> DrainState:
         """End an ordered drain. Machines get back their original deadlines."""
         drains = after_undrain(self.drains, order.range_id)
         if not (ended := [one for one in self.drains if one not in drains]):
             return await self.drain_state()
-        return await self._set_drains(drains, ended, "factory.undrained", who)
+        return await self._set_drains(drains, "factory.undrained", ended, who)
 
     async def _set_drains(
-        self, drains: tuple[Drain, ...], replaced: Sequence[Drain], event: str, who: str
+        self, drains: tuple[Drain, ...], event: str, replaced: Sequence[Drain], who: str
     ) -> DrainState:
         self.drains = drains
         self.record.save_text(DRAIN_KEY, encode_drains(drains))
@@ -198,6 +201,16 @@ class AdminOrders(msgspec.Struct, kw_only=True):
                 sorted({why for model, why in remaining.unreachable.items() if model in wanted})
             ),
         )
+
+    async def remove_factory(self, member: Member, who: str) -> Response:
+        """Remove a stopped or silent factory from the whole space."""
+        if member.liveness(boot_seconds()) is Liveness.LIVE:
+            text, remedy = f"{member.name} is running", "stop its factory first"
+            raise RefusedError(HTTPStatus.CONFLICT, "factory.is-live", text, remedy)
+        if not member.is_removed:
+            await self.tell_agent(RemovalOrdered(member.name))
+            self.notify(Notify("factory.removed", {"factory": member.name, "who": who}))
+        return Response(factory=self.settings().factory.name, time=time.time())
 
     async def hold(self, target: str, order: HoldOrder, who: str) -> HoldState:
         """Hold a target or release it, on this host or across the space."""

@@ -31,6 +31,7 @@ from vacnet.api.answers import (
     ErrorAnswer,
     HoldOrder,
     RefusedError,
+    RemoveOrder,
     StopOrder,
     UndrainOrder,
     WakeOrder,
@@ -64,7 +65,7 @@ DISCONNECT_CHECK_SECONDS = 0.5
 _CREDENTIALS = struct.Struct("3i")
 """pid, uid, gid: struct ucred of unix(7)."""
 
-_Order = TypeVar("_Order", DrainOrder, UndrainOrder, StopOrder, HoldOrder, WakeOrder)
+_Order = TypeVar("_Order", DrainOrder, UndrainOrder, StopOrder, HoldOrder, RemoveOrder, WakeOrder)
 JsonHandler = Callable[[web.Request], Awaitable[msgspec.Struct]]
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -283,7 +284,13 @@ class ControlServer:
             order = await _order(request, WakeOrder) if await request.read() else WakeOrder()
             return await orders.wake(request.match_info["target"], _client_user(request, order.who))
 
+        async def remove(request: web.Request) -> msgspec.Struct:
+            order = await _order(request, RemoveOrder)
+            member = self._answers.remote.find(request.match_info["factory"])
+            return await orders.remove_factory(member, _client_user(request, order.who))
+
         return {
+            "/v1/factories/{factory}/remove": remove,
             "/v1/drain": drain,
             "/v1/undrain": undrain,
             "/v1/machines/{machine}/stop": stop,
