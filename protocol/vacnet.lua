@@ -33,6 +33,12 @@ local SHAPES = {
         { "status", "int" },
         { "age", "int" },
     },
+    Shared = {
+        { "generation", "int" },
+        { "push", "bytes" },
+        { "scope", "bytes" },
+        { "contents", "bytes" },
+    },
     FactoryRow = {
         { "version", "int" },
         { "advertise", "str" },
@@ -52,6 +58,7 @@ local SHAPES = {
         { "common_digest", "bytes" },
         { "note", "str" },
         { "conditions", "list", "Condition" },
+        { "shared", "shape", "Shared" },
     },
     Window = {
         { "number", "int" },

@@ -170,6 +170,13 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         ),
         "note": ("", "why it drains, starts nothing or holds a target; printable, only shown to people"),
         "conditions": ("", "what is wrong there, the worst first; only shown to people; null: not known"),
+        "shared": ("", "its version of what all hosts should share; null: not known"),
+    },
+    "Shared": {
+        "generation": ("", "the number of the last push of settings that it got; 0: none"),
+        "push": ("random", "tells two pushes with the same number apart; empty: none"),
+        "scope": ("hash", "stands for its sealing key and its processor architecture"),
+        "contents": ("hash", "stands for its document *contents*; empty: not known yet"),
     },
     "Condition": {
         "name": ("text", "a condition of `vacnet health`; printable"),

@@ -19,7 +19,7 @@ from vacnet.decide.host_failures import Suspicion
 from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Address
-from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult, RowCondition
+from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult, RowCondition, SharedSettings
 from vacnet.outcomes import Outcome
 
 
@@ -307,6 +307,8 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Why nothing may start: the settings in force are a last good copy read at start."""
     conditions: tuple[RowCondition, ...] = ()
     """What other hosts should show about this one."""
+    shared: SharedSettings | None = None
+    """The push, files and images that other hosts compare with theirs."""
 
     def why_blocked(self, rule: Rule, target: str) -> str:
         """Return why a constraint in `blocked` stops a target; empty if it does not."""

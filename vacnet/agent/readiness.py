@@ -147,6 +147,7 @@ class Host(msgspec.Struct):
             disk_free_bytes=facts.disk_free_bytes,
             note=self._note(suspect=suspect),
             conditions=facts.conditions,
+            shared=facts.shared,
         )
 
     def _note(self, *, suspect: bool) -> str:

@@ -24,7 +24,7 @@ from vacnet.config.model import Model
 from vacnet.config.site import Settings
 from vacnet.drivers.host import is_low_on_inodes
 from vacnet.drivers.openstack.offer import Offer
-from vacnet.gossip.rows import RowCondition
+from vacnet.gossip.rows import RowCondition, SharedSettings
 from vacnet.machines.driver import Driver
 from vacnet.machines.spec import HostIdentity
 from vacnet.problems import Problem
@@ -154,6 +154,10 @@ class HostMonitor:
     def set_conditions(self, conditions: tuple[RowCondition, ...]) -> None:
         """Set what other hosts should show about this one."""
         self._update(conditions=conditions)
+
+    def set_shared(self, shared: SharedSettings) -> None:
+        """Set what other hosts compare with their own settings."""
+        self._update(shared=shared)
 
     def set_limits(self, draining: str, deadline_at: float | None, settings_bad: str) -> None:
         """Set what prevents this host from starting machines.

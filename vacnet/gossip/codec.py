@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 
 from msgspec import convert
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict, astuple, replace
 
 from vacnet.gossip import constants
 from vacnet.gossip.messages import (
@@ -19,6 +19,7 @@ from vacnet.gossip.messages import (
     WireFactory,
     WireHold,
     WireRollout,
+    WireShared,
     WireTarget,
     WireUse,
     WireWindow,
@@ -37,6 +38,7 @@ from vacnet.gossip.rows import (
     PastUse,
     Rollout,
     RowCondition,
+    SharedSettings,
     TargetRow,
 )
 
@@ -297,6 +299,10 @@ def _conditions_from_wire(conditions: Iterable[WireCondition], now: float) -> tu
     return tuple(RowCondition(one.name, one.target, one.status, from_age(one.age, now)) for one in conditions)
 
 
+def _shared_to_wire(shared: SharedSettings) -> WireShared:
+    return WireShared(clamp(shared.generation), shared.push[:8], shared.scope[:4], shared.contents[:8])
+
+
 def factory_to_wire(row: FactoryRow, version: int, departed_at: float | None, now: float) -> WireFactory:
     """Convert a factory's row for the wire."""
     return WireFactory(
@@ -318,6 +324,7 @@ def factory_to_wire(row: FactoryRow, version: int, departed_at: float | None, no
         common_digest=row.settings_digest[: constants.DIGEST_BYTES_MAX],
         note=printable(row.note, constants.LINE_BYTES_MAX),
         conditions=None if row.conditions is None else list(_conditions_to_wire(row.conditions, now)),
+        shared=None if row.shared is None else _shared_to_wire(row.shared),
     )
 
 
@@ -340,4 +347,5 @@ def factory_from_wire(wire: WireFactory, name: str, now: float) -> FactoryRow:
         disk_free_bytes=wire.disk_free_mib * MIB,
         note=wire.note,
         conditions=None if wire.conditions is None else _conditions_from_wire(wire.conditions, now),
+        shared=None if wire.shared is None else SharedSettings(*astuple(wire.shared)),
     )

@@ -36,13 +36,14 @@ import math
 import msgspec
 
 from vacnet.gossip import constants, messages
+from vacnet.gossip.addresses import canonical_address
 from vacnet.gossip.anti_entropy import AntiEntropy
 from vacnet.gossip.core import AddressGivenUp, Core, NameConflict, TokenBucket, VersionMismatch
 from vacnet.gossip.datagram_checks import ReceivedDatagram
 from vacnet.gossip.discovery import SentNonce
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.membership import Membership
-from vacnet.gossip.messages import Address, Hello, Rival, Type, Welcome, WireMember, canonical_address
+from vacnet.gossip.messages import Address, Hello, Rival, Type, Welcome, WireMember
 from vacnet.gossip.security import Key, Reject, Rejected, factory_id
 from vacnet.gossip.versions import VERSION_MAX, VERSION_MIN, common_version, mismatch_message
 
@@ -164,7 +165,7 @@ class Handshake:
         core, before = self._core, datagram.member
         self._greet_rival(welcome.rival)
         for seed in welcome.members:
-            address = messages.canonical_address(seed.ip, seed.port)
+            address = canonical_address(seed.ip, seed.port)
             if address is not None and factory_id(seed.name) not in core.excluded:
                 core.seeds.add(address, core.now)
         if not welcome.name:  # it was cut short, but the next one has room

@@ -20,6 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.gossip import codec, constants, messages, replication
+from vacnet.gossip.addresses import canonical_address, parse_ip_address
 from vacnet.gossip.core import (
     AddressGivenUp,
     AddressValidated,
@@ -94,7 +95,7 @@ class Membership:
             return None
         self._begin_incarnation(member, origin.epoch)
         self.apply_evidence(member, origin)
-        address = messages.canonical_address(origin.ip, origin.port)
+        address = canonical_address(origin.ip, origin.port)
         if member.link is None and address is not None:
             member.address = address
             core.seeds.add(address, core.now)
@@ -112,7 +113,7 @@ class Membership:
         member.counter, member.heard_at = max(member.counter, header.sequence), core.now
         link.add_source(source)
         link.add_source(at)
-        advertised = messages.parse_ip_address(member.row.advertise)
+        advertised = parse_ip_address(member.row.advertise)
         address = advertised if advertised is not None and advertised in link.sources else at
         if is_new or address != member.address:
             core.emit(AddressValidated(member.name, address))
@@ -141,7 +142,7 @@ class Membership:
 
     def _check_factory_row(self, member: Member) -> None:
         core, row = self._core, member.row
-        address = messages.parse_ip_address(row.advertise)
+        address = parse_ip_address(row.advertise)
         if address is not None and address != member.address:
             core.seeds.add(address, core.now)
         if member.link is not None and member.link.instance not in {b"", row.instance}:

@@ -1,4 +1,4 @@
-"""The messages of the protocol as MessagePack arrays, and the addresses in them.
+"""The messages of the protocol as MessagePack arrays.
 
 Only the fields and their bounds are defined here; `protocol/SPEC.md` says what each field means. Before you
 change a message, note:
@@ -16,9 +16,7 @@ change a message, note:
 from __future__ import annotations
 
 import enum
-import ipaddress
 from collections.abc import Sequence
-from functools import lru_cache
 from typing import Annotated, Final
 
 import msgspec
@@ -79,6 +77,8 @@ class Topic(enum.IntEnum):
     """A document: the words for the conditions in its row."""
     ACCOUNTING = 7
     """A document, only under a member key: what the factory's machines have used."""
+    CONTENTS = 8
+    """A document: keyed digests of the files and the image of each target."""
     ROLLOUTS = 9
     """A document: how far the factory is with replacing outdated machines."""
 
@@ -194,6 +194,15 @@ class WireCondition(Struct, array_like=True, frozen=True):
     age: Age
 
 
+class WireShared(Struct, array_like=True, frozen=True):
+    """`SharedSettings` on the wire."""
+
+    generation: U32
+    push: Annotated[bytes, Meta(max_length=8)]
+    scope: Annotated[bytes, Meta(max_length=4)]
+    contents: Annotated[bytes, Meta(max_length=8)]
+
+
 class WireFactory(Struct, array_like=True, frozen=True):
     """A `FactoryRow` on the wire, without its name but with the version at which it was written.
 
@@ -219,6 +228,7 @@ class WireFactory(Struct, array_like=True, frozen=True):
     common_digest: DigestBytes = b""
     note: Line = ""
     conditions: Annotated[list[WireCondition], Meta(max_length=constants.CONDITIONS_MAX)] | None = None
+    shared: WireShared | None = None
 
 
 TargetList = Annotated[list[WireTarget], Meta(max_length=constants.ROWS_MAX)]
@@ -470,33 +480,3 @@ def is_printable(text: str, max_bytes: int) -> bool:
 
 Address = tuple[str, int]
 """IP address as text, and UDP port."""
-
-PORT_MAX = 65_535
-ZONE_MAX = 15
-"""Linux's IFNAMSIZ without the terminating zero."""
-
-
-def parse_ip_address(text: str) -> Address | None:
-    """Parse an address such as `1.2.3.4:995` or `[::1]:995`; return None for anything else."""
-    host, colon, port = text.rpartition(":")
-    if not colon or not port.isascii() or not port.isdigit():
-        return None
-    return canonical_address(host.removeprefix("[").removesuffix("]"), int(port))
-
-
-@lru_cache(maxsize=4096)
-def canonical_address(host: str, port: int) -> Address | None:
-    """Return the address in its canonical form, or None if no datagram can be sent to it.
-
-    An IPv6 address may have a zone, the name of an interface (RFC 4007). Python accepts any text as a zone,
-    so it is checked here: received addresses are shown on terminals.
-    """
-    try:
-        address = ipaddress.ip_address(host)
-    except ValueError:
-        return None
-    zone = host.partition("%")[2]
-    is_zone = len(zone) <= ZONE_MAX and zone.isascii() and zone.isprintable() and " " not in zone
-    if address.is_unspecified or address.is_multicast or not 0 < port <= PORT_MAX or not is_zone:
-        return None
-    return str(address), port

@@ -23,6 +23,7 @@ from random import Random
 from typing import Any
 
 from vacnet.gossip import constants, datagram_checks, messages
+from vacnet.gossip.addresses import canonical_address
 from vacnet.gossip.anti_entropy import AntiEntropy, Pulls
 from vacnet.gossip.broadcast import Broadcaster
 from vacnet.gossip.core import Core, Datagram, EpochRaised, GossipConfig, GossipEvent
@@ -201,7 +202,7 @@ class Gossip:
     def set_peers(self, peers: Sequence[Address], now: float) -> None:
         """Replace the configured peers; names have been resolved to addresses."""
         self._core.now = now
-        addresses = [messages.canonical_address(*peer) for peer in peers]
+        addresses = [canonical_address(*peer) for peer in peers]
         self._core.seeds.configure([address for address in addresses if address is not None], now)
 
     def set_members(self, members: Sequence[MetMember], now: float) -> None:

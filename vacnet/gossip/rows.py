@@ -177,6 +177,19 @@ class RowCondition(msgspec.Struct, frozen=True):
     since: float
 
 
+class SharedSettings(msgspec.Struct, frozen=True):
+    """Which version a factory has of what all hosts should share."""
+
+    generation: int
+    """The number of its last push; 0 if it has had none."""
+    push: bytes
+    """Tells two pushes with the same number apart."""
+    scope: bytes = b""
+    """Stands for its key and its processor architecture. `contents` can be compared only if it is equal."""
+    contents: bytes = b""
+    """A keyed digest of its targets' files and images; empty until they have been read."""
+
+
 class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
     """What a factory says about itself."""
 
@@ -204,6 +217,8 @@ class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
     """Why it drains, starts nothing or holds a target. Only shown to people; older releases send none."""
     conditions: tuple[RowCondition, ...] | None = None
     """The worst first. None if unknown: older releases neither send them nor pass them on."""
+    shared: SharedSettings | None = None
+    """None if unknown, likewise."""
 
 
 NOT_COUNTED = -1

@@ -108,6 +108,8 @@ const targetRow = shape([
 
 const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);
 
+const shared = shape([["generation", u32], ["push", bytes(0, 8)], ["scope", bytes(0, 4)], ["contents", bytes(0, 8)]]);
+
 const factoryRow = shape([
   ["version", version], ["advertise", shown(0, 64)], ["instance", bytes(0, 8)],
   ["processors_total", u32], ["processors_free", u32], ["weight_thousandths", u32], ["flags", u16],
@@ -115,6 +117,7 @@ const factoryRow = shape([
   ["software_version", shown(0, 64)], ["load_hundredths", u32], ["memory_free_mib", u64],
   ["disk_free_mib", u64], ["departed_age", orNil(u32)], ["common_digest", bytes(0, 16), null],
   ["note", shown(0, 128), null], ["conditions", orNil(list(condition, 12)), null],
+  ["shared", orNil(shared), null],
 ]);
 
 function span(read) {

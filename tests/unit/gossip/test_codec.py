@@ -23,6 +23,7 @@ from vacnet.gossip.rows import (
     PastUse,
     Rollout,
     RowCondition,
+    SharedSettings,
     TargetRow,
 )
 from vacnet.gossip.security import Reject, Rejected
@@ -216,7 +217,7 @@ def test_as_many_conditions_travel_as_fit_and_keep_their_beginning(target, arriv
 
 def test_a_row_of_an_older_release_has_unknown_conditions():
     wire = codec.factory_to_wire(FactoryRow(name="f", conditions=()), 1, None, NOW)
-    older = msgspec.convert(structs.astuple(wire)[:-1], messages.WireFactory)
+    older = msgspec.convert(structs.astuple(wire)[:-2], messages.WireFactory)
     assert [codec.factory_from_wire(one, "f", NOW).conditions for one in (wire, older)] == [(), None]
 
 
@@ -304,6 +305,7 @@ def test_entries_and_evidence_are_packed_and_a_torn_rest_is_none():
 
 def _table_of_longest(count):
     row = FactoryRow(name="f" * 253, advertise="a" * 64, software_version="v" * 64, note="n" * 200)
+    row = structs.replace(row, shared=SharedSettings(1 << 40, bytes(20), bytes(20), bytes(20)))
     table = Table(structs.replace(row, conditions=(RowCondition("c" * 8, "t" * 8, 2, -1e9),) * 99), 1, NOW)
     for number in range(count):
         target = f"{number:03}" + "t" * 60

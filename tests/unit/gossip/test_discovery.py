@@ -7,10 +7,10 @@ from random import Random
 import pytest
 
 from tests.unit.gossip.net import space
+from vacnet.gossip.addresses import canonical_address, parse_ip_address
 from vacnet.gossip.constants import FORGET_SECONDS, NORMAL_PER_SECOND, QUEUE_MAX
 from vacnet.gossip.core import Datagram, EpochRaised, Outbox
 from vacnet.gossip.discovery import AddressValidation, SeedAddresses
-from vacnet.gossip.messages import canonical_address, parse_ip_address
 from vacnet.gossip.security import Counters
 
 PEER = ("10.0.0.1", 995)
