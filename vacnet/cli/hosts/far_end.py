@@ -31,15 +31,17 @@ class Factory:
     """What a directory's settings say. Files with errors are skipped, because a push may come to fix them."""
 
     def __init__(self, config: Path) -> None:
-        """Read the settings; raise PermissionError if this user may not."""
+        """Read the settings, as far as this user may."""
         self.config = config
         self._tables = []
-        for path in (config / MAIN_FILE, *sorted(config.glob("conf.d/*.toml"))):
-            with suppress(ValueError, RecursionError, FileNotFoundError):
+        files = (config / MAIN_FILE, *sorted(config.glob("conf.d/*.toml")))
+        for path in files:
+            with suppress(ValueError, RecursionError, FileNotFoundError, PermissionError):
                 if stat.S_ISREG(path.stat().st_mode):
                     self._tables.append(tomllib.loads(path.read_text(encoding="utf-8-sig")))
         self.name = str(self.value("factory", "name") or os.uname().nodename).lower()
         self.key_file = config / str(self.value("space", "key_file") or "space.key")
+        self.is_readable = _may(os.R_OK, *files, config / "conf.d", self.key_file)
 
     def value(self, *keys: str) -> object:
         for table in self._tables:
@@ -50,10 +52,14 @@ class Factory:
                 return found
         return None
 
+    def texts(self, *keys: str) -> list[str]:
+        value = self.value(*keys)
+        return [one for one in (value if isinstance(value, list) else [value]) if isinstance(one, str)]
+
     def is_wanted(self, wanted: dict[str, Any]) -> bool:
         if wanted["factory"]:
             return bool(self.name == wanted["factory"].lower())
-        ports = re.findall(r":(\d+)(?:'|$)", str(self.value("space", "listen"))) or [PORT]
+        ports = re.findall(r"(?m):([0-9]{1,5})$", "\n".join(self.texts("space", "listen"))) or [PORT]
         return wanted["port"] in map(int, ports) if wanted["port"] else self.config == USUAL
 
     def fingerprints(self) -> list[str]:
@@ -66,7 +72,24 @@ class Factory:
 
     def is_writable(self) -> bool:
         paths = (self.config, self.config / "conf.d", self.config / "files", self.key_file)
-        return all(os.access(path, os.R_OK | os.W_OK) or not os.path.lexists(path) for path in paths)
+        return self.is_readable and _may(os.R_OK | os.W_OK, *paths)
+
+    def excluded(self) -> list[str]:
+        return [name.lower() for name in self.texts("space", "exclude")]
+
+
+def _may(access: int, *paths: Path) -> bool:
+    """Return whether this user has the access to each path that exists."""
+    for path in paths:
+        try:
+            path.stat()
+        except PermissionError:
+            return False
+        except OSError:
+            continue
+        if not os.access(path, access):
+            return False
+    return True
 
 
 def fingerprint(secret: bytes) -> str:
@@ -111,8 +134,8 @@ def examine(wanted: dict[str, Any]) -> dict[str, Any]:
             refusal = error
     factory = next((one for one in factories if wanted["itself"] or one.is_wanted(wanted)), None)
     if factory is None:
-        if refusal:
-            raise refusal
+        if refusal or not all(one.is_readable for one in factories):
+            raise refusal or PermissionError
         return {"others": [one.name for one in factories]}
     if os.geteuid() and not factory.is_writable():
         raise PermissionError
@@ -122,7 +145,7 @@ def examine(wanted: dict[str, Any]) -> dict[str, Any]:
         "key_file": str(factory.key_file),
         "space": str(factory.value("space", "name") or ""),
         "fingerprints": factory.fingerprints(),
-        "is_cloud": bool(factory.value("runtimes", "openstack", "cloud")),
+        "excluded": factory.excluded(),
         "is_unfinished": os.path.lexists(factory.config / UNFINISHED),
     }
     return {"found": found}

@@ -17,6 +17,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.api.client import ClientError
 from vacnet.cli.hosts import far_end
@@ -42,6 +43,7 @@ _FIND_PYTHON = (
 )
 """pip names the interpreter in the first line of `vacnet` unless the path is long; a package has a script."""
 _gates: dict[str, threading.Semaphore] = {}
+_own_lock = threading.Lock()
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,7 +55,7 @@ class Found(msgspec.Struct, frozen=True, kw_only=True):
     space: str
     fingerprints: tuple[str, ...]
     """Of its member keys; it sends with the first."""
-    is_cloud: bool
+    excluded: tuple[str, ...]
     is_unfinished: bool
 
 
@@ -122,6 +124,18 @@ def log_in(site: Site, host: Host, program: str, *, is_new: bool = False) -> Log
     return login
 
 
+def _own_factory(site: Site) -> Found:
+    """Return this host's factory. Reading its settings may take sudo, so a login does that, once."""
+    with _own_lock:
+        return _read_own(replace(site, others=()))
+
+
+@functools.cache
+def _read_own(site: Site) -> Found:
+    with log_in(site, site.own, "") as login:
+        return login.factory
+
+
 @functools.cache
 def _far_end() -> str:
     return inspect.getsource(far_end)
@@ -165,11 +179,12 @@ def _checked(answer: _Answer, site: Site, host: Host, *, is_new: bool) -> Found:
         raise ClientError("host.no-factory", text, remedy, exit_code=Exit.NO_INPUT)
     if host.itself:
         return found
-    if found.name in site.excluded:
+    ours = _own_factory(site)
+    if found.name in ours.excluded:
         text = clean(f"the factory on {where} is {found.name}, which `exclude` in [space] shuts out")
         raise ClientError("host.excluded", text, "remove it from the peer list")
-    is_other_name = bool(found.space and site.space) and found.space.lower() != site.space.lower()
-    if is_other_name or (found.fingerprints and not site.fingerprints.intersection(found.fingerprints)):
+    is_other_name = bool(found.space and ours.space) and found.space.lower() != ours.space.lower()
+    if is_other_name or (found.fingerprints and set(ours.fingerprints).isdisjoint(found.fingerprints)):
         why = f"is named {found.space}" if is_other_name else "has no key in common with this one"
         text = clean(f"{where} belongs to another space, which {why}")
         remedy = clean(

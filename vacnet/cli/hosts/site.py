@@ -21,7 +21,7 @@ from vacnet.cli import output
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.edit_file import edit
 from vacnet.cli.errors import CommandError, UsageError
-from vacnet.cli.hosts.far_end import Factory
+from vacnet.cli.hosts.far_end import MAIN_FILE, USUAL, Factory
 from vacnet.cli.hosts.names import HOST, addresses_of, best_name, host_for
 from vacnet.cli.hosts.ranges import expand
 from vacnet.cli.hosts.reach import ROUTE_SECONDS
@@ -75,9 +75,7 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     config: Path
     client: Client
     """Of this host's factory, which may not be running."""
-    space: str
     is_cloud: bool
-    fingerprints: frozenset[str]
     excluded: frozenset[str]
     peers: tuple[Peer, ...]
     listens: tuple[tuple[str, int], ...]
@@ -114,8 +112,9 @@ def find_site(names: Sequence[str], options: FactoryOptions) -> Site:
 
 def _own_site(options: FactoryOptions) -> Site:
     """Read this host's settings as a login would, so that those with errors can be rolled back."""
-    loaded = existing_config(options.config)
-    config = loaded.places.config.absolute()
+    config = (options.config or USUAL).absolute()
+    if not exists(config / MAIN_FILE if is_dir(config) else config):
+        existing_config(config)  # it says what is missing
     if not is_dir(config):
         text = f"{config} is a file, but this command needs a directory of settings"
         raise UsageError("hosts.no-directory", text, "give --config the directory that has vacnet.toml")
@@ -125,22 +124,16 @@ def _own_site(options: FactoryOptions) -> Site:
         if problem.fatal:
             raise CommandError(problem.code, str(problem), "nothing was changed", exit_code=Exit.BAD_SETTINGS)
         output.print_message(f"vacnet: {problem}")
-    listens = map(parse_address, _texts(own.value("space", "listen")) or ["0.0.0.0"])  # noqa: S104 (the default)
+    listens = map(parse_address, own.texts("space", "listen") or ["0.0.0.0"])  # noqa: S104 (the default)
     return Site(
         own=Host(name=own.name, itself=True, is_trusted=True),
         config=config,
         client=output.client_for(options, ROUTE_SECONDS),
-        space=str(own.value("space", "name") or ""),
         is_cloud=bool(own.value("runtimes", "openstack", "cloud")),
-        fingerprints=frozenset(own.fingerprints()),
-        excluded=frozenset(name.lower() for name in _texts(own.value("space", "exclude"))),
+        excluded=frozenset(own.excluded()),
         peers=peers,
         listens=tuple(filter(None, listens)),
     )
-
-
-def _texts(value: object) -> list[str]:
-    return [one for one in (value if isinstance(value, list) else [value]) if isinstance(one, str)]
 
 
 def _known_hosts(site: Site, states: Sequence[PeerState]) -> list[Host]:
@@ -267,7 +260,10 @@ def confirm(site: Site) -> Site:
     if not ask("Trust all of these with this site's secrets, now and later?"):
         return site
     lines = "".join(f"{name}\n" for name in dict.fromkeys(one.ssh for one in doubtful))
-    edit(site.config / CONFIRMED, lambda text: f"{text.rstrip()}\n{lines}", lambda: HEADER)
+    try:
+        edit(site.config / CONFIRMED, lambda text: f"{text.rstrip()}\n{lines}", lambda: HEADER)
+    except OSError as error:
+        output.print_message(f"vacnet: your answer is not remembered: {error.filename}: {error.strerror}")
     return replace(site, others=tuple(replace(one, is_trusted=bool(one.ssh)) for one in site.others))
 
 
