@@ -20,7 +20,7 @@ from vacnet.cli.hosts.connection import ENDING
 from vacnet.cli.hosts.far_end import USUAL
 from vacnet.cli.hosts.login import log_in
 from vacnet.cli.hosts.package import Package, is_older, read_package
-from vacnet.cli.hosts.root_steps import Facts, run_step, send_package, survey
+from vacnet.cli.hosts.root_steps import Facts, run_step, send_package, survey, unit_of
 from vacnet.cli.hosts.side_by_side import Failure, side_by_side
 from vacnet.cli.hosts.site import Host, Site
 from vacnet.cli.load_config import join_problems, load_config
@@ -78,13 +78,7 @@ def plan_installs(site: Site, bare: Sequence[Host], package: Path | None) -> Pla
         if not is_bare(host):
             with log_in(site, host, "") as login:  # this refuses a host of another space
                 plan.configs[host] = login.factory.config
-        elif not host.is_peer or site.is_cloud:
-            text = f"{host.name} has no factory whose settings can be found, and is not to be set up"
-            remedy = (
-                "to add it, run `vacnet peers add HOST` and push again, on a host that is no cloud's factory"
-            )
-            raise ClientError("host.not-listed", text, remedy, exit_code=Exit.NO_INPUT)
-        return survey(host)
+        return survey(host, plan.configs.get(host, str(USUAL)))
 
     hosts = (*bare, *members)
     for host, facts in zip(hosts, side_by_side(hosts, examine, "looking at the hosts"), strict=True):
@@ -92,7 +86,7 @@ def plan_installs(site: Site, bare: Sequence[Host], package: Path | None) -> Pla
             plan.problems[host] = facts
             continue
         plan.facts[host] = facts
-        if problem := _why_not_new(plan, host) if is_bare(host) else _why_not_upgraded(plan, host):
+        if problem := _why_not_new(site, plan, host) if is_bare(host) else _why_not_upgraded(plan, host):
             plan.problems[host] = problem
     fine = [one for one in hosts if one not in plan.problems]
     plan.new = tuple(filter(is_bare, fine))
@@ -105,7 +99,7 @@ def plan_installs(site: Site, bare: Sequence[Host], package: Path | None) -> Pla
     return plan
 
 
-def _why_not_new(plan: Plan, host: Host) -> Failure | None:
+def _why_not_new(site: Site, plan: Plan, host: Host) -> Failure | None:
     facts = plan.facts[host]
     if not facts.is_unfinished and (host.state == Liveness.LIVE or facts.has_settings):
         text = f"{host.name} already has a factory or settings, so it is not set up as a new host"
@@ -114,11 +108,18 @@ def _why_not_new(plan: Plan, host: Host) -> Failure | None:
             f"start afresh, stop its factory and move {USUAL} aside"
         )
         return ClientError("host.not-bare", text, remedy)
+    if not host.is_peer or site.is_cloud:
+        text = f"{host.name} has no factory yet"
+        where = "on a host whose factory is not a cloud's" if site.is_cloud else "here"
+        remedy = f"to add it, run `vacnet peers add {host.ssh}` and `vacnet config push` {where}"
+        return ClientError("host.not-listed", text, remedy, exit_code=Exit.NO_INPUT)
     if not facts.has_systemd:
         text = f"{host.name} has no systemd to start a factory"
         return ClientError("host.no-systemd", text, "set it up by hand, with `vacnet config init --key FILE`")
-    if facts.has_vacnet or plan.gets_package(host):
-        return None
+    return None if facts.has_vacnet or plan.gets_package(host) else _why_no_vacnet(plan, host)
+
+
+def _why_no_vacnet(plan: Plan, host: Host) -> Failure:
     if plan.package:
         return _other_kind(host, plan.package)
     text = f"vacnet is not installed on {host.name}"
@@ -160,13 +161,13 @@ def upgrade(site: Site, plan: Plan) -> dict[Host, Failure]:
         if culprit:
             text = f"{host.name} was not upgraded, because {culprit.name} has not come back from its upgrade"
             failed[host] = ClientError(
-                "upgrade.stopped", text, "fix that host or stop its unit, and push again"
+                "upgrade.stopped", text, "fix that host, or push to the others by name"
             )
             continue
         try:
             with output.WaitingLine(f"upgrading {host.name}, {count} of {len(plan.older)}"):
-                send_package(host, package, "upgrade", plan.configs[host])
-                if host.state == Liveness.LIVE:
+                send_package(host, package, "upgrade", unit_of(config := plan.configs[host]), config)
+                if host.state == Liveness.LIVE or plan.facts[host].is_started:
                     _await_live(site, host, package.release)
         except ClientError as error:
             failed[host], culprit = error, host

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import shlex
+from pathlib import Path
 
 import msgspec
 
@@ -32,11 +33,9 @@ cd /; umask 022; export LC_ALL=C.UTF-8
 has() { command -v "$1" >/dev/null; }
 fail() { echo "$*"; exit 1; }
 installed() { cat /usr/lib/vacnet/environment/version 2>/dev/null || true; }
-units() {  # STATES
-    systemctl list-units --plain --no-legend --state="$1" vacnet.service 'vacnet-*.service' | cut -d' ' -f1
-}
+is_started() { systemctl show --property=ActiveState "$1" 2>/dev/null | grep -Eq '=(activ|failed)'; }
 
-survey() {
+survey() {  # UNIT
     echo "node=$(uname -n)"
     echo "processors=$(nproc)"
     echo "installed=$(installed)"
@@ -44,7 +43,7 @@ survey() {
     if has apt-get; then echo takes_deb=true; fi
     if has dnf; then echo takes_rpm=true; fi
     if has systemctl; then echo has_systemd=true; fi
-    if has systemctl && [ -n "$(units active,activating,failed)" ]; then echo is_started=true; fi
+    if is_started "$1"; then echo is_started=true; fi
     if [ -e "$config/$unfinished" ]; then echo is_unfinished=true; fi
     if [ -e "$config/vacnet.toml" ] || [ -e "$config/space.key" ]; then echo has_settings=true; fi
 }
@@ -69,18 +68,19 @@ install_package() {  # KIND VERSION BYTES SHA256, and the package on stdin
     [ "$(installed)" = "$2" ] || fail "the installed version is not $2"
 }
 
-stays_up() {  # UNIT
+stays_up() {  # UNIT; the package does not restart one that had failed
+    systemctl start "$1" 2>/dev/null || true
     first=$(systemctl show --property=MainPID "$1"); sleep 3
     systemctl is-active --quiet "$1" && [ "$first" = "$(systemctl show --property=MainPID "$1")" ] ||
         fail "$1 does not stay up; see \`journalctl -u $1\` there"
 }
 
-upgrade() {  # SETTINGS, and the arguments of install_package
-    settings=$1; shift
-    running=$(units active)
+upgrade() {  # UNIT SETTINGS, and the arguments of install_package
+    unit=$1 settings=$2; shift 2
+    was_started=; if is_started "$unit"; then was_started=true; fi
     was_valid=; if vacnet run --check --config "$settings" </dev/null >/dev/null 2>&1; then was_valid=true; fi
     install_package "$@"
-    for unit in $running; do stays_up "$unit"; done
+    [ -z "$was_started" ] || stays_up "$unit"
     [ -z "$was_valid" ] || vacnet run --check --config "$settings"
 }
 
@@ -136,7 +136,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     takes_rpm: bool = False
     has_systemd: bool = False
     is_started: bool = False
-    """Whether a unit of vacnet runs, or has tried to."""
+    """Whether the unit of the factory runs, or has tried to."""
     is_unfinished: bool = False
     has_settings: bool = False
 
@@ -144,8 +144,13 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         return self.takes_deb if package.kind == "deb" else self.takes_rpm
 
 
-def survey(host: Host) -> Facts:
-    lines = run_step(host, "looking at the host", "survey")
+def unit_of(config: str) -> str:
+    """Return the unit for a settings directory: the package names both alike."""
+    return f"{Path(config).name}.service"
+
+
+def survey(host: Host, config: str) -> Facts:
+    lines = run_step(host, "looking at the host", "survey", unit_of(config))
     try:
         return msgspec.convert(dict(line.partition("=")[::2] for line in lines), Facts, strict=False)
     except msgspec.ValidationError as error:
@@ -156,7 +161,7 @@ def survey(host: Host) -> Facts:
 def send_package(host: Host, package: Package, *step: str) -> None:
     digest = hashlib.sha256(package.data).hexdigest()
     words = (*step, package.kind, package.version, str(len(package.data)), digest)
-    run_step(host, f"installing {package.version}", *words, data=package.data)
+    run_step(host, f"installing vacnet {package.version}", *words, data=package.data)
 
 
 def run_step(host: Host, doing: str, *words: str, data: bytes = b"") -> list[str]:
