@@ -28,8 +28,15 @@ def hosts(home):
         yield made
 
 
-def follow(hosts, page):
-    return "".join(hosts.do(block) for block in blocks_of(DOCS / page))
+def answered(text):
+    """Return commands in which each push has a terminal, where somebody answers yes."""
+    on_terminal = r"echo y | script --quiet --return --command '\g<0>' /dev/null"
+    return re.sub(r"(?m)^vacnet config push.*", on_terminal, text)
+
+
+def follow(hosts, page, *sections):
+    blocks = (one for one in blocks_of(DOCS / page) if not sections or one.section in sections)
+    return "".join(hosts.do(replace(block, text=answered(block.text))) for block in blocks)
 
 
 def start_long_job(hosts):
@@ -52,13 +59,17 @@ def test_the_first_jobs_run_on_both_hosts_and_a_later_one_outlives_an_upgrade(ho
 
     process = "systemctl show --property MainPID vacnet"
     machine, factory = start_long_job(hosts), hosts.second.shell(process)
-    follow(hosts, "upgrade.md")
+    follow(hosts, "upgrade.md", "From a clone")
     assert hosts.second.shell(process) != factory
     assert machine in running(hosts.second)
 
 
 def test_a_site_is_set_up_and_maintained_as_the_guide_says(hosts):
+    # What comes through ssh cannot reach this machine's network.
+    hosts.second.shell("apt-get update && apt-get install --yes --download-only python3-venv bubblewrap")
     follow(hosts, "guide.md")
+    assert "greetings" in hosts.second.shell("cat /etc/vacnet/files/hello/hello.sh")
+    follow(hosts, "upgrade.md", "With the package")
     assert hosts.second.shell("vacnet peers check").count("● yes") == 1
     explained = follow(hosts, "troubleshooting.md")
     assert "`vacnet why hello --full`" in explained
@@ -73,12 +84,14 @@ def test_a_site_is_set_up_and_maintained_as_the_guide_says(hosts):
     (old,) = keys()
     printed = {}
     for block in blocks_of(DOCS / "maintenance.md"):
-        text = block.text.replace("OLD", old).replace("NEW", "".join(keys() - {old}))
-        printed[block.section] = hosts.do(replace(block, text=text))
+        if block.section == "Reboot all hosts":  # needs three hosts: see deploy/test_recipes.py
+            continue
+        text = answered(block.text)
+        printed[block.section] = printed.get(block.section, "") + hosts.do(replace(block, text=text))
     assert len(re.findall(r"vac0\d +live", printed["A read-only key"])) == 2
     assert "`vacnet undrain`" in printed["Remove a host"], "the drain was waited for"
     assert old not in keys()
-    hosts.first.wait_for("vacnet factories", "vac02 +stopped")
+    assert "vac02" not in hosts.first.shell("vacnet factories")
     assert not (hosts.second.root / "etc/vacnet").exists()
 
 
@@ -112,6 +125,6 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
     failed = {}
     for command in commands_in_sentences():
         script = re.sub("|".join(words), lambda found: words[found[0]], command)
-        if (done := host.run(around.get(command, "{}").format(script))).returncode:
+        if (done := host.run(around.get(command, "{}").format(answered(script)))).returncode:
             failed[command] = done.stdout[-1000:]
     assert failed == {}

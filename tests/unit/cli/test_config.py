@@ -2,17 +2,14 @@
 
 import asyncio
 import json
-import os
 import socket
-import subprocess
-import sys
 
 import pytest
 
 from tests import wording
+from tests.integration.pages.blocks import ROOT, blocks_of
 from tests.support import past
 from tests.support.canned_factory import answering
-from tests.unit.cli.conftest import PROGRAM
 from tools.space.space import free_ports
 from vacnet.config.key_file import read_keys
 from vacnet.config.toml import SourceFile
@@ -77,24 +74,12 @@ def test_a_name_for_settings_that_are_there_is_refused_before_anything_is_writte
     assert not (made / "space.key").exists()
 
 
-@pytest.mark.medium
-def test_the_commands_of_init_bring_up_a_second_host(vacnet, made, tmp_path):
-    """The commands for a further host, run as printed; both hosts are directories here."""
-    output = vacnet("config", "init", "--config", made).stdout.strip().split("\n\n")[-1]
-    second, bin_directory = tmp_path / "second", tmp_path / "bin"
-    here = output.replace(str(made), str(second)).replace(f"tar -c -C {second}", f"tar -c -C {made}")
-    here = here.replace(f"peers add {os.uname().nodename}", "peers add vac01.example.org")
-    *commands, last = [line.strip() for line in here.splitlines() if line.startswith("  ")]
-    assert last == f"vacnet run --config {second}"
-    bin_directory.mkdir()
-    programs = {"ssh": 'shift; exec "$@"', "vacnet": f'exec {sys.executable} -c "{PROGRAM}" "$@"'}
-    for name, line in programs.items():
-        (bin_directory / name).write_text(f"#!/bin/sh\n{line}\n")
-        (bin_directory / name).chmod(0o755)
-    environment = {**os.environ, "PATH": f"{bin_directory}:{os.environ['PATH']}"}
-    subprocess.run(["sh", "-eu"], input="\n".join(commands), env=environment, text=True, check=True)
-    assert (second / "space.key").read_bytes() == (made / "space.key").read_bytes()
-    assert "vac01.example.org" in (second / "peers.toml").read_text()
+def test_init_prints_the_commands_with_which_the_first_job_adds_a_host(vacnet, made):
+    """`test_new_site.py` runs that page."""
+    output = vacnet("config", "init", "--config", made).stdout.replace(f" --config {made}", "")
+    printed = [line.partition("#")[0].strip() for line in output.strip().splitlines()[-2:]]
+    (block,) = (one for one in blocks_of(ROOT / "docs/first-job.md") if "push" in one.text)
+    assert printed == block.text.replace("vac02.example.org", "HOST").splitlines()
 
 
 def test_a_given_key_is_taken_and_a_bad_one_refused(vacnet, made, tmp_path):
@@ -158,7 +143,7 @@ def test_commands_to_copy_name_the_directory_as_every_shell_has_it(vacnet, tmp_p
     monkeypatch.chdir(tmp_path)
     output = vacnet("config", "init", "--config", "here").stdout
     assert f"vacnet run --config {tmp_path}/here" in output
-    assert f"tar -c -C {tmp_path}/here space.key" in output
+    assert f"vacnet config push --config {tmp_path}/here" in output
     output = vacnet("config", "init", "--config", "my site").stdout
     assert f"vacnet run --config '{tmp_path}/my site'" in output
 
@@ -189,7 +174,7 @@ def test_init_with_a_key_suggests_a_peer_and_no_further_hosts(vacnet, made, tmp_
     given = ("--config", tmp_path / "other", "--space", "test.example", "--key", made / "space.key")
     output = vacnet("config", "init", *given).stdout
     assert f"vacnet peers add HOST --config {tmp_path}/other" in output
-    assert "ssh " not in output
+    assert "vacnet config push" not in output
 
 
 def test_a_key_of_the_peers_file_that_nobody_knows_is_a_warning_as_to_a_factory(vacnet, made):

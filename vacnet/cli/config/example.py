@@ -88,7 +88,7 @@ def example(
         print(f"{what} {directory / file}")
     print(f"\nNext:\n  edit {directory / target.name}     # its comments say what to change and install")
     if not to:
-        print(f"  vacnet config check{config_flag(config)}\n  copy conf.d and files to all other hosts")
+        print(f"  vacnet config check{config_flag(config)}\n  vacnet config push{config_flag(config)}")
 
 
 def examples() -> dict[str, Path]:

@@ -12,7 +12,7 @@ from cyclopts import Parameter
 from vacnet.cli.edit_file import MODE_READABLE, MODE_SECRET, write_or_keep
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.key import new_key_line
-from vacnet.cli.load_config import PEERS_NAME, load_config, or_sudo, read_key_file, shell_path
+from vacnet.cli.load_config import PEERS_NAME, or_sudo, read_key_file, shell_path
 from vacnet.cli.output import print_json
 from vacnet.config.key_file import read_keys
 from vacnet.config.patterns import SPACE_NAME
@@ -61,8 +61,8 @@ def init(
 ) -> None:
     """Write commented settings, a peers file and a new key, and print the next steps.
 
-    Existing files are never overwritten. Before you run this on another host, copy
-    the key to it.
+    Existing files are never overwritten. Run this on the first host only; `vacnet config push`
+    sets up the others.
 
     Example: vacnet config init --space vac.example.org
 
@@ -171,9 +171,8 @@ def config_flag(directory: Path) -> str:
 
 
 def _next_steps(directory: Path, *, joins: bool) -> str:
-    """Return the commands to run next on this host and, for a new space, on all other hosts."""
+    """Return the commands to run next on this host and, for a new space, to add others."""
     is_default = directory == CONFIG_DIRECTORY
-    place = shell_path(directory)
     flag = config_flag(directory)
     start = f"{_unit_commands()}systemctl enable --now vacnet" if is_default else f"vacnet run{flag}"
     in_terminal = "     # or in a terminal: vacnet run" if is_default else ""
@@ -187,15 +186,9 @@ Next, on this host:
 """
     if joins:
         return here
-    settings = load_config(directory).settings
-    copied = " ".join((KEY_NAME, *DIRECTORIES))
     return f"""\
 {here}
-Keep the key secret: anyone with it can join the space. On every other host, after installing vacnet:
-  mkdir -p {place}
-  ssh {os.uname().nodename} tar -c -C {shell_path(place)} {copied} | tar -x -C {place} &&
-    vacnet config init{flag} --space {settings.space.name if settings else "NAME"}
-  vacnet peers add {os.uname().nodename}{flag}
-  vacnet config check{flag}
-  {start}
+Keep the key secret: anyone with it can join the space. To add other hosts, which your ssh must reach:
+  vacnet peers add HOST{flag}
+  vacnet config push{flag}     # with --package FILE if they lack vacnet
 """
