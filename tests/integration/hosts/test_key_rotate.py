@@ -147,3 +147,12 @@ def test_a_second_run_is_refused_while_the_first_is_at_work(site):
         other.stdout.readline()
         result, code = rotate(first)
     assert (code, codes(result), keys(first)) == (1, {second.name: "rotate.busy"}, old)
+
+
+def test_an_unknown_ssh_key_or_a_password_for_sudo_stops_it_whatever_ssh_allows(site):
+    first, second, third = site.hosts
+    second.forget_ssh_key("no")
+    third.require_sudo("ALL")
+    site.start_factories()
+    result, code = rotate(first)
+    assert (code, codes(result)) == (77, {second.name: "ssh.unknown-key", third.name: "ssh.no-sudo"})
