@@ -91,6 +91,8 @@ local SHAPES = {
         { "slots_outdated", "int" },
         { "slots_on_trial", "int" },
         { "slots_vacated", "int" },
+        { "slots_largest", "int" },
+        { "has_lasted", "bool" },
         { "can_vacate", "bool" },
         { "stopped", "bool" },
         { "has_run", "bool" },

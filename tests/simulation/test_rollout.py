@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.simulation.workers import ASKS, Run
-from vacnet.agent.events import MachineNotMade, RestartOrdered, SettingsChanged
+from vacnet.agent.events import MachineNotMade, QueueAnswered, RestartOrdered, SettingsChanged
 from vacnet.simulate.node import Node
 
 pytestmark = pytest.mark.medium
@@ -30,7 +30,7 @@ class Site:
     def __init__(self, monkeypatch, hosts, processors, options, payload):
         self.run, self.crash_seconds = Run(hosts, processors, {"app": (options, payload)}), 2
         self.nodes, self.clock, self.fewest, self.most = self.run.nodes, self.run.clock, 1000, 0
-        start = Node._start_machine
+        self.bad_host, start = None, Node._start_machine
         monkeypatch.setattr(Node, "_start_machine", lambda node, order: self._start(start, node, order))
         self.deploy(OLD)
         self.run.until(200)
@@ -41,12 +41,12 @@ class Site:
             self.clock.after(1, node.tell, event)
             return
         start(node, order)
-        if revision == BROKEN:
+        if revision.startswith(BROKEN) or node is self.bad_host:
             self.clock.after(self.crash_seconds, node.end_machine, order.uuid, "700 crashed", 30)
 
-    def deploy(self, revision, nodes=None):
+    def deploy(self, revision, nodes=None, **options):
         for node in nodes or self.nodes:
-            targets = tuple(replace(one, revision=revision) for one in node.settings.targets)
+            targets = tuple(replace(one, revision=revision, **options) for one in node.settings.targets)
             node.settings = replace(node.settings, targets=targets)
             node.tell(SettingsChanged(node.settings))
 
@@ -104,13 +104,50 @@ def test_a_broken_version_costs_at_most_one_machine_and_its_undo_keeps_the_other
     assert len(site.run.machines("app", since=began)) <= 2  # a host may hear of the undo on others late
 
 
-@pytest.mark.parametrize("seconds", [35, 50, 70])
-def test_a_version_that_crashes_after_its_trial_leaves_three_quarters_of_the_workers(monkeypatch, seconds):
-    site = Site(monkeypatch, *SITES["full-hosts"])
+@pytest.mark.parametrize(("processors", "seconds"), [(4, 35), (4, 110), (1, 70)])
+def test_a_version_that_crashes_after_its_trial_leaves_three_quarters(monkeypatch, processors, seconds):
+    site = Site(monkeypatch, 4, processors, STAYS, BUSY)
     site.crash_seconds = seconds
     site.deploy(BROKEN)
     site.watch(600)
-    assert (site.fewest >= 12, site.is_stopped) == (True, True)
+    assert (site.fewest >= 3 * processors, site.is_stopped) == (True, True)
+
+
+def test_one_broken_version_after_another_costs_only_one_worker(monkeypatch):
+    site = Site(monkeypatch, 4, 1, STAYS, BUSY)
+    for number in range(4):
+        site.deploy(BROKEN + bytes([number]))
+        site.watch(200)
+    assert (site.fewest, site.is_stopped) == (3, True)
+
+
+def test_an_outage_of_the_queue_does_not_excuse_earlier_failures(monkeypatch):
+    site, ask = Site(monkeypatch, 4, 1, STAYS, BUSY), Node.ask
+    site.deploy(BROKEN)
+    site.watch(200)
+    for _ in range(6):
+        monkeypatch.setattr(Node, "ask", lambda _node, target: QueueAnswered(target.name, None))
+        site.watch(60)
+        monkeypatch.setattr(Node, "ask", ask)
+        site.watch(120)
+    assert (site.fewest, site.is_stopped) == (3, True)
+
+
+def test_a_host_where_the_old_version_failed_too_does_not_stop_the_new_one(monkeypatch):
+    site = Site(monkeypatch, *SITES["full-hosts"])
+    site.bad_host = bad = site.nodes[0]
+    for uuid in list(bad.workers):
+        bad.end_machine(uuid, "700 crashed", 30)
+    site.watch(100)
+    site.deploy(NEW)
+    assert (set(site.watch(700)), site.is_stopped) == ({NEW}, False)
+
+
+def test_large_workers_are_replaced_by_small_ones(monkeypatch):
+    options = STAYS + "jobs_per_processor = 1\nmin_processors = 8\nspare_machines = 2"
+    site = Site(monkeypatch, 3, 16, options, NO_JOBS)
+    site.deploy(NEW, min_processors=2, max_processors=2, spare_machines=8)
+    assert site.watch(400) == [NEW] * 8
 
 
 def test_a_slow_pull_holds_the_replacing_up_without_stopping_it(monkeypatch):

@@ -131,6 +131,8 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "slots_outdated": ("jobs", "that the outdated machines can run, except those asked to leave"),
         "slots_on_trial": ("jobs", "that the successors on trial can run"),
         "slots_vacated": ("jobs", "of machines that were asked to leave before their successors ran"),
+        "slots_largest": ("jobs", "that the largest outdated machine can run"),
+        "has_lasted": ("", "whether a successor that passed here was started two minutes ago"),
         "can_vacate": ("", "whether only a lack of room keeps a successor from starting here"),
         "stopped": ("", "whether successors have failed here, and the space has stopped replacing"),
         "has_run": ("", "whether a machine has worked here since the target last changed what it runs"),

@@ -153,7 +153,7 @@ class Agent:
                 machine.definition = replace(machine.definition, revision=event.revision)
             case events.MachineEnded() if machine.unfinished:
                 local.end(machine, event.outcome, event.lived_seconds, now)
-                rollout.note_end(machine, event.outcome)
+                rollout.note_end(machine, event.outcome, now)
                 code = event.outcome.wire_code
                 self.activity.add_end(local.target.name, self.settings.factory, code, now)
             case events.MachineNotMade():

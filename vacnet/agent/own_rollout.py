@@ -9,16 +9,26 @@ import msgspec
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.own_machine import EndKind, OwnMachine
 from vacnet.agent.self_check import SelfCheck
+from vacnet.decide.rollout import LASTING_SECONDS
 from vacnet.gossip.rows import Rollout
 from vacnet.outcomes import Kind, Outcome
 
 SPARE_TRIAL_SECONDS = 120.0
 """A spare machine that gets no job has passed after `fizzle_seconds`, but at the latest after this time."""
-VACANCY_SECONDS = 60.0
+VACATED_SECONDS = 60.0
 """How long a successor is awaited in the room of an outdated machine. Another target may have taken it."""
+FAILURES_KEPT = 256
 
 
-class Vacancy(msgspec.Struct, frozen=True):
+class Failure(msgspec.Struct, frozen=True):
+    """The end of a successor."""
+
+    at: float
+    is_error: bool
+    """If not, it ended early by itself. That counts only while it endangers outdated machines."""
+
+
+class Vacated(msgspec.Struct, frozen=True):
     """An outdated machine that was asked to leave before there was a successor."""
 
     machine: OwnMachine
@@ -36,7 +46,7 @@ class OwnRollout(msgspec.Struct):
     can_vacate: bool = False
     waits_since: float = math.inf
     """Since when successors have been missing."""
-    vacancies: list[Vacancy] = msgspec.field(default_factory=list)
+    vacated: list[Vacated] = msgspec.field(default_factory=list)
     has_run: bool | None = None
     """None until the revision changes."""
     not_made_until: float = -math.inf
@@ -44,37 +54,33 @@ class OwnRollout(msgspec.Struct):
     _on_trial: dict[str, bool] = msgspec.field(default_factory=dict)
     """By UUID, whether a successor has begun to run."""
     _passed: int = 0
-    _failed: int = 0
-    _quit: int = 0
-    """Successors that ended early without an error. That is a failure only while it endangers old ones."""
-    _is_excused: bool = False
-    """Whether the target failed on this host before, so that more failures say nothing of the revision."""
+    _lasts_at: float = math.inf
+    """When the first successor that passed is `LASTING_SECONDS` old."""
+    _failures: list[Failure] = msgspec.field(default_factory=list)
+    _fails_anyway: bool = False
+    """Whether machines failed here while none was being replaced, and none has worked since."""
 
     def follow_revision(self, local: LocalTarget) -> bool:
         """Begin again if the target runs something else now; return whether it does."""
         before, self.revision = self.revision, local.target.revision or self.revision
         if is_new := before not in {b"", self.revision}:
-            if self._failed:  # that was the revision's fault, although no other host has tried it
+            if self._failures:  # that was the revision's fault, although no other host has tried it
                 local.self_check = SelfCheck(saved_suspicion=local.self_check.saved_suspicion)
-            self._begin(local)
+            self._passed, self._lasts_at, self._failures = 0, math.inf, []
             self.has_run, self._on_trial, self.not_made_until = False, {}, -math.inf
         return is_new
 
-    def set_active(self, local: LocalTarget, *, is_active: bool) -> None:
-        if is_active and not self.is_active:
-            self._begin(local)
-        elif self.is_active and not (is_active or self.is_stopped):
-            self._failed = 0
+    def set_active(self, *, is_active: bool) -> None:
+        """Follow the space. Errors that stopped the replacing outlast the last outdated machine."""
+        if is_active != self.is_active and (is_active or not self.is_stopped):
+            self._failures = []
         self.is_active = is_active
         if not is_active:
-            self._passed = self._quit = 0
+            self._passed, self._lasts_at = 0, math.inf
+            self._failures = [one for one in self._failures if one.is_error]
 
-    def _begin(self, local: LocalTarget) -> None:
-        self._passed = self._failed = self._quit = 0
-        self._is_excused = local.failed_last() and not local.unfinished()
-
-    def excuse_failures(self) -> None:
-        self._failed = self._quit = 0
+    def forget_failures(self, *, since: float = -math.inf) -> None:
+        self._failures = [one for one in self._failures if one.at < since]
 
     def is_outdated(self, machine: OwnMachine) -> bool:
         """Return whether a machine runs something else than its target, and is of a kind that is replaced."""
@@ -92,45 +98,45 @@ class OwnRollout(msgspec.Struct):
 
     def review(self, local: LocalTarget, now: float) -> float:
         """Note which successors have started or passed; return when time alone changes the row."""
-        before, self._on_trial, due = self._on_trial, dict(self._on_trial), [self.not_made_until]
+        due = [self.not_made_until]
         for machine in filter(self._is_current, local.unfinished()):
-            has_passed = now >= _passes_at(machine)
             if self._is_on_trial(machine, now):
+                if machine.running and not self._on_trial.get(machine.uuid):
+                    self.vacated = self.vacated[1:]
                 self._on_trial[machine.uuid] = machine.running
-                if machine.running and not before.get(machine.uuid):
-                    self.vacancies = self.vacancies[1:]
-            elif self._on_trial.pop(machine.uuid, None) is not None and has_passed:
-                self._passed += 1
-            if has_passed and self.has_run is False:
-                self.has_run = True
-            if has_passed and not self.is_active and machine.created_at > (local.message_at or math.inf):
-                self.excuse_failures()
+            elif now >= _passes_at(machine):
+                self._note_work(machine, was_on_trial=self._on_trial.pop(machine.uuid, None) is not None)
             due.append(_passes_at(machine))
         if not local.not_made_seconds:  # otherwise a successor waits for its image
-            self.vacancies = [one for one in self.vacancies if now < _expires_at(one)]
-        return min((at for at in (*due, *map(_expires_at, self.vacancies)) if at > now), default=math.inf)
+            self.vacated = [one for one in self.vacated if now < _expires_at(one)]
+        due += [self._lasts_at, *map(_expires_at, self.vacated)]
+        return min((at for at in due if at > now), default=math.inf)
 
-    def note_end(self, machine: OwnMachine, outcome: Outcome) -> None:
+    def _note_work(self, machine: OwnMachine, *, was_on_trial: bool) -> None:
+        self.has_run, self._fails_anyway = None if self.has_run is None else True, False
+        if was_on_trial:
+            self._passed += 1
+            self._lasts_at = min(self._lasts_at, (machine.started_at or machine.created_at) + LASTING_SECONDS)
+        if self._failures and not self.is_active and machine.created_at > self._failures[-1].at:
+            self.forget_failures()
+
+    def note_end(self, machine: OwnMachine, outcome: Outcome, now: float) -> None:
         """Count a machine that has ended, if it was a successor."""
         was_on_trial = self._on_trial.pop(machine.uuid, None) is not None
-        if not self._is_current(machine):
+        is_error, is_asked = outcome.kind is Kind.ERROR, machine.leave_by is not None or outcome.stopped
+        if is_asked or not self._is_current(machine):
             return
-        has_worked = machine.end_kind in {EndKind.OK, EndKind.EMPTIED}
-        if has_worked and self.has_run is False:
-            self.has_run = True
-        is_asked = machine.leave_by is not None or outcome.stopped
-        if is_asked or self._is_excused or not (was_on_trial or self.is_active):
-            return
-        if outcome.kind is Kind.ERROR:
-            self._failed += 1
+        if machine.end_kind in {EndKind.OK, EndKind.EMPTIED}:
+            self._note_work(machine, was_on_trial=was_on_trial)
+        elif not (was_on_trial or self.is_active):
+            self._fails_anyway |= is_error and self.has_run is not False
+        elif (is_error or was_on_trial) and not self._fails_anyway:
+            self._failures = [*self._failures, Failure(now, is_error)][-FAILURES_KEPT:]
             self._passed = max(0, self._passed - (not was_on_trial))
-        elif was_on_trial:
-            self._passed += has_worked
-            self._quit += not has_worked
 
     def note_not_made(self, machine: OwnMachine, failed_until: float) -> None:
         was_on_trial = self._on_trial.pop(machine.uuid, None) is not None
-        if (was_on_trial or self.is_active) and self._is_current(machine) and not self._is_excused:
+        if (was_on_trial or self.is_active) and self._is_current(machine) and not self._fails_anyway:
             self.not_made_until = failed_until
 
     def row(self, local: LocalTarget, now: float) -> Rollout:
@@ -138,7 +144,7 @@ class OwnRollout(msgspec.Struct):
         machines = local.unfinished() if self.revision else ()
         outdated = [one for one in machines if self.is_outdated(one)]
         on_trial = [one for one in machines if self._is_on_trial(one, now)]
-        failed = self._failed + self._quit + (now < self.not_made_until)
+        failed = len(self._failures) + (now < self.not_made_until)
         return Rollout(
             restarts=local.restarts,
             outdated=len(outdated),
@@ -147,7 +153,9 @@ class OwnRollout(msgspec.Struct):
             failed=failed,
             slots_outdated=sum(one.jobs for one in outdated),
             slots_on_trial=sum(one.jobs for one in on_trial),
-            slots_vacated=sum(one.slots for one in self.vacancies),
+            slots_vacated=sum(one.slots for one in self.vacated),
+            slots_largest=max((one.jobs for one in outdated), default=0),
+            has_lasted=now >= self._lasts_at,
             can_vacate=self.can_vacate,
             stopped=self.is_stopped and failed > 0,
             has_run=bool(self.has_run),
@@ -163,6 +171,6 @@ def _passes_at(machine: OwnMachine) -> float:
     return math.inf
 
 
-def _expires_at(vacancy: Vacancy) -> float:
-    ended_at = vacancy.machine.ended_at
-    return math.inf if ended_at is None else ended_at + VACANCY_SECONDS
+def _expires_at(vacated: Vacated) -> float:
+    ended_at = vacated.machine.ended_at
+    return math.inf if ended_at is None else ended_at + VACATED_SECONDS

@@ -14,7 +14,7 @@ import msgspec
 from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.own_machine import OwnMachine
-from vacnet.agent.own_rollout import Vacancy
+from vacnet.agent.own_rollout import Vacated
 from vacnet.api.rules import LACKS_ROOM, Rule
 from vacnet.decide import tickets
 from vacnet.decide.demand import DemandKind
@@ -41,10 +41,11 @@ class Replacing(msgspec.Struct):
         """Add up the rows of all hosts; return whether the sums have changed."""
         target, own = self.target, self.target.rollout
         if target.demand.kind is DemandKind.UNANSWERED:  # workers most likely lack their broker too
-            own.excuse_failures()
+            own.forget_failures(since=target.space.status.answered_at)
         self.due = own.review(target.local, self.now)
-        own.set_active(target.local, is_active=self._add_up().is_active)
-        before, sums = target.space.replacement, self._add_up()
+        others = Replacement().plus([one.row.rollout for one in target.space.totals.rollouts.values()])
+        own.set_active(is_active=others.plus([own.row(target.local, self.now)]).is_active)
+        before, sums = target.space.replacement, others.plus([own.row(target.local, self.now)])
         target.space.replacement, own.is_stopped = sums, sums.is_stopped
         own.can_vacate = sums.is_active and self._lacks_only_room()
         is_waiting = target.demand.has_count and self._slots_to_vacate() > 0
@@ -52,10 +53,6 @@ class Replacing(msgspec.Struct):
         if self.now < own.waits_since + ROOM_SECONDS:
             self.due = min(self.due, own.waits_since + ROOM_SECONDS)
         return sums != before
-
-    def _add_up(self) -> Replacement:
-        own = self.target.rollout.row(self.target.local, self.now)
-        return Replacement.of((own, *(one.row.rollout for one in self.target.space.totals.rollouts.values())))
 
     def _lacks_only_room(self) -> bool:
         target, unmet = self.target, StartCheck(self.target, self.capacity, self.now).first_unmet()
@@ -70,6 +67,7 @@ class Replacing(msgspec.Struct):
         """Yield those of this host's machines that go, if the space has so many slots more than it needs.
 
         Outdated ones go first, but not for successors on trial. If successors fail, outdated ones go last.
+        The caller must ask each machine to leave before it takes the next.
         """
         own, sums = self.target.rollout, self.target.space.replacement
         outdated = [one for one in machines if own.is_outdated(one)]
@@ -85,12 +83,10 @@ class Replacing(msgspec.Struct):
             yield from self._vacate([one for one in outdated if one.leave_by is None])
 
     def _vacate(self, outdated: Sequence[OwnMachine]) -> Iterator[OwnMachine]:
-        """Make room for successors. If nothing is under way, one machine goes however large it is."""
-        own, sums, slots = self.target.rollout, self.target.space.replacement, self._slots_to_vacate()
-        if outdated and not (sums.slots_on_trial or sums.slots_vacated or self._before_us(_slots_to_vacate)):
-            slots = max(slots, outdated[0].jobs)
-        for machine in self._own_part(outdated, slots, _slots_to_vacate):
-            own.vacancies.append(Vacancy(machine, machine.jobs))
+        """Make room for successors."""
+        own = self.target.rollout
+        for machine in self._own_part(outdated, self._slots_to_vacate(), _slots_without_room):
+            own.vacated.append(Vacated(machine, machine.jobs))
             own.waits_since = math.inf
             yield machine
 
@@ -120,5 +116,5 @@ def _slots_current(row: TargetRow) -> int:
     return row.jobs_unproven - row.rollout.slots_outdated
 
 
-def _slots_to_vacate(row: TargetRow) -> int:
+def _slots_without_room(row: TargetRow) -> int:
     return row.rollout.slots_outdated * row.rollout.can_vacate

@@ -7,7 +7,7 @@ their trial, the target has too many, and outdated ones leave. Without room, a f
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 
 import msgspec
 
@@ -15,6 +15,8 @@ from vacnet.gossip.rows import Rollout
 
 BATCH_PART = 1 / 5
 """At most this part of the slots is being replaced at a time."""
+FIRST_PART, LASTING_SECONDS = 1 / 4, 120.0
+"""Only this part is replaced until a successor is so old. Many workers give up after a minute of retries."""
 PASSES_PER_FAILURE = 4
 """Replacing goes on while so many successors work for each that failed: any worker may crash now and then."""
 
@@ -28,11 +30,20 @@ class Replacement(msgspec.Struct, frozen=True):
     slots_outdated: int = 0
     slots_on_trial: int = 0
     slots_vacated: int = 0
+    slots_largest: int = 0
+    has_lasted: bool = False
 
-    @classmethod
-    def of(cls, rows: Iterable[Rollout]) -> Replacement:
-        counts = [[getattr(row, name) for name in cls.__struct_fields__] for row in rows]
-        return cls(*map(sum, zip(*counts, strict=True)))
+    def plus(self, rows: Collection[Rollout]) -> Replacement:
+        return Replacement(
+            outdated=self.outdated + sum([row.outdated for row in rows]),
+            passed=self.passed + sum([row.passed for row in rows]),
+            failed=self.failed + sum([row.failed for row in rows]),
+            slots_outdated=self.slots_outdated + sum([row.slots_outdated for row in rows]),
+            slots_on_trial=self.slots_on_trial + sum([row.slots_on_trial for row in rows]),
+            slots_vacated=self.slots_vacated + sum([row.slots_vacated for row in rows]),
+            slots_largest=max([self.slots_largest, *(row.slots_largest for row in rows)]),
+            has_lasted=self.has_lasted or any(row.has_lasted for row in rows),
+        )
 
     @property
     def is_active(self) -> bool:
@@ -47,9 +58,11 @@ class Replacement(msgspec.Struct, frozen=True):
 
         One machine goes first. Then the batch is as large as the successors that work.
         """
-        before = slots - self.slots_on_trial + self.slots_vacated
-        machines = min(self.passed, int(BATCH_PART * before) // each)
-        return 0 if self.is_stopped else each * max(1, machines)
+        total = (slots - self.slots_on_trial + self.slots_vacated) // each
+        machines = max(1, min(self.passed, int(BATCH_PART * total)))
+        if not self.has_lasted:
+            machines = min(machines, max(1, int(FIRST_PART * total)) - self.passed)
+        return 0 if self.is_stopped or machines <= 0 else max(each * machines, self.slots_largest)
 
     def slots_missing(self, slots: int, needed: int, each: int) -> int:
         """Return for how many slots successors should start, if the target has `slots` and needs `needed`."""

@@ -149,10 +149,10 @@ def _rollout_to_wire(rollout: Rollout) -> WireRollout | None:
     if rollout == NO_ROLLOUT:
         return None
     machines = (rollout.outdated, rollout.on_trial, rollout.passed, rollout.failed)
-    slots = (rollout.slots_outdated, rollout.slots_on_trial, rollout.slots_vacated)
+    slots = (rollout.slots_outdated, rollout.slots_on_trial, rollout.slots_vacated, rollout.slots_largest)
     counts = (clamp(count, constants.CODE_MAX) for count in (*machines, *slots))
-    fields = (clamp(rollout.restarts), *counts, rollout.can_vacate, rollout.stopped, rollout.has_run)
-    return convert(fields, WireRollout)
+    marks = (rollout.has_lasted, rollout.can_vacate, rollout.stopped, rollout.has_run)
+    return convert((clamp(rollout.restarts), *counts, *marks), WireRollout)
 
 
 def target_to_wire(row: TargetRow, version: int, now: float) -> WireTarget:

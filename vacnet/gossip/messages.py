@@ -125,6 +125,8 @@ class WireRollout(Struct, array_like=True, frozen=True, gc=False):
     slots_outdated: U16
     slots_on_trial: U16
     slots_vacated: U16
+    slots_largest: U16
+    has_lasted: bool
     can_vacate: bool
     stopped: bool
     has_run: bool

@@ -269,6 +269,10 @@ class Rollout(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     slots_on_trial: int = 0
     slots_vacated: int = 0
     """Of the machines that were asked to leave before there was a successor."""
+    slots_largest: int = 0
+    """Of the largest outdated machine."""
+    has_lasted: bool = False
+    """Whether a successor that passed here was started some minutes ago."""
     can_vacate: bool = False
     """Whether nothing but a lack of room keeps a successor from starting here."""
     stopped: bool = False
