@@ -13,7 +13,7 @@ from types import ModuleType
 from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet import problems
 from vacnet.accounting import report, sums
-from vacnet.api import answers, past_share, rules, space, why
+from vacnet.api import answers, past_share, rollouts, rules, space, why
 from vacnet.api import history as api_history
 from vacnet.cli import accounting, config, gossip, key, logs, pipe
 from vacnet.cli import health as cli_health
@@ -28,6 +28,7 @@ from vacnet.simulate import result
 SOURCES = (
     answers,
     space,
+    rollouts,
     past_share,
     api_history,
     why,
@@ -79,6 +80,8 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("target hold", "HoldState"),
     ("target release", "HoldState"),
     ("target wake", "WakeState"),
+    ("target restart", "RestartState"),
+    ("target restart --wait", "SpaceRollout"),
     ("events", "EventLine"),
     ("logs", "EventLine"),
     ("logs MACHINE", "LogLine"),

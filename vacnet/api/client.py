@@ -52,6 +52,7 @@ from vacnet.api.answers import (
     WakeState,
     WhyState,
 )
+from vacnet.api.rollouts import RestartOrder, RestartState, SpaceRollout
 from vacnet.api.timeline import Timeline
 from vacnet.exits import Exit
 from vacnet.paths import exists
@@ -197,6 +198,18 @@ class Client:
     def wake(self, target: str, who: str = "") -> WakeState:
         """End a target's back-off in the whole space, or have its queue asked now."""
         return self._post(f"/v1/targets/{quote(target, safe='')}/wake", WakeOrder(who=who), WakeState)
+
+    def restart(self, target: str, who: str = "") -> RestartState:
+        """Have all factories fetch a target's image again, and replace its workers."""
+        return self._post(
+            f"/v1/targets/{quote(target, safe='')}/restart", RestartOrder(who=who), RestartState
+        )
+
+    def rollout(self, target: str, waited_seconds: float) -> SpaceRollout:
+        """Return how far the space is with replacing the machines of a target; if that is empty, of all."""
+        path = f"/v1/targets/{quote(target, safe='')}/rollout" if target else "/v1/space/rollout"
+        patient = Client(self.socket_path, max(self.timeout_seconds, SPACE_ANSWER_SECONDS))
+        return patient.ask(_with_query(path, {"waited": int(waited_seconds)}), None, SpaceRollout)
 
     def log(self, machine: str, *, tail: int | None = None, follow: bool = False) -> Iterator[bytes]:
         """Yield the console log of a machine.

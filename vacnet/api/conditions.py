@@ -53,6 +53,8 @@ class Topic(enum.StrEnum):
     EPILOGS = "epilogs"
     HEALTH = "health-command"
     FLAVORS = "flavors"
+    DRIFT = "drift"
+    ROLLOUT = "rollout"
     RESTART = "restart"
     """Edited settings wait for a restart. This is shown, but is no condition."""
 
@@ -151,6 +153,8 @@ LEAVING_SECONDS, IDLE_LEAVING_SECONDS = 3600.0, 120.0
 """How long a worker may take to leave, and how long if its queue says that no job runs."""
 UNTAKEN_SECONDS = 60.0
 """Jobs that are set aside by mistake are released well within this time."""
+DRIFT_SECONDS = 60.0
+"""If no further host gets a change in this time, it is no longer on its way."""
 WAITING_SECONDS = 300.0
 RECOVERY_SECONDS = 60.0
 """How long a target must work before its warning ends, so that the warning does not come and go."""
@@ -265,6 +269,13 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
             "machine without `job_started` outstays `yield_seconds` beside an empty queue"
         ),
     ),
+    Topic.ROLLOUT: ConditionKind(
+        Status.WARNING,
+        (
+            "a target's outdated machines are not replaced: their successors fail, its image cannot be "
+            "fetched for a restart, or its files cannot be read or keep changing"
+        ),
+    ),
     Topic.WAITING: ConditionKind(
         Status.WARNING,
         (
@@ -313,6 +324,14 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     HostCondition.NAMESAKES: ConditionKind(Status.WARNING, "two other factories share a name"),
     Topic.SETTINGS: ConditionKind(
         Status.WARNING, "the edited settings were rejected; the last good settings are still in use"
+    ),
+    Topic.DRIFT: ConditionKind(
+        Status.WARNING,
+        (
+            "the host has missed a push, or has other files or another Docker image under the same name than "
+            "at least as many other hosts; a change gets "
+            f"{duration_in_words(DRIFT_SECONDS)} to reach the next host"
+        ),
     ),
     Topic.KEYS: ConditionKind(
         Status.WARNING, "the key file is invalid (the last good keys are still in use) or world-readable"

@@ -14,6 +14,7 @@ from vacnet.api.past_share import PastShare
 from vacnet.gossip.constants import DEPARTED_COUNTED_SECONDS
 from vacnet.gossip.liveness import Liveness
 from vacnet.problems import Problem
+from vacnet.quantities import plural
 
 
 class FactoryFlag(enum.StrEnum):
@@ -47,6 +48,23 @@ class OutcomeState(msgspec.Struct, frozen=True, kw_only=True):
     code: int
     factory: str
     ago_seconds: float
+
+
+class RolloutState(msgspec.Struct, frozen=True, kw_only=True):
+    """How far the space is with replacing a target's outdated workers and spare machines."""
+
+    outdated: int
+    """Those that are still to be replaced, also if they are finishing their jobs."""
+    on_trial: int
+    """Successors that have yet to show that they work."""
+    is_stopped: bool
+    """Whether successors fail, so that no more are replaced."""
+
+    def __str__(self) -> str:
+        outdated = plural(self.outdated, "outdated machine")
+        if self.is_stopped:
+            return f"{outdated} left, and replacing has stopped because successors fail"
+        return f"{outdated} to replace, {plural(self.on_trial, 'successor')} on trial"
 
 
 class TargetState(msgspec.Struct, frozen=True, kw_only=True):
@@ -106,6 +124,8 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     """From 1; it gives the target its colour, and stays when other targets come or go. 0: not known."""
     past: PastShare | None = None
     """What it has had lately; null without `share_half_life_days`."""
+    rollout: RolloutState | None = None
+    """Null while no machine is to be replaced."""
 
     @property
     def is_held_in_space(self) -> bool:
@@ -231,6 +251,8 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     """Time between the request to stop and the kill."""
     leave_reason: str = ""
     """Why a worker that stays is leaving; empty if it is not."""
+    outdated: bool = False
+    """Whether its target has changed what it runs since it was started; false once it has ended."""
 
     def is_called(self, text: str) -> bool:
         """Return whether a text is its id, its uuid, or its name with or without the domain."""

@@ -9,6 +9,7 @@ import msgspec
 
 from vacnet.api.past_share import PastShare
 from vacnet.api.rules import Reason
+from vacnet.api.space import RolloutState
 from vacnet.decide.shares import Choice, Quota
 from vacnet.quantities import duration, plural
 
@@ -215,6 +216,8 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """The factories that could start a machine, if they go in this order; `candidates` is then empty."""
     past: PastShare | None = None
     """What it has had lately; null without `share_half_life_days`."""
+    rollout: RolloutState | None = None
+    """Null while no machine is to be replaced."""
 
 
 def describe_queue(queue: QueueFacts) -> str:

@@ -135,7 +135,7 @@ SECTIONS = {
             "hosts.drain:undrain",
             "End a drain: start machines again, and give running ones their original deadlines back.",
         ),
-        "target": ("orders:app", "Hold a target (start no new machines), release it, or end its back-off."),
+        "target": ("orders:app", "Hold or release a target, end its back-off, or restart its workers."),
         "stop": ("orders:stop", "Stop one machine; this does not count as a failure."),
     },
     "Set up": {

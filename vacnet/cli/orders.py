@@ -1,8 +1,11 @@
-"""Orders to a factory: `vacnet stop`, and `target hold`, `release` and `wake`."""
+"""Orders to a factory: `vacnet stop`, and `target hold`, `release`, `wake` and `restart`."""
 
 from __future__ import annotations
 
 from typing import Annotated
+
+from cyclopts import Parameter
+from cyclopts.validators import Number
 
 from vacnet.api.answers import HoldOrder, StopOrder
 from vacnet.cli import output
@@ -10,7 +13,8 @@ from vacnet.cli.app import FACTORY, LOCAL, MACHINE, TARGET, FactoryOptions, grou
 from vacnet.cli.errors import UsageError
 from vacnet.cli.hosts.reach import author, connected, route_to
 from vacnet.cli.lists import suggest_target
-from vacnet.console import orders
+from vacnet.cli.rollout import wait_for_rollout
+from vacnet.console import orders, rollouts
 
 
 def stop(
@@ -116,6 +120,43 @@ def wake(target: Annotated[str, TARGET], /, *, options: FactoryOptions = LOCAL) 
     with suggest_target(client, target):
         state = client.wake(target, author())
     output.print_result(state, orders.woken(state), options)
+
+
+@app.command
+def restart(
+    target: Annotated[str, TARGET],
+    /,
+    *,
+    wait: bool = False,
+    timeout: Annotated[float | None, Parameter(validator=Number(gte=0))] = None,
+    options: FactoryOptions = LOCAL,
+) -> None:
+    """Replace a target's workers on all hosts, with the newest image of its tag.
+
+    Each host fetches the image again. Then workers that stay and spare machines are
+    replaced a few at a time, and each finishes its job first. If their successors
+    fail, the others carry on. Other machines end in their own time. With --wait the
+    exit code is 0 when all are replaced, 1 if that stops, and 75 after --timeout.
+
+    Example: vacnet target restart shop --wait
+
+    Args:
+        target: Name of the target.
+        wait: Wait until all are replaced.
+        timeout: Wait no longer than this many seconds.
+        options: Whom to ask and how to print.
+    """
+    if timeout is not None and not wait:
+        raise UsageError("usage.needs-option", "--timeout needs --wait")
+    client = output.client_for(options)
+    with suggest_target(client, target):
+        state = client.restart(target, author())
+    if wait:
+        output.print_message(rollouts.restarted(state))
+        result = wait_for_rollout(client, target, timeout)
+        output.print_result(result, rollouts.finished(result), options)
+    else:
+        output.print_result(state, rollouts.restarted(state), options)
 
 
 def _hold(target: str, order: HoldOrder, options: FactoryOptions) -> None:

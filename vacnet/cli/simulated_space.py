@@ -28,7 +28,7 @@ from vacnet.problems import Problem
 from vacnet.simulate.agents import AgentSpace
 from vacnet.simulate.site import HOUR_SECONDS, Site
 from vacnet.view.reasons import explain_decision
-from vacnet.view.space import view_of, with_proofs
+from vacnet.view.space import view_of, with_marks
 from vacnet.view.why import why_of
 
 STEP_SECONDS = 0.1
@@ -117,7 +117,7 @@ class SimulatedSource:
         with self._lock:
             found = [one for node in self._nodes if node.name == factory for one in node.machines.values()]
             states = [self._machine(factory, machine) for machine in found]
-            states = with_proofs(states, agent) if (agent := self._agent_of(factory)) else states
+            states = with_marks(states, agent) if (agent := self._agent_of(factory)) else states
         live = [state for state in states if state.ended is None]
         past = sorted((state for state in states if state.ended), key=lambda state: state.ended or 0.0)
         chosen = (*live, *past[max(0, len(past) - ended) :])

@@ -338,6 +338,11 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
         return self.idle_seconds > 0
 
     @property
+    def is_replaced(self) -> bool:
+        """Whether it has machines that do not end by themselves, and so are replaced when outdated."""
+        return self.stays or self.spare_machines > 0
+
+    @property
     def yields(self) -> bool:
         """Whether its machines can be asked to leave for another target."""
         return self.yield_seconds > 0 or self.stays

@@ -57,7 +57,7 @@ def _with_ended() -> tuple[Column, ...]:
 WITH_ENDED = _with_ended()
 HOST_COLUMN = Column(key="host", title="host", drop=1)
 WHY_MISSING = {"remote.silent": "silent", "remote.too-much": "too many machines; use --factory"}
-LEAVING = "leaving"
+LEAVING, OUTDATED = "leaving", "outdated"
 STATES: Mapping[str, Tone] = {
     State.CREATED: Tone.PLAIN,
     State.STARTING: Tone.STRONG,
@@ -88,7 +88,7 @@ def machines_view(state: Machines, now: float) -> View:
     return View(
         facts=(
             model.title("machines of", state.factory),
-            *(cell(f"{counts[name]} {name}") for name in (*STATES, LEAVING) if counts[name]),
+            *(cell(f"{counts[name]} {name}") for name in (*STATES, OUTDATED, LEAVING) if counts[name]),
             cell(f"at {model.clock(state.time)}{asked}", Tone.FAINT),
         ),
         warnings=model.staleness(state.factory, state.time, now),
@@ -107,7 +107,7 @@ def _space_view(state: SpaceMachines, now: float) -> View:
     return View(
         facts=(
             model.title("machines of", quantities.plural(state.counted, "host")),
-            *(cell(f"{counts[name]} {name}") for name in (*STATES, LEAVING) if counts[name]),
+            *(cell(f"{counts[name]} {name}") for name in (*STATES, OUTDATED, LEAVING) if counts[name]),
             model.seen_by(short_name(state.factory, domain), state.time),
         ),
         warnings=tuple(map(model.warning, missing_hosts(state, domain))),
@@ -156,7 +156,9 @@ def machine_row(machine: MachineState, now: float, domain: str = "") -> Row:
 
 
 def _shown_state(machine: MachineState) -> str:
-    return LEAVING if machine.leave_reason and machine.state == State.RUNNING else machine.state
+    if machine.state != State.RUNNING:
+        return machine.state
+    return LEAVING if machine.leave_reason else OUTDATED if machine.outdated else machine.state
 
 
 def _efficiency(machine: MachineState, efficiency: float | None) -> Cell:

@@ -146,9 +146,10 @@ def past(target: TargetState) -> Cell:
 
 def detail(target: TargetState) -> str:
     """Return its state in words, and whether it is due more or less than its share."""
+    words = "; ".join(filter(None, (target.words, str(target.rollout or ""))))
     if target.past is None or target.past.is_even:
-        return target.words
-    return f"{target.words}; its share counts {target.past.factor:g} times, to make up for the past"
+        return words
+    return f"{words}; its share counts {target.past.factor:g} times, to make up for the past"
 
 
 def waiting(target: TargetState) -> Cell:
@@ -184,6 +185,8 @@ def hindrance(target: TargetState) -> str:
 
 def now_cell(target: TargetState) -> Cell:
     """Return how a target is doing, in a few words."""
+    if target.rollout and target.rollout.is_stopped and target.rollout.outdated:
+        return Cell((Span("successors fail", Tone.BAD), Span(f", {target.rollout.outdated} outdated")))
     if (why := hindrance(target)) == UNTAKEN:
         return cell(why, Tone.BAD)
     if why:
@@ -200,6 +203,8 @@ def now_cell(target: TargetState) -> Cell:
     if target.spare and target.state in {WindowState.OPEN, WindowState.EMPTY}:
         is_idle = target.spare >= target.machines_running + target.machines_starting
         text = f"{target.spare} spare" if is_idle else f"{text}, {target.spare} spare"
+    if target.rollout and target.rollout.outdated:
+        text = f"{text}, {target.rollout.outdated} outdated"
     return cell(f"{text}, held here" if target.held_here else text)
 
 

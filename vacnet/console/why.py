@@ -68,6 +68,7 @@ def proof_steps(why: Why, width: int) -> list[tuple[str, Sequence[str]]]:
         ("Here", _here(why)),
         ("Hold", _hold(why)),
         ("Queue", [model.clean(describe_queue(why.queue))] if why.queue else []),
+        ("Rollout", [str(why.rollout or "")]),
         ("Window", _window(why)),
         ("Tickets", _tickets(why)),
         ("Next", _next_window(why)),

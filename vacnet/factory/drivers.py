@@ -13,9 +13,11 @@ from vacnet.config.model import Model, Target
 from vacnet.config.site import Settings
 from vacnet.drivers.apptainer.driver import ApptainerDriver
 from vacnet.drivers.docker.driver import DockerDriver
+from vacnet.drivers.docker.pull import image_reference
 from vacnet.drivers.engine import EngineDriver, machines_elsewhere
 from vacnet.drivers.host import GpuAllocator
 from vacnet.drivers.libvirt.driver import LibvirtDriver
+from vacnet.drivers.local_addresses import refuse_local_image
 from vacnet.drivers.openstack.driver import OpenStackDriver
 from vacnet.drivers.openstack.offer import Offer
 from vacnet.drivers.process.driver import ProcessDriver
@@ -99,6 +101,43 @@ class Drivers:
         """Return the driver that starts the machines of each model."""
         current = [driver for driver in reversed(self.all) if not driver.leftovers]
         return {model: one for one in current for model in (Model if one is self.cloud else one.models)}
+
+    async def fetch_again(self, target: Target) -> None:
+        """Get the newest version of a target's image, if this host has a copy.
+
+        Raises:
+            UnavailableError: that has failed, and the copy stays.
+        """
+        driver = self.by_model().get(target.machine_model)
+        if isinstance(driver, DockerDriver):
+            await refuse_local_image(target, look_up=True)
+            await driver.pulls.pull_again(image_reference(target.root_image))
+        elif isinstance(driver, ApptainerDriver):
+            await driver.pull_again(target)
+        elif isinstance(driver, LibvirtDriver | OpenStackDriver):
+            await self._images.download_again(target)
+        if self.cloud:
+            self.cloud.forget_images()
+
+    def is_fetching(self, target: Target) -> bool:
+        """Return whether a target's image is being pulled or downloaded."""
+        driver = self.by_model().get(target.machine_model)
+        if isinstance(driver, DockerDriver):
+            return driver.pulls.is_pulling(image_reference(target.root_image))
+        if isinstance(driver, ApptainerDriver):
+            return driver.is_pulling(target)
+        return self._images.is_downloading(target)
+
+    async def identify_image(self, target: Target) -> bytes:
+        """Return a digest of the image under a Docker target's tag; empty if there is none on this host.
+
+        Raises:
+            UnavailableError: the engine does not say.
+        """
+        driver = self.by_model().get(target.machine_model)
+        if isinstance(driver, DockerDriver):
+            return await driver.pulls.identify(image_reference(target.root_image))
+        return b""
 
     def update_offer(self, targets: Sequence[Target], changed: Callable[[], None]) -> None:
         """Work out `offer` again, without asking the cloud, and call `changed` if it has changed."""

@@ -201,7 +201,11 @@ def _explained(agent: Agent, decided: events.Decided) -> Effect:
 
 
 async def restore(
-    record: Record, manager: MachineManager, machines: tuple[events.RestoredMachine, ...], holds: Holds
+    record: Record,
+    manager: MachineManager,
+    machines: tuple[events.RestoredMachine, ...],
+    holds: Holds,
+    restarts: Mapping[str, int],
 ) -> events.Restored:
     """Return what a new agent begins with: the adopted machines, and what earlier agents have saved."""
     now = boot_seconds()
@@ -213,6 +217,7 @@ async def restore(
         windows=await record.windows(now),
         suspicions=await record.suspicions(now),
         holds=holds.for_gossip(time.time(), now),
+        restarts=restarts,
         members=await record.members(),
         use=await record.use(now),
     )
@@ -225,6 +230,7 @@ def handlers(
     gather: Callable[[GatherAnswer], None],
     notify: Callable[[Notify], None],
     save_hold: Callable[[PersistHold], None],
+    save_restart: Callable[[str, int], None],
     ask_queue: Callable[[events.AskQueue], None],
 ) -> Mapping[type[Effect], Handler]:
     """Return the handler for each type of effect."""
@@ -239,6 +245,7 @@ def handlers(
         events.PersistSuspicion: lambda effect: record.save_suspicion(effect.target, effect.suspicion),
         events.PersistUse: lambda effect: record.save_use(effect.ledger),
         events.PersistHold: save_hold,
+        events.PersistRestart: lambda effect: save_restart(effect.target, effect.number),
         events.PersistMembers: lambda effect: record.save_members(effect.members),
         events.Notify: notify,
         events.ReportBug: BugLog().report,

@@ -60,6 +60,9 @@ from vacnet.factory.queries.remote import CONFIG, SOCKET, QueryResponder, Remote
 from vacnet.factory.queries.space_troubles import SpaceTroubles
 from vacnet.factory.queues import QueueAsker
 from vacnet.factory.repositories import Repositories
+from vacnet.factory.revisions.images import Images
+from vacnet.factory.revisions.rollouts import Rollouts
+from vacnet.factory.revisions.watch import Revisions
 from vacnet.factory.settings import NO_KEY, LoadedSettings, for_agent, overrides_in_force, waits_for_restart
 from vacnet.factory.site_commands.commands import SiteCommands
 from vacnet.factory.systemd import feed_watchdog
@@ -117,6 +120,7 @@ class Factory:
         self._has_keys = False
         self._log = EventLog(record)
         self._notify, self._warnings = self._log.notify, self._log.warnings
+        self.notify = self._notify
         try:
             self._endpoint = Endpoint(settings.space.listen, self._datagram)
         except ListenError as error:
@@ -141,6 +145,7 @@ class Factory:
         self._resolver = Resolver(self._feed, moved=self._targets_changed)
         self._manager = self._make_manager(on_step)
         self._orders = self._make_orders()
+        self._make_rollouts()
         self._accounting = AccountingExport(
             record, lambda: self.settings, partial(self._warnings.replace, Topic.ACCOUNTING)
         )
@@ -181,6 +186,12 @@ class Factory:
             epilogs=self._commands.epilogs,
         )
 
+    def _make_rollouts(self) -> None:
+        changed = self._revisions_changed
+        self._revisions = Revisions(self._record, self._manager, lambda: self.settings, self._notify, changed)
+        self._images = Images(self._revisions, self._drivers, self._sources, self._feed, changed)
+        self._rollouts = Rollouts(self._revisions, self._images, lambda: self._agent, self._warnings)
+
     def _make_orders(self) -> orders.AdminOrders:
         return orders.AdminOrders(
             record=self._record,
@@ -201,6 +212,7 @@ class Factory:
         self._host.measure()
         await self._crashes.begin(boot_id(), boot_seconds())
         await self._orders.load()
+        await self._revisions.load()
         machines = await self._manager.adopt()
         self._downtimes.set_settings(self.settings.downtime)
         self._apply_orders()
@@ -208,9 +220,11 @@ class Factory:
         self._targets.warn_of_targets()
         self._credentials.note_targets()
         self._commands.note_settings()
+        self._revisions.follow(self._targets.all())
         self._drivers.update_offer(self._targets.all(), self._offer_changed)
         settings = self._agent_settings()
-        restored = await restore(self._record, self._manager, machines, self._orders.holds)
+        orders_given = self._orders.holds, self._revisions.restarts()
+        restored = await restore(self._record, self._manager, machines, *orders_given)
         rng = random.Random(secrets.randbits(64))
         self._agent = Agent(settings, restored, KeysChanged(()), rng, boot_seconds(), outlives_bugs=True)
         state, report = Path(self.settings.state_directory), self._host.set_conditions
@@ -228,6 +242,7 @@ class Factory:
                 responder.gather,
                 self._notify,
                 self._orders.save_space_hold,
+                self._revisions.order_restart,
                 self._queues.ask,
             ),
             self._endpoint.drain,
@@ -270,6 +285,7 @@ class Factory:
             own_addresses=OwnAddresses(self._endpoint.addresses()),
             remote=self._remote,
             troubles=SpaceTroubles(self._agent.gossip.table, self._conditions.check, self._remote.conditions),
+            rollouts=self._rollouts.report,
             positions=await snapshots.last_positions(),
             recorder=Recorder(self._agent, self._loop, boot_seconds),
             snapshots=snapshots,
@@ -301,6 +317,7 @@ class Factory:
                 lambda: self._agent, self._manager.live, self._record, self._warnings, self._host.set_trouble
             ).run(),
             self._conditions.run(),
+            self._rollouts.run(),
             watch_user_data(self._agent, self._sources, self._orders.tell_agent),
             self._host.follow_clock(self._deadline_at, self._apply_orders),
             feed_watchdog(self._status),
@@ -366,6 +383,7 @@ class Factory:
             accounting=OwnAccounting(self._record, lambda: self.settings, self._targets.all),
             warnings=self._all_warnings,
             conditions=self._conditions.check,
+            rollouts=self._rollouts.report,
             paths={CONFIG: str(config), SOCKET: self.settings.control.socket},
             counters=self._counters,
             feed=self._feed,
@@ -422,6 +440,10 @@ class Factory:
         self._credentials.note_targets()
         self._commands.note_settings()
         self._record.forget_targets({target.name for target in self._targets.all()})
+        self._revisions.follow(self._targets.all())
+        self._revisions_changed()
+
+    def _revisions_changed(self) -> None:
         self._feed(SettingsChanged(self._agent_settings()))
 
     def _offer_changed(self) -> None:
@@ -431,7 +453,8 @@ class Factory:
 
     def _agent_settings(self) -> AgentSettings:
         offer, advertised = self._drivers.offer, self._resolver.advertised
-        return for_agent(self.settings, self._targets.all(), advertised, offer.processors, offer.given_up)
+        targets = self._revisions.definitions()
+        return for_agent(self.settings, targets, advertised, offer.processors, offer.given_up)
 
     # --- events -----------------------------------------------------------------------------------------
 

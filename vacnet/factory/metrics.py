@@ -393,6 +393,14 @@ METRICS: tuple[MetricSpec, ...] = (
         ("target",),
     ),
     MetricSpec(
+        "vacnet_space_outdated_machines",
+        "Workers that stay and spare machines of the target that are still to be replaced.",
+        lambda scrape: [
+            ((one.name,), one.rollout.outdated if one.rollout else 0) for one in scrape.space.targets
+        ],
+        ("target",),
+    ),
+    MetricSpec(
         "vacnet_space_queue_waiting_seconds",
         "How long the target's queue has not been empty, as far as this factory has seen; 0 if it is empty.",
         lambda scrape: [

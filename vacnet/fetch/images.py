@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -29,7 +30,7 @@ from vacnet.fetch.image_cache import CachedImage, ImageCache
 from vacnet.fetch.image_checks import check_image, inspect_image
 from vacnet.fetch.image_download import Download, DownloadProgress
 from vacnet.fetch.user_data import guard_for, is_local, local_path
-from vacnet.machines.driver import ROOT_IMAGE, DiskImage, UnavailableError
+from vacnet.machines.driver import DOWNLOADING, ROOT_IMAGE, DiskImage, UnavailableError
 from vacnet.problems import Problem
 from vacnet.record.disk_full import file_remedy
 from vacnet.tasks import StillRunningError, Tasks
@@ -43,8 +44,6 @@ PROGRESS_SECONDS = 30.0
 """Time between events that report a download's progress."""
 DOWNLOADS_MAX = 2
 """More simultaneous downloads would not be faster, and pipes share the same connections."""
-DOWNLOADING = "image.downloading"
-"""The code of the error whose text is a download's progress."""
 
 
 def _address(target: Target) -> Address:
@@ -92,6 +91,24 @@ class FetchedImages:
     async def release(self, directory: Path) -> None:
         """Remove the link from the directory of a machine."""
         await asyncio.to_thread((directory / ROOT_IMAGE).unlink, missing_ok=True)
+
+    def is_downloading(self, target: Target) -> bool:
+        return not is_local(target.root_image) and _address(target) in self._downloads.running
+
+    async def download_again(self, target: Target) -> None:
+        """Get the newest version of an image that is cached; raise UnavailableError if that fails."""
+        if is_local(target.root_image) or target.image_sha256:
+            return
+        address = _address(target)
+        if earlier := self._downloads.running.get(address):  # it may bring an older version
+            await asyncio.wait([earlier])
+        if await asyncio.to_thread(self._cache.latest, address) is not None:
+            with suppress(
+                UnavailableError
+            ):  # it is among the failures, like one after which the copy is used
+                await self._downloads.run(address, lambda: self._fetch(address))
+            if failure := self._failures.latest.get(address):
+                raise UnavailableError(failure.error.problem.about(redact_url(target.root_image)))
 
     async def close(self) -> None:
         """Cancel downloads. What they have received stays on disk, and the next start resumes them."""

@@ -20,7 +20,7 @@ from pathlib import Path
 from vacnet.config.model import Target
 from vacnet.config.text import normalize_user_data
 from vacnet.fetch.credentials import CredentialSource
-from vacnet.fetch.fetcher import Fetcher
+from vacnet.fetch.fetcher import FetchedFile, Fetcher
 from vacnet.fetch.http import Guard, parse_url, read_file, redact_url
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Template
@@ -67,22 +67,31 @@ class UserDataSource(CredentialSource):
         """
         return await self._read(target, "user_data file", name)
 
+    async def fetch_again(self, target: Target) -> None:
+        """Ask the server of a target's `user_data` for the newest; raise UnavailableError if that fails."""
+        if not is_local(target.user_data):
+            fetched = await self._get(target.user_data, guard_for(target, "user_data"), 0.0)
+            if fetched.stale:
+                raise UnavailableError(fetched.stale)
+
+    async def _get(self, url: str, guard: Guard, cache_seconds: float) -> FetchedFile:
+        return await self._fetcher.get(
+            url,
+            bytes_max=self._fetcher.settings.user_data_bytes_max,
+            cache_seconds=cache_seconds,
+            kind="user_data",
+            limit=LIMIT,
+            check=_refuse_web_page,
+            guard=guard,
+        )
+
     async def _read(self, target: Target, what: str, name: str, guard: Guard = Guard.NONE) -> bytes:
         bytes_max = self._fetcher.settings.user_data_bytes_max
         try:
             if is_local(name):
                 place = name if name.startswith(("/", "file://")) else f"{target.files_directory}/{name}"
                 return await self._fetcher.files.run(place, lambda: read_local(target, name, bytes_max))
-            fetched = await self._fetcher.get(
-                name,
-                bytes_max=bytes_max,
-                cache_seconds=CACHE_SECONDS,
-                kind="user_data",
-                limit=LIMIT,
-                check=_refuse_web_page,
-                guard=guard,
-            )
-            return normalize_user_data(fetched.body)
+            return normalize_user_data((await self._get(name, guard, CACHE_SECONDS)).body)
         except UnavailableError as error:
             raise UnavailableError(error.problem.about(f"{target.name}'s {what} is unavailable")) from None
 

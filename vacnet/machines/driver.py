@@ -48,6 +48,10 @@ class NameTakenError(TryAnotherError):
     """Something else on the engine uses the machine's name. A machine with another number may work."""
 
 
+PULLING, DOWNLOADING = "image.pulling", "image.downloading"
+"""The codes of an `UnavailableError` for an image that is on its way. The text is the progress."""
+
+
 class Usage(msgspec.Struct, frozen=True):
     """Resources that a machine has used so far."""
 

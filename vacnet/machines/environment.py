@@ -128,10 +128,10 @@ def _expand(target: Target, option: str, text: str, variables: Mapping[str, str]
 
 def find_file(target: Target) -> Path | None:
     """Return the path of `environment_file`; None if there is no such file. Raises `OSError`."""
-    return next(filter(is_file, _possible_files(target)), None)
+    return next(filter(is_file, possible_files(target)), None)
 
 
-def _possible_files(target: Target) -> list[Path]:
+def possible_files(target: Target) -> list[Path]:
     """Return where `environment_file` is looked for: in `files_directory`, then beside the settings."""
     folders = [Path(target.files_directory)]
     if place := target.places.get("environment_file"):
@@ -141,7 +141,7 @@ def _possible_files(target: Target) -> list[Path]:
 
 
 def _read_file(target: Target, known: Mapping[str, str]) -> dict[str, str]:
-    subject, paths = f"{target.name}'s environment_file", _possible_files(target)
+    subject, paths = f"{target.name}'s environment_file", possible_files(target)
     try:
         path = find_file(target)
         if path is None:

@@ -194,6 +194,8 @@ class Machine(msgspec.Struct, kw_only=True):
     """Why no host could start it: what it should run is not a program."""
     not_made: bool = False
     """It was never created, because something it needs was unavailable."""
+    awaits_image: bool = False
+    """It was not created only because its image had not arrived yet."""
     final_status: MachineStatus | None = None
     """What the engine reported when it had ended."""
     user_data: tuple[bytes, TemplateValues] | None = None
@@ -400,6 +402,8 @@ class MachineContext(msgspec.Struct, kw_only=True):
     """When all machines must have ended; infinity if the host has no deadline, None if none was ever set."""
     started_at: float = 0.0
     """When this factory started."""
+    awaiting_image: set[str] = msgspec.field(default_factory=set)
+    """The targets that pause because their image had not arrived."""
     _failures: dict[str, tuple[int, float]] = msgspec.field(default_factory=dict)
     """For each target, how many times in a row machines could not be created, and when last."""
     _avoided: dict[int, float] = msgspec.field(default_factory=dict)

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from vacnet.agent.events import AskToLeave, Notify, PastEnd, RestoredMachine, StartMachine
+from vacnet.agent.events import AskToLeave, MachineRevised, Notify, PastEnd, RestoredMachine, StartMachine
 from vacnet.agent.events import Event as AgentEvent
 from vacnet.api.space import MachineState
 from vacnet.config.model import Model
@@ -42,6 +42,7 @@ from vacnet.machines.spec import (
     Prologs,
     Sources,
     Spec,
+    encode_spec,
     machine_name,
     parse_machine_id,
 )
@@ -232,6 +233,27 @@ class MachineManager:
     def settings_changed(self, host: HostIdentity) -> None:
         """Use new settings for new machines; existing ones keep theirs."""
         self._context.host = host
+
+    def revise(self, machine: Machine, revision: bytes) -> None:
+        """Correct the revision that a machine was started with."""
+        if revision != machine.spec.target.revision:
+            spec = machine.spec = replace(
+                machine.spec, target=replace(machine.spec.target, revision=revision)
+            )
+            self._context.record.change_machine_later(spec.id, spec=encode_spec(spec))
+            self._context.send_to_agent(MachineRevised(spec.uuid, revision))
+
+    def forget_failures(self, target: str) -> None:
+        """Go back to the shortest wait after a machine that cannot be created."""
+        self._context.clear_failures(target)
+
+    @property
+    def awaiting_image(self) -> set[str]:
+        """The targets that pause because their image had not arrived. Whoever wakes one removes it."""
+        return self._context.awaiting_image
+
+    def unfinished(self) -> list[Machine]:
+        return [worker.machine for worker in self._workers if worker.machine.state is not State.ENDED]
 
     def start_unconfirmed(self, uuid: str) -> bool:
         """Whether it is unknown if a machine was started; see `Machine.start_unconfirmed`."""

@@ -123,10 +123,14 @@ class Spec(msgspec.Struct, frozen=True, kw_only=True):
         return {LABEL_PREFIX + key: str(value) for key, value in values.items()}
 
 
+def as_stored(target: Target) -> Target:
+    """Return a target without the options that may hold secrets: they are not needed again."""
+    return replace(target, **without_secrets(asdict(target)) | {"user_data_options": EMPTY})
+
+
 def encode_spec(spec: Spec) -> bytes:
-    """Encode a spec as JSON, without the options that may hold secrets: they are not needed again."""
-    target = replace(spec.target, **without_secrets(asdict(spec.target)) | {"user_data_options": EMPTY})
-    return msgspec.json.encode(replace(spec, target=target), enc_hook=_encode)
+    """Encode a spec as JSON, without secrets."""
+    return msgspec.json.encode(replace(spec, target=as_stored(spec.target)), enc_hook=_encode)
 
 
 def decode_spec(raw: bytes) -> Spec | None:

@@ -17,7 +17,14 @@ from msgspec.structs import replace
 from vacnet.agent.events import MachineAdopted, MachineEnded, MachineNotMade, MachineProved, MachineStarted
 from vacnet.config.model import PROXY_OPTION
 from vacnet.machines import directory
-from vacnet.machines.driver import Driver, NameTakenError, TryAnotherError, UnavailableError
+from vacnet.machines.driver import (
+    DOWNLOADING,
+    PULLING,
+    Driver,
+    NameTakenError,
+    TryAnotherError,
+    UnavailableError,
+)
 from vacnet.machines.lifecycle import State, Step
 from vacnet.machines.machine import IDLE_REASONS, Machine, MachineContext
 from vacnet.machines.rows import build_finish, build_row, describe_unfinished, time_columns
@@ -209,6 +216,9 @@ class Steps:
                 context.avoid_number(spec.number)
             context.clear_failures(spec.target.name)
             raise
+        except UnavailableError as error:
+            machine.awaits_image = error.problem.code in {PULLING, DOWNLOADING}
+            raise
         machine.started_at, machine.started_wall = context.clock.boottime(), context.clock.wall()
 
     async def engine_ask(self) -> None:
@@ -295,4 +305,8 @@ class Steps:
         self.context.log_event(
             "machine.not-made", machine, warning=True, reason=reason, retry_seconds=seconds
         )
-        self.context.send_to_agent(MachineNotMade(machine.spec.uuid, reason, seconds))
+        if machine.awaits_image:
+            self.context.awaiting_image.add(machine.spec.target.name)
+        self.context.send_to_agent(
+            MachineNotMade(machine.spec.uuid, reason, seconds, is_failure=not machine.awaits_image)
+        )

@@ -54,6 +54,7 @@ from vacnet.view.notices import differences, name_conflict
 from vacnet.view.past_shares import factor_for_due, past_share_of
 from vacnet.view.queues import as_observed, jobs_waiting, queue_of, waiting_seconds
 from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
+from vacnet.view.rollouts import is_outdated, rollout_of
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
 from vacnet.view.why import first_in_line
 
@@ -69,11 +70,15 @@ def view_of(agent: Agent, now: float) -> SpaceView:
     return ViewBuilder(agent.scheduler, agent.activity, now).view()
 
 
-def with_proofs(machines: Iterable[MachineState], agent: Agent) -> list[MachineState]:
-    """Return a factory's machines with those marked that are proven by age, which only its agent knows."""
-    own = (machine for target in agent.scheduler.targets.values() for machine in target.local.unfinished())
-    proven = {machine.uuid for machine in own if machine.proved_at is not None}
-    return [replace(machine, proven=True) if machine.uuid in proven else machine for machine in machines]
+def with_marks(machines: Iterable[MachineState], agent: Agent) -> list[MachineState]:
+    """Mark a factory's machines that are proven by age or outdated, which only its agent knows."""
+    own = [(one, target) for target in agent.scheduler.targets.values() for one in target.local.unfinished()]
+    proven = {one.uuid for one, _ in own if one.proved_at is not None}
+    outdated = {one.uuid for one, target in own if is_outdated(one, target)}
+    return [
+        replace(one, proven=one.proven or one.uuid in proven, outdated=one.uuid in outdated)
+        for one in machines
+    ]
 
 
 class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
@@ -225,6 +230,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             set_aside=min(status.jobs_set_aside, status.demand.waiting),
             spare=status.demand.spare,
             past=past_share_of(self.scheduler, target),
+            rollout=rollout_of(target, self.now),
         )
 
     def _is_failing(self, target: ScheduledTarget, last: OutcomeState | None) -> bool:

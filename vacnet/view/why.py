@@ -30,6 +30,7 @@ from vacnet.gossip.rows import NO_CLAIM, RESERVATION, TICKETS, Hold
 from vacnet.view.past_shares import past_share_of
 from vacnet.view.queues import queue_of
 from vacnet.view.reasons import explain_target, explain_vetoes
+from vacnet.view.rollouts import rollout_of
 
 
 def why_of(agent: Agent, name: str, now: float) -> Why | None:
@@ -71,6 +72,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         room_likely_in=likely if math.isfinite(likely) else None,
         queue=queue_of(target, scheduler.members(now).rules, now),
         past=past_share_of(scheduler, target),
+        rollout=rollout_of(target, now),
     )
 
 

@@ -31,7 +31,7 @@ from vacnet.gossip.activity import RecentActivity
 from vacnet.gossip.constants import CONFLICT_SECONDS
 from vacnet.gossip.core import NameConflict
 from vacnet.gossip.rows import BackoffWindow, FactoryRow, Flags, TargetRow
-from vacnet.view.space import TOO_OLD, ViewBuilder, view_of, with_proofs
+from vacnet.view.space import TOO_OLD, ViewBuilder, view_of, with_marks
 
 NOW = 1000.0
 OPEN = BackoffWindow(number=1, opened_at=NOW - 60.0, length_seconds=10.0, streak=1, opener="f1", open=True)
@@ -250,9 +250,9 @@ def test_a_machine_that_is_proven_by_age_is_shown_so():
         agent.handle(HostChanged(HostFacts()), now)
     agent.handle(MachineStarted(starts[0].uuid), now)
     shown = [make_machine(1, starts[0].target.name, "running", uuid=starts[0].uuid, proven=False)]
-    assert not with_proofs(shown, agent)[0].proven
+    assert not with_marks(shown, agent)[0].proven
     agent.handle(Woke(0.0), now + starts[0].target.fizzle_seconds + 1)
-    assert with_proofs(shown, agent)[0].proven
+    assert with_marks(shown, agent)[0].proven
 
 
 def test_the_machines_of_a_silent_host_are_due_to_nobody():

@@ -152,7 +152,7 @@ def _summarize_machine(machine: MachineState) -> str:
 
 
 def _machine_text(machine: MachineState) -> str:
-    what = f"{machine.name} {machine.target} {machine.state} {machine.kind}"
+    what = f"{machine.name} {machine.target} {machine.state} {machine.kind}" + " outdated" * machine.outdated
     return f"{what} {machine.id} {machine.message} {machine.factory}"
 
 

@@ -129,6 +129,18 @@ class ApptainerDriver(ProcessDriver):
         command = replace(command, stop_signal=config.stop_signal)
         return command if launch is NO_LAUNCH else _with_launch(command, spec.target, launch, config)
 
+    def is_pulling(self, target: Target) -> bool:
+        return self._images.is_pulling(target)
+
+    async def pull_again(self, target: Target) -> None:
+        """Pull a target's image if this host has it; raise UnavailableError if that fails."""
+
+        async def program() -> str:
+            await self._capabilities_for(target)
+            return self._program
+
+        await self._images.pull_again(target, program)
+
     async def start(self, spec: Spec) -> str:
         """Start a machine like `ProcessDriver`, and reserve GPUs for it."""
         try:

@@ -21,7 +21,7 @@ import shutil
 import signal
 import struct
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -30,12 +30,12 @@ import structlog
 from vacnet.config.model import Target
 from vacnet.config.sections import ApptainerSettings
 from vacnet.drivers.base import HangSafeReader, file_error, find_remedy, shorten
-from vacnet.drivers.docker.pull import UNTRUSTED, image_registry, pull_remedies
+from vacnet.drivers.docker.pull import UNTRUSTED, image_registry, is_digest, pull_remedies
 from vacnet.drivers.host import CVMFS, find_repository_problem
 from vacnet.drivers.local_addresses import refuse_local_image
 from vacnet.drivers.process.limits import disk_bytes
-from vacnet.machines.driver import UnavailableError
-from vacnet.paths import is_dir
+from vacnet.machines.driver import PULLING, UnavailableError
+from vacnet.paths import is_dir, is_file
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks
 
@@ -115,8 +115,22 @@ class ApptainerImages:
         except StillRunningError:
             size = await asyncio.to_thread(disk_bytes, [_partial_path(path)])
             text = f"image {image} is being pulled: {size // MB} MB on disk so far"
-            raise UnavailableError("image.pulling", text) from None
+            raise UnavailableError(PULLING, text) from None
         return path
+
+    def is_pulling(self, target: Target) -> bool:
+        return remote_image(target) in self._pulls.running
+
+    async def pull_again(self, target: Target, find_program: Callable[[], Awaitable[str]]) -> None:
+        """Pull an image that this host has, however long that takes; raise UnavailableError if it fails."""
+        image = remote_image(target)
+        if earlier := self._pulls.running.get(image):  # it may bring an older version
+            await asyncio.wait([earlier])
+        path = pulled_file(self._directory, image)
+        if image and not is_digest(image) and await asyncio.to_thread(is_file, path):
+            program = await find_program()
+            await refuse_local_image(target, look_up=True)
+            await self._pulls.run(image, lambda: self._pull(image, path, program))
 
     async def _pull(self, image: str, path: Path, program: str) -> None:
         began, part = time.monotonic(), _partial_path(path)

@@ -115,8 +115,8 @@ class DockerDriver(EngineDriver[Container]):
         # Two paths may lead to one engine: /var/run is a link to /run.
         address = f"unix://{os.path.realpath(self._client.path)}"
         super().__init__(state_directory, address=address, leftovers=leftovers)
-        self._pulls = ImagePulls(self._client, settings)
-        self._starter = ContainerStarter(self._client, self._pulls, cvmfs, gpus or GpuAllocator())
+        self.pulls = ImagePulls(self._client, settings)
+        self._starter = ContainerStarter(self._client, self.pulls, cvmfs, gpus or GpuAllocator())
         self._containers = ContainerList(factory)
         self._monitor = Monitor(self._machines)
         self._logs = ConsoleLogs(self._machines)
@@ -128,7 +128,7 @@ class DockerDriver(EngineDriver[Container]):
 
     def use(self, settings: Settings) -> None:
         """Use new settings for containers that start later. The engine stays the same."""
-        self._pulls.settings = settings.docker
+        self.pulls.settings = settings.docker
 
     async def _check(self) -> None:
         await self._client.probe(lambda api: api.ping())
@@ -395,7 +395,7 @@ class DockerDriver(EngineDriver[Container]):
         log.warning("docker.over-disk", machine=machine_id, **values)
         try:
             await asyncio.to_thread(self._monitor.write_over_disk, container, used)
-            await self.stop(machine_id, self._pulls.settings.stop_grace_seconds)
+            await self.stop(machine_id, self.pulls.settings.stop_grace_seconds)
         except (UnavailableError, OSError) as error:
             log.warning("docker.over-disk-later", machine=machine_id, why=str(error))
 
@@ -403,7 +403,7 @@ class DockerDriver(EngineDriver[Container]):
         """Close threads and connections. Containers keep running."""
         await super().close()
         self._events.close()
-        await self._pulls.close()
+        await self.pulls.close()
         self._client.close()
 
 

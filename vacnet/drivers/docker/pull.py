@@ -16,6 +16,7 @@ the OCI distribution specification and Docker's reference grammar for names; doc
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 import os
 import shutil
@@ -41,7 +42,7 @@ from vacnet.drivers.docker.client import (
     json_object,
     rate_limit_remedy,
 )
-from vacnet.machines.driver import UnavailableError
+from vacnet.machines.driver import PULLING, UnavailableError
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks
 
@@ -205,7 +206,39 @@ class ImagePulls:
         except StillRunningError:
             progress = self._progress.get(image, PullProgress())
             text = f"image {image} is being pulled from {image_registry(image)}: {progress}"
-            raise UnavailableError("image.pulling", text) from None
+            raise UnavailableError(PULLING, text) from None
+
+    def is_pulling(self, image: str) -> bool:
+        return image in self._tasks.running
+
+    async def pull_again(self, image: str) -> None:
+        """Pull a tag that this host has, however long that takes; raise UnavailableError if it fails."""
+        if self.settings.pull_policy is PullPolicy.NEVER or is_digest(image):
+            return
+        if earlier := self._tasks.running.get(image):  # it may bring an older version
+            await asyncio.wait([earlier])
+        here = await self._inspect(image)
+        # A stranger may have an image on Docker Hub with the name of one that was built here.
+        if here and (here.get("RepoDigests") or image_registry(image) != DEFAULT_REGISTRY):
+            await self._tasks.run(image, lambda: self._pull(image))
+
+    async def identify(self, image: str) -> bytes:
+        """Return a digest of an image; empty if this host lacks it. Its id depends on the image store."""
+        if (here := await self._inspect(image)) is None:
+            return b""
+        config = [json_object(here, "Config").get(key) or None for key in ("Entrypoint", "Cmd", "Env")]
+        content = json.dumps([json_object(here, "RootFS").get("Layers"), config])
+        return hashlib.blake2b(content.encode(), digest_size=16).digest()
+
+    async def _inspect(self, image: str) -> Mapping[str, Any] | None:
+        try:
+            return await self._client.ask(lambda api: api.image(image))
+        except RefusalError as refusal:
+            raise UnavailableError(pull_failure(image, refusal.message)) from refusal
+        except UnavailableError as error:
+            if error.not_installed:
+                return None
+            raise
 
     async def _pull(self, image: str) -> None:
         began = time.monotonic()

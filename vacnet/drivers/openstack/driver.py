@@ -146,6 +146,10 @@ class OpenStackDriver(EngineDriver[Server]):
             refused_images=tuple(refused.values()),
         )
 
+    def forget_images(self) -> None:
+        """Ask the cloud again which image has a name."""
+        self._named.doubt()
+
     async def close(self) -> None:
         await super().close()
         await self._named.close()

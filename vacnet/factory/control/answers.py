@@ -10,7 +10,7 @@ import asyncio
 import os
 import sqlite3
 import time
-from collections.abc import AsyncGenerator, Callable, Iterable
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import aclosing
 from http import HTTPStatus
 from pathlib import Path
@@ -43,6 +43,7 @@ from vacnet.api.answers import (
 )
 from vacnet.api.conditions import Topic
 from vacnet.api.positions import Positions
+from vacnet.api.rollouts import HostRollout, SpaceRollout
 from vacnet.api.space import FactoryState
 from vacnet.config.show import restart_values
 from vacnet.config.site import Settings
@@ -61,6 +62,7 @@ from vacnet.factory.queries.own_accounting import OwnAccounting
 from vacnet.factory.queries.remote import RemoteFactories
 from vacnet.factory.queries.space_accounting import accounting_of, space_accounting
 from vacnet.factory.queries.space_history import Period
+from vacnet.factory.queries.space_rollout import RolloutQuery
 from vacnet.factory.queries.space_troubles import SpaceTroubles
 from vacnet.factory.targets import TargetCatalog
 from vacnet.gossip.liveness import Liveness
@@ -74,7 +76,7 @@ from vacnet.record.rows import ENDED
 from vacnet.record.store import Record
 from vacnet.view.notices import name_conflict_addresses, why_unheard, wrong_key_warnings
 from vacnet.view.rule_versions import rule_version_trouble
-from vacnet.view.space import view_of, with_proofs
+from vacnet.view.space import view_of, with_marks
 from vacnet.view.why import why_of
 
 ACCOUNTED_MAX = 5000
@@ -117,6 +119,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     own_addresses: OwnAddresses
     remote: RemoteFactories
     troubles: SpaceTroubles
+    rollouts: Callable[[], Sequence[HostRollout]]
     positions: Positions
     recorder: Recorder
     snapshots: Snapshots
@@ -178,7 +181,7 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             ]
         )
         ended_ids = {one.id for one in last}  # one may have ended while the record was read
-        live = (one for one in with_proofs(self.manager.live(), self.agent) if one.id not in ended_ids)
+        live = (one for one in with_marks(self.manager.live(), self.agent) if one.id not in ended_ids)
         return Machines(factory=name, time=time.time(), machines=(*live, *last))
 
     async def machines_of(self, factory: str, ended: int) -> Machines:
@@ -326,6 +329,11 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
     async def why_of(self, factory: str, target: str) -> WhyState:
         member = self.remote.find(factory)
         return await (self.why(target) if member.itself else self.remote.why(member, target))
+
+    async def rollout(self, target: str, waited_seconds: int) -> SpaceRollout:
+        if target and target not in self.agent.scheduler.targets:
+            raise RefusedError(HTTPStatus.NOT_FOUND, self.targets.why_missing(target))
+        return await RolloutQuery(self.agent, self.remote, self.rollouts, target, waited_seconds).answer()
 
     async def space_history(self, period: Period, *, by_factory: bool) -> SpaceHistory:
         return await self.remote.history(self.record, period, by_factory=by_factory)

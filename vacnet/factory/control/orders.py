@@ -15,7 +15,7 @@ from http import HTTPStatus
 import msgspec
 
 from vacnet.agent.agent import Agent
-from vacnet.agent.events import HoldOrdered, Notify, PersistHold, RemovalOrdered, WakeOrdered
+from vacnet.agent.events import HoldOrdered, Notify, PersistHold, RemovalOrdered, RestartOrdered, WakeOrdered
 from vacnet.api.answers import (
     DrainOrder,
     DrainState,
@@ -29,6 +29,7 @@ from vacnet.api.answers import (
     WakeResult,
     WakeState,
 )
+from vacnet.api.rollouts import RestartState
 from vacnet.api.space import MachineState
 from vacnet.config.model import Target
 from vacnet.config.site import Settings
@@ -67,6 +68,7 @@ from vacnet.quantities import plural
 from vacnet.record.rows import MachineRecord
 from vacnet.record.store import Record
 from vacnet.throttle import Throttle
+from vacnet.view.rollouts import names_of, out_of_reach
 from vacnet.view.work import effect_of_waking
 
 REASON_CHARACTERS_MAX = 200
@@ -88,7 +90,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     targets: Callable[[], tuple[Target, ...]]
     agent: Callable[[], Agent]
     downtimes: Downtimes
-    tell_agent: Callable[[HoldOrdered | RemovalOrdered | WakeOrdered], Awaitable[None]]
+    tell_agent: Callable[[HoldOrdered | RemovalOrdered | RestartOrdered | WakeOrdered], Awaitable[None]]
     changed: Callable[[], None]
     """Called when `drains` or `holds` has changed."""
     drains: tuple[Drain, ...] = ()
@@ -244,6 +246,28 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         factory, (here, space) = self.settings().factory.name, self._describe_holds(target)
         return WakeState(
             factory=factory, time=time.time(), target=target, result=result, here=here, space=space
+        )
+
+    async def restart(self, target: str, who: str) -> RestartState:
+        """Have all factories fetch a target's image again, and replace its workers."""
+        self._refuse_if_unknown(target)
+        await self.tell_agent(RestartOrdered(target))
+        await self.record.flush()
+        local = self.agent().scheduler.targets[target].local
+        self.notify(
+            Notify("target.restart-ordered", {"target": target, "who": who, "number": local.restarts})
+        )
+        too_old, absent = out_of_reach(self.agent().gossip.table, boot_seconds())
+        here, space = self._describe_holds(target)
+        return RestartState(
+            factory=self.settings().factory.name,
+            time=time.time(),
+            target=target,
+            number=local.restarts,
+            is_replaced=local.target.is_replaced,
+            hold=space or here,
+            too_old=names_of(too_old, target),
+            absent=names_of(absent, target),
         )
 
     def _refuse_if_unknown(self, target: str) -> None:

@@ -36,6 +36,7 @@ from vacnet.api.answers import (
     UndrainOrder,
     WakeOrder,
 )
+from vacnet.api.rollouts import RestartOrder
 from vacnet.api.timeline import POINTS_MAX
 from vacnet.config.patterns import SOCKET_PATH_MAX, UNFINISHED_SOCKET_SUFFIX
 from vacnet.factory.control.answers import FactoryAnswers
@@ -65,7 +66,9 @@ DISCONNECT_CHECK_SECONDS = 0.5
 _CREDENTIALS = struct.Struct("3i")
 """pid, uid, gid: struct ucred of unix(7)."""
 
-_Order = TypeVar("_Order", DrainOrder, UndrainOrder, StopOrder, HoldOrder, RemoveOrder, WakeOrder)
+_Order = TypeVar(
+    "_Order", DrainOrder, UndrainOrder, StopOrder, HoldOrder, RemoveOrder, RestartOrder, WakeOrder
+)
 JsonHandler = Callable[[web.Request], Awaitable[msgspec.Struct]]
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -246,6 +249,10 @@ class ControlServer:
             "/v1/machines/{machine}/factories": lambda request: answers.factories_with(
                 request.match_info["machine"]
             ),
+            "/v1/space/rollout": lambda request: answers.rollout("", _number(request, "waited", 0, 1 << 40)),
+            "/v1/targets/{target}/rollout": lambda request: answers.rollout(
+                request.match_info["target"], _number(request, "waited", 0, 1 << 40)
+            ),
             "/v1/space/machines": lambda request: answers.space_machines(
                 _number(request, "ended", 0, ENDED_MAX)
             ),
@@ -284,6 +291,10 @@ class ControlServer:
             order = await _order(request, WakeOrder) if await request.read() else WakeOrder()
             return await orders.wake(request.match_info["target"], _client_user(request, order.who))
 
+        async def restart(request: web.Request) -> msgspec.Struct:
+            order = await _order(request, RestartOrder) if await request.read() else RestartOrder()
+            return await orders.restart(request.match_info["target"], _client_user(request, order.who))
+
         async def remove(request: web.Request) -> msgspec.Struct:
             order = await _order(request, RemoveOrder)
             member = self._answers.remote.find(request.match_info["factory"])
@@ -296,6 +307,7 @@ class ControlServer:
             "/v1/machines/{machine}/stop": stop,
             "/v1/targets/{target}/hold": hold,
             "/v1/targets/{target}/wake": wake,
+            "/v1/targets/{target}/restart": restart,
         }
 
     async def _log(self, request: web.Request) -> web.StreamResponse:

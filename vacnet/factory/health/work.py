@@ -31,7 +31,7 @@ from vacnet.machines.lifecycle import State
 from vacnet.machines.spec import JOBOUTPUTS
 from vacnet.problems import Problem
 from vacnet.quantities import duration_in_words, plural
-from vacnet.record.rows import RecordError
+from vacnet.record.rows import MachineRecord, RecordError
 from vacnet.record.store import Record
 from vacnet.view.staying import IgnoredRequests, queues_that_stand_still
 from vacnet.view.waiting import WaitingJobs
@@ -144,14 +144,18 @@ class WorkWatch:
         with suppress(RecordError):  # reported by the record itself
             ended = await self._record.recent(MACHINES_READ)
             if last := next((one for one in ended if one.target == target), None):
-                message = f"{last.message_code} {last.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
-                logs = f"vacnet logs {last.id} --factory {self._agent().settings.factory}"
-                text += f": `{message}` (`{logs}` shows one's output)"
+                text += f": {describe_end(last, self._agent().settings.factory)}"
         remedy = (
             f"if the fault is not this site's, tell those who run {target}; `vacnet target hold {target} "
             "--space --reason ...` stops the attempts"
         )
         return TargetProblem(cause.code, text, remedy, target=target)
+
+
+def describe_end(machine: MachineRecord, factory: str) -> str:
+    """Return how a machine ended, and how to see its output."""
+    message = f"{machine.message_code} {machine.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
+    return f"`{message}` (`vacnet logs {machine.id} --factory {factory}` shows one's output)"
 
 
 def _has_recovered(target: ScheduledTarget, failed_at: float, now: float) -> bool:

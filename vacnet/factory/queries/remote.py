@@ -33,6 +33,7 @@ from vacnet.api.answers import (
     SpaceMachines,
     WhyState,
 )
+from vacnet.api.rollouts import HostRollout
 from vacnet.api.space import MachineState
 from vacnet.api.why import Why
 from vacnet.factory.host import boot_seconds
@@ -53,7 +54,7 @@ from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
 from vacnet.quantities import duration
 from vacnet.record.store import Record
-from vacnet.view.space import view_of, with_proofs
+from vacnet.view.space import view_of, with_marks
 from vacnet.view.why import why_of
 
 PATIENCE_SECONDS = 3.0
@@ -84,7 +85,7 @@ _ADVICE = {
 
 _SAME_FIELDS = (
     *("id", "name", "uuid", "target", "kind", "state", "processors", "memory_bytes", "cpu_seconds"),
-    *("proven", "ticket", "outcome", "message", "by_vacnet"),
+    *("proven", "ticket", "outcome", "message", "by_vacnet", "outdated"),
 )
 """Fields that are the same in `MachineState`, which is shown, and in `MachineItem`, which is sent."""
 
@@ -391,6 +392,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
     accounting: OwnAccounting
     warnings: Callable[[], Iterable[str]]
     conditions: Callable[[float], Sequence[ReportedCondition]]
+    rollouts: Callable[[], Sequence[HostRollout]]
     counters: Callable[[], dict[str, int]]
     paths: Mapping[str, str]
     feed: Callable[[Event], None]
@@ -403,6 +405,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
             Topic.WHY: Documents(self._why),
             Topic.HISTORY: Documents(self._history),
             Topic.CONDITIONS: Documents(self._conditions),
+            Topic.ROLLOUTS: Documents(self._rollouts),
             Topic.ACCOUNTING: Documents(self.accounting.document),
         }
 
@@ -432,7 +435,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
         self.feed(QuestionAnswered(query, await gather(query.after) if gather else QueryResult()))
 
     async def _machines(self, after: str) -> QueryResult:
-        live = (machine for machine in with_proofs(self.manager.live(), self.agent()) if machine.id > after)
+        live = (machine for machine in with_marks(self.manager.live(), self.agent()) if machine.id > after)
         return _page(sorted(live, key=lambda machine: machine.id))
 
     async def _ended_machines(self, after: str) -> QueryResult:
@@ -447,6 +450,9 @@ class QueryResponder(msgspec.Struct, kw_only=True):
 
     async def _conditions(self, _subject: str) -> Sequence[ReportedCondition]:
         return self.conditions(boot_seconds())
+
+    async def _rollouts(self, _subject: str) -> Sequence[HostRollout]:
+        return self.rollouts()
 
     async def _history(self, subject: str) -> History | None:
         if (period := parse_period(subject)) is None:

@@ -1,0 +1,137 @@
+"""Outdated workers, `vacnet target restart` and `--wait`, on real factories with real processes."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+
+import pytest
+
+from tests.integration.factory.test_drain import running, vacnet
+from tools.space.space import until
+from vacnet.api.client import ClientError
+from vacnet.api.conditions import Topic
+from vacnet.cli.errors import CommandError
+from vacnet.cli.rollout import wait_for_rollout
+
+pytestmark = pytest.mark.slow
+
+PATIENCE_SECONDS = 120.0
+WORKERS = 2
+WORKER = "trap 'exit 0' TERM\nwhile :; do sleep 0.2 & wait; done\n"
+BROKEN = "exit 17\n"
+TARGET = f"""
+[targets.shop]
+target_share = 1
+machine_model = "process"
+command = "/bin/sh {{files}}/worker"
+files_directory = "{{files}}"
+mounts = ["{{files}}"]
+environment = {{{{ PASSWORD = "{{password}}" }}}}
+work_command = "/bin/echo 0 {WORKERS}"
+work_seconds = 2
+fizzle_seconds = 3
+memory_per_processor = "64 MiB"
+"""
+
+
+@pytest.fixture
+def script(directory):
+    (directory / "shop").mkdir(mode=0o755)
+    (directory / "shop" / "worker").write_text(WORKER)
+    return directory / "shop" / "worker"
+
+
+@pytest.fixture
+def fragment(script):
+    return TARGET.format(files=script.parent, password="one") + f"spare_machines = {WORKERS}\n"
+
+
+def workers(space):
+    """Return by id whether each worker is outdated."""
+    return {one.id: one.outdated for member in space.members for one in running(member)}
+
+
+def started(space):
+    """Start a space, and return its workers once their number is steady."""
+    space.start()
+
+    def is_steady():
+        machines = [one for member in space.members for one in running(member)]
+        return len(machines) >= WORKERS and all(one.proven and not one.leave_reason for one in machines)
+
+    until(is_steady, PATIENCE_SECONDS, "the workers run")
+    return workers(space)
+
+
+def problems(space):
+    with suppress(ClientError):
+        troubles = space.member(1).client().space().troubles
+        return [problem for one in troubles if one.name == Topic.ROLLOUT for problem in one.problems]
+    return []
+
+
+def test_a_restart_replaces_the_workers_of_all_hosts_and_only_once(make_space):
+    space = make_space(2)
+    old = started(space)
+    done = vacnet(space.member(2), "target", "restart", "shop", "--wait", "--json")
+    assert done.returncode == 0, done.stderr
+    assert [(one["name"], one["has_run"]) for one in json.loads(done.stdout)["targets"]] == [("shop", True)]
+    new = workers(space)
+    assert new and not any(new.values()) and not new.keys() & old.keys()
+
+    space.stop()
+    space.start()
+    assert wait_for_rollout(space.member(1).client(), timeout=PATIENCE_SECONDS).targets == ()
+    assert not any(workers(space).values())
+
+
+def test_a_broken_script_stops_the_replacing_until_it_is_put_back(make_space, script):
+    space = make_space(2)
+    old, first = started(space), space.member(1)
+    script.write_text(BROKEN)
+    with pytest.raises(CommandError) as stopped:
+        wait_for_rollout(first.client(), timeout=PATIENCE_SECONDS)
+    assert stopped.value.problem.code == "rollout.stopped"
+    assert "17" in stopped.value.problem.text
+    until(lambda: any(one.code == "rollout.stopped" for one in problems(space)), PATIENCE_SECONDS, "health")
+    listed = json.loads(vacnet(first, "machines", "--space", "--json").stdout)["machines"]
+    assert {one["id"] for one in listed if one["outdated"]} == old.keys()
+    assert first.client().why("shop").why.rollout.outdated == len(old)
+
+    script.write_text(WORKER)
+    wait_for_rollout(first.client(), timeout=PATIENCE_SECONDS)
+    assert old.keys() & workers(space).keys()
+    assert not any(workers(space).values())
+    until(lambda: not problems(space), PATIENCE_SECONDS, "the warning ends")
+
+
+def test_a_secret_that_was_changed_while_the_factory_was_stopped_replaces_its_workers(make_space, fragment):
+    space = make_space(1)
+    old = started(space)
+    space.stop()
+    space.settings("fragment", fragment.replace('"one"', '"two"'))
+    space.start()
+    wait_for_rollout(space.member(1).client(), timeout=PATIENCE_SECONDS)
+    assert not old.keys() & workers(space).keys()
+
+
+def test_waiting_fails_for_the_workers_of_a_host_that_is_away_which_follows_later(make_space):
+    space = make_space(2)
+    old = started(space)
+    away = max(space.members, key=lambda member: len(running(member)))
+    (here,) = (member for member in space.members if member is not away)
+    away.stop()
+    until(
+        lambda: not all(one.is_live for one in here.client().space().factories),
+        PATIENCE_SECONDS,
+        "it has left",
+    )
+    assert here.client().restart("shop").absent == (away.name,)
+    with pytest.raises(CommandError) as incomplete:
+        wait_for_rollout(here.client(), "shop", PATIENCE_SECONDS)
+    assert incomplete.value.problem.code == "rollout.incomplete"
+
+    space.start()
+    wait_for_rollout(here.client(), "shop", PATIENCE_SECONDS)
+    assert not old.keys() & workers(space).keys()

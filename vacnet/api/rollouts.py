@@ -1,0 +1,82 @@
+"""Restarts of a target, and how far the space is with replacing outdated machines."""
+
+from __future__ import annotations
+
+import msgspec
+
+from vacnet.api.answers import Response
+from vacnet.problems import Problem
+
+
+class RestartOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """`POST /v1/targets/{target}/restart`. The body may be empty."""
+
+    who: str = ""
+
+
+class RestartState(Response, frozen=True, kw_only=True):
+    """The answer to `POST /v1/targets/{target}/restart`, which needs no body."""
+
+    target: str
+    number: int
+    """How often the target has been restarted in the space."""
+    is_replaced: bool
+    """Whether it has workers that stay or spare machines. Other machines end in their own time."""
+    hold: str
+    """Its hold in the space or on this host, during which no successor starts; empty: none."""
+    too_old: tuple[str, ...]
+    """Factories with the target whose release does not follow a restart."""
+    absent: tuple[str, ...]
+    """Silent or stopped factories with the target. They follow when they are back."""
+
+
+class HostRollout(msgspec.Struct, frozen=True, kw_only=True):
+    """What one factory tells another about a target, for `GET /v1/space/rollout`."""
+
+    target: str
+    restarts: int
+    is_settled: bool
+    """Whether its revision includes all edits and restarts that the factory knows of."""
+    checked_ago: float | None
+    """Seconds since it last began to read the target's files; None: it has not."""
+    revised_ago: float | None
+    """Seconds since the revision changed; None: not since the factory started."""
+    outdated: int
+    on_trial: int
+    is_vacated: bool
+    """Whether the successor of a machine that has left is still to start."""
+    has_run: bool
+    problem: Problem | None
+
+
+class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
+    """The replacement of one target's machines across the space."""
+
+    name: str
+    outdated: int
+    """Workers that stay and spare machines that are still to be replaced."""
+    on_trial: int
+    """Successors that have yet to show that they work."""
+    has_run: bool
+    """Whether a machine has worked since the target changed what it runs."""
+    problem: Problem | None = None
+    """Why the replacing has stopped."""
+    problem_on: str = ""
+    """The factory that reports `problem`."""
+    left_on: tuple[str, ...] = ()
+    """Factories that have its workers or spare machines, but are absent or too old to replace them."""
+
+
+class SpaceRollout(Response, frozen=True, kw_only=True):
+    """`GET /v1/space/rollout` and `/v1/targets/{target}/rollout`, `waited` seconds after a change."""
+
+    is_over: bool
+    """Whether all live factories have noticed the change, and have nothing left to replace."""
+    targets: tuple[TargetRollout, ...]
+    """The named one, or else those that have just changed or are being replaced."""
+    unconfirmed: tuple[str, ...]
+    """Factories that were asked, and have not noticed the change yet, still pull, or did not answer."""
+    too_old: tuple[str, ...]
+    """Live factories whose release does not replace machines."""
+    absent: tuple[str, ...]
+    """Silent or stopped factories."""

@@ -1,0 +1,72 @@
+"""The text that follows `vacnet target restart`, and the progress and the end of `--wait`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from vacnet.api.rollouts import RestartState, SpaceRollout, TargetRollout
+from vacnet.console import model
+from vacnet.console.host_names import as_ranges
+from vacnet.console.model import clean
+from vacnet.problems import Problem
+from vacnet.quantities import plural
+
+
+def restarted(state: RestartState) -> str:
+    """Return the answer to an order to restart a target."""
+    name = clean(state.target)
+    then = (
+        "then its workers and spare machines are replaced a few at a time"
+        if state.is_replaced
+        else "its running machines are outdated, and end in their own time"
+    )
+    held = [f"no successor starts while it is held: {clean(state.hold)}"] if state.hold else []
+    return "\n".join((f"{name}: all hosts fetch its image again; {then}", *held, *_left_out(state)))
+
+
+def _left_out(state: RestartState | SpaceRollout) -> Iterator[str]:
+    if state.too_old:
+        yield f"too old to follow: {_hosts(state.too_old)}; upgrade vacnet there"
+    if state.absent:
+        yield f"not reached: {_hosts(state.absent)}; a host follows when it is back"
+
+
+def _hosts(names: Sequence[str]) -> str:
+    return model.summarize_names(as_ranges(names))
+
+
+def progress(state: SpaceRollout) -> str:
+    """Return what is left to wait for."""
+    parts = [
+        f"{clean(one.name)}: {one.outdated} outdated, {plural(one.on_trial, 'successor')} on trial"
+        for one in state.targets
+        if one.outdated or one.on_trial
+    ]
+    if state.unconfirmed and not parts:
+        return f"waiting for {_hosts(state.unconfirmed)} to take in the change"
+    return "; ".join(parts) or "waiting for a successor to start"
+
+
+def finished(state: SpaceRollout) -> str:
+    """Return the message for a replacement that is over."""
+    lines = list(map(_outcome, state.targets)) or ["no target has changed what it runs"]
+    return "\n".join((*lines, *_left_out(state)))
+
+
+def _outcome(target: TargetRollout) -> str:
+    text = f"{clean(target.name)}: no outdated worker is left"
+    if target.has_run:
+        return f"{text}, and new machines work"
+    return f"{text}, but no new machine has run yet, so the change is untested"
+
+
+def failure(state: SpaceRollout) -> Problem | None:
+    """Return why the replacing will not come to its end."""
+    for target in state.targets:
+        if target.problem:
+            return target.problem.about(f"on {clean(target.problem_on)}")
+    left = [one for one in state.targets if one.left_on] if state.is_over else []
+    if not left:
+        return None
+    where = "; ".join(f"{clean(one.name)}'s machines on {_hosts(one.left_on)}" for one in left)
+    return Problem("rollout.incomplete", f"all were replaced except {where}", "; ".join(_left_out(state)))

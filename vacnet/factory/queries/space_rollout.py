@@ -1,0 +1,136 @@
+"""How far the space is with replacing outdated machines, for `--wait`.
+
+The rows of gossip show the progress. They cannot show that a factory has yet to notice a change, so before
+the replacing counts as over or as stopped, the factories are asked.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Sequence
+
+import msgspec
+
+from vacnet.agent.agent import Agent
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.api.conditions import Topic
+from vacnet.api.rollouts import HostRollout, SpaceRollout, TargetRollout
+from vacnet.factory.host import boot_seconds
+from vacnet.factory.queries.ask_all import ASKED_AT_ONCE, ask_all
+from vacnet.factory.queries.remote import RemoteFactories
+from vacnet.gossip import messages
+from vacnet.gossip.table import Member
+from vacnet.view.rollouts import is_too_old, names_of, out_of_reach, rollout_rows
+
+NOTICE_SECONDS = 3.5
+"""A factory reads edited settings within two seconds, and may repeat an answer for one."""
+RECENT_SECONDS = 60.0
+"""A target that changed at most so long before the wait began is taken to be a part of that change."""
+
+
+class RolloutQuery(msgspec.Struct):
+    """One look at a target, or at all if `target` is empty, `waited` seconds after a change."""
+
+    agent: Agent
+    remote: RemoteFactories
+    own: Callable[[], Sequence[HostRollout]]
+    target: str
+    waited: float
+    _answers: dict[str, dict[str, HostRollout]] = {}
+    """By target and factory. Only of factories that have read their files since the change."""
+    _unconfirmed: set[str] = set()
+
+    async def answer(self) -> SpaceRollout:
+        is_busy = self._is_busy()
+        await self._ask(is_busy=is_busy)
+        now, targets = boot_seconds(), self.agent.scheduler.targets
+        too_old, absent = out_of_reach(self.agent.gossip.table, now)
+        names = [self.target] if self.target else sorted({*targets, *self._answers})
+        shown = [
+            self._sum_up(name, targets.get(name), [*too_old, *absent], now)
+            for name in names
+            if self.target or self._is_involved(name, targets.get(name), now)
+        ]
+        answers = (one for by_factory in self._answers.values() for one in by_factory.values())
+        is_busy |= any(one.outdated or one.on_trial or one.is_vacated for one in answers)
+        return SpaceRollout(
+            factory=self.agent.settings.factory,
+            time=time.time(),
+            is_over=not (is_busy or self._unconfirmed or any(one.problem for one in shown)),
+            targets=tuple(shown),
+            unconfirmed=tuple(sorted(self._unconfirmed)),
+            too_old=names_of(too_old, self.target),
+            absent=names_of(absent, self.target),
+        )
+
+    def _is_busy(self) -> bool:
+        now, targets = boot_seconds(), self.agent.scheduler.targets.values()
+        return any(_is_under_way(one, now) for one in targets if self.target in {"", one.name})
+
+    async def _ask(self, *, is_busy: bool) -> None:
+        """Ask all factories, or only a few with a problem while the rows show that it is not over."""
+        live = {name: one for name, one in self.remote.others()[0].items() if not is_too_old(one)}
+        asked = [name for name, one in live.items() if self._has_problem(one)][:ASKED_AT_ONCE]
+        self._take(self.agent.settings.factory, self.own())
+        if self.waited < NOTICE_SECONDS:
+            self._unconfirmed.update(live)
+            return
+        missing = await ask_all(
+            asked if is_busy else live,
+            lambda name: self.remote.document(live[name], messages.Topic.ROLLOUTS, "", list[HostRollout]),
+            self._take,
+        )
+        self._unconfirmed.update(missing)
+
+    def _has_problem(self, member: Member) -> bool:
+        conditions = (one for one in member.row.conditions or () if one.name == Topic.ROLLOUT)
+        stopped = (name for name, row in member.targets.items() if row.rollout.stopped)
+        return any(self.target in {"", name} for name in (*(one.target for one in conditions), *stopped))
+
+    def _take(self, factory: str, answers: Iterable[HostRollout]) -> bool:
+        if self.waited < NOTICE_SECONDS:
+            self._unconfirmed.add(factory)
+        for one in answers:
+            if self.target not in {"", one.target}:
+                continue
+            known = self.agent.scheduler.targets.get(one.target)
+            has_looked = one.checked_ago is not None and one.checked_ago + NOTICE_SECONDS <= self.waited
+            has_heard = has_looked and one.restarts >= (known.local.restarts if known else 0)
+            if has_heard:
+                self._answers.setdefault(one.target, {})[factory] = one
+            if not (has_heard and one.is_settled):
+                self._unconfirmed.add(factory)
+        return True
+
+    def _is_involved(self, name: str, target: ScheduledTarget | None, now: float) -> bool:
+        return (target is not None and _is_under_way(target, now)) or any(
+            one.problem or one.outdated or one.on_trial or self._is_recent(one)
+            for one in self._answers.get(name, {}).values()
+        )
+
+    def _is_recent(self, answer: HostRollout) -> bool:
+        return answer.revised_ago is not None and answer.revised_ago <= self.waited + RECENT_SECONDS
+
+    def _sum_up(
+        self, name: str, target: ScheduledTarget | None, unreached: Sequence[Member], now: float
+    ) -> TargetRollout:
+        answers = self._answers.get(name, {})
+        counts = (rollout_rows(target, now) if target else []), answers.values()
+        troubled = min((factory for factory, one in answers.items() if one.problem), default="")
+        is_replaced = target is not None and target.definition.is_replaced
+        rows = ((one, one.targets.get(name)) for one in unreached if is_replaced)
+        return TargetRollout(
+            name=name,
+            outdated=max(sum(one.outdated for one in rows) for rows in counts),
+            on_trial=max(sum(one.on_trial for one in rows) for rows in counts),
+            has_run=any(one.has_run for one in answers.values()),
+            problem=answers[troubled].problem if troubled else None,
+            problem_on=troubled,
+            left_on=names_of(
+                one for one, row in rows if row and row.machines_running + row.machines_starting
+            ),
+        )
+
+
+def _is_under_way(target: ScheduledTarget, now: float) -> bool:
+    return any(row.outdated or row.on_trial or row.slots_vacated for row in rollout_rows(target, now))

@@ -1,0 +1,116 @@
+"""Notices edits of a target's files, and waits until they are over.
+
+It polls, because that works on every file system. Large trees are read less often.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Callable
+
+from vacnet.drivers.base import HangSafeReader
+from vacnet.factory.host import boot_seconds, tick
+from vacnet.factory.revisions.contents import Contents, ContentsReader
+from vacnet.factory.revisions.sources import Sources
+from vacnet.problems import Problem, ProblemError
+
+POLL_SECONDS = 2.0
+PAUSE_FACTOR, PAUSE_SECONDS_MAX = 50.0, 30.0
+"""The pause after reading files that have not changed, as a multiple of the time that it took."""
+QUIET_SECONDS = 3.0
+"""Files that have not changed for so long count as copied. Settings that came with them are read by then."""
+RESTLESS_SECONDS = 60.0
+"""Files that change for longer are probably written by a program."""
+
+
+class FilesWatch:
+    """The files of one `Sources`. Times are in seconds of CLOCK_BOOTTIME."""
+
+    def __init__(self, sources: Sources, looked: Callable[[], None]) -> None:
+        """Call `looked` after each attempt to read the files."""
+        self._reader, self._threads = ContentsReader(sources), HangSafeReader()
+        self._place = ", ".join(one.path for one in sources.places)
+        self._looked = looked
+        self._hurry = asyncio.Event()
+        self._hurried_at = boot_seconds()
+        self._error: Problem | None = None
+        self._quiet_at = boot_seconds()
+        self.contents = Contents()
+        """The last ones that could be read."""
+        self.changed: list[str] = []
+        """The paths of the files that changed last."""
+        self.changed_at = math.inf
+        """Until then, the files had their previous contents."""
+        self.seen_at = -math.inf
+        """Since then, each attempt to read them has had the same result."""
+        self.looked_at = -math.inf
+        """When the last attempt began."""
+
+    @property
+    def is_quiet(self) -> bool:
+        return self.looked_at >= self.seen_at + QUIET_SECONDS
+
+    @property
+    def is_readable(self) -> bool:
+        return self._error is None
+
+    @property
+    def problem(self) -> Problem | None:
+        """Why it is no use waiting for the contents."""
+        if self.is_quiet:
+            return self._error
+        if self.looked_at < self._quiet_at + RESTLESS_SECONDS:
+            return None
+        text = f"{next(iter(self.changed), self._place)} keeps changing"
+        return self._error or Problem("files.restless", text, "let programs write their files elsewhere")
+
+    def hurry(self) -> None:
+        """Read the files at once, because they may have changed together with the settings."""
+        self._hurried_at = boot_seconds()
+        self._hurry.set()
+
+    async def run(self) -> None:
+        self._hurry.set()
+        while True:
+            began = self._hurried_at if self._hurry.is_set() else boot_seconds()
+            self._hurry.clear()
+            await self.look(began)
+            self._looked()
+            pause = min(PAUSE_SECONDS_MAX, PAUSE_FACTOR * (boot_seconds() - began)) if self.is_quiet else 0.0
+            await self._pause(max(POLL_SECONDS, pause - pause % POLL_SECONDS))
+
+    async def _pause(self, seconds: float) -> None:
+        waits = asyncio.ensure_future(tick(seconds)), asyncio.ensure_future(self._hurry.wait())
+        try:
+            await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for wait in waits:
+                wait.cancel()
+
+    async def look(self, now: float) -> None:
+        """Read the files once."""
+        contents, error = self.contents, None
+        try:
+            contents = await self._threads.run(self._place, self._reader.read)
+        except ProblemError as unreadable:
+            error = unreadable.problem
+        if contents.digest != self.contents.digest:
+            self._note_change(contents, now)
+        if (contents.digest, error) != (self.contents.digest, self._error):
+            self.seen_at = now
+        self.contents, self._error, self.looked_at = contents, error, now
+        if self.is_quiet:
+            self._quiet_at = now
+
+    def _note_change(self, contents: Contents, now: float) -> None:
+        if not self.contents.digest:
+            self.changed_at = now
+            return
+        self.changed = contents.changed_since(self.contents)
+        stamps = (
+            contents.files[path].changed_wall if path in contents.files else 0.0 for path in self.changed
+        )
+        stamped_at = min(stamps, default=0.0) - time.time() + boot_seconds()
+        self.changed_at = min(now, max(self.looked_at, stamped_at))

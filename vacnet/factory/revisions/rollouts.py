@@ -1,0 +1,123 @@
+"""Follows this host's revisions and images, and says how far it is with replacing outdated machines."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+
+import msgspec
+
+from vacnet.agent.agent import Agent
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.api.conditions import RECOVERY_SECONDS, TargetProblem, Topic
+from vacnet.api.rollouts import HostRollout
+from vacnet.factory.health.warnings import Warnings
+from vacnet.factory.health.work import MACHINES_READ, describe_end
+from vacnet.factory.host import boot_seconds, tick
+from vacnet.factory.revisions.files_watch import RESTLESS_SECONDS
+from vacnet.factory.revisions.images import Images
+from vacnet.factory.revisions.watch import Revisions
+from vacnet.machines.rows import read_outcome
+from vacnet.outcomes import Kind
+from vacnet.problems import Problem
+from vacnet.record.rows import MachineRecord, RecordError
+
+CHECK_SECONDS = 2.0
+
+
+class _Stop(msgspec.Struct):
+    revision: bytes
+    problem: Problem
+    seen_at: float
+
+
+class Rollouts(msgspec.Struct):
+    """The replacement of outdated machines on this host. The agent decides which machines start and leave."""
+
+    revisions: Revisions
+    images: Images
+    agent: Callable[[], Agent]
+    warnings: Warnings
+    _stops: dict[str, _Stop] = {}
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.revisions.run())
+            tasks.create_task(self.images.run())
+            while True:
+                await self._check(boot_seconds())
+                await tick(CHECK_SECONDS)
+
+    def _targets(self) -> list[ScheduledTarget]:
+        known = self.agent().scheduler.targets
+        return [known[name] for name in self.revisions.targets if name in known]
+
+    def report(self) -> list[HostRollout]:
+        """Return the state of each target."""
+        now = boot_seconds()
+        return [self._report(target, now) for target in self._targets()]
+
+    def _report(self, target: ScheduledTarget, now: float) -> HostRollout:
+        name, row = target.name, target.rollout.row(target.local, now)
+        revision, stop = self.revisions.targets[name], self._stops.get(name)
+        is_stopped = row.stopped and revision.is_settled
+        stopped = stop.problem if stop and is_stopped and stop.revision == revision.saved.revision else None
+        return HostRollout(
+            target=name,
+            restarts=revision.saved.restarts_ordered,
+            is_settled=revision.is_settled and (stopped is not None or not row.stopped),
+            checked_ago=_ago(revision.files.looked_at, now),
+            revised_ago=_ago(revision.revised_at, now),
+            outdated=row.outdated,
+            on_trial=row.on_trial,
+            is_vacated=row.slots_vacated > 0,
+            has_run=row.has_run,
+            problem=self.images.failure(name) or stopped or self.revisions.problem(name),
+        )
+
+    async def _check(self, now: float) -> None:
+        """Warn of what keeps machines outdated. A warning stays while failing successors are tried again."""
+        stops = {}
+        for target in self._targets():
+            stop, revision = self._stops.get(target.name), target.definition.revision
+            stop = stop if stop and stop.revision == revision else None
+            if target.rollout.row(target.local, now).stopped:
+                stops[target.name] = _Stop(
+                    revision, stop.problem if stop else await self._explain(target), now
+                )
+            elif stop and target.rollout.is_active and now < stop.seen_at + RECOVERY_SECONDS:
+                stops[target.name] = stop
+        self._stops = stops
+        self.warnings.replace(Topic.ROLLOUT, filter(None, self._problems()))
+
+    def _problems(self) -> Iterator[Problem | None]:
+        yield from (stop.problem for stop in self._stops.values())
+        for name in self.revisions.targets:
+            yield from (self.images.failure(name), self.revisions.problem(name))
+
+    async def _explain(self, target: ScheduledTarget) -> Problem:
+        name, local = target.name, target.local
+        error = f": {local.not_made}" if local.not_made_seconds else ""
+        if not error and (last := await self._last_failure(target)):
+            error = f": {describe_end(last, self.agent().settings.factory)}"
+        remedy = (
+            "`vacnet config push --undo` goes back to the settings before, and "
+            f"`vacnet target restart {name}` pulls the image and tries again"
+        )
+        text = f"{name}'s outdated machines are no longer replaced, because their successors fail{error}"
+        return TargetProblem("rollout.stopped", text, remedy, target=name)
+
+    async def _last_failure(self, target: ScheduledTarget) -> MachineRecord | None:
+        """Return the last successor that ended with an error or, if none did, by itself."""
+        ended, since = [], self.revisions.targets[target.name].revised_at - RESTLESS_SECONDS
+        with suppress(RecordError):  # reported by the record itself
+            ended = await self.revisions.record.recent(MACHINES_READ)
+        own = (row for row in ended if row.target == target.name and row.created_boot >= since)
+        failed = [row for row in own if not read_outcome(row).stopped]
+        return min(failed, key=lambda row: row.outcome_kind != Kind.ERROR, default=None)
+
+
+def _ago(at: float, now: float) -> float | None:
+    return now - at if math.isfinite(at) else None

@@ -1,0 +1,123 @@
+"""Which options and files make up what a target's machines run."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from urllib.parse import unquote, urlsplit
+
+import msgspec
+from msgspec.structs import replace
+
+from vacnet.config.digest import changed_fields, content_digest
+from vacnet.config.model import PROXY_OPTION, Model, Target
+from vacnet.config.site import Settings
+from vacnet.fetch.user_data import is_local
+from vacnet.fetch.x509_proxy import signer_paths
+from vacnet.machines.environment import possible_files
+from vacnet.machines.spec import OWN_USER_MODELS
+
+OPTIONS = frozenset(
+    {
+        *("machine_model", "root_image", "image_sha256", "image_sha512", "user_data", "container_command"),
+        *("user_data_options", "user_data_files", "user_data_proxy", "legacy_proxy"),
+        *("command", "environment", "environment_file", "working_directory"),
+        *(
+            "mounts",
+            "tmp_binds",
+            "cvmfs_repositories",
+            "root_device",
+            "scratch_device",
+            "metadata",
+            "network",
+        ),
+        *("min_processors", "max_processors", "memory_bytes_per_processor", "disk_gb_per_processor", "gpus"),
+        *("allow_new_privileges", "allow_containers", "process_user", "sandbox"),
+    }
+)
+"""The fields of a target that say what its machines run. The others say when they start and end."""
+_OTHER_FIELDS = set(Target.__struct_fields__) - OPTIONS
+
+
+class Source(msgspec.Struct, frozen=True):
+    """A file or folder that machines run or read."""
+
+    name: str
+    """The same on all hosts, wherever their settings are."""
+    path: str
+    is_needed: bool = False
+    """No machine starts without it, so it is missing only by accident."""
+    is_shared: bool = True
+    """It should be the same on all hosts. Variables and keys may differ on purpose."""
+    is_image: bool = False
+    """An unpacked image is not searched: it has too many files."""
+
+
+class Sources(msgspec.Struct, frozen=True):
+    """All files of a target. The targets of a pipe often have the same."""
+
+    places: tuple[Source, ...]
+    renewed: frozenset[str] = frozenset()
+    """Credentials, which are renewed while machines run and so do not count."""
+    variables: tuple[str, ...] = ()
+    """Where `environment_file` may be; one of these must exist."""
+    site_files: str = ""
+    """The directory `files`. Links are followed only if they stay in it."""
+
+
+def in_force(target: Target, settings: Settings) -> Target:
+    """Return a target with what this host's settings add to it for its machines."""
+    if target.machine_model in OWN_USER_MODELS:
+        process = target.process_settings(settings.process)
+        target = replace(target, process_user=process.process_user, sandbox=process.sandbox)
+    options = {**settings.user_data_options, **target.user_data_options} if target.user_data else {}
+    files = {**settings.user_data_files, **target.user_data_files} if target.user_data else {}
+    return replace(target, user_data_options=options, user_data_files=files)
+
+
+def options_digest(target: Target) -> bytes:
+    """Return a digest of `OPTIONS`. A short secret could be guessed from it, so it must not leave memory."""
+    options = changed_fields(target, _OTHER_FIELDS)
+    options["user_data_options"] = {**target.user_data_options, PROXY_OPTION: ""}
+    return content_digest(b"vacnet-runs", options)
+
+
+def sources_of(target: Target, site_files: str) -> Sources:
+    """Return the files of a target as `in_force` returns it. No file is accessed."""
+    inserted = {key: _path(target, name) for key, name in sorted(target.user_data_files.items())}
+    renewed = {target.token_file, inserted.pop(PROXY_OPTION, ""), *map(str, signer_paths(target))}
+    variables = tuple(map(str, possible_files(target))) if target.environment_file else ()
+    named = [path for path in _named_paths(target) if f"{path}/".startswith(f"{site_files}/")]
+    places = (
+        *(Source(f"file {key}", path, is_needed=True, is_shared=False) for key, path in inserted.items()),
+        *(Source("variables", path, is_shared=False) for path in variables),
+        Source("user_data", _path(target, target.user_data), is_needed=True),
+        Source("image", _local_image(target), is_needed=True, is_image=True),
+        Source("folder", target.files_directory),
+        *(Source(path.removeprefix(site_files), path) for path in named),
+    )
+    return Sources(tuple(one for one in places if one.path), frozenset(renewed), variables, site_files)
+
+
+def _path(target: Target, name: str) -> str:
+    """Return the path of a file that an option names; empty if it names none on this host."""
+    if not name or not is_local(name):
+        return ""
+    path = unquote(urlsplit(name).path) if name.startswith("file://") else name
+    return os.path.normpath(os.path.join(target.files_directory, path))  # noqa: PTH118 (paths are text here)
+
+
+def _local_image(target: Target) -> str:
+    image = target.root_image
+    is_file = image.startswith(("/", "file://")) or ":" not in image
+    return (
+        _path(target, image) if is_file and target.machine_model not in {Model.DOCKER, Model.PROCESS} else ""
+    )
+
+
+def _named_paths(target: Target) -> Iterator[str]:
+    """Yield the paths on this host that a target's command and mounts name."""
+    words = [mount.partition(":")[0] for mount in target.mounts]
+    if target.machine_model is Model.PROCESS:
+        words += [target.working_directory, target.container_command, *target.command]
+    return (os.path.normpath(word) for word in words if word.startswith("/"))
