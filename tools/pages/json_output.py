@@ -19,7 +19,7 @@ from vacnet.cli import accounting, config, gossip, key, logs, pipe
 from vacnet.cli import health as cli_health
 from vacnet.cli import peers as cli_peers
 from vacnet.cli.checks import support
-from vacnet.cli.hosts import drain
+from vacnet.cli.hosts import drain, rotate
 from vacnet.config import file_problems, show
 from vacnet.console import doctor, peers
 from vacnet.decide import placement, shares
@@ -44,6 +44,7 @@ SOURCES = (
     config.check,
     config.show,
     key,
+    rotate,
     logs,
     gossip,
     pipe,
@@ -96,6 +97,7 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("key add", "KeyFileChanged"),
     ("key use", "KeyFileChanged"),
     ("key drop", "KeyFileChanged"),
+    ("key rotate", "KeyRotated"),
     ("config init", "SettingsMade"),
     ("config example", "SettingsMade"),
     ("config import", "SettingsImported"),

@@ -113,9 +113,9 @@ def test_bare_hosts_are_added_and_then_upgraded_until_one_does_not_come_back(hos
     assert second.shell("id --user work; stat -c %a /etc/vacnet/space.key") == "950\n600\n"
 
     third.shell("rm -r /etc/vacnet; ip route add blackhole 10.213.202.1/32 table 9")
-    third.shell("ip rule add ipproto udp table 9")
+    third.shell("ip rule add ipproto 17 table 9")
     assert push(hosts, "--package /srv/old.deb") == [None, None, "host.not-live"]
-    third.shell("ip rule del ipproto udp table 9")
+    third.shell("ip rule del ipproto 17 table 9")
     assert push(hosts) == [None, None, None]
     assert (len(live(first)), versions(hosts)[1:]) == (3, [OLD, OLD])
     third.wait_for("vacnet machines --json", '"proven":true')
