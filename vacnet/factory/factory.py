@@ -46,6 +46,7 @@ from vacnet.factory.event_log import EventLog
 from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers, restore
 from vacnet.factory.health.conditions import ConditionWatch
 from vacnet.factory.health.crashes import CrashWatch
+from vacnet.factory.health.drift import DriftWatch
 from vacnet.factory.health.user_data import watch_user_data
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity
@@ -100,6 +101,7 @@ class Factory:
     _agent: Agent
     _loop: EventLoop
     _conditions: ConditionWatch
+    _drift: DriftWatch
 
     def __init__(
         self, settings: Settings, record: Record, problems: tuple[FileProblem, ...], on_step: OnStep
@@ -231,6 +233,7 @@ class Factory:
         self._conditions = ConditionWatch(
             self._agent, self._warnings, self._record, state, report, self._notify
         )
+        self._drift = DriftWatch(config, self._agent, self._images, self._host, self._remote, self._warnings)
         responder = self._responder(config)
         self._loop = EventLoop(
             ObservedAgent(self._agent, self._counts.decisions.observe),
@@ -317,6 +320,7 @@ class Factory:
                 lambda: self._agent, self._manager.live, self._record, self._warnings, self._host.set_trouble
             ).run(),
             self._conditions.run(),
+            self._drift.run(),
             self._rollouts.run(),
             watch_user_data(self._agent, self._sources, self._orders.tell_agent),
             self._host.follow_clock(self._deadline_at, self._apply_orders),
@@ -383,6 +387,7 @@ class Factory:
             accounting=OwnAccounting(self._record, lambda: self.settings, self._targets.all),
             warnings=self._all_warnings,
             conditions=self._conditions.check,
+            contents=self._drift.document,
             rollouts=self._rollouts.report,
             paths={CONFIG: str(config), SOCKET: self.settings.control.socket},
             counters=self._counters,

@@ -393,6 +393,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
     warnings: Callable[[], Iterable[str]]
     conditions: Callable[[float], Sequence[ReportedCondition]]
     rollouts: Callable[[], Sequence[HostRollout]]
+    contents: Callable[[str], Awaitable[object]]
     counters: Callable[[], dict[str, int]]
     paths: Mapping[str, str]
     feed: Callable[[Event], None]
@@ -405,6 +406,7 @@ class QueryResponder(msgspec.Struct, kw_only=True):
             Topic.WHY: Documents(self._why),
             Topic.HISTORY: Documents(self._history),
             Topic.CONDITIONS: Documents(self._conditions),
+            Topic.CONTENTS: Documents(self.contents),
             Topic.ROLLOUTS: Documents(self._rollouts),
             Topic.ACCOUNTING: Documents(self.accounting.document),
         }
