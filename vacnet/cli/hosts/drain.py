@@ -6,7 +6,7 @@ import hashlib
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, nullcontext
+from contextlib import nullcontext
 from functools import partial
 from typing import Annotated
 
@@ -31,6 +31,8 @@ DRAIN_ANSWER_SECONDS = 30.0
 """How long to wait for the answer: it needs the state of all engines, and a busy engine takes seconds."""
 AT_ONCE = 8
 """A jump host's sshd refuses logins above ten at a time."""
+NO_RANGES = "request.bad-json"
+"""How a factory of an older release refuses an order with a `range_id`."""
 
 Factories = Annotated[tuple[str, ...], FACTORY, Parameter(consume_multiple=False)]
 Give = Callable[[Client, Route | None], DrainState]
@@ -244,8 +246,11 @@ def _range_id(names: Sequence[str]) -> str:
 
 def _drain_in_range(order: DrainOrder, client: Client, route: Route | None) -> DrainState:
     order = replace(order, who=author(by_ssh=route is not None))
-    with _unless_older():
+    try:
         return client.drain(order)
+    except ClientError as error:
+        if error.problem.code != NO_RANGES:
+            raise
     before = client.drain_state()
     if before.reason not in {"", " ".join(order.reason.split())}:
         text = f"it is already drained for {before.reason!r}, and its release cannot keep two drains"
@@ -256,19 +261,12 @@ def _drain_in_range(order: DrainOrder, client: Client, route: Route | None) -> D
 
 def _undrain_in_range(range_id: str, client: Client, route: Route | None) -> DrainState:
     who = author(by_ssh=route is not None)
-    with _unless_older():
-        return client.undrain(who, range_id)
-    return client.undrain(who)
-
-
-@contextmanager
-def _unless_older() -> Iterator[None]:
-    """Ignore the error with which a factory of an older release refuses a `range_id`."""
     try:
-        yield
+        return client.undrain(who, range_id)
     except ClientError as error:
-        if error.problem.code != "request.bad-json":
+        if error.problem.code != NO_RANGES:
             raise
+    return client.undrain(who)
 
 
 def _on(name: str, give: Give, words: Sequence[str], options: FactoryOptions) -> HostResult:
