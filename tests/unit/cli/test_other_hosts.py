@@ -14,8 +14,8 @@ from vacnet.api.answers import Route
 from vacnet.api.client import ClientError
 from vacnet.cli.errors import UsageError
 from vacnet.cli.hosts.messages import Wanted
-from vacnet.cli.hosts.ranges import expand
 from vacnet.cli.hosts.names import host_for
+from vacnet.cli.hosts.ranges import expand
 
 pytestmark = pytest.mark.medium
 

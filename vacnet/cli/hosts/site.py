@@ -243,7 +243,7 @@ def _with_ssh_name(host: Host, typed: str, beside: Sequence[Host], trusted: set[
 
 def _confirmed(config: Path) -> set[str]:
     path = config / CONFIRMED
-    lines = path.read_text(errors="replace").splitlines() if exists(path) else []
+    lines = path.read_text(encoding="utf-8", errors="replace").splitlines() if exists(path) else []
     return {word for line in lines for word in line.partition("#")[0].split()}
 
 
