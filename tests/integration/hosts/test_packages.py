@@ -112,7 +112,7 @@ def test_bare_hosts_are_added_and_then_upgraded_until_one_does_not_come_back(hos
     assert third.shell("cat /etc/vacnet/*; command -v vacnet python3 || true") == "theirs\n"
     assert second.shell("id --user work; stat -c %a /etc/vacnet/space.key") == "950\n600\n"
 
-    third.shell("rm -r /etc/vacnet; ip route add blackhole 10.213.202.1/32 table 9")
+    third.shell("rm -r /etc/vacnet; ip route add blackhole default table 9")
     third.shell("ip rule add ipproto 17 table 9")
     assert push(hosts, "--package /srv/old.deb") == [None, None, "host.not-live"]
     third.shell("ip rule del ipproto 17 table 9")
