@@ -101,7 +101,7 @@ write_settings() {  # SETTINGS KEYS PEERS
 }
 
 add_users() {  # NAME NUMBER ...; hosts that share a file system need the same numbers
-    getent group vacnet >/dev/null || groupadd --system vacnet
+    groupadd --system --force vacnet
     while [ $# -gt 0 ]; do
         number=; [ -z "$2" ] || getent passwd "$2" >/dev/null || number="--uid $2"
         getent passwd "$1" >/dev/null ||
