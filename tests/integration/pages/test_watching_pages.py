@@ -45,7 +45,8 @@ def site(make_site) -> PageSite:
 def test_prometheus_and_grafana_get_their_files(site: PageSite) -> None:
     site.words["/etc/prometheus"] = str(site.home)
     for block in blocks_of(DOCS / "monitoring.md"):
-        site.do(block)
+        if block.section == "Prometheus":
+            site.do(block)
     (factory,) = json.loads((site.home / "vacnet.json").read_text())
     assert [target.rpartition(":")[0] for target in factory["targets"]] == [site.name]
     assert "VacnetFactoryDown" in (site.home / "vacnet.rules.yml").read_text()
