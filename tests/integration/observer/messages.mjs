@@ -84,6 +84,12 @@ const use = shape([
   ["half_life", whole(1, 2 ** 32 - 1)], ["has_factor", flag],
 ]);
 
+const counts = ["outdated", "on_trial", "passed", "failed", "slots_outdated", "slots_on_trial", "slots_vacated", "slots_largest"];
+const rollout = shape([
+  ["restarts", u32], ...counts.map((name) => [name, whole(0, 65535)]),
+  ["has_lasted", flag], ["can_vacate", flag], ["stopped", flag], ["has_run", flag],
+]);
+
 const hold = shape([
   ["number", u32], ["author", shown(0, 253)], ["age", u32], ["held", flag], ["reason", shown(0, 64)],
 ]);
@@ -103,7 +109,7 @@ const targetRow = shape([
   ["processors_awaited", u32, 0], ["processors_leaving", u32, 0], ["processors_possible", u32, 0],
   ["asking_time", whole(0, 127), 0], ["jobs_served", u32, 0],
   ["jobs_unproven", whole(0, 65535), 0], ["jobs_set_aside", u32, 0], ["unneeded", whole(0, 127), 0], ["marks", whole(0, 127), 0],
-  ["use", orNil(use), null], ["running", orNil(whole(0, 65535)), null],
+  ["use", orNil(use), null], ["running", orNil(whole(0, 65535)), null], ["rollout", orNil(rollout), null],
 ]);
 
 const condition = shape([["name", shown(0, 16)], ["target", shown(0, 64)], ["status", whole(0, 127)], ["age", u32]]);
