@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from typing import Annotated
 
 import msgspec
 
@@ -16,23 +17,25 @@ CURRENT = f"{PUSH_DIRECTORY}/current"
 RECORD = "push.json"
 RECORD_BYTES_MAX = 1 << 20
 
+UnixTime = Annotated[float, msgspec.Meta(ge=0, lt=2**35)]
+
 
 class Push(msgspec.Struct, frozen=True, kw_only=True):
     """One push. Any user may read it."""
 
-    generation: int
+    generation: Annotated[int, msgspec.Meta(ge=1, lt=2**32)]
     """Counts the pushes of a site, from 1. An undo counts too; pushing the same contents again does not."""
     id: str
     """16 random hexadecimal digits, which tell two pushes of one generation apart."""
-    time: float
-    """When it was made, in Unix time."""
+    time: UnixTime
+    """When it was made."""
     author: str
     """`user@host`."""
     is_undo: bool = False
     own_files: tuple[str, ...] = ()
     """Files that options name, or once named, as credentials of a host."""
-    switched_at: float = 0.0
-    """When this host got it, in Unix time."""
+    switched_at: UnixTime = 0.0
+    """When this host got it."""
 
 
 def read_push(config: Path) -> Push | None:

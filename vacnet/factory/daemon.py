@@ -37,6 +37,7 @@ from vacnet.factory.factory import Factory, OnStep
 from vacnet.factory.health.checks import check_open_secret
 from vacnet.factory.host import boot_id, boot_seconds, tick
 from vacnet.factory.settings import Places, RunOptions
+from vacnet.factory.settings_events import SettingsEvents
 from vacnet.factory.systemd import notify_reloading, notify_systemd
 from vacnet.factory.udp import ListenError
 from vacnet.paths import exists
@@ -106,7 +107,7 @@ async def run_factory(options: RunOptions, *, on_step: OnStep = lambda _step: No
             stack.push_async_callback(opened.record.close)
             factory = Factory(opened.settings, opened.record, opened.problems, on_step)
             stack.push_async_callback(factory.close)
-            await _run(factory, places, opened.watch)
+            await _run(factory, places, opened.watch, SettingsEvents(places, opened.record, factory.notify))
             return EXIT_OK
     except NoStartError:
         return EXIT_BAD_SETTINGS
@@ -157,6 +158,7 @@ def usable_peers(settings: Settings) -> tuple[tuple[Peer, ...] | None, tuple[Fil
 
 POLL_SECONDS = 2.0
 CANCEL_SECONDS = 1.0
+REREADS_MAX = 3
 
 
 class Watch:
@@ -185,6 +187,15 @@ def _signature(path: Path) -> tuple[int, int, int, int] | None:
     except OSError:
         return None
     return stat.st_ino, stat.st_mtime_ns, stat.st_size, stat.st_mode
+
+
+def read_whole(places: Places, watch: Watch) -> files.LoadedSettings:
+    """Read the settings, and again if they changed meanwhile: a push may have come between two files."""
+    for _ in range(REREADS_MAX):
+        read = files.read(places)
+        if not watch.edited():
+            return read
+    return files.read(places)
 
 
 class Reloader:
@@ -230,7 +241,7 @@ class OpenedRecord(msgspec.Struct, frozen=True):
 
 async def _open(places: Places) -> OpenedRecord:
     watch = Watch(places.settings_files)
-    read = files.read(places)
+    read = read_whole(places, watch)
     if read.settings is not None:
         settings = read.settings
         record = await _open_record(Path(settings.state_directory), settings.factory.name)
@@ -257,7 +268,7 @@ async def _open_record(state: Path, name: str) -> Record:
     )
 
 
-async def _run(factory: Factory, places: Places, settings_watch: Watch) -> None:
+async def _run(factory: Factory, places: Places, settings_watch: Watch, events: SettingsEvents) -> None:
     def read_keys() -> None:
         factory.use_keys(*usable_keys(factory.settings))
 
@@ -273,7 +284,7 @@ async def _run(factory: Factory, places: Places, settings_watch: Watch) -> None:
     reloader = Reloader(
         {
             settings_watch: lambda: factory.use_settings(
-                files.refuse_emptied(files.read(places), factory.settings)
+                files.refuse_emptied(read_whole(places, settings_watch), factory.settings)
             ),
             Watch(lambda: [Path(factory.settings.space.key_file)]): read_keys,
             Watch(lambda: [Path(factory.settings.space.peers_file)]): read_peers,
@@ -286,7 +297,7 @@ async def _run(factory: Factory, places: Places, settings_watch: Watch) -> None:
     if not await _run_until(stop, start()):
         return
     async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(work) for work in (*factory.tasks(), reloader.run())]
+        tasks = [group.create_task(work) for work in (*factory.tasks(), reloader.run(), events.run())]
         named = group.create_task(_end_when_named(factory, stop))
         await _run_until(stop, factory.failed())
         notify_systemd(STOPPING=1)
