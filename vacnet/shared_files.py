@@ -20,20 +20,20 @@ import msgspec
 FOLDERS = ("conf.d", "files")
 SETTINGS_BYTES_MAX = 1 << 20
 
-_IGNORED = re.compile(r"__pycache__|\.git|\..+\.sw[a-p]|.+~|#.+#|\.#.+|\.nfs[0-9a-f]{8,}", re.DOTALL)
-_LOCAL = re.compile(r".+\.local(\.toml)?", re.DOTALL)
+_IGNORED = re.compile(r"/(__pycache__|\.git|\.[^/]+\.sw[a-p]|[^/]+~|#[^/]+#|\.#[^/]+|\.nfs[0-9a-f]{8,})/")
+_LOCAL = re.compile(r"[^/]\.local(\.toml)?/")
 _X509_FILES = ("files/x509cert.pem", "files/x509key.pem")
 _OWN_FILE_OPTIONS = ("user_data_proxy_cert", "user_data_proxy_key", "token_file", "key_file", "peers_file")
 
 
 def is_ignored(path: str) -> bool:
     """Return whether a file is, or is in, something that Python, git or an editor leaves behind."""
-    return any(_IGNORED.fullmatch(name) for name in path.split("/"))
+    return bool(_IGNORED.search(f"/{path}/"))
 
 
 def is_local(path: str) -> bool:
     """Return whether a file's name, or that of a directory above it, says that it belongs to one host."""
-    return any(_LOCAL.fullmatch(name) for name in path.split("/"))
+    return bool(_LOCAL.search(f"{path}/"))
 
 
 def lineage(path: str) -> Iterator[str]:
@@ -114,9 +114,9 @@ def walk(config: Path, skip: Callable[[str], bool] = is_ignored) -> Iterator[tup
     ahead = list(reversed(FOLDERS))
     while ahead:
         path = ahead.pop()
-        try:
-            status = (config / path).stat(follow_symlinks=path in FOLDERS)
-            names = os.listdir(config / path) if stat.S_ISDIR(status.st_mode) else []  # noqa: PTH208 (faster)
+        try:  # pathlib would take three times as long
+            status = os.stat(whole := f"{config}/{path}", follow_symlinks=path in FOLDERS)  # noqa: PTH116
+            names = os.listdir(whole) if stat.S_ISDIR(status.st_mode) else []  # noqa: PTH208
         except (FileNotFoundError, NotADirectoryError):
             continue
         yield path, status

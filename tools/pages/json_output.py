@@ -20,6 +20,7 @@ from vacnet.cli import health as cli_health
 from vacnet.cli import peers as cli_peers
 from vacnet.cli.checks import support
 from vacnet.cli.hosts import drain, rotate
+from vacnet.cli.push import report as push_report
 from vacnet.config import file_problems, show
 from vacnet.console import doctor, peers
 from vacnet.decide import placement, shares
@@ -43,6 +44,7 @@ SOURCES = (
     config.import_vac,
     config.check,
     config.show,
+    push_report,
     key,
     rotate,
     logs,
@@ -103,6 +105,7 @@ COMMANDS: Sequence[tuple[str, str]] = (
     ("config import", "SettingsImported"),
     ("config check", "SettingsChecked"),
     ("config show", "SettingsShown"),
+    ("config push", "PushResult"),
     ("pipe check", "PipeChecked"),
     ("simulate", "Result"),
     ("gossip record", "Recorded"),

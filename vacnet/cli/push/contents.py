@@ -6,11 +6,18 @@ import hashlib
 import os
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
+from itertools import islice
 
 from vacnet.cli.errors import CommandError
 from vacnet.cli.push.destination import Destination
 from vacnet.cli.push.far.messages import PIECE_BYTES, Read, Tree, decode, digest_of, encode
+from vacnet.config.text import clean
+from vacnet.pushes import CURRENT
+
+FILES_AT_ONCE = 500
 
 
 class Contents:
@@ -48,35 +55,57 @@ class Contents:
         return self._trees[digest]
 
     def read(self, digest: str) -> bytes:
-        return b"".join(self.pieces(digest))
+        return b"".join(piece for _, piece in self.pieces([digest]))
 
-    def pieces(self, digest: str) -> Iterator[bytes]:
-        """Yield at least one piece."""
+    def pieces(self, digests: Collection[str]) -> Iterator[tuple[str, bytes]]:
+        """Yield at least one piece for each digest."""
         with self._turn:
-            if digest not in self._spans:
-                start = self._file.seek(0, os.SEEK_END)
-                self._spans[digest] = start, start + sum(map(self._append, self._fetch(digest)))
-        start, end = self._spans[digest]
-        for offset in range(start, max(end, start + 1), PIECE_BYTES):
-            yield os.pread(self._file.fileno(), min(PIECE_BYTES, end - offset), offset)
+            self._fetch([digest for digest in digests if digest not in self._spans])
+        for digest in digests:
+            start, end = self._spans[digest]
+            for offset in range(start, max(end, start + 1), PIECE_BYTES):
+                yield digest, os.pread(self._file.fileno(), min(PIECE_BYTES, end - offset), offset)
+
+    def _fetch(self, digests: Iterable[str]) -> None:
+        by_host: dict[Destination, deque[tuple[str, str]]] = {}
+        for digest in digests:
+            if digest in self._sources:
+                host, path = self._sources[digest]
+                by_host.setdefault(host, deque()).append((digest, path))
+            else:
+                start = self._file.tell()
+                self._spans[digest] = start, start + self._append(encode(self._trees[digest]))
+        for host, files in by_host.items():
+            self._fetch_from(host, files)
+
+    def _fetch_from(self, host: Destination, files: deque[tuple[str, str]]) -> None:
+        found, size = hashlib.sha256(), 0
+        while files:
+            asked = tuple(islice(files, FILES_AT_ONCE))
+            if not 0 < len(pieces := host.ask(Read(asked, size)).pieces) <= len(asked):
+                raise host.bad_answer()
+            for piece in pieces:
+                found.update(piece)
+                size += self._append(piece)
+                if len(piece) < PIECE_BYTES:
+                    digest, path = files.popleft()
+                    if found.hexdigest() != digest:
+                        raise _changed(host, digest, path)
+                    self._spans[digest] = self._file.tell() - size, self._file.tell()
+                    found, size = hashlib.sha256(), 0
 
     def _append(self, data: bytes) -> int:
-        if self._file.write(data) != len(data):
-            text = f"{tempfile.gettempdir()} on this host is full"
-            raise CommandError("push.disk-full", text, "make room, or set TMPDIR")
-        return len(data)
+        with suppress(OSError):
+            if self._file.write(data) == len(data):
+                return len(data)
+        text = f"{tempfile.gettempdir()} on the host that pushes is full"
+        raise CommandError("push.disk-full", text, "make room, or set TMPDIR")
 
-    def _fetch(self, digest: str) -> Iterator[bytes]:
-        if digest not in self._sources:
-            yield encode(self._trees[digest])
-            return
-        (host, path), found, offset = self._sources[digest], hashlib.sha256(), 0
-        while True:
-            found.update(data := host.ask(Read(digest, offset, path)).data)
-            yield data
-            offset += len(data)
-            if len(data) < PIECE_BYTES:
-                break
-        if found.hexdigest() != digest:
-            text = f"{path} was changed during the push" if path else f"the stored copy {digest} is damaged"
-            raise CommandError("push.changed", f"on {host.name}, {text}", "push again" if path else "")
+
+def _changed(host: Destination, digest: str, path: str) -> CommandError:
+    if path:
+        return CommandError(
+            "push.changed", f"{clean(path)} on {host.name} was changed during the push", "push again"
+        )
+    text = f"the copy {digest} in {CURRENT} on {host.name} is damaged"
+    return CommandError("push.changed", text, "push from another host")

@@ -240,7 +240,7 @@ class Planner:
 
 
 def describe(push: Push) -> str:
-    when = time.strftime("%Y-%m-%d %H:%M", time.localtime(min(max(push.time, 0), 2**35)))
+    when = time.strftime("%Y-%m-%d %H:%M", time.localtime(push.time))
     return f"{'undo' if push.is_undo else 'push'} {push.generation} by {clean(push.author)} at {when}"
 
 

@@ -178,8 +178,8 @@ def unchanged_lines(plan: Plan, *, dry_run: bool) -> Iterator[str]:
     if not plan.due:
         yield f"Nothing to change: {describe(plan.push)} is in force on {plural(len(fine), 'host')}."
     elif dry_run:
-        checked = sum(host.error is None for host in plan.due)
-        yield f"{plural(checked, 'host')} would switch. This was a dry run, so nothing was changed."
+        changing = sum(host.error is None and bool(host.survey.differing) for host in plan.due)
+        yield f"Files would change on {plural(changing, 'host')}. This was a dry run, so nothing was changed."
 
 
 def result(plan: Plan) -> PushResult:

@@ -80,15 +80,12 @@ class Steps:
         )
         missing = set(host.ask(begin).missing).intersection(plan.contents)
         try:
-            for pieces in _batches(self._pieces(missing)):
+            for pieces in _batches(self._contents.pieces(missing)):
                 host.ask(Write(name, tuple(pieces)))
         except CommandError:
             host.ask(Discard(name))
             raise
         host.warnings = tuple(map(clean, host.ask(Stage(name)).warnings))
-
-    def _pieces(self, digests: Iterable[str]) -> Iterator[tuple[str, bytes]]:
-        return ((digest, piece) for digest in digests for piece in self._contents.pieces(digest))
 
     def _switch(self, host: Destination) -> None:
         host.old_tree = clean(host.ask(Switch(self._names[host], self._plan.push.id)).old_tree)

@@ -37,12 +37,12 @@ def build(tree: Path, comparison: Comparison, entries: Entries) -> None:
         else:
             os.link(config / path, tree / path, follow_symlinks=False)
     for path in reversed(directories):  # last, because their modes may forbid writing
-        sync(tree / path)
         if (present := comparison.found.get(path)) and stat.S_ISDIR(present.st_mode):
             shutil.copystat(config / path, tree / path)  # with its ACL and its label for SELinux
         _set_owner_and_mode(tree / path, wanted.get(path) or entries.describe(path, carried[path]), entries)
     link_settings(config, tree)
-    sync(tree)
+    files = (path for path in comparison.differing if path in wanted and wanted[path].kind == "file")
+    sync(tree, *(tree / path for path in (*directories, *files)))
 
 
 def _create(tree: Path, path: str, entry: Entry, entries: Entries) -> None:
@@ -51,7 +51,6 @@ def _create(tree: Path, path: str, entry: Entry, entries: Entries) -> None:
         entries.give(tree / path, entry.owner, entry.group)
         return
     shutil.copyfile(tree / CONTENTS / entry.content, tree / path)
-    sync(tree / path)
     _set_owner_and_mode(tree / path, entry, entries)
 
 

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from vacnet.cli.push.far.entries import Entries, can_share, check_tree
 from vacnet.cli.push.far.layout import last_push
-from vacnet.cli.push.far.messages import Compare, Survey, Tree, digest_of
+from vacnet.cli.push.far.messages import Compare, History, Survey, Tree, digest_of
 from vacnet.cli.push.far.switch import interrupted, why_not_replaceable
 from vacnet.problems import Problem
-from vacnet.pushes import read_push
+from vacnet.pushes import Push, read_push
 from vacnet.shared_files import FOLDERS, SETTINGS_BYTES_MAX, is_ignored, lineage, read_ownership, walk
 
 SETTINGS_FILE = re.compile(r"conf\.d/[^/]*\.toml")
@@ -38,7 +38,8 @@ class Comparison:
         check_tree(wanted.tree)
         self.config, self._entries, tree = config, entries, wanted.tree
         last = last_push(config)
-        self.push, self.history = (last[0], last[1]) if last else (None, None)
+        self.push: Push | None = last[0] if last else None
+        self.history: History | None = last[1] if last else None
         self._last = last[2] if last else Tree({})
         ownership = read_ownership(config, (*tree.own_files, *(self.push.own_files if self.push else ())))
         self.ownership = ownership = replace(ownership, shared_folders=frozenset(tree.shared_folders))

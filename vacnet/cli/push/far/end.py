@@ -12,6 +12,7 @@ import secrets
 import shutil
 import sys
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -101,7 +102,7 @@ class FarEnd:
         if isinstance(request, Compare):
             return Reply(survey=Comparison(self.config, self.entries, request).survey())
         if isinstance(request, Read):
-            return Reply(data=self._read(request))
+            return Reply(pieces=tuple(self._read(request)))
         tree = self.config / PUSH_DIRECTORY / request.name
         try:
             return self._change(tree, request)
@@ -130,11 +131,15 @@ class FarEnd:
                 return Reply(old_tree=self._switch(tree))
         return Reply()
 
-    def _read(self, request: Read) -> bytes:
-        path = self.config / (request.path or f"{CURRENT}/{CONTENTS}/{request.digest}")
-        with path.open("rb") as file:
-            file.seek(request.offset)
-            return file.read(PIECE_BYTES)
+    def _read(self, request: Read) -> Iterator[bytes]:
+        offset, size = request.offset, 0
+        for digest, path in request.files:
+            with (self.config / (path or f"{CURRENT}/{CONTENTS}/{digest}")).open("rb") as file:
+                file.seek(offset)
+                yield (piece := file.read(PIECE_BYTES))
+            offset, size = 0, size + len(piece)
+            if size >= PIECE_BYTES:
+                return
 
     def _compare(self, order: Begin) -> Comparison:
         finish(self.config)
@@ -161,9 +166,9 @@ class FarEnd:
 
     def _begin(self, tree: Path, order: Begin) -> tuple[str, ...]:
         """Collect the contents that the host has already, and return the digests of the others."""
-        present = {
-            entry.content: path for path, entry in self._compare(order).now.items() if entry.kind == "file"
-        }
+        comparison = self._compare(order)
+        present = {entry.content: path for path, entry in comparison.now.items() if entry.kind == "file"}
+        used = {comparison.wanted[path].content for path in comparison.differing if path in comparison.wanted}
         self._make_tree(tree)
         remove_abandoned(self.config)
         self._write(tree / ORDER, encode(order))
@@ -171,7 +176,8 @@ class FarEnd:
         self._hand_over(tree / CONTENTS)
         missing = []
         for digest in order.contents:
-            if os.path.lexists(stored := self.config / CURRENT / CONTENTS / digest):
+            stored = self.config / CURRENT / CONTENTS / digest
+            if os.path.lexists(stored) and (digest not in used or file_digest(stored) == digest):
                 os.link(stored, tree / CONTENTS / digest)
             elif digest in present:  # a copy, because an editor may write into the file
                 shutil.copyfile(self.config / present[digest], tree / CONTENTS / f"{digest}.part")
@@ -182,10 +188,7 @@ class FarEnd:
     def _stage(self, tree: Path) -> tuple[str, ...]:
         order = decode((tree / ORDER).read_bytes(), Begin)
         comparison = self._compare(order)
-        used = {comparison.wanted[path].content for path in comparison.differing if path in comparison.wanted}
-        for digest in order.contents:
-            self._accept(tree / CONTENTS / digest, is_used=digest in used)
-        sync(tree / CONTENTS)
+        sync(*map(self._accept, list((tree / CONTENTS).glob("*.part"))), tree / CONTENTS)
         self._build(tree, order, comparison)
         if not comparison.folders:
             return ()
@@ -194,17 +197,12 @@ class FarEnd:
             exchange(*probes)
         return check_settings(self.config, tree)
 
-    def _accept(self, path: Path, *, is_used: bool) -> None:
-        """Give contents that are new their name. Check them, and stored ones that are about to be used."""
-        part = path.with_suffix(".part")
-        if is_new := not os.path.lexists(path):
-            part.chmod(0o600)
-            self._hand_over(part)
-            sync(part)
-            part.rename(path)
-        if (is_new or is_used) and file_digest(path) != path.name:
-            text = f"a file was changed during the push, or its copy {path.name} is damaged"
-            raise ProblemError("push.changed", text, "push again")
+    def _accept(self, part: Path) -> Path:
+        if file_digest(part) != part.stem:
+            raise ProblemError(OVERTAKEN)
+        part.chmod(0o600)
+        self._hand_over(part)
+        return part.rename(part.with_suffix(""))
 
     def _build(self, tree: Path, order: Begin, comparison: Comparison) -> None:
         build(tree, comparison, self.entries)
@@ -219,8 +217,7 @@ class FarEnd:
             self._build(tree, order, comparison)
         push = replace(order.push, switched_at=time.time(), own_files=comparison.own_files())
         self._write(tree / RECORD, encode(push), 0o644)
-        sync(tree / PUSH_DIRECTORY)
-        sync(tree)
+        sync(tree / PUSH_DIRECTORY, tree)
         if (old := current_tree(self.config)) is None or not os.path.lexists(old):
             self._make_tree(old := tree.with_name(tree_name(0)))
             make_current(old)

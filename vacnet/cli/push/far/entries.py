@@ -84,6 +84,8 @@ class Entries:
         """Return an entry of another host as `describe` would, once this host has that file."""
         if entry is None:
             return None
+        if not entry.owner and not entry.group:
+            return entry
         return replace(
             entry, owner=self.users.name_here(entry.owner), group=self.groups.name_here(entry.group)
         )

@@ -11,6 +11,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import fcntl
 import os
 import time
@@ -31,6 +32,7 @@ KEEP = f"{PUSH_DIRECTORY}/keep"
 PASS_THROUGH = 0o711
 """Machines run as other users, and reach their files through these directories during a switch."""
 LOCK_SECONDS = 30.0
+SYNCS_MAX = 100
 
 
 @contextmanager
@@ -83,13 +85,18 @@ def write_file(path: Path, data: bytes, mode: int = 0o600) -> None:
         os.fsync(file.fileno())
 
 
-def sync(path: Path) -> None:
-    """Write a file, or the names in a directory, through to the disk."""
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+def sync(*paths: Path) -> None:
+    """Write files, or the names in directories, through to their disk. For many, sync the file system."""
+    is_many = len(paths) > SYNCS_MAX
+    for path in paths[:1] if is_many else paths:
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            if not is_many:
+                os.fsync(descriptor)
+            elif ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
+                raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), str(path))
+        finally:
+            os.close(descriptor)
 
 
 def make_directory(path: Path, mode: int) -> None:

@@ -114,11 +114,12 @@ class Compare(msgspec.Struct, frozen=True, tag=True):
 
 
 class Read(msgspec.Struct, frozen=True, tag=True):
-    """Asks for a piece of a stored file, or of the shared file at `path`."""
+    """Asks for one piece of each file, until the answer has `PIECE_BYTES`. A shorter piece ends its file."""
 
-    digest: Digest
+    files: tuple[tuple[Digest, str], ...]
+    """Each with its path if it is in force, or with an empty one if it is stored."""
     offset: int
-    path: str = ""
+    """In the first file."""
 
 
 class Begin(msgspec.Struct, frozen=True, tag=True, kw_only=True):
@@ -175,7 +176,7 @@ class Reply(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     tree: Tree | None = None
     history: History | None = None
     survey: Survey | None = None
-    data: bytes = b""
+    pieces: tuple[bytes, ...] = ()
     missing: tuple[Digest, ...] = ()
     warnings: tuple[str, ...] = ()
     old_tree: str = ""

@@ -31,8 +31,7 @@ def switch(config: Path, old: Path, new: Path, folders: Sequence[str]) -> None:
         for folder in folders:
             (config / folder).mkdir(exist_ok=True)
             exchange(old / folder, config / folder)
-        sync(old)
-        sync(config)
+        sync(old, config)
         make_current(new)
     finally:
         finish(config)
