@@ -37,6 +37,6 @@ def wait_for_rollout(client: Client, target: str = "", timeout: float | None = N
             if status != printed:
                 output.print_message(status)
             printed = status
-    text = f"the replacing is not over after {timeout:g} s: {printed}"
+    text = f"machines are still being replaced after {timeout:g} s: {printed}"
     remedy = f"it goes on, and `vacnet why {target or 'TARGET'}` says what it waits for"
     raise CommandError("rollout.timeout", text, remedy, exit_code=Exit.TOO_SLOW)

@@ -83,7 +83,7 @@ def answer(
         ("Rollout", proof["Rollout"]),
         ("Space", [f"{_machines(why.has)}{_able_factories(why.has)}"]),
         ("Hosts", _on_some_hosts(why.target, space)),
-        ("Do", [*remedies, *_queue_remedy(why)]),
+        ("Do", [*remedies, *_queue_remedy(why), *_rollout_remedy(why)]),
         ("More", [f"`vacnet why {why.target}{there} --full` shows every number"]),
     ]
     return as_page(head, steps, width)
@@ -102,11 +102,11 @@ def _trouble(target: TargetState, why: Why) -> str:
 def _on_some_hosts(target: str, space: SpaceState | None) -> list[str]:
     """Return why some hosts cannot run a target, although others may."""
     troubles = (space.troubles or ()) if space else ()
+    names = {HostCondition.NOT_MADE, HostCondition.BLACK_HOLE, Topic.PROLOGS, Topic.HEALTH, Topic.ROLLOUT}
     return [
         f"{model.summarize_names(as_ranges(one.factories))}: {one.problems[0].text}"
         for one in troubles
-        if one.target == target
-        and one.name in {HostCondition.NOT_MADE, HostCondition.BLACK_HOLE, Topic.PROLOGS, Topic.HEALTH}
+        if one.target == target and one.name in names
     ]
 
 
@@ -173,6 +173,12 @@ def _queue_remedy(why: Why) -> list[str]:
     if why.queue is None or not why.queue.fails_on:
         return []
     return ["`vacnet space` shows why the queue cannot be asked"]
+
+
+def _rollout_remedy(why: Why) -> list[str]:
+    if why.rollout is None or not why.rollout.is_stopped:
+        return []
+    return [f"`vacnet config push --undo` rolls back, and `vacnet target restart {why.target}` tries again"]
 
 
 def _machines(counts: Sequence[FactoryCounts]) -> str:

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 
+from tests import releases
 from tests.integration.factory.test_drain import running, vacnet
 from tools.space.space import until
 from vacnet.api.client import ClientError
@@ -16,19 +17,21 @@ from vacnet.cli.rollout import wait_for_rollout
 
 pytestmark = pytest.mark.slow
 
-PATIENCE_SECONDS = 120.0
-WORKERS = 2
+PATIENCE_SECONDS = 300.0
+"""If there are several workers, most are replaced only when the first successor is two minutes old."""
+LAST_WITHOUT_REVISIONS = "9bc3f83e"
 WORKER = "trap 'exit 0' TERM\nwhile :; do sleep 0.2 & wait; done\n"
 BROKEN = "exit 17\n"
-TARGET = f"""
+TARGET = """
 [targets.shop]
 target_share = 1
 machine_model = "process"
-command = "/bin/sh {{files}}/worker"
-files_directory = "{{files}}"
-mounts = ["{{files}}"]
-environment = {{{{ PASSWORD = "{{password}}" }}}}
-work_command = "/bin/echo 0 {WORKERS}"
+command = "/bin/sh {files}/worker"
+files_directory = "{files}"
+mounts = ["{files}"]
+environment = {{ PASSWORD = "one" }}
+work_command = "/bin/echo 0 0"
+spare_machines = {count}
 work_seconds = 2
 fizzle_seconds = 3
 memory_per_processor = "64 MiB"
@@ -43,24 +46,26 @@ def script(directory):
 
 
 @pytest.fixture
-def fragment(script):
-    return TARGET.format(files=script.parent, password="one") + f"spare_machines = {WORKERS}\n"
+def count():
+    return 1
+
+
+@pytest.fixture
+def fragment(script, count):
+    return TARGET.format(files=script.parent, count=count)
 
 
 def workers(space):
-    """Return by id whether each worker is outdated."""
-    return {one.id: one.outdated for member in space.members for one in running(member)}
+    """Return by uuid whether each worker is outdated."""
+    return {one.uuid: one.outdated for member in space.members for one in running(member)}
 
 
-def started(space):
-    """Start a space, and return its workers once their number is steady."""
+def started(space, count=1):
+    """Start a space, and return its workers. Hosts that start together may start too many."""
+    first = space.member(1)
+    first.start()
+    until(lambda: sum(one.proven for one in running(first)) == count, PATIENCE_SECONDS, "the workers run")
     space.start()
-
-    def is_steady():
-        machines = [one for member in space.members for one in running(member)]
-        return len(machines) >= WORKERS and all(one.proven and not one.leave_reason for one in machines)
-
-    until(is_steady, PATIENCE_SECONDS, "the workers run")
     return workers(space)
 
 
@@ -71,14 +76,15 @@ def problems(space):
     return []
 
 
-def test_a_restart_replaces_the_workers_of_all_hosts_and_only_once(make_space):
+def test_a_restart_on_any_host_replaces_the_workers_and_only_once(make_space):
     space = make_space(2)
     old = started(space)
     done = vacnet(space.member(2), "target", "restart", "shop", "--wait", "--json")
     assert done.returncode == 0, done.stderr
     assert [(one["name"], one["has_run"]) for one in json.loads(done.stdout)["targets"]] == [("shop", True)]
     new = workers(space)
-    assert new and not any(new.values()) and not new.keys() & old.keys()
+    assert set(new.values()) == {False}
+    assert not new.keys() & old.keys()
 
     space.stop()
     space.start()
@@ -86,9 +92,10 @@ def test_a_restart_replaces_the_workers_of_all_hosts_and_only_once(make_space):
     assert not any(workers(space).values())
 
 
-def test_a_broken_script_stops_the_replacing_until_it_is_put_back(make_space, script):
+@pytest.mark.parametrize("count", [3])
+def test_a_broken_script_stops_the_replacing_until_it_is_put_back(make_space, script, count):
     space = make_space(2)
-    old, first = started(space), space.member(1)
+    old, first = started(space, count), space.member(1)
     script.write_text(BROKEN)
     with pytest.raises(CommandError) as stopped:
         wait_for_rollout(first.client(), timeout=PATIENCE_SECONDS)
@@ -96,7 +103,7 @@ def test_a_broken_script_stops_the_replacing_until_it_is_put_back(make_space, sc
     assert "17" in stopped.value.problem.text
     until(lambda: any(one.code == "rollout.stopped" for one in problems(space)), PATIENCE_SECONDS, "health")
     listed = json.loads(vacnet(first, "machines", "--space", "--json").stdout)["machines"]
-    assert {one["id"] for one in listed if one["outdated"]} == old.keys()
+    assert {one["uuid"] for one in listed if one["outdated"]} == old.keys()
     assert first.client().why("shop").why.rollout.outdated == len(old)
 
     script.write_text(WORKER)
@@ -119,8 +126,7 @@ def test_a_secret_that_was_changed_while_the_factory_was_stopped_replaces_its_wo
 def test_waiting_fails_for_the_workers_of_a_host_that_is_away_which_follows_later(make_space):
     space = make_space(2)
     old = started(space)
-    away = max(space.members, key=lambda member: len(running(member)))
-    (here,) = (member for member in space.members if member is not away)
+    away, here = space.members
     away.stop()
     until(
         lambda: not all(one.is_live for one in here.client().space().factories),
@@ -134,4 +140,23 @@ def test_waiting_fails_for_the_workers_of_a_host_that_is_away_which_follows_late
 
     space.start()
     wait_for_rollout(here.client(), "shop", PATIENCE_SECONDS)
+    assert not old.keys() & workers(space).keys()
+
+
+def test_an_old_release_is_named_and_its_upgrade_alone_replaces_no_worker(make_space, script, directory):
+    space = make_space(2)
+    older, newer = space.members
+    releases.start_from(LAST_WITHOUT_REVISIONS, older, directory)
+    old = started(space)
+    with pytest.raises(CommandError) as incomplete:
+        wait_for_rollout(newer.client(), "shop", PATIENCE_SECONDS)
+    assert incomplete.value.problem.code == "rollout.incomplete"
+    assert newer.client().rollout("shop", 0).too_old == (older.name,)
+
+    older.stop()
+    space.start()
+    wait_for_rollout(newer.client(), timeout=PATIENCE_SECONDS)
+    assert old.items() <= workers(space).items()
+    script.write_text(f"{WORKER}# two\n")
+    wait_for_rollout(newer.client(), timeout=PATIENCE_SECONDS)
     assert not old.keys() & workers(space).keys()

@@ -21,6 +21,7 @@ from vacnet.api.answers import (
     WakeState,
     WhyState,
 )
+from vacnet.api.rollouts import RestartState, SpaceRollout, TargetRollout
 from vacnet.api.rules import Reason
 from vacnet.api.why import Why
 
@@ -84,6 +85,34 @@ HOLDS: Mapping[str, HoldState] = {
 WOKEN = WakeState(
     factory=HERE, time=scenes.NOW, target="lhcb-prod", result="nothing-to-end", here="", space=""
 )
+RESTARTED = RestartState(
+    factory=HERE,
+    time=scenes.NOW,
+    target="lhcb-prod",
+    number=1,
+    is_replaced=True,
+    hold="",
+    too_old=(),
+    absent=(),
+)
+RESTARTS: Mapping[str, RestartState] = {
+    "one-silent": replace(
+        RESTARTED,
+        is_replaced=False,
+        hold=HELD.here,
+        too_old=("vac02.example.org",),
+        absent=("vac03.example.org",),
+    )
+}
+REPLACED = SpaceRollout(
+    factory=HERE,
+    time=scenes.NOW,
+    is_over=True,
+    targets=(TargetRollout(name="lhcb-prod", outdated=0, on_trial=0, has_run=False),),
+    unconfirmed=(),
+    too_old=(),
+    absent=(),
+)
 WAKES: Mapping[str, WakeState] = {
     "one-silent": replace(WOKEN, result="probing", here=HELD.here, space=HOLDS["one-silent"].space),
     "back-off": replace(WOKEN, result="back-off-ended"),
@@ -132,6 +161,8 @@ def answers(state: str) -> dict[str, object]:
         "/v1/targets/lhcb-prod/why": NO_TARGET if empty else _why(state),
         "/v1/targets/lhcb-prod/hold": NO_TARGET if empty else HOLDS.get(state, HELD),
         "/v1/targets/lhcb-prod/wake": NO_TARGET if empty else WAKES.get(state, WOKEN),
+        "/v1/targets/lhcb-prod/restart": NO_TARGET if empty else RESTARTS.get(state, RESTARTED),
+        "/v1/targets/lhcb-prod/rollout": REPLACED,
         "/v1/machines/vac01-00.example.org/stop": STOPPED if _machines(state).machines else NO_MACHINE,
         "/v1/machines/vac01-00.example.org/log": LOG if _machines(state).machines else NO_MACHINE,
         "/v1/drain": DRAINS.get(state, DRAIN),

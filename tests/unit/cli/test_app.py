@@ -354,11 +354,13 @@ def test_a_file_without_keys_is_an_error(vacnet, tmp_path):
     assert f"{tmp_path / 'bad'}:1: " in done.stderr
 
 
-@pytest.mark.parametrize("command", ["why", "target hold --reason x", "target release", "target wake"])
+@pytest.mark.parametrize(
+    "command", ["why", "target hold --reason x", "target release", "target wake", "target restart"]
+)
 def test_a_similar_name_is_suggested_for_an_unknown_target(vacnet, short_path, command):
     problem = Problem("target.unknown", "no target 'lhcb-prd'", "see `vacnet targets`")
     refused = ErrorAnswer(error=str(problem), problem=problem)
-    asked = {f"/v1/targets/lhcb-prd/{what}": refused for what in ("why", "hold", "wake")}
+    asked = {f"/v1/targets/lhcb-prd/{what}": refused for what in ("why", "hold", "wake", "restart")}
     with answering(short_path / "control.sock", {**answers(), **asked}) as socket:
         done = vacnet(*command.split(), "lhcb-prd", socket=socket)
     assert done.returncode == Exit.NO_INPUT

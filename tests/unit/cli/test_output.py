@@ -34,6 +34,7 @@ HELPS = (
     "target hold",
     "target release",
     "target wake",
+    "target restart",
     "config init",
     "config check",
     "config show",

@@ -25,6 +25,7 @@ COMMANDS = {
     "target-hold": "target hold lhcb-prod --reason firmware",
     "target-release": "target release lhcb-prod",
     "target-wake": "target wake lhcb-prod",
+    "target-restart": "target restart lhcb-prod",
     "logs-machine": "logs vac01-00.example.org",
     "logs": "logs",
     "events": "events --level warning",

@@ -11,6 +11,7 @@ from vacnet.config.model import Target
 from vacnet.drivers.base import HangSafeReader
 from vacnet.fetch import user_data
 from vacnet.fetch.user_data import CACHE_SECONDS, UserDataSource, read_local
+from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Template
 
 
@@ -44,6 +45,18 @@ async def test_a_template_from_the_web_is_asked_for_once_in_a_burst_and_outlives
             assert (await source.template(target)).body == b"#!/bin/sh"
         assert len(server.requests) == 1
     assert await source.template(target) == Template(b"#!/bin/sh", target.user_data)
+
+
+async def test_for_a_restart_the_server_is_asked_at_once_and_must_answer(fetcher, directory):
+    source = UserDataSource(fetcher)
+    async with serving(says(answer(b"# one"))) as server:
+        target = _target(directory, server.url("/user_data"))
+        await source.template(target)
+        server.story = says(answer(b"# two"))
+        await source.fetch_again(target)
+    with pytest.raises(UnavailableError):
+        await source.fetch_again(target)
+    assert (await source.template(target)).body == b"# two"
 
 
 async def test_no_machine_is_made_of_a_template_that_was_withdrawn(fetcher, directory, wall):

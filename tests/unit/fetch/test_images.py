@@ -55,6 +55,21 @@ async def test_a_newer_image_is_for_new_machines(tmp_path):
     assert second.path.read_bytes() == source.body
 
 
+async def test_for_a_restart_the_server_is_asked_at_once_and_must_answer(tmp_path):
+    source = Source(BODY)
+    async with site(tmp_path) as here:
+        async with serving(source) as server:
+            target = here.target(server.url())
+            await here.cache.download_again(target)
+            assert server.requests == [], "an image that this host has never needed is left alone"
+            await here.cache.hold(target, here.machine(0))
+            source.body, source.etag = raw_image(fill=b"newer"), '"two"'
+            await here.cache.download_again(target)
+        with pytest.raises(UnavailableError):
+            await here.cache.download_again(target)
+        assert (await here.cache.hold(target, here.machine(1))).path.read_bytes() == source.body
+
+
 async def test_an_interrupted_download_is_resumed_after_a_restart(tmp_path):
     source = Source(BODY, cut_after=120_000)
     async with serving(source) as server:

@@ -41,6 +41,8 @@ ASKED = {
     "target hold": "lhcb-prod --reason firmware",
     "target release": "lhcb-prod",
     "target wake": "lhcb-prod",
+    "target restart": "lhcb-prod",
+    "target restart --wait": "lhcb-prod --wait",
     "events": "",
     "logs": "",
     "logs MACHINE": "vac01-00.example.org",

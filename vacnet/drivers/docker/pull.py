@@ -219,8 +219,15 @@ class ImagePulls:
             await asyncio.wait([earlier])
         here = await self._inspect(image)
         # A stranger may have an image on Docker Hub with the name of one that was built here.
-        if here and (here.get("RepoDigests") or image_registry(image) != DEFAULT_REGISTRY):
+        if not here or not (here.get("RepoDigests") or image_registry(image) != DEFAULT_REGISTRY):
+            return
+        try:
             await self._tasks.run(image, lambda: self._pull(image))
+        except UnavailableError as error:
+            if image_registry(image) not in {DEFAULT_REGISTRY, "localhost"}:
+                raise
+            problem, built = error.problem, 'if each host builds it, set pull_policy to "never"'
+            raise UnavailableError(problem.code, problem.text, f"{problem.remedy}; {built}") from None
 
     async def identify(self, image: str) -> bytes:
         """Return a digest of an image; empty if this host lacks it. Its id depends on the image store."""

@@ -47,6 +47,7 @@ class TargetRevision(msgspec.Struct):
     saved: Saved
     files: FilesWatch
     revised_at: float = -math.inf
+    """Machines that were created since then have the present revision."""
     _wanted: tuple[bytes, int] = (b"", 0)
     """The options and the restart that the next revision has."""
     _wanted_at: float = -math.inf
@@ -76,7 +77,7 @@ class TargetRevision(msgspec.Struct):
             has_files and self._edited_at == math.inf and self.saved.restarts == self.saved.restarts_ordered
         )
 
-    def advance(self, now: float) -> Change | None:
+    def advance(self) -> Change | None:
         """Take in what the files' watch has seen; return an edit that is over."""
         saved, watch = self.saved, self.files
         files = self._keyed(watch.contents.digest) if watch.contents.digest else saved.files
@@ -87,13 +88,13 @@ class TargetRevision(msgspec.Struct):
         if watch.looked_at < self._wanted_at:
             return None
         if watch.problem:  # a broken file must not hold up an edit of the options
-            return self._finish(saved.files, self._edited_at, self._wanted_at, now)
+            return self._finish(saved.files, self._edited_at, self._wanted_at)
         if not watch.is_readable or not (watch.is_quiet or files == saved.files):
             return None
         began_at, self._files_edited_at = min(self._edited_at, self._files_edited_at), math.inf
-        return self._finish(files, began_at, max(self._wanted_at, watch.seen_at), now)
+        return self._finish(files, began_at, max(self._wanted_at, watch.seen_at))
 
-    def _finish(self, files: bytes, began_at: float, ended_at: float, now: float) -> Change | None:
+    def _finish(self, files: bytes, began_at: float, ended_at: float) -> Change | None:
         if began_at == math.inf:
             return None
         saved, (options, restarts) = self.saved, self._wanted
@@ -105,7 +106,7 @@ class TargetRevision(msgspec.Struct):
         saved.options, saved.files, saved.restarts = options, files, restarts
         saved.revision, self._edited_at = self._revision(), math.inf
         if causes := tuple(cause for cause, has_changed in changed.items() if has_changed):
-            self.revised_at = now
+            self.revised_at = ended_at
         return Change(began_at, ended_at, causes)
 
     def _revision(self) -> bytes:

@@ -16,7 +16,6 @@ from vacnet.api.rollouts import HostRollout
 from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import MACHINES_READ, describe_end
 from vacnet.factory.host import boot_seconds, tick
-from vacnet.factory.revisions.files_watch import RESTLESS_SECONDS
 from vacnet.factory.revisions.images import Images
 from vacnet.factory.revisions.watch import Revisions
 from vacnet.machines.rows import read_outcome
@@ -111,7 +110,7 @@ class Rollouts(msgspec.Struct):
 
     async def _last_failure(self, target: ScheduledTarget) -> MachineRecord | None:
         """Return the last successor that ended with an error or, if none did, by itself."""
-        ended, since = [], self.revisions.targets[target.name].revised_at - RESTLESS_SECONDS
+        ended, since = [], self.revisions.targets[target.name].revised_at
         with suppress(RecordError):  # reported by the record itself
             ended = await self.revisions.record.recent(MACHINES_READ)
         own = (row for row in ended if row.target == target.name and row.created_boot >= since)

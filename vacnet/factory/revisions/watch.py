@@ -131,12 +131,12 @@ class Revisions(msgspec.Struct):
                 await self._watches_changed.wait()
 
     def _looked(self, watch: FilesWatch) -> None:
-        now, has_changed = boot_seconds(), False
+        has_changed = False
         for name, target in self.targets.items():
             if target.files is not watch:
                 continue
             before = target.saved.files
-            if change := target.advance(now):
+            if change := target.advance():
                 self._revise_machines(name, change)
                 self._log(name, change)
             if target.saved.files != before or change:

@@ -1,0 +1,88 @@
+"""What `--wait` makes of the answers of factories."""
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from tests import wording
+from vacnet.api.answers import RefusedError
+from vacnet.api.rollouts import HostRollout, TargetRollout
+from vacnet.console import rollouts
+from vacnet.factory.queries.space_rollout import RolloutQuery
+from vacnet.gossip.rows import FactoryRow
+from vacnet.problems import Problem
+
+DONE = HostRollout(
+    target="shop",
+    restarts=0,
+    is_settled=True,
+    checked_ago=1.0,
+    revised_ago=5.0,
+    outdated=0,
+    on_trial=0,
+    is_vacated=False,
+    has_run=True,
+    problem=None,
+)
+STOPPED = replace(DONE, problem=Problem("rollout.stopped", "successors fail", "undo"))
+
+
+async def look(answer, waited=10):
+    """Ask a space of two factories, whose rows show nothing yet. Only the other one has the target."""
+
+    async def document(*_question):
+        if answer is None:
+            raise RefusedError(504, "remote.no-answer", "no answer")
+        return [answer]
+
+    other = SimpleNamespace(row=FactoryRow(name="wn02"), targets={})
+    remote = SimpleNamespace(others=lambda: ({"wn02": other}, {}), document=document)
+    agent = SimpleNamespace(
+        scheduler=SimpleNamespace(targets={}),
+        settings=SimpleNamespace(factory="wn01"),
+        gossip=SimpleNamespace(table=SimpleNamespace(counted=lambda _now: [])),
+    )
+    return await RolloutQuery(agent, remote, list, "", waited).answer()
+
+
+@pytest.mark.parametrize(
+    "answer",
+    [
+        None,
+        replace(DONE, checked_ago=8.0),
+        replace(DONE, checked_ago=None),
+        replace(DONE, is_settled=False),
+        replace(DONE, outdated=1),
+        replace(DONE, on_trial=1),
+        replace(DONE, is_vacated=True),
+        replace(STOPPED, checked_ago=8.0),
+    ],
+)
+async def test_it_neither_succeeds_nor_fails_until_each_factory_has_noticed_and_finished(answer):
+    state = await look(answer)
+    assert (state.is_over, rollouts.failure(state)) == (False, None)
+
+
+async def test_no_answer_counts_before_factories_can_have_read_their_settings():
+    state = await look(replace(DONE, checked_ago=0.0), waited=2)
+    assert (state.is_over, state.unconfirmed) == (False, ("wn01", "wn02"))
+    wording.check(rollouts.progress(state))
+
+
+async def test_the_end_says_whether_a_new_machine_has_run_and_leaves_out_unchanged_targets():
+    states = [
+        await look(one) for one in (DONE, replace(DONE, has_run=False), replace(DONE, revised_ago=None))
+    ]
+    assert all(state.is_over for state in states)
+    assert [[one.has_run for one in state.targets] for state in states] == [[True], [False], []]
+    wording.check(list(map(rollouts.finished, states)))
+
+
+async def test_it_fails_if_a_factory_has_stopped_or_machines_are_out_of_reach():
+    stopped = await look(STOPPED)
+    left = TargetRollout(name="shop", outdated=0, on_trial=0, has_run=True, left_on=("wn03", "wn04"))
+    incomplete = replace(await look(DONE), targets=(left,), too_old=("wn03",), absent=("wn04",))
+    failures = [rollouts.failure(stopped), rollouts.failure(incomplete)]
+    assert [one.code for one in failures] == ["rollout.stopped", "rollout.incomplete"]
+    wording.check(failures)
