@@ -141,7 +141,7 @@ SECTIONS = {
     "Set up": {
         "config": (
             "config:app",
-            "Create, check and show the settings; push them to all hosts, or roll back.",
+            "Create, check and show the settings, and push them to all hosts.",
         ),
         "run": ("app:run", "Run the factory on this host; machines keep running when the factory stops."),
         "peers": ("peers:app", "List, check, add and remove peers."),

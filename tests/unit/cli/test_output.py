@@ -38,6 +38,7 @@ HELPS = (
     "config init",
     "config check",
     "config show",
+    "config push",
     "key new",
     "key list",
     "key add",

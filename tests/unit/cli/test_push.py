@@ -137,6 +137,16 @@ def test_a_token_that_is_renewed_between_check_and_switch_is_kept(pushed):
     assert (pushed.deploy(3), token.read_text()) == ({}, "new")
 
 
+def test_a_directory_that_nobody_may_write_is_replaced_and_tidied_away(site):
+    folder = site.hosts[0] / "files/closed"
+    for number in (2, 3, 4, 5):
+        write(folder / "file", str(number))
+        folder.chmod(0o555)
+        assert site.push() == {}
+        folder.chmod(0o755)
+    assert len(list(site.hosts[1].glob(".push/[1-9]*"))) == 2
+
+
 def test_a_host_without_the_folders_gets_them(site):
     for folder in ("conf.d", "files"):
         shutil.rmtree(site.hosts[2] / folder)

@@ -27,7 +27,9 @@ def site(tmp_path, vacnet, monkeypatch):
 
 
 def trees(config):
-    return sorted(one.name.partition("-")[0] for one in (config / ".push").iterdir() if one.name != "current")
+    return sorted(
+        one.name.partition("-")[0] for one in (config / ".push").iterdir() if one.name[0].isdecimal()
+    )
 
 
 # --- killed or read at any moment -----------------------------------------------------------------------
@@ -178,6 +180,15 @@ def test_what_a_killed_push_has_staged_is_removed_before_the_next_stages(site, m
         assert (site.push("--dry-run"), trees(second)) == ({}, ["0", "1", "2"])
         monkeypatch.setattr(old_trees, "ABANDONED_SECONDS", -1)
         assert (site.push("--dry-run"), trees(second)) == ({}, ["0", "1"])
+
+
+def test_git_leaves_the_copies_of_secrets_alone(site):
+    assert site.deploy(2) == {}
+    script = "git init -q && git ls-files --others --exclude-standard"
+    listed = subprocess.run(
+        ("sh", "-c", script), cwd=site.hosts[1], capture_output=True, text=True, check=True
+    )
+    assert listed.stdout.split() == ["conf.d/app.toml", "files/app/run.sh", "space.key", "vacnet.toml"]
 
 
 # --- other releases -------------------------------------------------------------------------------------

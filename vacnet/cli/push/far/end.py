@@ -220,6 +220,7 @@ class FarEnd:
         sync(tree / PUSH_DIRECTORY, tree)
         if (old := current_tree(self.config)) is None or not os.path.lexists(old):
             self._make_tree(old := tree.with_name(tree_name(0)))
+            self._write(tree.with_name(".gitignore"), b"*\n", 0o644)  # copies of secrets stay out of git
             make_current(old)
         self._write(old / RETIRED, b"")
         if order.keeps_old and comparison.folders:
