@@ -139,10 +139,7 @@ SECTIONS = {
         "stop": ("orders:stop", "Stop one machine; this does not count as a failure."),
     },
     "Set up": {
-        "config": (
-            "config:app",
-            "Create, check and show the settings, and push them to all hosts.",
-        ),
+        "config": ("config:app", "Create, check and show the settings, and push them to all hosts."),
         "run": ("app:run", "Run the factory on this host; machines keep running when the factory stops."),
         "peers": ("peers:app", "List, check, add and remove peers."),
         "key": ("key:app", "Create and change a space's secret keys."),
