@@ -84,7 +84,7 @@ def test_the_shell_itself_finds_no_fault_in_it(shell, vacnet, tmp_path):
     ("typed", "expected"),
     [
         (["mach"], {"machines"}),
-        (["key", ""], {"new", "list", "add", "use", "drop"}),
+        (["key", ""], {"new", "list", "add", "use", "drop", "rotate"}),
         (["machines", "--js"], {"--json"}),
         (["completion", ""], set(SHELLS)),
     ],

@@ -65,7 +65,15 @@ ASKED = {
     "pipe check": "HOME/vo.pipe",
 }
 """What is typed behind the words of a command."""
-ELSEWHERE = {"accounting", "config push", "history --space", "simulate", "gossip record", "gossip replay"}
+ELSEWHERE = {
+    "key rotate",
+    "accounting",
+    "config push",
+    "history --space",
+    "simulate",
+    "gossip record",
+    "gossip replay",
+}
 ELSEWHERE |= {"accounting --space", "machines --space", "drain --factory A,B", "undrain --factory A,B"}
 """Which take long, or a whole factory: tests/unit/cli/test_simulate.py, tests/integration."""
 
