@@ -32,7 +32,7 @@ SOURCE = ("10.9.9.9", 4000)
 
 def test_the_factory_has_a_hand_for_every_effect():
     anything = SimpleNamespace(start=None, ask_to_leave=None)
-    assert set(handlers(*[anything] * 7)) == ALL
+    assert set(handlers(*[anything] * 8)) == ALL
 
 
 def test_the_simulation_has_a_hand_for_every_effect():

@@ -34,8 +34,9 @@ def test_a_spare_machine_takes_the_job_is_replaced_and_gives_way_to_another_targ
         def targets():
             return sorted(one.target for member in space.members for one in running(member))
 
-        space.start()
+        space.member(1).start()  # a factory that joins at the moment of a start may add a machine of its own
         until(lambda: len(booted()) == 2, PATIENCE_SECONDS, "two machines wait")
+        space.start()
         before = booted()
         ready.submit(1)
         until(lambda: len(booted()) == 3 and targets() == ["ready"] * 2, PATIENCE_SECONDS, "one is replaced")

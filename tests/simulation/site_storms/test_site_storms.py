@@ -26,6 +26,7 @@ ONLY_FOR_GOSSIP = {
     "settings_digest",
     "software_version",
     "conditions",
+    "shared",
 }
 
 
