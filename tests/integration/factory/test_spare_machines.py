@@ -6,6 +6,7 @@ import pytest
 
 from tests.integration.factory.test_drain import running, vacnet
 from tests.integration.factory.test_queues_live import NO_SANDBOX, ONE_JOB, PATIENCE_SECONDS, Queue
+from tools.space import settings
 from tools.space.space import Space, until
 from vacnet.outcomes import Kind
 
@@ -25,7 +26,7 @@ echo "200 done" >"$JOBOUTPUTS/shutdown_message"
 def test_a_spare_machine_takes_the_job_is_replaced_and_gives_way_to_another_target(directory):
     ready, other = Queue(directory, "ready", WAITS), Queue(directory, "other", ONE_JOB)
     fragment = f"{NO_SANDBOX}{ready.asked}spare_machines = 2\n{other.asked}"
-    with Space.make(directory / "s", 2, processors=2, fragment=fragment) as space:
+    with Space.make(directory / "s", 2, processors=2) as space:
         book = ready.path / "taken" / ".booted"
 
         def booted():
@@ -34,9 +35,10 @@ def test_a_spare_machine_takes_the_job_is_replaced_and_gives_way_to_another_targ
         def targets():
             return sorted(one.target for member in space.members for one in running(member))
 
-        space.member(1).start()  # a factory that joins at the moment of a start may add a machine of its own
-        until(lambda: len(booted()) == 2, PATIENCE_SECONDS, "two machines wait")
         space.start()
+        settings.add(space.member(1), "targets", fragment)  # two that begin at the same moment may both start
+        until(lambda: len(booted()) == 2, PATIENCE_SECONDS, "two machines wait")
+        settings.add(space.member(2), "targets", fragment)
         before = booted()
         ready.submit(1)
         until(lambda: len(booted()) == 3 and targets() == ["ready"] * 2, PATIENCE_SECONDS, "one is replaced")
