@@ -34,6 +34,8 @@ class Push(msgspec.Struct, frozen=True, kw_only=True):
     is_undo: bool = False
     own_files: tuple[str, ...] = ()
     """Files that options name, or once named, as credentials of a host."""
+    own_folders: tuple[str, ...] = ()
+    """The folders of targets that are, or once were, this host's own."""
     switched_at: UnixTime = 0.0
     """When this host got it."""
 

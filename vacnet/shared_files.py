@@ -19,10 +19,12 @@ import msgspec
 
 FOLDERS = ("conf.d", "files")
 SETTINGS_BYTES_MAX = 1 << 20
+LINKS_MAX = 40
+"""Linux follows no more for one path."""
 
 _IGNORED = re.compile(r"/(__pycache__|\.git|\.[^/]+\.sw[a-p]|[^/]+~|#[^/]+#|\.#[^/]+|\.nfs[0-9a-f]{8,})/")
-_LOCAL = re.compile(r"[^/]\.local(\.toml)?/")
-_X509_FILES = ("files/x509cert.pem", "files/x509key.pem")
+_LOCAL = re.compile(r"[^/]\.local(\.toml[^/]*)?/|(^|/)x509(cert|key)\.pem/")
+_X509_NAMES = frozenset({"x509cert.pem", "x509key.pem"})
 _OWN_FILE_OPTIONS = ("user_data_proxy_cert", "user_data_proxy_key", "token_file", "key_file", "peers_file")
 
 
@@ -47,17 +49,20 @@ class Ownership(msgspec.Struct, frozen=True):
     """What a host's settings say about who owns which file."""
 
     own_files: frozenset[str]
-    """X.509 credentials, tokens and keys that options name."""
+    """X.509 credentials, tokens and keys that options name, and what these link to."""
     own_folders: frozenset[str]
     """The folders of targets and pipes in `vacnet.toml` and `conf.d/*.local.toml`."""
     shared_folders: frozenset[str]
     """The folders of the other targets and pipes. A folder that is in both sets is shared."""
+    pushed: frozenset[str] = frozenset()
+    """Paths that a push has. They are shared also in one of `own_folders`."""
 
     def is_own(self, path: str) -> bool:
         """Return whether a path belongs to this host."""
-        return is_local(path) or any(
-            one in self.own_files or (one in self.own_folders and one not in self.shared_folders)
-            for one in lineage(path)
+        if is_local(path) or not self.own_files.isdisjoint(lineage(path)):
+            return True
+        return path not in self.pushed and any(
+            one in self.own_folders and one not in self.shared_folders for one in lineage(path)
         )
 
     def is_shared(self, path: str) -> bool:
@@ -65,19 +70,28 @@ class Ownership(msgspec.Struct, frozen=True):
         return path.partition("/")[0] in FOLDERS and not is_ignored(path) and not self.is_own(path)
 
 
-def read_ownership(config: Path, own_files: Iterable[str] = ()) -> Ownership:
-    """Read the settings in a directory; `own_files` are files that options named earlier."""
-    files, own, shared = {*_X509_FILES, *own_files}, set[str](), set[str]()
-    for path in (config / "vacnet.toml", *(config / "conf.d").glob("*.toml")):
+def read_ownership(config: Path, own_files: Iterable[str] = (), own_folders: Iterable[str] = ()) -> Ownership:
+    """Read the settings in a directory; `own_files` and `own_folders` are what they named earlier."""
+    credentials: list[object] = [*_x509_files(config)]
+    own, shared, more = set(own_folders), set[str](), config / "conf.d"
+    # A file that is disabled, such as NAME.local.toml.off, still says what is this host's own.
+    for path in (config / "vacnet.toml", *more.glob("*.toml"), *more.glob("*.local.toml?*")):
         settings = _read_toml(path)
         targets = [*_tables(settings.get("targets")).items(), *_tables(settings.get("pipes")).items()]
         for section in (*_tables(settings).values(), *(target for _, target in targets)):
-            files.update(_inside(config, section.get(option)) for option in _OWN_FILE_OPTIONS)
+            credentials += (section.get(option) for option in _OWN_FILE_OPTIONS)
         folders = own if path.parent == config or is_local(path.name) else shared
         for name, target in targets:
-            folders.update((f"files/{name}", _inside(config, target.get("files_directory"))))
-    above_shared = {one for folder in shared for one in lineage(folder)}
-    return Ownership(frozenset(files - {""}), frozenset(own - {""}), frozenset(above_shared))
+            folders.update((f"files/{name}", *_inside(config, target.get("files_directory"))))
+    files = frozenset(own_files).union(*(_inside(config, one) for one in credentials))
+    return Ownership(files, frozenset(own), frozenset(one for folder in shared for one in lineage(folder)))
+
+
+def _x509_files(config: Path) -> Iterator[str]:
+    """Yield the credentials that have the default names. A target looks for them above its folder."""
+    for directory, folders, names in os.walk(config.absolute() / "files"):
+        folders[:] = (name for name in folders if not is_ignored(name))
+        yield from (f"{directory}/{name}" for name in _X509_NAMES.intersection(names))
 
 
 def _read_toml(path: Path) -> dict[str, Any]:
@@ -94,15 +108,20 @@ def _tables(table: object) -> dict[str, dict[str, Any]]:
     return {name: value for name, value in items if isinstance(value, dict)}
 
 
-def _inside(config: Path, value: object) -> str:
-    """Return an option's absolute path as one below `conf.d` or `files`; empty if it is elsewhere."""
+def _inside(config: Path, value: object) -> Iterator[str]:
+    """Yield an option's absolute path and each that it links to, if they are below `conf.d` or `files`."""
     if not isinstance(value, str) or not value.startswith("/") or "\0" in value:
-        return ""
-    real = os.path.realpath(value)
-    for folder in FOLDERS:
-        if real.startswith(above := os.path.realpath(config / folder) + "/"):
-            return f"{folder}/{real.removeprefix(above)}"
-    return ""
+        return
+    path = Path(value)
+    for _ in range(LINKS_MAX):
+        path = Path(os.path.normpath(Path(os.path.realpath(path.parent), path.name)))
+        for folder in FOLDERS:
+            if str(path).startswith(above := os.path.realpath(config / folder) + "/"):
+                yield f"{folder}/{str(path).removeprefix(above)}"
+        try:
+            path = path.parent / path.readlink()
+        except OSError:  # it is no link
+            return
 
 
 def walk(config: Path, skip: Callable[[str], bool] = is_ignored) -> Iterator[tuple[str, os.stat_result]]:

@@ -2,11 +2,13 @@
 
 import json
 import os
+import re
 import stat
 from contextlib import closing, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
+from tests import wording
 from vacnet.api.client import ClientError
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.hosts.site import Host
@@ -61,6 +63,11 @@ def listing(config: Path) -> dict[str, tuple[int, object]]:
                 content = path.read_bytes() if is_file else path.readlink() if is_link else None
                 found[str(path.relative_to(config))] = mode, content
     return found
+
+
+def check_wording(done):
+    said = done.stdout + done.stderr
+    wording.check(said, hide=re.findall(r"\d{4}-\d\d-\d\d \d\d:\d\d|(?<=\d-)[0-9a-f]{12}", said))
 
 
 class _Pipes:

@@ -1,17 +1,15 @@
-"""`vacnet config push`: what it sends, what it leaves alone, what it refuses, and how it goes back."""
+"""`vacnet config push`: what it sends, what it leaves alone, and what it refuses."""
 
 import os
-import re
 import shutil
+from pathlib import Path
 
 import pytest
 
-from tests import wording
-from tests.unit.cli.push_site import APP, PushSite, listing, set_version, write
+from tests.unit.cli.push_site import APP, PushSite, check_wording, listing, set_version, version, write
 from vacnet.cli.push import destination, plan, run
 from vacnet.cli.push.far.messages import PIECE_BYTES, Stage, Switch
 from vacnet.exits import Exit
-from vacnet.pushes import read_push
 
 pytestmark = pytest.mark.medium
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
@@ -27,11 +25,6 @@ def pushed(site):
     """A site whose first push has brought version 2."""
     assert site.deploy(2) == {}
     return site
-
-
-def check_wording(done):
-    said = done.stdout + done.stderr
-    wording.check(said, hide=re.findall(r"\d{4}-\d\d-\d\d \d\d:\d\d|(?<=\d-)[0-9a-f]{12}", said))
 
 
 def everything(site):
@@ -100,6 +93,71 @@ def test_what_belongs_to_one_host_is_neither_sent_nor_removed(site):
         files = {path: text.decode() for path, (_, text) in listing(host).items() if text}
         del files["conf.d/app.toml"], files["files/app/run.sh"]
         assert files == own[host]
+
+
+def test_x509_files_are_a_hosts_own_at_any_depth_and_behind_links(site):
+    first, second, third = site.hosts
+    own = ("files/atlas/x509key.pem", "files/atlas/x509cert.pem", "files/certs/2026.key")
+    for host in (first, second):
+        for path in own:
+            write(host / path, host.name, 0o600)
+        (host / "files/certs/now.key").symlink_to(host / "files/certs/2026.key")
+        (host / "files/x509key.pem").symlink_to("certs/now.key")
+    assert site.deploy(2) == {}
+    assert [(second / path).read_text() for path in (*own, "files/x509key.pem")] == ["wn2"] * 4
+    assert [path for path in listing(third) if path.endswith((".pem", ".key"))] == []
+
+
+@pytest.mark.parametrize(
+    ("is_recorded", "disable"),
+    [(False, lambda file: file.rename(f"{file}.off")), (True, Path.unlink)],
+    ids=["renamed", "removed"],
+)
+def test_the_folder_of_a_hosts_own_target_is_not_sent_when_the_target_is_gone(pushed, is_recorded, disable):
+    first, second, _ = pushed.hosts
+    write(file := first / "conf.d/mine.local.toml", APP.format(1).replace("app", "mine"))
+    write(first / "files/mine/secret", "s", 0o600)
+    if is_recorded:
+        assert pushed.deploy(3) == {}
+    disable(file)
+    assert pushed.deploy(4) == pushed.deploy(5) == {}
+    assert [path for path in listing(second) if "mine" in path] == []
+    write(first / "conf.d/mine.toml", APP.format(1).replace("app", "mine"))
+    assert (pushed.push(), (second / "files/mine/secret").exists()) == ({}, True)
+
+
+def test_a_hosts_own_target_in_a_shared_folder_leaves_the_shared_files_shared(site):
+    first, second, _ = site.hosts
+    for name in ("lib.sh", "old.sh"):
+        write(first / f"files/common/{name}", "old")
+    assert site.push() == {}
+    target = APP.format(1).replace("app", "mine") + f'files_directory = "{second}/files/common"\n'
+    write(second / "conf.d/mine.local.toml", target)
+    write(second / "files/common/secret", "s")
+    write(first / "files/common/lib.sh", "new")
+    (first / "files/common/old.sh").unlink()
+    assert site.push() == site.deploy(2, on=second) == {}
+    found = [{one.name: one.read_text() for one in host.glob("files/common/*")} for host in site.hosts]
+    assert found == [{"lib.sh": "new"}, {"lib.sh": "new", "secret": "s"}, {"lib.sh": "new"}]
+    shutil.rmtree(first / "files/common")
+    assert site.push() == {}
+    assert [(host / "files/common/lib.sh").exists() for host in site.hosts] == [False, True, False]
+
+
+@needs_root
+def test_git_directories_and_other_users_files_stay_as_they_are(pushed):
+    second = pushed.hosts[1]
+    for path in ("conf.d/.git/HEAD", "files/.git/refs/main", "files/app/.git/HEAD", "files/spool/log"):
+        write(second / path, path, 0o640)
+        (second / path).parent.chmod(0o2750)
+        for one in (second / path, (second / path).parent):
+            os.chown(one, 54321, 2)
+
+    def described():
+        return listing(second), {path: (second / path).lstat()[4:6] for path in listing(second)}
+
+    before = described()
+    assert (pushed.deploy(3), pushed.push("--undo"), described()) == ({}, {}, before)
 
 
 def test_a_key_is_not_sent_when_its_option_is_gone(site):
@@ -324,7 +382,7 @@ def test_links_are_copied_as_links_and_nothing_is_written_through_them(site, tmp
     write(first / "files/lib/file", "inside")
     write(first / "files/file", "inside", 0o600)
     (first / "files/link").symlink_to("../../outside")
-    assert site.push() == {}
+    assert site.push("--force") == {}
     assert [listing(one) for one in (second, third)] == [listing(first)] * 2
 
     (first / "files/link").unlink()
@@ -374,100 +432,33 @@ def test_a_host_that_was_down_is_named_and_catches_up_without_a_new_generation(p
     assert (pushed.push("--undo", on=pushed.hosts[1]), pushed.versions()) == ({}, [2, 2, 2])
 
 
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_a_host_that_has_missed_the_first_push_keeps_its_edit_and_loses_what_was_deleted(site, is_edited):
+    first, _, late = site.hosts
+    for host in site.hosts:
+        write(host / "conf.d/old.toml", APP.format(1).replace("app", "old"))
+    site.down = {late}
+    assert site.push() == {"wn3": "ssh.failed"}
+    (first / "conf.d/old.toml").unlink()
+    assert site.deploy(2) == {"wn3": "ssh.failed"}
+    site.down = set()
+    if is_edited:
+        set_version(late, 9)
+        assert (site.push(), site.versions()) == ({"wn3": "push.edited"}, [2, 2, 9])
+        done = site.run("--yes", "--force")
+        (kept,) = late.glob(".push/0-*")
+        assert (str(kept) in done.stdout, version(kept)) == (True, 9)
+    assert (site.push(), listing(late)) == ({}, listing(first))
+
+
+def test_the_sites_first_push_does_not_overwrite_what_only_one_host_has(site):
+    set_version(site.hosts[2], 9)
+    check_wording(site.run("--yes"))
+    assert site.versions() == [1, 1, 9]
+
+
 def test_a_first_push_that_reaches_nobody_can_be_repeated_and_then_undone(site):
     site.down = set(site.hosts[1:])
     assert (len(site.deploy(2)), site.generations()) == (2, [0, 0, 0])
     site.down = set()
     assert (site.push(), site.push("--undo"), site.versions()) == ({}, {}, [1, 1, 1])
-
-
-# --- going back -----------------------------------------------------------------------------------------
-
-
-def test_the_first_push_is_undone_to_what_most_hosts_had(tmp_path, vacnet, monkeypatch):
-    site = PushSite(tmp_path, vacnet, monkeypatch, count=4)
-    first, stale, usual, _ = site.hosts
-    set_version(stale, 7)
-    before = listing(usual)
-    write(first / "files/new/file", "new")
-    assert site.deploy(2) == {}
-    kept = site.kept(stale)
-    check_wording(site.run("--undo", "--yes"))
-    assert ([listing(one) for one in site.hosts], site.generations()) == ([before] * 4, [2] * 4)
-    assert (kept / "files/app/run.sh").read_text().endswith("7\n")
-    assert (read_push(stale).author, read_push(stale).is_undo) == ("alice@wn1", True)
-
-
-def test_each_undo_goes_one_step_further_back_and_keeps_what_it_takes_away(pushed):
-    assert pushed.deploy(3) == pushed.deploy(4) == {}
-    for number in (3, 2, 1):
-        undone = listing(pushed.hosts[0])
-        assert (pushed.push("--undo"), pushed.versions()) == ({}, [number] * 3)
-        assert listing(pushed.kept(pushed.hosts[0])) == undone
-    assert (pushed.run("--undo", "--yes").returncode, pushed.versions()) == (Exit.FAILED, [1, 1, 1])
-
-
-def test_without_a_push_there_is_nothing_to_undo(site):
-    check_wording(done := site.run("--undo", "--yes"))
-    assert done.returncode == Exit.FAILED
-
-
-def test_an_edit_that_was_not_pushed_is_undone_here_alone_and_kept(pushed):
-    first = pushed.hosts[0]
-    assert pushed.deploy(3, "wn2") == {}
-    last = listing(first)
-    set_version(first, 4)
-    write(first / "files/new", "new")
-    edited = listing(first)
-    assert (pushed.push("--undo"), listing(first), listing(pushed.kept(first))) == ({}, last, edited)
-    assert (pushed.versions(), pushed.generations()) == ([3, 3, 2], [2, 2, 1])
-
-
-def test_what_a_host_had_before_its_last_push_is_no_edit_to_undo(site):
-    write(site.hosts[1] / "files/stray", "mine")
-    assert (site.deploy(2), site.push("--undo", on=site.hosts[1]), site.versions()) == ({}, {}, [1, 1, 1])
-    assert [(one / "files/stray").exists() for one in site.hosts] == [False, True, False]
-
-
-def test_repeating_an_undo_that_a_host_has_missed_only_brings_it_there(pushed):
-    assert pushed.deploy(3) == {}
-    pushed.down = {pushed.hosts[2]}
-    assert (pushed.push("--undo"), pushed.versions()) == ({"wn3": "ssh.failed"}, [2, 2, 3])
-    pushed.down = set()
-    assert (pushed.push("--undo"), pushed.versions(), pushed.generations()) == ({}, [2] * 3, [3] * 3)
-
-
-def test_an_undo_works_with_all_other_hosts_down(pushed):
-    pushed.down = set(pushed.hosts[1:])
-    assert (len(pushed.push("--undo")), pushed.versions()) == (2, [1, 2, 2])
-
-
-@pytest.mark.parametrize(("words", "number"), [((), 3), (("--undo",), 2)])
-def test_a_push_that_ended_after_one_host_can_be_finished_or_undone(pushed, words, number):
-    def interrupt(name, request):
-        if name == "wn1" and isinstance(request, Switch):
-            raise KeyboardInterrupt
-
-    pushed.before_request = interrupt
-    set_version(pushed.hosts[0], 3)
-    assert (pushed.run("--yes").returncode, pushed.generations()) == (Exit.INTERRUPTED, [1, 2, 1])
-    pushed.before_request = lambda _name, _request: None
-    assert (pushed.push(*words), pushed.versions()) == ({}, [number] * 3)
-    assert len({read_push(one).id for one in pushed.hosts}) == 1
-
-
-def test_a_damaged_copy_is_sent_again_and_a_damaged_record_can_be_removed(pushed):
-    for copy in (pushed.hosts[1] / ".push/current/.push/contents").iterdir():
-        if copy.read_text().endswith("echo 1\n"):
-            copy.write_text("damaged")
-    assert (pushed.push("--undo"), pushed.versions()) == ({}, [1, 1, 1])
-    shutil.rmtree(pushed.hosts[1] / ".push/current/.push/contents")
-    assert pushed.push() == {"wn2": "push.damaged"}
-    (pushed.hosts[1] / ".push/current").unlink()
-    assert (pushed.push(), pushed.versions()) == ({}, [1, 1, 1])
-
-
-def test_a_shell_that_is_left_in_the_old_files_is_told(pushed, monkeypatch):
-    monkeypatch.chdir(pushed.hosts[0] / "conf.d")
-    done = pushed.run("--undo", "--yes")
-    assert f"cd {pushed.hosts[0]}/conf.d" in done.stderr

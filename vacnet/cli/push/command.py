@@ -20,6 +20,7 @@ def push(
     yes: bool = False,
     dry_run: bool = False,
     undo: bool = False,
+    to: Annotated[int | None, Parameter(validator=Number(gte=0))] = None,
     force: bool = False,
     package: Path | None = None,
     wait: bool = False,
@@ -41,6 +42,7 @@ def push(
         yes: Do not ask.
         dry_run: Show the changes and let the hosts check them, but switch none.
         undo: Go back to the settings before the last push or edit, on this host too.
+        to: With --undo, the number of an earlier push to go back to.
         force: Overwrite edits by hand on other hosts, and pushes that this host has missed.
         package: A deb or rpm to install on new hosts in the peer list, and on hosts with an older release.
         wait: Wait until outdated workers are replaced; fail if their successors do.
@@ -49,13 +51,17 @@ def push(
     """
     if timeout is not None and not wait:
         raise UsageError("usage.needs-option", "--timeout needs --wait")
+    if to is not None and not undo:
+        raise UsageError("usage.needs-option", "--to needs --undo")
     if undo and package:
         raise UsageError("usage.conflict", "use --undo or --package, not both")
     if dry_run and wait:
         raise UsageError("usage.conflict", "use --dry-run or --wait, not both")
     from vacnet.cli.push.run import Choices, push_to_site  # late: no other `config` command needs it
 
-    choices = Choices(yes=yes, dry_run=dry_run, undo=undo, force=force, package=package, json=options.json)
+    choices = Choices(
+        yes=yes, dry_run=dry_run, undo=undo, to=to, force=force, package=package, json=options.json
+    )
     code, has_switched = push_to_site(hosts, choices, options)
     if wait and (has_switched or code == Exit.OK):
         _wait(options, timeout)

@@ -35,7 +35,7 @@ class Contents:
         self._file.close()
 
     def add_tree(self, tree: Tree, host: Destination) -> str:
-        """Note a tree whose files are in force on a host, and return its digest."""
+        """Note a tree whose files are known already or in force on a host, and return its digest."""
         for path, entry in tree.paths.items():
             if entry.kind == "file":
                 self._sources.setdefault(entry.content, (host, path))

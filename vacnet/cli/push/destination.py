@@ -35,7 +35,9 @@ class Pipes(Protocol):
 class Destination:
     """A settings directory on some host. It connects at the first request; `close` it after use."""
 
+    wanted: Compare
     survey: Survey
+    """How it differs from `wanted`."""
 
     def __init__(self, name: str, connect: Callable[[], Pipes]) -> None:
         self.name, self._connect = name, connect
@@ -71,7 +73,7 @@ class Destination:
     def compare(self, wanted: Compare) -> Survey:
         if (survey := self.ask(wanted).survey) is None:
             raise self.bad_answer()
-        self.survey, self.is_compared = survey, True
+        self.wanted, self.survey, self.is_compared = wanted, survey, True
         return survey
 
     def bad_answer(self) -> CommandError:

@@ -14,8 +14,9 @@ from msgspec.structs import replace
 from vacnet.cli.errors import CommandError
 from vacnet.cli.push.contents import Contents
 from vacnet.cli.push.destination import Destination, as_error, on_each
+from vacnet.cli.push.far.compare import is_empty_settings
 from vacnet.cli.push.far.end import OVERTAKEN
-from vacnet.cli.push.far.messages import Compare, History, Share, Tree, digest_of
+from vacnet.cli.push.far.messages import Compare, History, Share, Tree, Version, digest_of
 from vacnet.config.text import clean
 from vacnet.console.host_names import as_ranges
 from vacnet.pushes import Push
@@ -31,11 +32,11 @@ class Goal(enum.Enum):
     PUSH = enum.auto()
     """What this host has."""
     UNDO_EDIT = enum.auto()
-    """The last push, because this host was edited since."""
+    """This host alone gets its last push, because it was edited since."""
     UNDO_PUSH = enum.auto()
-    """What was there before the last push."""
+    """An earlier version."""
     FINISH_UNDO = enum.auto()
-    """The last push, which was an undo that some hosts have missed."""
+    """An undo that has been made, and that some hosts may have missed."""
 
 
 class Pushed(msgspec.Struct, frozen=True):
@@ -60,17 +61,18 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     goal: Goal
     own: Destination
     others: tuple[Destination, ...]
-    wanted: Compare
-    """For this host. The others get its tree."""
+    tree: Tree
+    back_to: int | None = None
+    """The push whose settings an undo brings back."""
     push: Push
     history: History
     contents: tuple[str, ...]
     """The digests of all that a host stores."""
     due: tuple[Destination, ...]
     """The hosts that switch, this one among them if it must."""
-    last: Push | None
-    """This host's last push."""
-    overwritten: tuple[Pushed, ...]
+    behind: frozenset[Destination] = frozenset()
+    """The hosts that an undo leaves alone, because it would move them forward."""
+    overwritten: tuple[Pushed, ...] = ()
     """Newer pushes that --force replaces."""
 
 
@@ -83,7 +85,7 @@ class Planner:
         self._own, self._others, self._contents = own, tuple(others), contents
         self._author, self._force = author, force
 
-    def plan(self, *, undo: bool) -> Plan:
+    def plan(self, *, undo: bool, to: int | None = None) -> Plan:
         """Return the plan. Hosts that cannot take part get an error.
 
         Raises:
@@ -92,81 +94,122 @@ class Planner:
         own, shared = self._own, self._own.ask(Share())
         if shared.tree is None:
             raise own.bad_answer()
-        present = self._contents.add_tree(shared.tree, own)
-        goal, wanted = self._choose(shared.tree, shared.history, undo=undo)
-        if goal is Goal.PUSH and own.survey.differing:
-            raise as_error(OVERTAKEN.about(own.name))
-        if own.survey.obstacle:
-            raise as_error(own.survey.obstacle)
-        digest = digest_of(wanted.tree)
-        base = self._base(digest)
-        unknown = [one for one in self._pushes() if not (base and base.includes(one.push))]
-        # A push that was killed may have reached others but not this host, whose files it has.
-        newer = tuple(one for one in unknown if one.history.tree not in {digest, present})
-        if newer and not self._force:
-            raise _refusal(newer)
-        if base and base.history.tree == digest and all(one.history.tree == digest for one in unknown):
-            push, history = base.push, base.history
-        else:
-            push, history, base = self._new_push(goal, wanted.tree, base, unknown)
-        trees = (digest, *history.before)
-        files = (self._contents.stored_tree(one, base.host if base else own).contents() for one in trees)
-        return Plan(
-            goal=goal,
-            own=own,
-            others=self._others,
-            wanted=wanted,
-            push=push,
-            history=history,
-            contents=tuple(sorted(set(trees).union(*files))),
-            due=self._due(goal, push),
-            last=own.survey.push,
-            overwritten=newer,
-        )
+        self._contents.add_tree(shared.tree, own)
+        if not undo:
+            return self._plan_push(shared.tree, shared.history)
+        if shared.history is None:
+            raise CommandError("push.no-undo", "this host has had no push, so there is none to undo")
+        return self._plan_undo(shared.tree, shared.history, to)
 
     def admit(self, plan: Plan, hosts: Sequence[Destination]) -> Plan:
         """Return the plan with hosts that have been set up since it was made."""
-        on_each(hosts, lambda host: host.compare(Compare(plan.wanted.tree)), "comparing")
-        return replace(plan, due=self._due(plan.goal, plan.push))
+        on_each(hosts, lambda host: host.compare(Compare(plan.tree)), "comparing")
+        return replace(plan, due=self._due(plan.push, self._reached()))
 
-    def _choose(self, present: Tree, history: History | None, *, undo: bool) -> tuple[Goal, Compare]:
-        """Choose the tree, and compare all hosts with it."""
-        own = self._own
-        if history is None:
-            if undo:
-                raise CommandError("push.no-undo", "this host has had no push, so there is none to undo")
-            return Goal.PUSH, self._survey(Compare(present))
-        last = self._contents.stored_tree(history.tree, own)
-        added = present.paths.keys() - last.paths.keys()
-        if not undo:
-            is_edited = bool(added or own.compare(Compare(last)).differing)
-            return Goal.PUSH, self._survey(Compare(present if is_edited else last))
-        wanted = Compare(last, tuple(sorted(added.difference(history.unshared))))
-        if own.compare(wanted).differing:
-            return Goal.UNDO_EDIT, self._survey(wanted)
-        if (push := own.survey.push) and push.is_undo:
-            self._survey(wanted)
-            if any(host.survey.differing for host in self._lagging(push)):
-                return Goal.FINISH_UNDO, wanted
-        if not history.before:
-            text = "this host has no settings from before its last push"
-            raise CommandError("push.no-undo", text, "edit the settings, and push them")
-        return Goal.UNDO_PUSH, self._survey(Compare(self._contents.stored_tree(history.before[0], own)))
+    def _plan_push(self, present: Tree, history: History | None) -> Plan:
+        own, tree = self._own, present
+        if history:
+            last = self._contents.stored_tree(history.tree, own)
+            if present.paths.keys() <= last.paths.keys() and not own.compare(Compare(last)).differing:
+                tree = last
+        self._survey(Compare(tree))
+        if own.survey.differing:
+            raise as_error(OVERTAKEN.about(own.name))
+        base, unknown, newer = self._relate(tree, present)
+        if newer and not self._force:
+            remedy = (
+                "run `vacnet config push` on {} to get it here, or overwrite it on all hosts with --force"
+            )
+            raise _refusal(newer, remedy)
+        pushed = _existing(tree, base, unknown) or self._new_push(tree, base, unknown)
+        self._compare_unpushed(tree, pushed)
+        plan = self._plan(Goal.PUSH, pushed, self._reached())
+        return replace(plan, overwritten=newer)
 
-    def _survey(self, wanted: Compare) -> Compare:
+    def _plan_undo(self, present: Tree, history: History, to: int | None) -> Plan:
+        """Repeating an undo must finish it and never go further back, so only `to` can do that."""
+        own, version = self._own, history.versions[0]
+        added = present.paths.keys() - self._contents.stored_tree(version.tree, own).paths.keys()
+        discarded = tuple(sorted(added.difference(history.unshared)))
+        survey = own.compare(Compare(self._restorable(version, present), discarded))
+        if survey.push is None:
+            raise own.bad_answer()
+        if to is not None or not (survey.differing or survey.push.is_undo):
+            version = _earlier_version(history, to)
+        self._survey(Compare(tree := self._restorable(version, present), discarded))
+        base, unknown, newer = self._relate(tree, present)
+        # A push that was killed may have brought this host's edit to others.
+        is_pushed = any(one.history.tree == digest_of(present) for one in self._pushes())
+        if to is None and survey.differing and (newer or not is_pushed):
+            plan = self._plan(Goal.UNDO_EDIT, Pushed(survey.push, history, own), ())
+            return replace(plan, others=())
+        if newer:
+            raise _refusal(newer, "run this command on {}")
+        versions = (
+            Version(version.number, self._contents.add_tree(tree, own)),
+            *(one for one in history.versions if one.number < version.number),
+        )
+        existing = _existing(tree, base, unknown) if base and base.push.is_undo else None
+        pushed = existing or self._new_push(tree, base, unknown, back_to=versions)
+        behind = {host for host in self._reached() if _is_behind(host, version)}
+        hosts = [host for host in self._reached() if host not in behind]
+        plan = self._plan(Goal.FINISH_UNDO if existing else Goal.UNDO_PUSH, pushed, hosts)
+        return replace(plan, back_to=version.number, behind=frozenset(behind))
+
+    def _plan(self, goal: Goal, pushed: Pushed, hosts: Sequence[Destination]) -> Plan:
+        if self._own.survey.obstacle:
+            raise as_error(self._own.survey.obstacle)
+        trees = self._trees(pushed)
+        return Plan(
+            goal=goal,
+            own=self._own,
+            others=self._others,
+            tree=self._own.wanted.tree,
+            push=pushed.push,
+            history=pushed.history,
+            contents=tuple(sorted(set(trees).union(*(tree.contents() for tree in trees.values())))),
+            due=self._due(pushed.push, hosts),
+        )
+
+    def _trees(self, pushed: Pushed) -> dict[str, Tree]:
+        return {
+            one.tree: self._contents.stored_tree(one.tree, pushed.host) for one in pushed.history.versions
+        }
+
+    def _restorable(self, version: Version, present: Tree) -> Tree:
+        """Return a version without its empty settings files: a factory refuses a file that becomes empty."""
+        tree = self._contents.stored_tree(version.tree, self._own)
+        paths = {
+            path: entry
+            for path, entry in tree.paths.items()
+            if not is_empty_settings(path, entry) or present.paths.get(path) == entry
+        }
+        return replace(tree, paths=paths)
+
+    def _compare_unpushed(self, tree: Tree, pushed: Pushed) -> None:
+        """Compare the hosts that have had no push with all versions, in place of their last push."""
+        hosts = [host for host in self._reached() if host.survey.push is None]
+        trees = self._trees(pushed).values() if hosts else ()
+        known = {(path, entry.mode, entry.content) for one in trees for path, entry in one.paths.items()}
+        obsolete = tuple(sorted({path for path, _, _ in known}.difference(tree.paths)))
+
+        def compare(host: Destination) -> None:
+            survey = host.compare(Compare(tree, obsolete)) if obsolete else host.survey
+            edited = (
+                path
+                for path, entry in survey.differing.items()
+                if entry and entry.kind != "directory" and (path, entry.mode, entry.content) not in known
+            )
+            host.survey = replace(survey, edited=tuple(edited))
+
+        on_each(hosts, compare, "comparing")
+
+    def _survey(self, wanted: Compare) -> None:
         self._own.compare(wanted)
         on_each(self._others, lambda host: host.compare(Compare(wanted.tree)), "comparing")
-        return wanted
 
     def _reached(self) -> list[Destination]:
         return [host for host in self._others if host.error is None and host.is_compared]
-
-    def _lagging(self, push: Push) -> list[Destination]:
-        """Return the hosts that lack a push, and could get it."""
-        behind = (
-            host for host in self._reached() if not (host.survey.push and host.survey.push.id == push.id)
-        )
-        return [host for host in behind if not host.survey.edited and not host.survey.obstacle]
 
     def _pushes(self) -> list[Pushed]:
         """Return each push that some host has, the newest first."""
@@ -176,25 +219,23 @@ class Planner:
                 found.setdefault(host.survey.push.id, Pushed(host.survey.push, host.survey.history, host))
         return sorted(found.values(), key=lambda one: -one.push.generation)
 
-    def _base(self, digest: str) -> Pushed | None:
-        """Return this host's last push, or a newer one of the same tree that has not reached it."""
-        return next(
-            (one for one in self._pushes() if one.host is self._own or one.history.tree == digest), None
-        )
+    def _relate(self, tree: Tree, present: Tree) -> tuple[Pushed | None, list[Pushed], tuple[Pushed, ...]]:
+        """Return the base, the pushes that it does not include, and those of them that would be lost.
+
+        The base is this host's last push, or a newer one of the same tree that has not reached it.
+        """
+        digest, pushes = digest_of(tree), self._pushes()
+        base = next((one for one in pushes if one.host is self._own or one.history.tree == digest), None)
+        unknown = [one for one in pushes if not (base and base.includes(one.push))]
+        # A push that was killed may have reached others but not this host, whose files it has.
+        harmless = {digest, digest_of(present)} if unknown else set()
+        return base, unknown, tuple(one for one in unknown if one.history.tree not in harmless)
 
     def _new_push(
-        self, goal: Goal, tree: Tree, base: Pushed | None, unknown: Sequence[Pushed]
-    ) -> tuple[Push, History, Pushed | None]:
-        """Return a push of the next generation, and the one from whose history it continues."""
+        self, tree: Tree, base: Pushed | None, unknown: Sequence[Pushed], back_to: Sequence[Version] = ()
+    ) -> Pushed:
+        """Return a push of the next generation, with a host that has its earlier versions."""
         replaced = sorted(filter(None, (base, *unknown)), key=lambda one: -one.push.generation)
-        parent = base if goal is not Goal.PUSH else next(iter(replaced), None)
-        digest = digest_of(tree)
-        if parent is None:
-            before = self._usual_tree(tree)
-        elif goal is Goal.PUSH:
-            before = (parent.history.tree, *parent.history.before)
-        else:
-            before = parent.history.before
         earlier = [one.push.id for one in replaced] + [
             name for one in replaced for name in one.history.earlier
         ]
@@ -203,32 +244,34 @@ class Planner:
             id=secrets.token_hex(8),
             time=time.time(),
             author=self._author,
-            is_undo=goal is not Goal.PUSH,
+            is_undo=bool(back_to),
         )
-        before = before[1:] if before[:1] == (digest,) else before
-        return push, History(digest, before[:UNDOS_MAX], tuple(dict.fromkeys(earlier))[:EARLIER_MAX]), parent
+        versions, host = tuple(back_to), self._own
+        if not back_to:
+            before = replaced[0].history.versions if replaced else self._usual_version(tree)
+            new = Version(push.generation, digest_of(tree))
+            before = before[1:] if before and before[0].tree == new.tree else before
+            versions, host = (new, *before[:UNDOS_MAX]), replaced[0].host if replaced else host
+        return Pushed(push, History(versions, tuple(dict.fromkeys(earlier))[:EARLIER_MAX]), host)
 
-    def _usual_tree(self, tree: Tree) -> tuple[str, ...]:
+    def _usual_version(self, tree: Tree) -> tuple[Version, ...]:
         """Return what an undo of the site's first push goes back to: what most of the other hosts have."""
         hosts = [host for host in self._reached() if not host.survey.obstacle]
         counts = Counter(digest_of(host.survey.differing) for host in hosts)
         usual = max(
             hosts,
-            key=lambda host: (counts[digest_of(host.survey.differing)], bool(host.survey.differing)),
+            key=lambda host: (counts[digest_of(host.survey.differing)], not host.survey.differing),
             default=None,
         )
         if usual is None or not usual.survey.differing:
             return ()
         paths = {path: entry for path, entry in (tree.paths | usual.survey.differing).items() if entry}
-        return (self._contents.add_tree(replace(tree, paths=paths), usual),)
+        return (Version(0, self._contents.add_tree(replace(tree, paths=paths), usual)),)
 
-    def _due(self, goal: Goal, push: Push) -> tuple[Destination, ...]:
+    def _due(self, push: Push, others: Sequence[Destination]) -> tuple[Destination, ...]:
         """Return the hosts that switch, and give an error to those that would lose something or cannot."""
-        last = self._own.survey.push
-        # Undoing an edit must not spread a push that was meant for some hosts only.
-        is_local = goal is Goal.UNDO_EDIT and last is not None and last.id == push.id
         due = []
-        for host in (self._own, *([] if is_local else self._reached())):
+        for host in (self._own, *others):
             survey = host.survey
             if survey.edited and not self._force and host is not self._own:
                 host.error = _edited(host)
@@ -239,23 +282,45 @@ class Planner:
         return tuple(due)
 
 
+def _existing(tree: Tree, base: Pushed | None, unknown: Sequence[Pushed]) -> Pushed | None:
+    """Return the base, if it only has to be brought to the hosts that lack it."""
+    digest = digest_of(tree)
+    return base if base and all(one.history.tree == digest for one in (base, *unknown)) else None
+
+
+def _earlier_version(history: History, number: int | None) -> Version:
+    """Return the version that a push brought; without its number, the one before the last."""
+    if number is None and len(history.versions) > 1:
+        return history.versions[1]
+    if found := next((one for one in history.versions if one.number == number), None):
+        return found
+    if len(history.versions) == 1:
+        text = "this host has no earlier settings"
+        raise CommandError("push.no-undo", text, "edit the settings, and push them")
+    numbers = ", ".join(str(one.number) for one in history.versions)
+    raise CommandError("push.no-undo", f"this host has no copy of push {number}", f"use one of {numbers}")
+
+
+def _is_behind(host: Destination, version: Version) -> bool:
+    """Return whether a host has never got as far as a version."""
+    history = host.survey.history
+    return bool(host.survey.differing) and (history is None or history.versions[0].number < version.number)
+
+
 def describe(push: Push) -> str:
     when = time.strftime("%Y-%m-%d %H:%M", time.localtime(push.time))
     return f"{'undo' if push.is_undo else 'push'} {push.generation} by {clean(push.author)} at {when}"
 
 
-def _refusal(newer: Sequence[Pushed]) -> CommandError:
+def _refusal(newer: Sequence[Pushed], remedy: str) -> CommandError:
     hosts = ",".join(as_ranges(one.host.name for one in newer))
     text = f"{hosts} has {describe(newer[0].push)}, which this host has not got, so nothing was changed"
-    remedy = (
-        f"run `vacnet config push` on {newer[0].host.name} to get it here, or overwrite it on all hosts with "
-        "--force"
-    )
-    return CommandError("push.newer", text, remedy)
+    return CommandError("push.newer", text, remedy.format(newer[0].host.name))
 
 
 def _edited(host: Destination) -> CommandError:
     edited = host.survey.edited
     more = f" and {len(edited) - EDITS_NAMED} more" if len(edited) > EDITS_NAMED else ""
-    text = f"edited by hand since its last push: {clean(', '.join(edited[:EDITS_NAMED]))}{more}"
+    what = "edited by hand since its last push" if host.survey.push else "edited by hand, or out of date"
+    text = f"{what}: {clean(', '.join(edited[:EDITS_NAMED]))}{more}"
     return CommandError("push.edited", text, "make the same edit here, or overwrite it with --force")

@@ -89,15 +89,30 @@ def _change(old: Entry | None, new: Entry | None) -> Change:
 # --- the plan ---------------------------------------------------------------------------------------
 
 
+def _settings_of(number: int) -> str:
+    return f"the settings of push {number}" if number else "the settings from before the first push"
+
+
+def _undo_lines(plan: Plan) -> Iterator[str]:
+    if plan.back_to is None:
+        yield f"This host was edited since {describe(plan.push)}. Undoing that edit, on this host only."
+        if not plan.push.is_undo and len(plan.history.versions) > 1:
+            yield "Another --undo would then take that push back on all hosts."
+        return
+    if plan.goal is Goal.FINISH_UNDO:
+        yield f"Repeating {describe(plan.push)}, which went back to {_settings_of(plan.back_to)}."
+        if further := plan.history.versions[1:]:
+            yield f"To go further back, use --undo --to {further[0].number}."
+    else:
+        last = max(filter(None, (host.survey.push for host in plan.due)), key=lambda push: push.generation)
+        yield f"Going back from {describe(last)} to {_settings_of(plan.back_to)}."
+    if plan.behind:
+        yield f"Left alone, with still older settings: {names_of(plan.behind)}"
+
+
 def plan_lines(plan: Plan, contents: Contents) -> Iterator[str]:
-    if plan.last and plan.goal is not Goal.PUSH:
-        yield {
-            Goal.UNDO_EDIT: "This host was edited since {}. Undoing that edit; another --undo goes further.",
-            Goal.UNDO_PUSH: "Going back to the settings before {}."
-            if not plan.last.is_undo
-            else "Going back one more step after {}.",
-            Goal.FINISH_UNDO: "Bringing {} to the hosts that have missed it.",
-        }[plan.goal].format(describe(plan.last))
+    if plan.goal is not Goal.PUSH:
+        yield from _undo_lines(plan)
     for newer in plan.overwritten:
         yield f"This overwrites {describe(newer.push)}."
     changing = (host for host in plan.due if host.survey.differing)
@@ -112,7 +127,7 @@ def plan_lines(plan: Plan, contents: Contents) -> Iterator[str]:
 
 
 def _file_lines(plan: Plan, host: Destination, contents: Contents) -> Iterator[str]:
-    differing, wanted = host.survey.differing, plan.wanted.tree.paths
+    differing, wanted = host.survey.differing, plan.tree.paths
     parents = {above for path in differing for above in lineage(path.rpartition("/")[0])}
     for change in ("change", "add", "remove"):
         paths = [
@@ -162,11 +177,11 @@ def result_lines(plan: Plan) -> Iterator[str]:
     for group in _groups((host for host in plan.due if host.warnings), lambda host: host.warnings):
         yield from (f"{names_of(group)}: warning: {warning}" for warning in group[0].warnings)
     for host in plan.due:
-        if host.old_tree and keeps_old(plan, host) and host.survey.push:
+        if host.old_tree and keeps_old(plan, host):
             yield f"{host.name}: the replaced files are kept in {host.old_tree}"
     hosts = (plan.own, *plan.others)
     if any(host.has_switched for host in hosts) and plan.goal is not Goal.UNDO_EDIT:
-        count = sum(host.error is None for host in hosts)
+        count = sum(host.error is None for host in hosts) - len(plan.behind)
         where = f"{count} of {len(hosts)} hosts" if count < len(hosts) else plural(count, "host")
         changed = sum(host.has_switched and bool(host.survey.differing) for host in hosts)
         name = "Undo" if plan.push.is_undo else "Push"
@@ -174,9 +189,9 @@ def result_lines(plan: Plan) -> Iterator[str]:
 
 
 def unchanged_lines(plan: Plan, *, dry_run: bool) -> Iterator[str]:
-    fine = [host for host in (plan.own, *plan.others) if host.error is None]
+    fine = sum(host.error is None for host in (plan.own, *plan.others)) - len(plan.behind)
     if not plan.due:
-        yield f"Nothing to change: {describe(plan.push)} is in force on {plural(len(fine), 'host')}."
+        yield f"Nothing to change: {describe(plan.push)} is in force on {plural(fine, 'host')}."
     elif dry_run:
         changing = sum(host.error is None and bool(host.survey.differing) for host in plan.due)
         yield f"Files would change on {plural(changing, 'host')}. This was a dry run, so nothing was changed."
@@ -188,8 +203,8 @@ def result(plan: Plan) -> PushResult:
 
 
 def _host_result(plan: Plan, host: Destination) -> HostPushed:
-    differing = host.survey.differing if host.is_compared else {}
-    wanted = plan.wanted.tree.paths
+    differing = host.survey.differing if host.is_compared and host not in plan.behind else {}
+    wanted = plan.tree.paths
     return HostPushed(
         factory=host.name,
         switched=host.has_switched,

@@ -19,7 +19,7 @@ from vacnet.cli.hosts.site import ask, confirm, find_site
 from vacnet.cli.load_config import load_config
 from vacnet.cli.push import report
 from vacnet.cli.push.contents import Contents
-from vacnet.cli.push.plan import Plan, Planner
+from vacnet.cli.push.plan import Goal, Plan, Planner
 from vacnet.cli.push.site_hosts import SiteHosts
 from vacnet.cli.push.steps import Steps
 from vacnet.exits import Exit
@@ -32,6 +32,7 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True):
     yes: bool
     dry_run: bool
     undo: bool
+    to: int | None
     force: bool
     package: Path | None
     json: bool
@@ -48,9 +49,9 @@ def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions
         closing(Contents()) as contents,
     ):
         planner = Planner(hosts.own, hosts.others, contents, _author(site.own.name), force=choices.force)
-        plan = planner.plan(undo=choices.undo)
+        plan = planner.plan(undo=choices.undo, to=choices.to)
         installs = [] if choices.undo else hosts.plan_installs(choices.package)
-        say((*report.plan_lines(plan, contents), *installs, *report.failure_lines(hosts.all)))
+        say((*report.plan_lines(plan, contents), *installs, *report.failure_lines(plan.others)))
         told = {host for host in hosts.all if host.error}
         if not choices.dry_run and (installs or any(host.survey.differing for host in plan.due)):
             _ask(yes=choices.yes)
@@ -129,7 +130,7 @@ def _exit_code(plan: Plan, *, was_stopped: bool) -> int:
     failed = {host: host.error for host in hosts if host.error}
     if not failed:
         return Exit.OK
-    again = "push again without --undo" if plan.push.is_undo else "push again"
+    again = "push again" if plan.goal is Goal.PUSH else "repeat this command"
     then = "no host has switched" if was_stopped else f"when that is fixed, {again}"
     count = f"{len(failed)} of {plural(len(hosts), 'host')}"
     output.print_message(f"vacnet: failed on {count}: {report.names_of(failed)}; {then}")

@@ -12,7 +12,7 @@ from vacnet.cli.push.contents import Contents
 from vacnet.cli.push.destination import Destination, on_each
 from vacnet.cli.push.far.check import REFUSED
 from vacnet.cli.push.far.end import OVERTAKEN, tree_name
-from vacnet.cli.push.far.messages import PIECE_BYTES, Begin, Compare, Discard, Stage, Switch, Write
+from vacnet.cli.push.far.messages import PIECE_BYTES, Begin, Discard, Stage, Switch, Write
 from vacnet.cli.push.plan import Plan
 from vacnet.config.text import clean
 
@@ -71,7 +71,7 @@ class Steps:
         plan, name, survey = self._plan, self._names[host], host.survey
         begin = Begin(
             name=name,
-            wanted=plan.wanted if host is plan.own else Compare(plan.wanted.tree),
+            wanted=host.wanted,
             seen=survey.seen,
             push=plan.push,
             history=plan.history,
@@ -95,12 +95,14 @@ class Steps:
 def keeps_old(plan: Plan, host: Destination) -> bool:
     """Return whether a host has files that no undo brings back, so that its old tree must stay."""
     survey = host.survey
-    is_in_history = survey.history is not None and survey.history.tree in plan.history.before
+    is_in_history = survey.history is not None and any(
+        one.tree == survey.history.tree for one in plan.history.versions
+    )
     was_overwritten = survey.push is not None and any(
         one.push.id == survey.push.id for one in plan.overwritten
     )
-    is_lost = survey.push is None or bool(survey.edited) or (was_overwritten and not is_in_history)
-    return bool(survey.differing) and not host.is_new and (is_lost or host is plan.own)
+    is_lost = bool(survey.edited) or (was_overwritten and not is_in_history)
+    return bool(survey.differing) and (is_lost or host is plan.own)
 
 
 def _stops_all(host: Destination) -> bool:

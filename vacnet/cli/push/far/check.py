@@ -2,27 +2,64 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
+from vacnet.cli.push.far.layout import PREVIEW
+from vacnet.cli.push.far.old_trees import remove
 from vacnet.problems import ProblemError
+from vacnet.shared_files import LINKS_MAX
 
 REFUSED = "push.refused"
 PROBLEMS_MAX = 5
 CHECK_SECONDS = 50
 
 
-def check_settings(config: Path, staged: Path) -> tuple[str, ...]:
-    """Return warnings about the settings in `staged`; raise ProblemError if the factory would refuse them."""
+def check_settings(config: Path, tree: Path, folders: Sequence[str]) -> tuple[str, ...]:
+    """Return warnings about a tree that replaces `folders`; raise ProblemError if the factory refuses it."""
+    staged = _preview(config.resolve(), tree, folders)
     try:
         problems, warnings = _read(config, staged)
     except (ImportError, AttributeError, TypeError):  # this release has other functions
         problems, warnings = _run_command(staged), []
+    remove(staged)
     if problems:
         shown = "; ".join(problems[:PROBLEMS_MAX]).replace(str(staged), str(config))
         raise ProblemError(REFUSED, f"its factory would refuse the settings: {shown}")
     return tuple(warnings)
+
+
+def _preview(config: Path, tree: Path, folders: Sequence[str]) -> Path:
+    """Return a settings directory of links to what the factory will read after the switch."""
+    preview = tree / PREVIEW
+    remove(preview)
+    (preview / "conf.d").mkdir(parents=True)
+    names = {one.name for one in config.iterdir()}.union(folders) - {"conf.d"}
+    for name in (*names, *(f"conf.d/{one.name}" for one in (tree / "conf.d").glob("*.toml"))):
+        (preview / name).symlink_to(_resolve(config / name, {config / one: tree / one for one in folders}))
+    return preview
+
+
+def _resolve(path: Path, moved: dict[Path, Path]) -> Path:
+    """Follow a path's links as if each key of `moved` had been replaced by the directory that it maps to."""
+
+    def actual(one: Path) -> Path:
+        return next(
+            (new / one.relative_to(old) for old, new in moved.items() if one.is_relative_to(old)), one
+        )
+
+    done, ahead, links = Path(), list(path.parts), 0
+    while ahead:
+        part = ahead.pop(0)
+        step = done.parent if part == ".." else done / part
+        if links < LINKS_MAX and os.path.islink(actual(step)):  # noqa: PTH114 (it never raises)
+            ahead[:0], links = actual(step).readlink().parts, links + 1
+        else:
+            done = step
+    return actual(done)
 
 
 def _read(config: Path, staged: Path) -> tuple[list[str], list[str]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import stat
@@ -11,19 +12,37 @@ from msgspec.structs import replace
 
 from vacnet.cli.push.far.entries import Entries, can_share, check_tree
 from vacnet.cli.push.far.layout import last_push
-from vacnet.cli.push.far.messages import Compare, History, Survey, Tree, digest_of
+from vacnet.cli.push.far.messages import Compare, Entry, History, Survey, Tree, digest_of
 from vacnet.cli.push.far.switch import interrupted, why_not_replaceable
 from vacnet.problems import Problem
-from vacnet.pushes import Push, read_push
-from vacnet.shared_files import FOLDERS, SETTINGS_BYTES_MAX, is_ignored, lineage, read_ownership, walk
+from vacnet.pushes import Push
+from vacnet.shared_files import (
+    FOLDERS,
+    SETTINGS_BYTES_MAX,
+    Ownership,
+    is_ignored,
+    lineage,
+    read_ownership,
+    walk,
+)
 
 SETTINGS_FILE = re.compile(r"conf\.d/[^/]*\.toml")
+_NO_CONTENT = (hashlib.sha256().hexdigest(), os.devnull)
+
+
+def is_empty_settings(path: str, entry: Entry | None) -> bool:
+    """Return whether an entry is a settings file that sets nothing, and so is as good as none."""
+    return entry is not None and entry.content in _NO_CONTENT and bool(SETTINGS_FILE.fullmatch(path))
+
+
+def _ownership(config: Path, push: Push | None) -> Ownership:
+    return read_ownership(config, push.own_files, push.own_folders) if push else read_ownership(config)
 
 
 def shared_tree(config: Path, entries: Entries) -> Tree:
     """Return what a push from this host would send."""
-    push = read_push(config)
-    ownership = read_ownership(config, push.own_files if push else ())
+    push, _, last = last_push(config) or (None, None, Tree({}))
+    ownership = replace(_ownership(config, push), pushed=frozenset(last.paths))
     found = walk(config, lambda path: not ownership.is_shared(path))
     paths = {path: entries.describe(path, status) for path, status in found if can_share(status)}
     tree = Tree(paths, tuple(sorted(ownership.shared_folders)), tuple(sorted(ownership.own_files)))
@@ -41,8 +60,7 @@ class Comparison:
         self.push: Push | None = last[0] if last else None
         self.history: History | None = last[1] if last else None
         self._last = last[2] if last else Tree({})
-        ownership = read_ownership(config, (*tree.own_files, *(self.push.own_files if self.push else ())))
-        self.ownership = ownership = replace(ownership, shared_folders=frozenset(tree.shared_folders))
+        self.ownership = ownership = self._ownership_with(tree)
         self.wanted = {path: entry for path, entry in tree.paths.items() if ownership.is_shared(path)}
         gone = {*self._last.paths, *wanted.discarded}.difference(FOLDERS, tree.paths)
         managed = {*self.wanted, *filter(ownership.is_shared, gone)}
@@ -67,6 +85,18 @@ class Comparison:
         }
         self.folders = sorted({path.partition("/")[0] for path in self.differing})
         """Which of `conf.d` and `files` a switch replaces."""
+
+    def _ownership_with(self, tree: Tree) -> Ownership:
+        """A folder that the site no longer shares stays, if a target of this host uses it."""
+        here = _ownership(self.config, self.push)
+        left = here.own_folders.difference(tree.paths)
+        brought = (path for path in self._last.paths if not left or left.isdisjoint(lineage(path)))
+        return replace(
+            here,
+            own_files=here.own_files.union(tree.own_files),
+            shared_folders=frozenset(tree.shared_folders),
+            pushed=frozenset((*tree.paths, *brought)),
+        )
 
     def seen(self) -> str:
         files = {path: entry for path, entry in self.now.items() if entry.kind != "directory"}
@@ -103,10 +133,11 @@ class Comparison:
         return status is not None and stat.S_ISREG(status.st_mode) and status.st_size <= SETTINGS_BYTES_MAX
 
     def _is_edited(self, path: str) -> bool:
-        """Before a host's first push, an edit cannot be told from an older version."""
+        """Before a host's first push, only the host that pushes can tell."""
         now, pushed = self.now.get(path), self._entries.here(self._last.paths.get(path))
         is_new_directory = pushed is None and now is not None and now.kind == "directory"
-        return self.push is not None and now != pushed and not is_new_directory
+        was_left_out = now is None and is_empty_settings(path, pushed)
+        return self.push is not None and now != pushed and not is_new_directory and not was_left_out
 
     def obstacle(self) -> Problem | None:
         for path in self.carried:
@@ -116,6 +147,10 @@ class Comparison:
                 return Problem("push.in-the-way", text, "move or remove it")
         return next(filter(None, (why_not_replaceable(self.config, one) for one in self.folders)), None)
 
-    def own_files(self) -> tuple[str, ...]:
-        """Return the credentials that must stay this host's own, even when no option names them any more."""
-        return tuple(sorted(one for one in self.ownership.own_files if os.path.lexists(self.config / one)))
+    def record(self, push: Push) -> Push:
+        """Return a push with what must stay this host's own, even when no settings name it any more."""
+        files, folders = (
+            tuple(sorted(one for one in paths if os.path.lexists(self.config / one)))
+            for paths in (self.ownership.own_files, filter(self.ownership.is_own, self.ownership.own_folders))
+        )
+        return replace(push, own_files=files, own_folders=folders)

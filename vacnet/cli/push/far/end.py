@@ -195,7 +195,7 @@ class FarEnd:
         probes = [tree / CURRENT / folder for folder in FOLDERS]
         for _ in range(2):  # find out now whether the file system can do it
             exchange(*probes)
-        return check_settings(self.config, tree)
+        return check_settings(self.config, tree, comparison.folders)
 
     def _accept(self, part: Path) -> Path:
         if file_digest(part) != part.stem:
@@ -215,7 +215,7 @@ class FarEnd:
         comparison = self._compare(order)
         if (tree / BUILT_FROM).read_bytes() != comparison.inodes().encode():  # say, a token was renewed
             self._build(tree, order, comparison)
-        push = replace(order.push, switched_at=time.time(), own_files=comparison.own_files())
+        push = replace(comparison.record(order.push), switched_at=time.time())
         self._write(tree / RECORD, encode(push), 0o644)
         sync(tree / PUSH_DIRECTORY, tree)
         if (old := current_tree(self.config)) is None or not os.path.lexists(old):

@@ -28,6 +28,7 @@ CONTENTS = f"{PUSH_DIRECTORY}/contents"
 ORDER = f"{PUSH_DIRECTORY}/order.json"
 BUILT_FROM = f"{PUSH_DIRECTORY}/built-from"
 RETIRED = f"{PUSH_DIRECTORY}/retired"
+PREVIEW = f"{PUSH_DIRECTORY}/preview"
 KEEP = f"{PUSH_DIRECTORY}/keep"
 PASS_THROUGH = 0o711
 """Machines run as other users, and reach their files through these directories during a switch."""

@@ -64,16 +64,28 @@ class Tree(msgspec.Struct, frozen=True):
         return {entry.content for entry in self.paths.values() if entry.kind == "file"}
 
 
-class History(msgspec.Struct, frozen=True):
-    """The part of a push's record that not everybody may read. Trees are stored like files, by digest."""
+class Version(msgspec.Struct, frozen=True):
+    """A tree in the history. Trees are stored like files, by digest."""
 
+    number: int
+    """The generation of the push that brought it; 0 for what was there before the first."""
     tree: Digest
-    before: tuple[Digest, ...] = ()
-    """The trees that `--undo` goes back to, the newest first."""
+
+
+class History(msgspec.Struct, frozen=True):
+    """The part of a push's record that not everybody may read."""
+
+    versions: Annotated[tuple[Version, ...], msgspec.Meta(min_length=1)]
+    """The one in force, and then those that `--undo` can go back to, the newest first."""
     earlier: tuple[str, ...] = ()
     """The ids of the pushes that this one replaces, the newest first."""
     unshared: tuple[str, ...] = ()
     """What only this host had when it got the push."""
+
+    @property
+    def tree(self) -> str:
+        """Return the digest of the tree in force."""
+        return self.versions[0].tree
 
 
 class Survey(msgspec.Struct, frozen=True, kw_only=True):
@@ -110,7 +122,7 @@ class Compare(msgspec.Struct, frozen=True, tag=True):
 
     tree: Tree
     discarded: tuple[str, ...] = ()
-    """Files to remove although no push has brought them: an edit that is undone."""
+    """Files to remove although no push has brought them here: an edit that is undone, or obsolete copies."""
 
 
 class Read(msgspec.Struct, frozen=True, tag=True):
