@@ -189,8 +189,10 @@ class Factory:
         )
 
     def _make_rollouts(self) -> None:
-        changed = self._revisions_changed
-        self._revisions = Revisions(self._record, self._manager, lambda: self.settings, self._notify, changed)
+        changed, is_copy = self._revisions_changed, lambda: bool(self._restrictions.get("settings"))
+        self._revisions = Revisions(
+            self._record, self._manager, lambda: self.settings, self._notify, changed, is_copy
+        )
         self._images = Images(self._revisions, self._drivers, self._sources, self._feed, changed)
         self._rollouts = Rollouts(self._revisions, self._images, lambda: self._agent, self._warnings)
 

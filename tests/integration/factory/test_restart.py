@@ -123,6 +123,28 @@ def test_a_secret_that_was_changed_while_the_factory_was_stopped_replaces_its_wo
     assert not old.keys() & workers(space).keys()
 
 
+def test_a_start_with_broken_settings_makes_no_worker_outdated(make_space, fragment):
+    """The record's copy of the settings lacks a queue's password, also in other options."""
+    address = "redis://:hunter2@127.0.0.1:1"
+    unused = f"""
+[targets.other]
+target_share = 0
+machine_model = "process"
+command = "/bin/true"
+queue = {{ kind = "rq", url = "{address}" }}
+"""
+    good = fragment.replace('"one"', f'"{address}"') + unused
+    space = make_space(1)
+    space.settings("fragment", good)
+    old = started(space)
+    space.stop()
+    space.settings("fragment", f"{good}[broken")
+    space.start()
+    client = space.member(1).client()
+    until(lambda: not client.rollout("shop", 600).unconfirmed, PATIENCE_SECONDS, "it has read its files")
+    assert workers(space) == old
+
+
 def test_waiting_fails_for_the_workers_of_a_host_that_is_away_which_follows_later(make_space):
     space = make_space(2)
     old = started(space)

@@ -52,7 +52,12 @@ class Host:
     async def running(self):
         async with self.stage.running() as self.manager:
             self.revisions = Revisions(
-                self.stage.record, self.manager, lambda: self.settings, self.events.append, lambda: None
+                self.stage.record,
+                self.manager,
+                lambda: self.settings,
+                self.events.append,
+                lambda: None,
+                lambda: False,
             )
             await self.revisions.load()
             self.revisions.follow(self.settings.targets)
@@ -143,6 +148,41 @@ async def test_files_count_by_their_contents(host, name, counts):
         copy.rename(host.folder)
         os.utime(host.folder / "run", (1, 1))
         assert await host.settle() == first
+
+
+async def test_a_token_counts_neither_behind_a_link_nor_for_another_target_with_the_same_folder(host):
+    other = (
+        f'[targets.other]\nmachine_model = "process"\nuser_data = "run"\nfiles_directory = "{host.folder}"'
+    )
+    host.settings = host.read(f'token_file = "{host.folder}/token"\n{other}')
+    (host.folder / "token").symlink_to("newest")
+    (host.folder / "newest").write_text("one")
+    async with host.running():
+        first = [one.revision for one in host.revisions.definitions()]
+        (host.folder / "newest").write_text("two")
+        await host.settle()
+        assert [one.revision for one in host.revisions.definitions()] == first
+
+
+async def test_a_zero_byte_in_the_address_of_a_file_is_reported(host):
+    text = SHOP.replace('"run"', '"file:///srv/a%00b"')
+    host.settings = make_settings(text, config_directory=str(host.config))
+    async with host.running():
+        assert host.revisions.problem("shop").code == "file.bad-name"
+
+
+async def test_a_name_that_is_no_text_can_be_logged_and_reported(host):
+    odd = host.folder / os.fsdecode(b"caf\xe9\n")
+    async with host.running():
+        odd.touch()
+        await host.settle()
+        for number in range(3):
+            (host.folder / "next~").write_text(str(number))
+            host.stage.clock.boot += RESTLESS_SECONDS / 2
+            (host.folder / "next~").rename(odd)
+            await host.look()
+        texts = host.events[0].fields["files"], host.revisions.problem("shop").text
+    assert all("caf" in text and text.isprintable() for text in texts)
 
 
 async def test_options_and_files_that_arrive_one_by_one_make_one_change(host):
@@ -281,6 +321,28 @@ async def test_a_target_that_waits_for_its_image_has_not_failed_and_is_woken_whe
     assert [one.is_failure for one in host.stage.events if isinstance(one, MachineNotMade)] == [False]
 
 
+async def test_a_restart_that_failed_is_tried_again_at_once_after_an_edit_of_the_settings(host, monkeypatch):
+    async def fetch_again(_target):
+        if host.settings.docker.pull_policy != "never":
+            raise UnavailableError("image.failed", "there is no such image")
+
+    async def identify(_target):
+        return b""
+
+    monkeypatch.setattr(images, "CHECK_SECONDS", 0.002)
+    drivers = SimpleNamespace(fetch_again=fetch_again, identify_image=identify)
+    async with host.running():
+        fetcher = Images(host.revisions, drivers, drivers, [].append, lambda: None)
+        task = asyncio.create_task(fetcher.run())
+        host.revisions.order_restart("shop", 1)
+        await until(lambda: fetcher.failure("shop"))
+        host.edit('[runtimes.docker]\npull_policy = "never"')
+        assert fetcher.failure("shop") is None
+        await until(lambda: host.revisions.targets["shop"].saved.restarts_pulled == 1)
+        task.cancel()
+        await asyncio.wait([task])
+
+
 def contents_of(host, more=""):
     settings = host.read(more)
     return ContentsReader(sources_of(settings.targets[0], settings.files_directory)).read()
@@ -325,3 +387,16 @@ def test_a_file_is_read_again_only_if_it_has_changed_and_a_large_one_only_in_par
     assert (reader.read(), len(reads)) == (first, count)
     os.truncate(host.folder / "model", BLOCKS_MAX * BLOCK_BYTES + 1)
     assert reader.read().changed_since(first) == [str(host.folder / "model")]
+
+
+def test_files_are_not_read_again_while_another_one_is_missing(host, monkeypatch):
+    monkeypatch.setattr(contents, "RACY_SECONDS", 0.0)
+    (host.folder / "env").unlink()
+    reads, pread = [], os.pread
+    monkeypatch.setattr(contents.os, "pread", lambda *call: reads.append(call) or pread(*call))
+    reader, counts = ContentsReader(sources_of(host.settings.targets[0], host.settings.files_directory)), []
+    for _ in range(2):
+        with pytest.raises(contents.UnreadableError):
+            reader.read()
+        counts.append(len(reads))
+    assert counts[0] == counts[1] > 0

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from vacnet.config.text import clean
 from vacnet.factory.revisions.sources import Source, Sources
 from vacnet.fetch.files import open_regular
 from vacnet.problems import ProblemError
@@ -65,14 +66,19 @@ class ContentsReader:
     def __init__(self, sources: Sources) -> None:
         self._sources = sources
         self._last = Contents()
+        self._known: dict[str, File] = {}
+        """By path. Of the last attempt, even if it failed: otherwise each attempt would read all files."""
 
     def read(self) -> Contents:
         """Return the present contents, or raise `UnreadableError`."""
         try:
             files = self._read_files()
         except OSError as error:
-            text = f"{error.filename or 'a file'} cannot be read ({error.strerror})"
+            text = f"{clean(str(error.filename or 'a file'))} cannot be read ({error.strerror})"
             raise UnreadableError("files.unreadable", text, "let the factory's user read it") from None
+        except ValueError:
+            text = "the name of a file has a zero byte"
+            raise UnreadableError("file.bad-name", text, "correct it") from None
         self._check_complete(files)
         if files != self._last.files or not self._last.digest:
             shared = [file for file in files.values() if file.is_shared]
@@ -81,15 +87,22 @@ class ContentsReader:
 
     def _read_files(self) -> dict[str, File]:
         files: dict[str, File] = {}
+        try:
+            self._add_files(files)
+        finally:
+            self._known = files
+        return files
+
+    def _add_files(self, files: dict[str, File]) -> None:
         visited: set[tuple[int, int]] = set()
+        renewed = {*self._sources.renewed, *_linked(self._sources)}
         for source in self._sources.places:
             for path, status in self._walk(source, visited):
-                if path not in files and path not in self._sources.renewed:
+                if path not in files and path not in renewed:
                     files[path] = self._read_file(path, status, source)
                 if len(files) > FILES_MAX:
                     text = f"{source.path} has more than {FILES_MAX:,} files"
                     raise UnreadableError("files.too-many", text, "move some out of it")
-        return files
 
     def _walk(self, source: Source, visited: set[tuple[int, int]]) -> Iterator[tuple[str, os.stat_result]]:
         ahead = [source.path]
@@ -117,7 +130,7 @@ class ContentsReader:
 
     def _read_file(self, path: str, status: os.stat_result, source: Source) -> File:
         signature = hash((status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns))
-        if (known := self._last.files.get(path)) and known.signature == signature:
+        if (known := self._known.get(path)) and known.signature == signature:
             return known
         is_racy = abs(time.time() - status.st_ctime) < RACY_SECONDS
         return File(
@@ -133,6 +146,15 @@ class ContentsReader:
         for paths in filter(None, (*needed, self._sources.variables)):
             if not any(path in files or path in self._sources.renewed for path in paths):
                 raise UnreadableError("files.missing", f"there is no file {paths[0]}", "create it")
+
+
+def _linked(sources: Sources) -> Iterator[str]:
+    """Yield the files that credentials link to, by the paths under which a walk finds them."""
+    for link in filter(os.path.islink, sources.renewed):
+        for place in sources.places:
+            real, folder = os.path.realpath(link), os.path.realpath(place.path)
+            if real.startswith(f"{folder}/"):
+                yield place.path + real.removeprefix(folder)
 
 
 def _digest_of(path: str, status: os.stat_result) -> bytes:

@@ -10,6 +10,7 @@ import math
 import time
 from collections.abc import Callable
 
+from vacnet.config.text import clean
 from vacnet.drivers.base import HangSafeReader
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.factory.revisions.contents import Contents, ContentsReader
@@ -63,7 +64,7 @@ class FilesWatch:
             return self._error
         if self.looked_at < self._quiet_at + RESTLESS_SECONDS:
             return None
-        text = f"{next(iter(self.changed), self._place)} keeps changing"
+        text = f"{clean(next(iter(self.changed), self._place))} keeps changing"
         return self._error or Problem("files.restless", text, "let programs write their files elsewhere")
 
     def hurry(self) -> None:

@@ -12,6 +12,7 @@ import msgspec
 from vacnet.agent.events import Event, WakeOrdered
 from vacnet.api.conditions import TargetProblem
 from vacnet.config.model import Target
+from vacnet.config.site import Settings
 from vacnet.factory.drivers import Drivers
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.factory.revisions.watch import Revisions
@@ -24,10 +25,12 @@ RETRY_SECONDS = 60.0
 """Not sooner, because registries limit how often a site may ask."""
 IDENTIFY_SECONDS = 10.0
 
+_Attempt = tuple[int, bytes, Settings]
+"""The number of the restart, the target's revision, and the settings: an edit may have removed the cause."""
+
 
 class _Failure(msgspec.Struct, frozen=True):
-    attempt: tuple[int, bytes]
-    """The number of the restart, and the target's revision."""
+    attempt: _Attempt
     problem: Problem
     retry_at: float
 
@@ -65,9 +68,9 @@ class Images(msgspec.Struct):
         remedy = "; ".join(filter(None, (failure.problem.remedy, "it is tried again every minute")))
         return TargetProblem("restart.not-fetched", text, remedy, target=target)
 
-    def _attempt(self, target: str) -> tuple[int, bytes]:
+    def _attempt(self, target: str) -> _Attempt:
         saved = self.revisions.targets[target].saved
-        return saved.restarts_ordered, saved.revision
+        return saved.restarts_ordered, saved.revision, self.revisions.settings()
 
     def _due_for_restart(self) -> Iterator[Target]:
         for name, target in self.revisions.targets.items():
@@ -76,7 +79,7 @@ class Images(msgspec.Struct):
                 if boot_seconds() >= retry_at:
                     yield self.revisions.definition(name)
 
-    async def _restart(self, target: Target, attempt: tuple[int, bytes]) -> None:
+    async def _restart(self, target: Target, attempt: _Attempt) -> None:
         """The revision changes only afterwards, so that no worker leaves for one with the same image."""
         try:
             await self.drivers.fetch_again(target)

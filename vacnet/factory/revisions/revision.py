@@ -55,9 +55,13 @@ class TargetRevision(msgspec.Struct):
     _files_edited_at: float = math.inf
     """Since when machines may run something else than the revision says."""
 
-    def want(self, options: bytes, now: float) -> None:
-        """Note the present options, and a restart whose image has arrived."""
-        saved, wanted = self.saved, (self._keyed(options), self.saved.restarts_pulled)
+    def want(self, options: bytes, now: float, *, is_copy: bool) -> None:
+        """Note the present options, and a restart whose image has arrived.
+
+        The record's copy of the settings lacks passwords, so its options are no edit.
+        """
+        saved = self.saved
+        wanted = saved.options if is_copy and saved.revision else self._keyed(options), saved.restarts_pulled
         if not saved.revision:
             saved.options, saved.restarts = wanted
             saved.revision = self._revision()

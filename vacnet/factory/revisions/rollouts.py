@@ -80,6 +80,8 @@ class Rollouts(msgspec.Struct):
         """Warn of what keeps machines outdated. A warning stays while failing successors are tried again."""
         stops = {}
         for target in self._targets():
+            if target.name not in self.revisions.targets:  # removed while the record was read
+                continue
             stop, revision = self._stops.get(target.name), target.definition.revision
             stop = stop if stop and stop.revision == revision else None
             if target.rollout.row(target.local, now).stopped:

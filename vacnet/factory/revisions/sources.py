@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from urllib.parse import unquote, urlsplit
 
 import msgspec
@@ -82,10 +82,19 @@ def options_digest(target: Target) -> bytes:
     return content_digest(b"vacnet-runs", options)
 
 
-def sources_of(target: Target, site_files: str) -> Sources:
-    """Return the files of a target as `in_force` returns it. No file is accessed."""
+def credentials_of(target: Target) -> set[str]:
+    """Return the paths of a target's files that are renewed while its machines run."""
+    proxy = _path(target, target.user_data_files.get(PROXY_OPTION, ""))
+    return set(filter(None, (target.token_file, proxy, *map(str, signer_paths(target)))))
+
+
+def sources_of(target: Target, site_files: str, credentials: Iterable[str] = ()) -> Sources:
+    """Return the files of a target as `in_force` returns it. No file is accessed.
+
+    `credentials` are those of other targets, which may share its folder.
+    """
     inserted = {key: _path(target, name) for key, name in sorted(target.user_data_files.items())}
-    renewed = {target.token_file, inserted.pop(PROXY_OPTION, ""), *map(str, signer_paths(target))}
+    inserted.pop(PROXY_OPTION, None)
     variables = tuple(map(str, possible_files(target))) if target.environment_file else ()
     named = [path for path in _named_paths(target) if f"{path}/".startswith(f"{site_files}/")]
     places = (
@@ -96,6 +105,8 @@ def sources_of(target: Target, site_files: str) -> Sources:
         Source("folder", target.files_directory),
         *(Source(path.removeprefix(site_files), path) for path in named),
     )
+    folders = tuple(f"{one.path}/" for one in places if one.path)
+    renewed = {*credentials_of(target), *(path for path in credentials if path.startswith(folders))}
     return Sources(tuple(one for one in places if one.path), frozenset(renewed), variables, site_files)
 
 

@@ -15,10 +15,11 @@ from vacnet.agent.events import Notify
 from vacnet.api.conditions import TargetProblem
 from vacnet.config.model import Target
 from vacnet.config.site import Settings
+from vacnet.config.text import clean
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.revisions.files_watch import FilesWatch
 from vacnet.factory.revisions.revision import Change, Saved, TargetRevision
-from vacnet.factory.revisions.sources import Sources, in_force, options_digest, sources_of
+from vacnet.factory.revisions.sources import Sources, credentials_of, in_force, options_digest, sources_of
 from vacnet.machines.machine import Machine
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.spec import as_stored
@@ -48,6 +49,8 @@ class Revisions(msgspec.Struct):
     notify: Callable[[Notify], None]
     changed: Callable[[], None]
     """Called when a revision or `shared_files` has changed."""
+    are_settings_a_copy: Callable[[], bool]
+    """Whether they come from the record, because the files had errors at the start."""
     targets: dict[str, TargetRevision] = {}
     _stored: _Stored = msgspec.field(default_factory=_Stored)
     _definitions: dict[str, Target] = {}
@@ -64,14 +67,16 @@ class Revisions(msgspec.Struct):
         settings, now, watches = self.settings(), boot_seconds(), {}
         self._definitions = {target.name: target for target in targets}
         before, self.targets = self.targets, {}
-        for target in (in_force(one, settings) for one in targets):
-            sources = sources_of(target, settings.files_directory)
+        complete = [in_force(one, settings) for one in targets]
+        credentials = {path for target in complete for path in credentials_of(target)}
+        for target in complete:
+            sources = sources_of(target, settings.files_directory, credentials)
             if sources not in watches:
                 watches[sources] = self._watches.get(sources) or self._new_watch(sources)
             saved = self._stored.targets.setdefault(target.name, Saved())
             revision = before.get(target.name) or TargetRevision(self._stored.key, saved, watches[sources])
             revision.files, self.targets[target.name] = watches[sources], revision
-            revision.want(options_digest(target), now)
+            revision.want(options_digest(target), now, is_copy=self.are_settings_a_copy())
         self._watches = watches
         self._watches_changed.set()
         for name in [name for name in self._stored.targets if name not in self.targets][:-GONE_KEPT]:
@@ -173,7 +178,7 @@ class Revisions(msgspec.Struct):
             self.manager.forget_failures(target)
             fields = {"target": target, "changed": ", ".join(change.causes)}
             if "files" in change.causes and (paths := self.targets[target].files.changed):
-                fields["files"] = ", ".join(paths[:FILES_NAMED])
+                fields["files"] = clean(", ".join(paths[:FILES_NAMED]))
             self.notify(Notify("target.revised", fields))
 
     def _save(self) -> None:
