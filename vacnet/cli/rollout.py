@@ -11,9 +11,14 @@ from vacnet.cli.errors import CommandError
 from vacnet.console import rollouts
 from vacnet.exits import Exit
 
+FIRST_LINE_SECONDS = 10.0
+"""Until then, hosts are still noticing the change, and the number of outdated machines grows."""
+LINE_SECONDS = 60.0
+"""The shortest time between two lines of progress. A terminal also has a status line."""
+
 
 def wait_for_rollout(client: Client, target: str = "", timeout: float | None = None) -> SpaceRollout:
-    """Wait until the space has replaced its outdated machines; print each change on stderr.
+    """Wait until the space has replaced its outdated machines; print the progress on stderr.
 
     Args:
         client: Connects to any factory of the space, which may restart during the wait.
@@ -23,8 +28,9 @@ def wait_for_rollout(client: Client, target: str = "", timeout: float | None = N
     Raises:
         CommandError: the replacing has stopped, leaves out some machines, or is not over in time.
     """
-    began, printed = time.monotonic(), ""
-    with output.WaitingLine("waiting"):
+    began, status, printed = time.monotonic(), "", ""
+    print_at = began + FIRST_LINE_SECONDS
+    with output.WaitingLine("waiting") as show:
         for answer in output.poll(lambda: client.rollout(target, time.monotonic() - began), timeout):
             if isinstance(answer, ClientError):
                 status = f"{answer}; trying again"
@@ -34,9 +40,10 @@ def wait_for_rollout(client: Client, target: str = "", timeout: float | None = N
                 return answer
             else:
                 status = rollouts.progress(answer)
-            if status != printed:
+            show(status)
+            if status != printed and time.monotonic() >= print_at:
                 output.print_message(status)
-            printed = status
-    text = f"machines are still being replaced after {timeout:g} s: {printed}"
+                printed, print_at = status, time.monotonic() + LINE_SECONDS
+    text = f"machines are still being replaced after {timeout:g} s: {status}"
     remedy = f"it goes on, and `vacnet why {target or 'TARGET'}` says what it waits for"
     raise CommandError("rollout.timeout", text, remedy, exit_code=Exit.TOO_SLOW)

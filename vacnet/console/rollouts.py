@@ -36,15 +36,15 @@ def _hosts(names: Sequence[str]) -> str:
 
 
 def progress(state: SpaceRollout) -> str:
-    """Return what is left to wait for."""
-    parts = [
-        f"{clean(one.name)}: {one.outdated} outdated, {plural(one.on_trial, 'successor')} on trial"
-        for one in state.targets
-        if one.outdated or one.on_trial
-    ]
-    if state.unconfirmed and not parts:
+    """Return what is left to wait for.
+
+    Successors are not counted: a host that has yet to notice the change takes its young workers for some.
+    """
+    if state.unconfirmed:
         return f"waiting for {_hosts(state.unconfirmed)} to take in the change"
-    return "; ".join(parts) or "waiting for a successor to start"
+    left = (one for one in state.targets if one.outdated)
+    parts = [f"{clean(one.name)}: {plural(one.outdated, 'outdated machine')} left" for one in left]
+    return "; ".join(parts) or "waiting for the last successors to show that they work"
 
 
 def finished(state: SpaceRollout) -> str:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from tests import wording
 from vacnet.api.answers import RefusedError
 from vacnet.api.rollouts import HostRollout, TargetRollout
+from vacnet.cli import output, rollout
 from vacnet.console import rollouts
 from vacnet.factory.queries.space_rollout import RolloutQuery
 from vacnet.gossip.rows import FactoryRow
@@ -86,3 +87,24 @@ async def test_it_fails_if_a_factory_has_stopped_or_machines_are_out_of_reach():
     failures = [rollouts.failure(stopped), rollouts.failure(incomplete)]
     assert [one.code for one in failures] == ["rollout.stopped", "rollout.incomplete"]
     wording.check(failures)
+
+
+async def test_the_progress_is_a_line_a_minute_and_counts_no_old_worker_as_a_successor(monkeypatch, capsys):
+    done, clock = await look(DONE), SimpleNamespace(seconds=0.0)
+
+    def answer(_target, waited):
+        """Nine young workers run on hosts that notice the change late. Then one is replaced every 30 s."""
+        outdated, on_trial = (3, 9) if waited < 7 else (12 - int(waited) // 30, int(waited) // 15 % 2)
+        shop = replace(done.targets[0], outdated=outdated, on_trial=on_trial)
+        return replace(done, is_over=not outdated, targets=(shop,))
+
+    def sleep(seconds):
+        clock.seconds += seconds
+
+    for module in (output, rollout):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: clock.seconds, sleep=sleep))
+    assert rollout.wait_for_rollout(SimpleNamespace(rollout=answer)).is_over
+    lines = capsys.readouterr().err.splitlines()
+    counts = [[int(word) for word in line.split() if word.isdecimal()] for line in lines]
+    assert counts == [[12], [10], [8], [6], [4], [2]]
+    wording.check([lines[0], rollouts.progress(await look(replace(DONE, on_trial=1)))])
