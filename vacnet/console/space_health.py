@@ -69,8 +69,8 @@ def _absent(state: SpaceState, domain: str, thresholds: Thresholds) -> Iterator[
         yield Finding(status, Measure.SILENT, problem.about(_hosts(overdue, domain)), overdue)
     departed = (one for one in state.factories if one.state == Liveness.DEPARTED)
     if stopped := tuple(one.name for one in departed if not one.is_overdue):
-        problem = Problem("peers.stopped", "its factory was stopped under ten minutes ago, as for a reboot")
-        status = thresholds.severities.get(SpaceCondition.STOPPED, Status.OK)
+        problem = Problem("peers.stopped", "its factory was stopped", "run `systemctl start vacnet` there")
+        status = thresholds.severities.get(SpaceCondition.STOPPED, Status.WARNING)
         yield Finding(status, SpaceCondition.STOPPED, problem.about(_hosts(stopped, domain)), stopped)
 
 
