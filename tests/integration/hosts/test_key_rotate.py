@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.integration.hosts.site import SECONDS, booted_site
+from tests.integration.hosts.site import SECONDS, VACNET, booted_site
 from tools.space.space import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("sshd"), pytest.mark.timeout(900)]
@@ -96,6 +96,25 @@ def test_a_host_that_is_shut_out_does_not_get_the_key(site):
     result, code = rotate(first)
     assert (code, result["factories"]) == (0, [first.name, second.name])
     assert keys(third) == old != keys(first) == keys(second)
+    assert list(result["left_out"]) == [third.name]
+
+
+def test_a_peer_that_was_never_heard_is_left_out_only_if_it_is_bare(site):
+    first, second, third = site.hosts
+    first.start_factory()
+    second.start_factory()
+    site.wait_whole(2)
+    old = keys(first)
+    for change in ("mv /etc/vacnet /var/lib/vacnet-settings", f"mount --bind /dev/null {VACNET}"):
+        third.shell(change)
+        result, code = rotate(first)
+        assert (code, codes(result), keys(first)) == (1, {third.name: "rotate.maybe-member"}, old)
+
+    third.shell("rm -r /var/lib/vacnet-settings")
+    result, code = rotate(first)
+    assert (code, result["left_out"][third.name]["code"]) == (0, "rotate.bare")
+    assert keys(first) == keys(second) != old
+    assert third.name in first.shell("vacnet key rotate")
 
 
 def test_a_run_that_is_killed_at_each_step_leaves_a_common_key_and_can_be_repeated(site):

@@ -122,7 +122,7 @@ def test_bare_hosts_are_added_and_then_upgraded_until_one_does_not_come_back(hos
     before = machines(third)
 
     assert push(hosts, "--package /srv/broken.deb") == [None, "host.step-failed", "upgrade.stopped"]
-    assert push(hosts, "--package /srv/broken.deb") == [None, None, "upgrade.stopped"]
+    assert push(hosts, "--package /srv/broken.deb") == [None, "host.step-failed", "upgrade.stopped"]
     assert versions(hosts)[1:] == [BROKEN, OLD]
 
     first.shell("echo '# new' >>/etc/vacnet/conf.d/a.toml")

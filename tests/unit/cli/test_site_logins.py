@@ -24,7 +24,7 @@ from vacnet.cli.hosts.names import host_for
 from vacnet.cli.hosts.package import is_older, read_package
 from vacnet.cli.hosts.root_steps import Facts
 from vacnet.cli.hosts.side_by_side import side_by_side
-from vacnet.cli.hosts.site import confirm, find_site
+from vacnet.cli.hosts.site import confirm, find_site, ssh_lines
 from vacnet.cli.key import new_key_line
 from vacnet.cli.load_config import load_config
 
@@ -49,6 +49,8 @@ class Hosts(ExitStack):
         super().__init__()
         self.directory, self.key = directory, new_key_line()
         self.own = self.settings("wn01.test")
+        with (self.own / "vacnet.toml").open("a") as file:  # this machine may have one of the addresses
+            file.write('space.listen = "192.0.2.1"\n')
         self.ssh()
 
     def settings(self, name, space="test", key=None):
@@ -65,6 +67,12 @@ class Hosts(ExitStack):
             f'echo "$2" >>{self.directory}/logins; {before}; exec sh -c "$3"\n'
         )
         program.chmod(0o755)
+
+    def know_keys(self, names, settings):
+        (self.directory / "known").write_text(names.replace(",", "\n"))
+        (self.directory / "ssh-keygen").write_text('#!/bin/sh\ngrep -xF "$2" "$4"\n')
+        (self.directory / "ssh-keygen").chmod(0o755)
+        self.ssh(f"echo userknownhostsfile {self.directory}/known; {settings}")
 
     def logins(self):
         path = self.directory / "logins"
@@ -201,11 +209,48 @@ def test_a_name_with_two_meanings_is_refused(hosts):
     ],
 )
 def test_ssh_gets_the_name_that_it_has_a_key_or_settings_for(hosts, factory, settings, known, name):
-    (hosts.directory / "known").write_text(known.replace(",", "\n"))
-    (hosts.directory / "ssh-keygen").write_text('#!/bin/sh\ngrep -xF "$2" "$4"\n')
-    (hosts.directory / "ssh-keygen").chmod(0o755)
-    hosts.ssh(f"echo userknownhostsfile {hosts.directory}/known; {settings}")
+    hosts.know_keys(known, settings)
     assert host_for(Route(factory=factory, hosts=(factory,), address=ADDRESSES[factory])) == name
+
+
+@pytest.mark.parametrize("typed", [[], ["wn02"]])
+@pytest.mark.parametrize(
+    ("settings", "ssh"),
+    [
+        ("echo port 22", "wn02"),
+        ("echo hostname 192.0.2.2", "wn02"),
+        ("echo hostname wn02.test; echo hostkeyalias wn02; echo proxyjump gate", "wn02"),
+        ("echo hostname wn02.evil", "wn02.test"),
+        ("echo hostname unknown", "wn02.test"),
+        ("echo proxyjump gate", "wn02.test"),
+    ],
+)
+def test_a_short_name_gets_secrets_only_if_it_leads_to_the_listed_host(hosts, typed, settings, ssh):
+    hosts.know_keys("wn02,192.0.2.2,wn02.evil,unknown", f'[ "$3" = wn02 ] && {{ {settings}; }}')
+    site = hosts.find(peers=["wn02.test"], names=typed)
+    assert [one.ssh for one in site.others] == [ssh]
+    assert len(ssh_lines(site)) == (ssh != "wn02.test")
+
+
+def test_the_short_form_of_a_confirmed_name_must_lead_there_too(hosts):
+    hosts.know_keys("wn02.evil", '[ "$3" = wn02 ] && echo hostname wn02.evil')
+    (hosts.own / "confirmed-hosts").write_text("wn02.test\n")
+    assert hosts.find(("wn02.test", "192.0.2.2", "", "")).others[0].ssh == "wn02.test"
+
+
+@pytest.mark.parametrize("listed", ["wn02.test", "wn02", "192.0.2.2"])
+@pytest.mark.parametrize("is_heard", [True, False])
+def test_an_excluded_host_gets_no_login_under_another_name(hosts, listed, is_heard):
+    with (hosts.own / "vacnet.toml").open("a") as file:
+        file.write('space.exclude = ["WN02.test"]\n')
+    members = [("renamed", "192.0.2.2", listed, hosts.settings("renamed"))] * is_heard
+    site = hosts.find(*members, peers=[listed, "wn03.test"])
+    *shut_out, other = site.others
+    for host in shut_out:
+        with pytest.raises(ClientError) as caught:
+            log_in(site, host, SAYS_WHERE)
+        assert caught.value.problem.code == "host.excluded"
+    assert (len(shut_out) + len(site.shut_out), hosts.logins(), other.excluded_as) == (1, [], "")
 
 
 def test_a_jump_host_sees_few_logins_at_a_time_and_ctrl_c_ends_them_all(hosts):

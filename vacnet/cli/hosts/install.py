@@ -17,6 +17,7 @@ from vacnet.cli import output
 from vacnet.cli.errors import CommandError
 from vacnet.cli.hosts import new_settings
 from vacnet.cli.hosts.connection import ENDING
+from vacnet.cli.hosts.failed_upgrades import failed_upgrades, note_begun, note_succeeded
 from vacnet.cli.hosts.far_end import USUAL
 from vacnet.cli.hosts.login import log_in
 from vacnet.cli.hosts.package import Package, is_older, read_package
@@ -40,11 +41,21 @@ class Plan(msgspec.Struct, kw_only=True):
     package: Package | None = None
     new: tuple[Host, ...] = ()
     older: tuple[Host, ...] = ()
-    """In the order of their upgrade."""
+    """In the order of their upgrade: first those that have failed before, and otherwise this host last."""
     problems: dict[Host, Failure] = {}
     facts: dict[Host, Facts] = {}
     configs: dict[Host, str] = {}
     """The settings directories of the hosts that are not bare."""
+    failed_before: frozenset[Host] = frozenset()
+
+    def has_failed(self, host: Host) -> bool:
+        """Return whether an earlier upgrade has broken a host; repeating the push must not break the next."""
+        is_down = self.has_package(host) and self.facts[host].is_started and host.state != Liveness.LIVE
+        return is_down or host in self.failed_before
+
+    def has_package(self, host: Host) -> bool:
+        facts = self.facts.get(host)
+        return bool(facts and self.package and facts.installed == self.package.version)
 
     def gets_package(self, host: Host) -> bool:
         facts = self.facts[host]
@@ -61,6 +72,8 @@ class Plan(msgspec.Struct, kw_only=True):
             steps.setdefault(step, []).append(host.name)
         for host in self.older:
             step = f"upgrade from {self.facts[host].installed} to {version}, one host after another"
+            if self.has_package(host):
+                step = f"check whether it has recovered from its upgrade to {version}"
             steps.setdefault(step, []).append(host.name)
         return [f"{','.join(as_ranges(names))}: {step}" for step, names in steps.items()]
 
@@ -90,9 +103,13 @@ def plan_installs(site: Site, bare: Sequence[Host], package: Path | None) -> Pla
             plan.problems[host] = problem
     fine = [one for one in hosts if one not in plan.problems]
     plan.new = tuple(filter(is_bare, fine))
-    plan.older = tuple(
-        one for one in fine if not is_bare(one) and plan.facts[one].installed and plan.gets_package(one)
+    if package:
+        plan.failed_before = failed_upgrades(site)
+    packaged = (one for one in fine if not is_bare(one) and plan.facts[one].installed)
+    due = (
+        one for one in packaged if plan.gets_package(one) or (plan.has_package(one) and plan.has_failed(one))
     )
+    plan.older = tuple(sorted(due, key=lambda one: not plan.has_failed(one)))
     if (plan.new or plan.older) and site.own.state != Liveness.LIVE:
         text = "this host's factory does not answer, so it cannot see whether another comes up"
         raise CommandError("host.no-observer", text, "start it, and push again", exit_code=Exit.NO_DAEMON)
@@ -148,7 +165,7 @@ def _other_kind(host: Host, package: Package) -> ClientError:
 
 
 def upgrade(site: Site, plan: Plan) -> dict[Host, Failure]:
-    """Upgrade one host after another, and this one last; return those that were not upgraded.
+    """Upgrade one host after another, until one fails; return those that were not upgraded.
 
     If this command's own files were replaced, it starts again as the new release and does not return.
     """
@@ -156,7 +173,7 @@ def upgrade(site: Site, plan: Plan) -> dict[Host, Failure]:
     if package is None or not plan.older:
         return {}
     failed: dict[Host, Failure] = {}
-    culprit = next((one for one in plan.configs if _has_failed_before(plan, package, one)), None)
+    culprit = next(filter(plan.has_failed, plan.problems), None)  # the others are first in `older`
     for count, host in enumerate(plan.older, start=1):
         if culprit:
             text = f"{host.name} was not upgraded, because {culprit.name} has not come back from its upgrade"
@@ -166,25 +183,20 @@ def upgrade(site: Site, plan: Plan) -> dict[Host, Failure]:
             continue
         try:
             with output.WaitingLine(f"upgrading {host.name}, {count} of {len(plan.older)}"):
-                send_package(host, package, "upgrade", unit_of(config := plan.configs[host]), config)
+                note_begun(site, host)
+                config, must_be_valid = plan.configs[host], "true" if plan.has_failed(host) else ""
+                send_package(host, package, "upgrade", unit_of(config), config, must_be_valid)
                 if host.state == Liveness.LIVE or plan.facts[host].is_started:
                     _await_live(site, host, package.release)
+                note_succeeded(site, host)
         except ClientError as error:
             failed[host], culprit = error, host
-        else:
-            output.print_message(f"{host.name}: upgraded to {package.version}")
-    if site.own in plan.older and not failed and sys.executable.startswith(PACKAGE_FILES):
-        sys.stdout.flush()
-        os.execv(PACKAGE_PROGRAM, (PACKAGE_PROGRAM, *sys.argv[1:]))  # noqa: S606 (a fixed program)
+            continue
+        output.print_message(f"{host.name}: upgraded to {package.version}")
+        if host.itself and sys.executable.startswith(PACKAGE_FILES):
+            sys.stdout.flush()
+            os.execv(PACKAGE_PROGRAM, (PACKAGE_PROGRAM, *sys.argv[1:]))  # noqa: S606 (a fixed program)
     return failed
-
-
-def _has_failed_before(plan: Plan, package: Package, host: Host) -> bool:
-    """Return whether an earlier push broke a host with this package; repeating it must not break the next."""
-    facts = plan.facts.get(host)
-    return bool(
-        facts and facts.installed == package.version and facts.is_started and host.state != Liveness.LIVE
-    )
 
 
 def _await_live(site: Site, host: Host, release: str = "") -> None:

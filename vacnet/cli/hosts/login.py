@@ -87,6 +87,10 @@ def connect(host: Host, remote: str, first: bytes, greeting: str) -> Login:
     if not host.ssh and not host.itself:
         text = f"{host.name} is no host name, and the factory's address is not known"
         raise ClientError("ssh.no-host", text, "add its host to the peer list", exit_code=Exit.NO_INPUT)
+    if host.excluded_as:
+        text = clean(f"{host.name} is on the host {host.excluded_as}, which `exclude` in [space] shuts out")
+        also = f", and add {host.name} to `exclude`" if host.factory else ""
+        raise ClientError("host.excluded", text, f"remove it from the peer list{also}")
     if not host.is_trusted:
         text = f"only gossip says that {host.name} is at {host.ssh}, so it gets no secrets"
         remedy = f"add {host.ssh} to the peer list, or run this command on a terminal and confirm the host"

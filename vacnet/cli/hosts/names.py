@@ -33,6 +33,8 @@ class SshName(msgspec.Struct, frozen=True, kw_only=True):
     """What ssh does with a name."""
 
     name: str
+    target: str
+    """The HostName."""
     is_configured: bool
     """Whether ssh has settings for it that other hosts do not get."""
     has_known_key: bool
@@ -43,6 +45,11 @@ class SshName(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_usable(self) -> bool:
         return self.is_configured or bool(self.addresses) or (bool(self.proxy) and self.has_known_key)
+
+    def leads_to(self, host: str) -> bool:
+        """Return whether ssh is known to connect to that host. A proxy may resolve names in another way."""
+        is_same = self.target.lower() == host.lower()
+        return is_same or (not self.proxy and not self.addresses.isdisjoint(addresses_of(host)))
 
 
 def host_for(route: Route) -> str:
@@ -70,9 +77,7 @@ def best_name(names: Sequence[str], address: str = "") -> SshName | None:
     A short name can belong to a host of another domain. So it must lead to the address of a full name, or
     have settings of its own; and those count in its favour only if it was given or leads there.
     """
-    shorts = [name.partition(".")[0] for name in names if not parse_ip(name)]
-    usual = _settings(ANY_HOST) if names else {}
-    found = [look_up(name, usual) for name in dict.fromkeys((*names, *shorts))]
+    found = _with_short_forms(names)
     full = [one for one in found if not any(name.startswith(f"{one.name}.") for name in names)]
     addresses = {address}.union(*(one.addresses for one in full))
 
@@ -86,12 +91,29 @@ def best_name(names: Sequence[str], address: str = "") -> SshName | None:
     )
 
 
+def name_for_secrets(given: Sequence[str], gossiped: Sequence[str] = ()) -> SshName | None:
+    """Return the best of the admin's names, and of the others and short forms that lead to the same host."""
+    found = (one for one in _with_short_forms((*given, *gossiped)) if one.is_usable)
+    return max(
+        (one for one in found if one.name in given or any(map(one.leads_to, given))),
+        key=lambda one: (one.has_known_key, one.is_configured),
+        default=None,
+    )
+
+
+def _with_short_forms(names: Sequence[str]) -> list[SshName]:
+    shorts = [name.partition(".")[0] for name in names if not parse_ip(name)]
+    usual = _settings(ANY_HOST) if names else {}
+    return [look_up(name, usual) for name in dict.fromkeys((*names, *shorts))]
+
+
 def look_up(name: str, usual: dict[str, str] | None = None) -> SshName:
     settings, usual = _settings(name), usual or _settings(ANY_HOST)
     target = settings.get("hostname", name)
     differs = any(settings.get(key) != usual.get(key) for key in _LOGIN)
     return SshName(
         name=name,
+        target=target,
         is_configured=differs or target.lower() != name.lower(),
         has_known_key=_has_known_key(target, settings),
         addresses=addresses_of(target),

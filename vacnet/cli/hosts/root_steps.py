@@ -48,6 +48,12 @@ survey() {  # UNIT
     if [ -e "$config/vacnet.toml" ] || [ -e "$config/space.key" ]; then echo has_settings=true; fi
 }
 
+traces() {
+    command -v vacnet || true
+    ls -d /etc/vacnet* /var/lib/vacnet* /opt/vacnet /etc/systemd/system/vacnet* 2>/dev/null || true
+    grep -als '/vacne[t].run' /proc/[0-9]*/cmdline || true
+}
+
 apt_install() { apt-get install --yes --quiet -o DPkg::Lock::Timeout=300 "$1"; }
 
 install_package() {  # KIND VERSION BYTES SHA256, and the package on stdin
@@ -75,13 +81,13 @@ stays_up() {  # UNIT; the package does not restart one that had failed
         fail "$1 does not stay up; see \`journalctl -u $1\` there"
 }
 
-upgrade() {  # UNIT SETTINGS, and the arguments of install_package
-    unit=$1 settings=$2; shift 2
+upgrade() {  # UNIT SETTINGS MUST_BE_VALID, and the arguments of install_package
+    unit=$1 settings=$2 must_be_valid=$3; shift 3
     was_started=; if is_started "$unit"; then was_started=true; fi
-    was_valid=; if vacnet run --check --config "$settings" </dev/null >/dev/null 2>&1; then was_valid=true; fi
+    if vacnet run --check --config "$settings" </dev/null >/dev/null 2>&1; then must_be_valid=true; fi
     install_package "$@"
     [ -z "$was_started" ] || stays_up "$unit"
-    [ -z "$was_valid" ] || vacnet run --check --config "$settings"
+    [ -z "$must_be_valid" ] || vacnet run --check --config "$settings"
 }
 
 put() {  # NAME MODE TEXT
@@ -156,6 +162,11 @@ def survey(host: Host, config: str) -> Facts:
     except msgspec.ValidationError as error:
         text = f"{host.name} cannot be examined ({clean(str(error))})"
         raise ClientError("host.step-failed", text, "it needs Linux with GNU coreutils") from error
+
+
+def traces_on(host: Host) -> list[str]:
+    """Return the paths that suggest that a host has a factory, or has had one."""
+    return list(filter(None, run_step(host, "looking at the host", "traces")))
 
 
 def send_package(host: Host, package: Package, *step: str) -> None:

@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from typing import TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from vacnet.api.answers import Peers
 from vacnet.api.client import ClientError
@@ -22,7 +23,9 @@ from vacnet.cli.app import FactoryOptions
 from vacnet.cli.errors import CommandError
 from vacnet.cli.hosts import rotate_there
 from vacnet.cli.hosts.connection import ENDING
+from vacnet.cli.hosts.far_end import USUAL
 from vacnet.cli.hosts.login import BARE, Login, log_in
+from vacnet.cli.hosts.root_steps import traces_on
 from vacnet.cli.hosts.side_by_side import Failure, side_by_side
 from vacnet.cli.hosts.site import Host, Site, confirm, find_site
 from vacnet.config.key_file import KEY_BYTES, KEYS_MAX, format_key
@@ -37,7 +40,7 @@ from vacnet.quantities import plural
 
 RELOAD_SECONDS = 60.0
 ANSWER_BYTES_MAX = 1 << 24
-NO_MEMBER = (*BARE, "host.other-space", "host.excluded")
+NO_MEMBER = ("rotate.bare", "host.other-space", "host.excluded")
 """The codes of a listed host that does not get the key."""
 _Answer = TypeVar("_Answer")
 
@@ -53,6 +56,8 @@ class KeyRotated(msgspec.Struct, frozen=True, kw_only=True):
     factories: tuple[str, ...]
     failed: dict[str, Problem] = {}
     """What has stopped the change, by factory."""
+    left_out: dict[str, Problem] = {}
+    """The listed hosts that are no members and have not got the key, and why."""
 
 
 class _Done(msgspec.Struct, frozen=True):
@@ -145,33 +150,56 @@ def rotate_key(options: FactoryOptions) -> int:
     names = tuple(one.name for one in (site.own, *site.others))
     try:
         with ExitStack() as logins:
-            result = _change(site, _log_in_everywhere(site, logins))
+            rings, left_out = _log_in_everywhere(site, logins)
+            result = replace(_change(site, rings), left_out=left_out)
     except _StoppedError as stop:
         return _report(stop, names, options)
     dropped = f"dropped {', '.join(result.dropped)}"
     text = f"all of {plural(len(result.factories), 'host')} now use the key {result.key}; {dropped}"
-    output.print_result(result, text, options)
+    lines = (f"{name} is left out: {problem.text}" for name, problem in left_out.items())
+    output.print_result(result, "\n".join((*lines, text)), options)
     return Exit.OK
 
 
-def _log_in_everywhere(site: Site, logins: ExitStack) -> list[_KeyRing]:
-    """Each login holds a lock on its host until it is closed, so two runs cannot drop each other's key."""
+def _log_in_everywhere(site: Site, logins: ExitStack) -> tuple[list[_KeyRing], dict[str, Problem]]:
+    """Return the members' keys, and why other hosts are left out.
+
+    Each login holds a lock on its host until it is closed, so two runs cannot drop each other's key.
+    """
     program = inspect.getsource(rotate_there)
 
     def reach(host: Host) -> _KeyRing:
-        return _KeyRing(host, logins.enter_context(log_in(site, host, program, is_new=True)))
+        try:
+            return _KeyRing(host, logins.enter_context(log_in(site, host, program, is_new=True)))
+        except ClientError as error:
+            if host.factory or error.problem.code not in BARE:
+                raise
+            raise _why_no_factory(host, error) from error
 
+    left_out = dict.fromkeys(site.shut_out, Problem("host.excluded", "`exclude` in [space] shuts it out"))
     hosts, rings, failed = (site.own, *site.others), [], {}
     for host, ring in zip(hosts, side_by_side(hosts, reach, "logging in"), strict=True):
         if isinstance(ring, _KeyRing):
             rings.append(ring)
         elif not host.factory and ring.problem.code in NO_MEMBER:
-            output.print_message(f"{host.name} is left out: {ring.problem.text}")
+            left_out[host.name] = ring.problem
         else:
             failed[host.name] = ring
     if failed:
         raise _StoppedError(failed, "no key was changed")
-    return rings
+    return rings, left_out
+
+
+def _why_no_factory(host: Host, error: ClientError) -> ClientError:
+    """Tell a bare host from one whose factory may be stopped or cut off, and installed in another place."""
+    if not (traces := traces_on(host)):
+        return ClientError("rotate.bare", "it has no trace of vacnet")
+    text = f"{error.problem.text}, but it has {traces[0]}, so it may be a member"
+    remedy = (
+        f"link its `vacnet` into /usr/local/bin, and settings in another place as {USUAL}-NAME; or, if it is "
+        "a new host, add it with `vacnet config push`"
+    )
+    return ClientError("rotate.maybe-member", text, remedy)
 
 
 def _change(site: Site, rings: Sequence[_KeyRing]) -> KeyRotated:

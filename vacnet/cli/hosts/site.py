@@ -22,12 +22,13 @@ from vacnet.cli.app import FactoryOptions
 from vacnet.cli.edit_file import edit
 from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.hosts.far_end import MAIN_FILE, USUAL, Factory
-from vacnet.cli.hosts.names import HOST, addresses_of, best_name, host_for
+from vacnet.cli.hosts.names import HOST, addresses_of, host_for, name_for_secrets
 from vacnet.cli.hosts.ranges import expand
 from vacnet.cli.hosts.reach import ROUTE_SECONDS
 from vacnet.cli.load_config import existing_config, read_peers_file
 from vacnet.config.peers_file import Peer
 from vacnet.config.text import clean, parse_address, parse_ip
+from vacnet.console.host_names import as_ranges
 from vacnet.exits import Exit
 from vacnet.gossip.liveness import Liveness
 from vacnet.paths import exists, is_dir
@@ -57,6 +58,8 @@ class Host(msgspec.Struct, frozen=True, kw_only=True):
     is_named: bool = False
     """Whether it is on the command line."""
     is_trusted: bool = False
+    excluded_as: str = ""
+    """The name in `exclude` that its host has, although the factory calls itself something else."""
 
     @property
     def is_peer(self) -> bool:
@@ -77,6 +80,8 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     """Of this host's factory, which may not be running."""
     is_cloud: bool
     excluded: frozenset[str]
+    shut_out: tuple[str, ...] = ()
+    """The hosts that are not among `others`, because `excluded` has their names."""
     peers: tuple[Peer, ...]
     listens: tuple[tuple[str, int], ...]
 
@@ -90,6 +95,8 @@ def find_site(names: Sequence[str], options: FactoryOptions) -> Site:
         own = replace(site.own, name=answer.factory, factory=answer.factory, state=Liveness.LIVE.value)
         site = replace(site, own=own)
     known = _known_hosts(site, answer.peers if answer else ())
+    site = replace(site, shut_out=tuple(one.name for one in known if one.name.lower() in site.excluded))
+    known = [one for one in known if one.name not in site.shut_out]
     chosen = [(one, "") for one in known]
     if names:
         chosen = list(
@@ -102,11 +109,16 @@ def find_site(names: Sequence[str], options: FactoryOptions) -> Site:
     for one in known:
         beside.setdefault(one.address, []).append(one)
 
+    excluded: dict[str, str] = {}
+
     def complete(pair: tuple[Host, str]) -> Host:
         host, typed = pair
-        return _with_ssh_name(host, typed, beside.get(host.address, ()), trusted)
+        host = _with_ssh_name(host, typed, beside.get(host.address, ()), trusted)
+        return replace(host, excluded_as=_excluded_as(host, excluded)) if excluded else host
 
     with output.WaitingLine("looking up the hosts"), ThreadPoolExecutor(LOOKUPS_AT_ONCE) as pool:
+        for name, addresses in zip(site.excluded, pool.map(addresses_of, site.excluded), strict=True):
+            excluded |= dict.fromkeys((name, *addresses), name)
         return replace(site, others=tuple(pool.map(complete, chosen)))
 
 
@@ -153,7 +165,14 @@ def _known_hosts(site: Site, states: Sequence[PeerState]) -> list[Host]:
         hosts.setdefault(host.name, host)
     for state in members.values():
         hosts.setdefault(clean(state.factory), _member(state))
-    return [one for one in hosts.values() if one.name.lower() not in site.excluded]
+    return list(hosts.values())
+
+
+def _excluded_as(host: Host, excluded: dict[str, str]) -> str:
+    """Return the name in `exclude` that a host has; `excluded` gives it for each name and address."""
+    names = {host.ssh.lower(), host.peer.host if host.peer else ""} - {""}
+    found = excluded.keys() & names.union(*map(addresses_of, names))
+    return excluded[min(found)] if found else ""
 
 
 def _member(state: PeerState) -> Host:
@@ -213,15 +232,14 @@ def _named(name: str, known: Sequence[Host], site: Site) -> Host | None:
 
 def _with_ssh_name(host: Host, typed: str, beside: Sequence[Host], trusted: set[str]) -> Host:
     """Choose the name for ssh: one from the admin if ssh can use it, or else one from gossip."""
+    if host.peer and not host.factory:
+        typed = ""  # it only abbreviates the peer, and a bare host cannot show that it is the right one
     given = [name for name in (typed, host.peer.host if host.peer else "") if HOST.fullmatch(name)]
     gossiped = (
         [one.factory for one in (host, *beside[:8]) if HOST.fullmatch(one.factory)] if host.address else []
     )
-    best = best_name(given)
-    if host.peer and parse_ip(host.peer.host) and not (best and best.has_known_key and best.is_configured):
-        other = best_name((*given, *gossiped))  # ssh may know a listed address only by a name
-        best = other if other and host.peer.host in other.addresses else best
-    if best:
+    is_address = host.peer and parse_ip(host.peer.host)  # ssh may know it only by a name
+    if best := name_for_secrets(given, gossiped if is_address else ()):
         return replace(host, ssh=best.name, is_trusted=True)
     if host.peer or (given and not host.address):  # ssh will say what is wrong with it
         return replace(host, ssh=given[-1] if given else "", is_trusted=bool(given))
@@ -229,13 +247,20 @@ def _with_ssh_name(host: Host, typed: str, beside: Sequence[Host], trusted: set[
     if known := [
         name for name in (*gossiped, *listed, host.address) if name in trusted and HOST.fullmatch(name)
     ]:
-        best = best_name(known)
+        best = name_for_secrets(known)
         return replace(host, ssh=best.name if best else known[0], is_trusted=True)
     try:
         ssh = host_for(Route(factory=host.factory, hosts=(host.factory, *gossiped), address=host.address))
     except ClientError:
         return host
     return replace(host, ssh=ssh, is_trusted=ssh in trusted)
+
+
+def ssh_lines(site: Site) -> list[str]:
+    """Return what a plan says about the hosts that ssh gets another name for."""
+    hosts = [one for one in site.others if one.is_trusted and one.ssh != one.name]
+    names, ssh = as_ranges(one.name for one in hosts), as_ranges({one.ssh for one in hosts})
+    return [f"{','.join(names)}: reached by `ssh {','.join(ssh)}`"] if hosts else []
 
 
 # --- confirming ---------------------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from vacnet.cli import output
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.checks.settings import host_problems
 from vacnet.cli.errors import CommandError, UsageError
-from vacnet.cli.hosts.site import ask, confirm, find_site
+from vacnet.cli.hosts.site import ask, confirm, find_site, ssh_lines
 from vacnet.cli.load_config import load_config
 from vacnet.cli.push import report
 from vacnet.cli.push.contents import Contents
@@ -43,14 +43,13 @@ def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions
     site = find_site(names, options)
     if not choices.undo:
         _check_here(site.config)
+    site = site if choices.dry_run else confirm(site)
     say = _printer(to_stderr=choices.json)
-    with (
-        closing(SiteHosts(site if choices.dry_run else confirm(site))) as hosts,
-        closing(Contents()) as contents,
-    ):
+    with closing(SiteHosts(site)) as hosts, closing(Contents()) as contents:
         planner = Planner(hosts.own, hosts.others, contents, _author(site.own.name), force=choices.force)
         plan = planner.plan(undo=choices.undo, to=choices.to)
         installs = [] if choices.undo else hosts.plan_installs(choices.package)
+        say(ssh_lines(site))
         say((*report.plan_lines(plan, contents), *installs, *report.failure_lines(plan.others)))
         told = {host for host in hosts.all if host.error}
         if not choices.dry_run and (installs or any(host.survey.differing for host in plan.due)):
