@@ -101,6 +101,7 @@ def test_a_broken_version_costs_at_most_one_machine_and_its_undo_keeps_the_other
     site.deploy(OLD)
     began = site.clock.now
     assert (site.watch(90), site.is_stopped) == ([OLD] * 16, False)
+    assert not any(node.agent.scheduler.targets["app"].local.failed_last() for node in site.nodes)
     assert len(site.run.machines("app", since=began)) <= 2  # a host may hear of the undo on others late
 
 
@@ -225,6 +226,17 @@ def test_an_edit_on_one_host_is_not_vouched_for_by_the_old_workers_of_others(mon
     site.deploy(BROKEN, site.nodes[:1])
     site.watch(600)
     assert (site.fewest, site.is_stopped) == (15, True)
+
+
+def test_young_workers_of_hosts_that_lack_an_edit_do_not_pass_as_successors(monkeypatch):
+    site = Site(monkeypatch, *SITES["full-hosts"])
+    for node in site.nodes[1:]:
+        for uuid in list(node.workers):
+            node.end_machine(uuid, "", 30, stopped="by an admin")
+    while len(site.watch(1)) < 16:
+        pass
+    site.deploy(BROKEN, site.nodes[:1])
+    assert (site.watch(300).count(OLD), site.is_stopped) == (15, True)
 
 
 def test_restarts_of_factories_do_not_let_a_broken_version_go_on(monkeypatch):

@@ -40,8 +40,8 @@ class OwnRollout(msgspec.Struct):
 
     revision: bytes = b""
     """The last one that was known."""
-    is_active: bool = False
-    """Whether any host is replacing machines of the target, so that new ones are successors."""
+    active_since: float = math.inf
+    """Since when any host is replacing machines of the target, so that new ones are successors."""
     is_stopped: bool = False
     can_vacate: bool = False
     waits_since: float = math.inf
@@ -60,21 +60,26 @@ class OwnRollout(msgspec.Struct):
     _fails_anyway: bool = False
     """Whether machines failed here while none was being replaced, and none has worked since."""
 
+    @property
+    def is_active(self) -> bool:
+        return self.active_since < math.inf
+
     def follow_revision(self, local: LocalTarget) -> bool:
         """Begin again if the target runs something else now; return whether it does."""
         before, self.revision = self.revision, local.target.revision or self.revision
         if is_new := before not in {b"", self.revision}:
             if self._failures:  # that was the revision's fault, although no other host has tried it
                 local.self_check = SelfCheck(saved_suspicion=local.self_check.saved_suspicion)
+                local.error_code, local.error_at = 0, None
             self._passed, self._lasts_at, self._failures = 0, math.inf, []
             self.has_run, self._on_trial, self.not_made_until = False, {}, -math.inf
         return is_new
 
-    def set_active(self, *, is_active: bool) -> None:
+    def set_active(self, now: float, *, is_active: bool) -> None:
         """Follow the space. Errors that stopped the replacing outlast the last outdated machine."""
         if is_active != self.is_active and (is_active or not self.is_stopped):
             self._failures = []
-        self.is_active = is_active
+        self.active_since = min(self.active_since, now) if is_active else math.inf
         if not is_active:
             self._passed, self._lasts_at = 0, math.inf
             self._failures = [one for one in self._failures if one.is_error]
@@ -114,7 +119,7 @@ class OwnRollout(msgspec.Struct):
 
     def _note_work(self, machine: OwnMachine, *, was_on_trial: bool) -> None:
         self.has_run, self._fails_anyway = None if self.has_run is None else True, False
-        if was_on_trial:
+        if was_on_trial and machine.created_at >= self.active_since:  # an earlier one may lack the change
             self._passed += 1
             self._lasts_at = min(self._lasts_at, (machine.started_at or machine.created_at) + LASTING_SECONDS)
         if self._failures and not self.is_active and machine.created_at > self._failures[-1].at:

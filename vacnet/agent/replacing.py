@@ -44,7 +44,7 @@ class Replacing(msgspec.Struct):
             own.forget_failures(since=target.space.status.answered_at)
         self.due = own.review(target.local, self.now)
         others = Replacement().plus([one.row.rollout for one in target.space.totals.rollouts.values()])
-        own.set_active(is_active=others.plus([own.row(target.local, self.now)]).is_active)
+        own.set_active(self.now, is_active=others.plus([own.row(target.local, self.now)]).is_active)
         before, sums = target.space.replacement, others.plus([own.row(target.local, self.now)])
         target.space.replacement, own.is_stopped = sums, sums.is_stopped
         own.can_vacate = sums.is_active and self._lacks_only_room()
