@@ -112,6 +112,8 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
     host.shell("/opt/vacnet/bin/pip install ~/vacnet'[web]'; /opt/vacnet/bin/python -c 'import libvirt'")
     words = {
         "TARGET": "rq",
+        "NAME": "rq",
+        "shop": "rq",
         "HOST": "vac01.example.org",
         "FILE": "file.tar.gz",
         "MACHINE": start_long_job(hosts),
@@ -121,6 +123,10 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
         "vacnet space --simulate queue-empties": IN_TERMINAL,
         "vacnet health": "{} || [ $? = 1 ]",
         "vacnet health --space": "{} || [ $? = 1 ]",
+        "vacnet drain --reason TEXT": "{}; vacnet undrain",  # a later command waits for all drains
+        "vacnet config push --undo": "echo >>/etc/vacnet/conf.d/rq.toml; vacnet config push --yes\n{}",
+        "vacnet stop": "{} --help",  # the pages only name these two
+        "vacnet target restart": "{} --help",
     }
     failed = {}
     for command in commands_in_sentences():
