@@ -24,6 +24,7 @@ BENCHES: dict[str, tuple[str, ...]] = {
     "staying": ("redis", "workers", "bwrap"),
     "workers": ("redis", "slurm", "htcondor", "workers"),
     "ci-runners": ("gitea", "bwrap"),
+    "push": ("sshd", "ansible"),
     "project": (),
     # Simulations come last: other load on the host does not change their figures.
     "gossip-sim": (),
