@@ -21,7 +21,9 @@ def restarted(state: RestartState) -> str:
         else "its running machines are outdated, and end in their own time"
     )
     held = [f"no successor starts while it is held: {clean(state.hold)}"] if state.hold else []
-    return "\n".join((f"{name}: all hosts fetch its image again; {then}", *held, *_left_out(state)))
+    return "\n".join(
+        (f"{name}: all hosts fetch again what they have downloaded for it; {then}", *held, *_left_out(state))
+    )
 
 
 def _left_out(state: RestartState | SpaceRollout) -> Iterator[str]:

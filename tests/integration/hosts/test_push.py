@@ -9,6 +9,7 @@ import pytest
 from tests.integration.hosts.site import FILLER, SECONDS, booted_site
 from tools.space.space import until
 from vacnet.exits import Exit
+from vacnet.pushes import read_push
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("sshd")]
 
@@ -164,3 +165,19 @@ def test_a_push_that_is_killed_at_any_step_leaves_whole_hosts_and_can_be_repeate
         seen.add((done.returncode == 0, len(set(now[1:]))))
         assert (push(first), versions(site)) == ((0, {}), [new] * 4)
     assert seen == {(False, 1), (False, 2), (True, 1)}
+
+
+def test_waiting_fails_for_a_push_that_is_undone_meanwhile(site):
+    first, second, *_ = site.hosts
+    assert push(first) == (0, {})
+    set_version(first, 2)
+    quiet = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.DEVNULL)
+    waiting = subprocess.Popen(first.command(*PUSH, "--wait"), **quiet)  # until this host's factory runs
+    until(
+        lambda: all(read_push(one.path(CONFIG)).generation == 2 for one in site.hosts), SECONDS, "all switch"
+    )
+    assert push(second, "--undo") == (0, {})
+    site.start_factories()
+    assert waiting.wait(SECONDS) == Exit.FAILED
+    set_version(first, 3)
+    assert push(first, "--wait") == (0, {})

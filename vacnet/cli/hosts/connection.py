@@ -23,6 +23,7 @@ from vacnet.exits import Exit
 
 OPTIONS = ("-T", "-o", "ConnectTimeout=15", "-o", "ServerAliveInterval=15")
 BATCH = ("-o", "BatchMode=yes")
+HOST_DOWN = ("No route to host", "Connection timed out", "Host is down")
 LOGIN_LINES_MAX = 1000
 LOGIN_SECONDS = 30.0
 ANSWER_SECONDS = 60.0
@@ -130,6 +131,8 @@ class Connection:
         is_refused = "Permission denied" in said or "Host key verification" in said
         how = "" if self._may_prompt else " without asking"
         remedy = f"`ssh {host}` must log you in{how}, as ~/.ssh/config says"
+        if said.endswith(HOST_DOWN):
+            remedy = "the host seems to be down, so repeat the command when it is back"
         return ClientError(
             "ssh.refused" if is_refused else "ssh.failed",
             f"ssh to {host} failed ({said})",

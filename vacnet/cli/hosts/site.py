@@ -278,7 +278,7 @@ def confirm(site: Site) -> Site:
     if not doubtful or not sys.stdin.isatty():
         return site
     output.print_message(
-        f"Only gossip names {plural(len(doubtful), 'host')}, and any member can say anything:"
+        f"{plural(len(doubtful), 'host')} of the space, not in the peer list and so not yet trusted:"
     )
     for one in doubtful:
         output.print_message(f"  {one.name}: ssh {one.ssh}")

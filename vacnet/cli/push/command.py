@@ -62,16 +62,17 @@ def push(
     choices = Choices(
         yes=yes, dry_run=dry_run, undo=undo, to=to, force=force, package=package, json=options.json
     )
-    code, has_switched = push_to_site(hosts, choices, options)
-    if wait and (has_switched or code == Exit.OK):
-        _wait(options, timeout)
-    return code
+    done = push_to_site(hosts, choices, options)
+    if wait and (done.has_switched or done.exit_code == Exit.OK):
+        text = _wait(options, timeout)
+        done.check_still_in_force()  # an undo also leaves no worker outdated
+        print(text, file=sys.stderr if options.json else sys.stdout)
+    return done.exit_code
 
 
-def _wait(options: FactoryOptions, timeout: float | None) -> None:
+def _wait(options: FactoryOptions, timeout: float | None) -> str:
     from vacnet.cli.rollout import wait_for_rollout  # late: only --wait needs them
     from vacnet.console.rollouts import finished
 
     sys.stdout.flush()
-    text = finished(wait_for_rollout(output.client_for(options), timeout=timeout))
-    print(text, file=sys.stderr if options.json else sys.stdout)
+    return finished(wait_for_rollout(output.client_for(options), timeout=timeout))

@@ -184,7 +184,7 @@ def result_lines(plan: Plan) -> Iterator[str]:
         count = sum(host.error is None for host in hosts) - len(plan.behind)
         where = f"{count} of {len(hosts)} hosts" if count < len(hosts) else plural(count, "host")
         changed = sum(host.has_switched and bool(host.survey.differing) for host in hosts)
-        name = "Undo" if plan.push.is_undo else "Push"
+        name = "Push" if plan.goal is Goal.PUSH else "Undo"
         yield f"{name} {plan.push.generation} is in force on {where}; files changed on {changed}."
 
 

@@ -19,10 +19,11 @@ from vacnet.cli.hosts.site import ask, confirm, find_site, ssh_lines
 from vacnet.cli.load_config import load_config
 from vacnet.cli.push import report
 from vacnet.cli.push.contents import Contents
-from vacnet.cli.push.plan import Goal, Plan, Planner
+from vacnet.cli.push.plan import Goal, Plan, Planner, describe
 from vacnet.cli.push.site_hosts import SiteHosts
 from vacnet.cli.push.steps import Steps
 from vacnet.exits import Exit
+from vacnet.pushes import read_push
 from vacnet.quantities import plural
 
 
@@ -38,8 +39,23 @@ class Choices(msgspec.Struct, frozen=True, kw_only=True):
     json: bool
 
 
-def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions) -> tuple[int, bool]:
-    """Return the exit code, and whether any host has switched."""
+class Done(msgspec.Struct, frozen=True):
+    """What a push has left for `--wait`."""
+
+    exit_code: int
+    has_switched: bool
+    """Whether any host has."""
+    config: Path
+    push_id: str
+
+    def check_still_in_force(self) -> None:
+        """Raise CommandError if this host has got another push or an undo since."""
+        if (now := read_push(self.config)) and now.id != self.push_id:
+            text = f"these settings are no longer in force, because {describe(now)} has replaced them"
+            raise CommandError("push.replaced", text)
+
+
+def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions) -> Done:
     site = find_site(names, options)
     if not choices.undo:
         _check_here(site.config)
@@ -69,7 +85,8 @@ def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions
         output.print_message(f"vacnet: your shell is now in the old files; run `cd {directory}`")
     if choices.json:
         output.print_json(report.result(plan))
-    return _exit_code(plan, was_stopped=not may_go_on), any(host.has_switched for host in hosts.all)
+    code = _exit_code(plan, was_stopped=not may_go_on)
+    return Done(code, any(host.has_switched for host in hosts.all), site.config, plan.push.id)
 
 
 def carry_out(plan: Plan, contents: Contents, *, dry_run: bool = False) -> bool:

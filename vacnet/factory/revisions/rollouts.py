@@ -104,8 +104,7 @@ class Rollouts(msgspec.Struct):
         if not error and (last := await self._last_failure(target)):
             error = f": {describe_end(last, self.agent().settings.factory)}"
         remedy = (
-            "`vacnet config push --undo` goes back to the settings before, and "
-            f"`vacnet target restart {name}` pulls the image and tries again"
+            f"roll back with `vacnet config push --undo`, or try again with `vacnet target restart {name}`"
         )
         text = f"{name}'s outdated machines are no longer replaced, because their successors fail{error}"
         return TargetProblem("rollout.stopped", text, remedy, target=name)

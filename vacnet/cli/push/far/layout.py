@@ -73,7 +73,9 @@ def last_push(config: Path) -> tuple[Push, History, Tree] | None:
             return push, history, tree
     text = f"the record of the last push in {config / CURRENT} is damaged"
     raise ProblemError(
-        "push.damaged", text, "remove that link; the next push then counts as this host's first"
+        "push.damaged",
+        text,
+        "remove that link; the next push then counts as this host's first, and cannot be undone from here",
     )
 
 
