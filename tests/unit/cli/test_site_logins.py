@@ -4,6 +4,7 @@ import io
 import os
 import signal
 import subprocess
+import sys
 import tarfile
 import threading
 import tomllib
@@ -130,6 +131,14 @@ def test_a_listed_host_is_served_in_its_own_directory_at_the_listed_name_whateve
     config = hosts.settings("wn02.test")
     site = hosts.find(("wn02.test", "192.0.2.66", "wn02.test", config), peers=["wn01.test", "wn02.test"])
     assert (served(site), hosts.logins()) == (str(config), ["wn02.test"])
+
+
+def test_this_host_is_still_served_after_an_upgrade_has_removed_the_commands_python(hosts, monkeypatch):
+    site = hosts.find()
+    monkeypatch.setenv("PATH", f"{sys.prefix}/bin:{os.environ['PATH']}")
+    monkeypatch.setattr("sys.executable", str(hosts.directory / "removed/python"))
+    with log_in(site, site.own, SAYS_WHERE) as login:
+        assert login.line().decode().strip() == str(hosts.own)
 
 
 def test_a_member_that_only_gossip_names_gets_nothing(hosts):

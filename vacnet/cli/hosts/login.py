@@ -150,6 +150,8 @@ def _counted(source: str) -> bytes:
 
 
 def _here() -> str:
+    if not os.access(sys.executable, os.X_OK):  # an upgrade of the package has just replaced it
+        return with_path(_FIND_PYTHON)
     vacnet = Path(sys.executable).with_name("vacnet")
     program = str(vacnet) if os.access(vacnet, os.X_OK) else shutil.which("vacnet") or "vacnet"
     return f"exec {shlex.join((sys.executable, '-P', '-c', far_end.STUB, program))}"
