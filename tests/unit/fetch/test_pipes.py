@@ -184,6 +184,7 @@ async def test_a_pipe_that_hangs_does_not_hold_up_another(poller, updates):
     async with serving(silent) as slow, serving(says(answer(_pipe("a")))) as server, _running(poller):
         poller.set_settings(_settings(_source("slow", slow.url()), _source("vo", server.url())))
         await updates.times(1)
+        await _until(lambda: slow.requests)
         assert updates.targets == [{"vo": ["vo-a"]}]
         assert len(slow.requests) == 1
 
