@@ -28,7 +28,8 @@ def test_a_host_that_missed_a_push_is_named_on_all_hosts_and_no_other():
         away.boot()
         away.start_factory()
         expected = [("drift.missed-push", [away.name])]
-        until(lambda: drifting(first) == drifting(away) == expected, SECONDS, "it is named")
+        # If it is back before the others have announced the push, it gives that a minute to arrive.
+        until(lambda: drifting(first) == drifting(away) == expected, 3 * SECONDS, "it is named")
         assert first.run(*PUSH).returncode == 0
         until(lambda: not drifting(first), SECONDS, "the warning has ended")
         assert "drift.bad" not in "".join(one.shell("vacnet events") for one in (first, second))
