@@ -121,8 +121,7 @@ class Factory:
         self._servers = AsyncExitStack()
         self._has_keys = False
         self._log = EventLog(record)
-        self._notify, self._warnings = self._log.notify, self._log.warnings
-        self.notify = self._notify
+        self.notify, self._warnings = self._log.notify, self._log.warnings
         try:
             self._endpoint = Endpoint(settings.space.listen, self._datagram)
         except ListenError as error:
@@ -132,10 +131,10 @@ class Factory:
             self._fetcher, self._targets_changed, time.time, problems_changed=self._warn_of_pipes
         )
         self._downtimes = Downtimes(
-            self._fetcher, time.time, self._apply_orders, self._warnings.replace, self._notify
+            self._fetcher, time.time, self._apply_orders, self._warnings.replace, self.notify
         )
         self._targets = TargetCatalog(lambda: self.settings, self._pipes, self._warnings)
-        self._drivers = Drivers(lambda: self.settings, record.owner, self._fetcher, self._notify)
+        self._drivers = Drivers(lambda: self.settings, record.owner, self._fetcher, self.notify)
         self._host = HostMonitor(
             state,
             self._drivers.by_model(),
@@ -165,7 +164,7 @@ class Factory:
         )
         self._credentials = CredentialWatch(self._targets, self._sources, self._host, self._warnings)
         self._commands = SiteCommands(
-            lambda: self.settings, self._targets.all, self._host, self._warnings, self._notify
+            lambda: self.settings, self._targets.all, self._host, self._warnings, self.notify
         )
         self._queues = QueueAsker(
             lambda: queues_in_use(self._agent), lambda: self.settings.fetch, self._feed, self._warnings
@@ -179,7 +178,7 @@ class Factory:
             host=host_identity(self.settings, self._record.owner),
             sources=self._sources,
             send_to_agent=self._feed,
-            notify=self._notify,
+            notify=self.notify,
             clock=HostClock(),
             on_step=on_step,
             is_model_used=lambda models: not models.isdisjoint(self._targets.models()),
@@ -191,7 +190,7 @@ class Factory:
     def _make_rollouts(self) -> None:
         changed, is_copy = self._revisions_changed, lambda: bool(self._restrictions.get("settings"))
         self._revisions = Revisions(
-            self._record, self._manager, lambda: self.settings, self._notify, changed, is_copy
+            self._record, self._manager, lambda: self.settings, self.notify, changed, is_copy
         )
         self._images = Images(self._revisions, self._drivers, self._sources, self._feed, changed)
         self._rollouts = Rollouts(self._revisions, self._images, lambda: self._agent, self._warnings)
@@ -200,7 +199,7 @@ class Factory:
         return orders.AdminOrders(
             record=self._record,
             manager=self._manager,
-            notify=self._notify,
+            notify=self.notify,
             settings=lambda: self.settings,
             targets=self._targets.all,
             agent=lambda: self._agent,
@@ -233,7 +232,7 @@ class Factory:
         self._agent = Agent(settings, restored, KeysChanged(()), rng, boot_seconds(), outlives_bugs=True)
         state, report = Path(self.settings.state_directory), self._host.set_conditions
         self._conditions = ConditionWatch(
-            self._agent, self._warnings, self._record, state, report, self._notify
+            self._agent, self._warnings, self._record, state, report, self.notify
         )
         self._drift = DriftWatch(config, self._agent, self._images, self._host, self._remote, self._warnings)
         responder = self._responder(config)
@@ -245,7 +244,7 @@ class Factory:
                 self._endpoint,
                 self._manager,
                 responder.gather,
-                self._notify,
+                self.notify,
                 self._orders.save_space_hold,
                 self._revisions.order_restart,
                 self._queues.ask,
@@ -273,7 +272,7 @@ class Factory:
         metrics = MetricsServer(lambda: self._counts.scrape(answers, self._agent, self._loop))
         servers.push_async_callback(metrics.close)
         self._warnings.replace(Topic.METRICS, await metrics.serve(settings, self._endpoint.addresses()[0][1]))
-        vac = VacResponder(answers, self._notify)
+        vac = VacResponder(answers, self.notify)
         vac.start()
         servers.callback(vac.close)
         snapshots.begin(answers)
@@ -315,7 +314,7 @@ class Factory:
             self._commands.run(),
             self._queues.run(),
             self._resolver.run(),
-            watch_losses(self._endpoint, self._notify, self._warnings),
+            watch_losses(self._endpoint, self.notify, self._warnings),
             self._accounting.run(),
             self._crashes.run(),
             WorkWatch(
@@ -341,7 +340,7 @@ class Factory:
                 await self._manager.keep_usage()
         self._feed(Stopping())
         await self._loop.settled()
-        self._notify(Notify("factory.stopped", {"machines": len(self._manager.live())}))
+        self.notify(Notify("factory.stopped", {"machines": len(self._manager.live())}))
 
     async def close(self) -> None:
         """Close all sockets and connections. Those that take too long are left to the kernel."""

@@ -384,8 +384,8 @@ class WireMachine(Struct, array_like=True, frozen=True):
     message: Line
     """Its shutdown code and text, or why it is being stopped."""
     by_vacnet: bool
-    outdated: bool = False
     """The factory wrote the message, not the machine."""
+    outdated: bool = False
 
 
 class WireDetail(Struct, array_like=True, frozen=True):

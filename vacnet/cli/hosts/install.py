@@ -125,7 +125,7 @@ def _why_not_new(site: Site, plan: Plan, host: Host) -> Failure | None:
             f"start afresh, stop its factory and move {USUAL} aside"
         )
         return ClientError("host.not-bare", text, remedy)
-    if not host.is_peer or site.is_cloud:
+    if host.peer is None or site.is_cloud:
         text = f"{host.name} has no factory yet"
         where = "on a host whose factory is not a cloud's" if site.is_cloud else "here"
         remedy = f"to add it, run `vacnet peers add {host.ssh}` and `vacnet config push` {where}"

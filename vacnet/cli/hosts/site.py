@@ -55,15 +55,9 @@ class Host(msgspec.Struct, frozen=True, kw_only=True):
     address: str = ""
     """Its IP address in gossip."""
     peer: Peer | None = None
-    is_named: bool = False
-    """Whether it is on the command line."""
     is_trusted: bool = False
     excluded_as: str = ""
     """The name in `exclude` that its host has, although the factory calls itself something else."""
-
-    @property
-    def is_peer(self) -> bool:
-        return self.peer is not None
 
     @property
     def port(self) -> int:
@@ -226,7 +220,7 @@ def _named(name: str, known: Sequence[Host], site: Site) -> Host | None:
         raise UsageError(
             "hosts.invalid", f"{name!r} is not the name of a host", "`vacnet factories` lists them"
         )
-    host = replace(found[0] if found else Host(name=name), is_named=True)
+    host = found[0] if found else Host(name=name)
     return None if host.itself else host
 
 

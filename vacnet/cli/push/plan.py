@@ -19,11 +19,11 @@ from vacnet.cli.push.far.end import OVERTAKEN
 from vacnet.cli.push.far.messages import Compare, History, Share, Tree, Version, digest_of
 from vacnet.config.text import clean
 from vacnet.console.host_names import as_ranges
+from vacnet.console.model import summarize_names
 from vacnet.pushes import Push
 
 UNDOS_MAX = 5
 EARLIER_MAX = 200
-EDITS_NAMED = 5
 
 
 class Goal(enum.Enum):
@@ -319,8 +319,6 @@ def _refusal(newer: Sequence[Pushed], remedy: str) -> CommandError:
 
 
 def _edited(host: Destination) -> CommandError:
-    edited = host.survey.edited
-    more = f" and {len(edited) - EDITS_NAMED} more" if len(edited) > EDITS_NAMED else ""
     what = "edited by hand since its last push" if host.survey.push else "edited by hand, or out of date"
-    text = f"{what}: {clean(', '.join(edited[:EDITS_NAMED]))}{more}"
+    text = f"{what}: {summarize_names(host.survey.edited)}"
     return CommandError("push.edited", text, "make the same edit here, or overwrite it with --force")

@@ -6,7 +6,7 @@ The contents of `files` are never shown, because any of them may have a password
 from __future__ import annotations
 
 import stat
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from typing import Literal
 
 import msgspec
@@ -20,13 +20,13 @@ from vacnet.cli.push.plan import Goal, Plan, describe
 from vacnet.cli.push.steps import keeps_old
 from vacnet.config.text import clean
 from vacnet.console.host_names import as_ranges
+from vacnet.console.model import summarize_names
 from vacnet.problems import Problem
 from vacnet.quantities import plural
 from vacnet.shared_files import lineage
 
 LINES_MAX = 40
 """For each kind of change, in each group of hosts."""
-NAMES_MAX = 8
 Change = Literal["add", "change", "remove"]
 
 
@@ -77,11 +77,6 @@ def _groups(hosts: Iterable[Destination], key: Callable[[Destination], object]) 
     return sorted(alike.values(), key=len, reverse=True)
 
 
-def _listed(paths: Sequence[str]) -> str:
-    more = f" and {len(paths) - NAMES_MAX} more" if len(paths) > NAMES_MAX else ""
-    return clean(", ".join(paths[:NAMES_MAX])) + more
-
-
 def _change(old: Entry | None, new: Entry | None) -> Change:
     return "add" if old is None else "remove" if new is None else "change"
 
@@ -121,9 +116,9 @@ def plan_lines(plan: Plan, contents: Contents) -> Iterator[str]:
         yield from (f"  {line}" for line in _file_lines(plan, group[0], contents))
     with_more = (host for host in plan.others if host.is_compared and host.survey.unshared)
     for group in _groups(with_more, lambda host: host.survey.unshared):
-        yield f"Only on {names_of(group)}, and left there: {_listed(group[0].survey.unshared)}"
+        yield f"Only on {names_of(group)}, and left there: {summarize_names(group[0].survey.unshared)}"
     if plan.goal is Goal.PUSH and plan.due and plan.own.survey.own:
-        yield f"This host's own, and not sent: {_listed(plan.own.survey.own)}"
+        yield f"This host's own, and not sent: {summarize_names(plan.own.survey.own)}"
 
 
 def _file_lines(plan: Plan, host: Destination, contents: Contents) -> Iterator[str]:

@@ -23,7 +23,7 @@ redis = Redis.from_url(os.environ["BROKER_URL"])
 def work(number):
     job = WORKER | {"number": number, "start": time.time()}
     redis.rpush("started", number)
-    time.sleep(JOB_SECONDS)
+    time.sleep(JOB_SECONDS)  # this is the job: it must last long enough for a signal to arrive during it
     redis.rpush("ended", json.dumps(job | {"end": time.time()}))
 
 
@@ -33,7 +33,7 @@ def submit_steadily():
         while submitted - redis.llen("ended") < flow:
             work.delay(submitted)
             submitted += 1
-        time.sleep(0.1)
+        time.sleep(0.1)  # sets the pace of the flow, and leaves the processors to the workers
     print(submitted)
 
 
