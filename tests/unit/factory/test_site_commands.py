@@ -185,6 +185,27 @@ async def test_an_epilog_that_never_succeeds_frees_the_room_and_is_then_late(tmp
     assert await host.epilogs.keeps_room(spec.id) is None
 
 
+async def test_a_restart_does_not_take_back_the_room_that_a_hanging_epilog_has_freed(tmp_path):
+    host, freed = Host(tmp_path, "sleep 600", seconds=0.5), asyncio.Event()
+    host.epilogs.room_seconds, host.epilogs.retry_seconds = 0.5, 600
+    spec = await host.machine()
+    async with running(host.epilogs):
+        host.epilogs.start(spec.id, None, freed.set)
+        await freed.wait()
+        assert await host.epilogs.keeps_room(spec.id) is None
+
+
+async def test_an_epilog_that_an_older_release_saved_runs_with_all_variables(tmp_path):
+    host = Host(tmp_path, 'set -u; echo "[$VACNET_GPUS] $VACNET_LATE" >said')
+    file = host.pending.folder / (await host.machine()).id
+    file.write_text('{"target":"ci","command":"/bin/false","variables":{},"failed_wall":null}\n')
+    assert await host.epilogs.keeps_room(file.name) is None
+    async with running(host.epilogs):
+        host.epilogs.start(file.name, None, None)
+        await until(lambda: host.warnings.current() or not file.exists())
+    assert (tmp_path / "said").read_text() == "[] 1\n"
+
+
 async def test_cpus_and_gpus_stay_taken_until_the_epilog_has_run_even_after_a_restart(
     harness,  # noqa: F811
     tmp_path,

@@ -155,6 +155,7 @@ class Epilogs(msgspec.Struct):
     async def _try(self, backlog: _Backlog, machine_id: str, ending: dict[str, str]) -> bool:
         """Run an epilog once; return whether it is done with."""
         epilog = problem = None
+        began_wall = time.time()
         try:
             if epilog := await asyncio.to_thread(self.pending.read, machine_id):
                 problem = await self._run(backlog.runner, machine_id, epilog, ending)
@@ -168,7 +169,7 @@ class Epilogs(msgspec.Struct):
             backlog.failed.pop(machine_id, None)
             self._free(machine_id)
         else:
-            failed_wall = await self._keep_failure(machine_id, epilog, ending)
+            failed_wall = await self._keep_failure(machine_id, epilog, ending, began_wall)
             backlog.failed[machine_id] = backlog.failed.pop(machine_id, (failed_wall, ending))
             if backlog.problem is None or boot_seconds() >= backlog.worded_at + FAULT_SHOWN_SECONDS:
                 backlog.problem, backlog.worded_at = problem, boot_seconds()
@@ -176,14 +177,14 @@ class Epilogs(msgspec.Struct):
         return problem is None
 
     async def _keep_failure(
-        self, machine_id: str, epilog: PendingEpilog | None, ending: dict[str, str]
+        self, machine_id: str, epilog: PendingEpilog | None, ending: dict[str, str], began_wall: float
     ) -> float:
-        """Write down when an epilog first failed, and return that time."""
+        """Write down when an epilog's first failed attempt began, and return that time."""
         if epilog and epilog.failed_wall is None:
-            failed = replace(epilog, variables={**epilog.variables, **ending}, failed_wall=time.time())
+            failed = replace(epilog, variables={**epilog.variables, **ending}, failed_wall=began_wall)
             with suppress(OSError):  # on a full disk, the file stays as it is
                 await asyncio.to_thread(self.pending.save, machine_id, failed)
-        return (epilog.failed_wall if epilog else None) or time.time()
+        return (epilog.failed_wall if epilog else None) or began_wall
 
     async def _run(
         self, runner: CommandRunner, machine_id: str, epilog: PendingEpilog, ending: dict[str, str]
@@ -192,6 +193,7 @@ class Epilogs(msgspec.Struct):
         commands = (one.epilog_command for one in self.targets() if one.name == epilog.target)
         command = next(commands, "") or epilog.command
         variables = {
+            "VACNET_GPUS": "",  # files of older releases lack it
             **ending,
             **epilog.variables,
             "VACNET_LATE": "" if machine_id in self._free_room else "1",

@@ -37,7 +37,10 @@ class PendingEpilog(msgspec.Struct, frozen=True, kw_only=True):
     command: str
     variables: Mapping[str, str]
     failed_wall: float | None = None
-    """When it first failed. From then on, `variables` has the outcome, which the record may forget."""
+    """When its first failed attempt began, which is also what the time for keeping its room counts from.
+
+    Once this is set, `variables` has the outcome, which the record may forget.
+    """
     spec: str = ""
     """The machine's encoded spec, which says what room it has. Files of older releases lack it."""
 
