@@ -1,6 +1,7 @@
 """Which device files and variables machines get, on hosts with stand-ins for GPUs."""
 
 import os
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -109,12 +110,50 @@ def test_a_container_gets_amds_files_beside_its_other_devices(root, monkeypatch)
     assert "DeviceRequests" not in host
 
 
-@pytest.mark.parametrize(("add", "option"), [(add_nvidia, "--nv"), (add_amd, "--rocm")])
-def test_apptainer_in_a_cloud_asks_for_the_gpus_that_its_server_has(tmp_path, add, option):
-    add(tmp_path)
-    target = Target(name="t", machine_model=Model.APPTAINER, root_image="/image", gpus=1)
-    script = container_user_data(sample_spec(target, tmp_path), "http://factory.example.org").decode()
-    (function,) = (line for line in script.splitlines() if line.startswith("run_apptainer()"))
-    in_server = function.replace(" /dev/", f" {tmp_path}/dev/")
-    arguments = subprocess.check_output(["sh", "-c", f"{in_server}\nrun_apptainer echo"], text=True)
-    assert arguments.split()[:4] == ["--quiet", "exec", option, "--userns"]
+def in_server(root, model, call):
+    """Run the parts of a server's script that concern GPUs; return the arguments that its engine gets."""
+    target = Target(name="t", machine_model=model, root_image="example.org/a:b", gpus=2)
+    script = container_user_data(sample_spec(target, root), "http://factory.example.org").decode()
+    parts = r"^(?:has_gpus=.*|(?:create|run)_\w+\(\).*|prepare_gpus\(\)(?s:.*?)^}|.* prepare_gpus)$"
+    lines = [*re.findall(parts, script, re.MULTILINE), call]
+    (programs := root / "bin").mkdir()
+    for name in ("chmod", "echo", "env", "timeout"):
+        (programs / name).symlink_to(shutil.which(name))
+    said = 'printf "%s " "$@"'
+    for name, text in (("docker", said), ("podman", said), ("nvidia-modprobe", f": >{root}/created")):
+        (programs / name).write_text(f"#!/bin/sh\n{text}\n")
+        (programs / name).chmod(0o755)
+    code = re.sub(r" /dev/(?!null)", f" {root}/dev/", "\n".join(lines))
+    output = subprocess.check_output(["/bin/sh", "-c", code], env={"PATH": str(programs)}, text=True)
+    return output.replace(str(root), "")
+
+
+IN_A_CLOUD = pytest.mark.parametrize(
+    ("model", "call", "nvidia", "amd"),
+    [
+        (Model.APPTAINER, "run_apptainer echo", "exec --nv --userns", "exec --rocm --userns"),
+        (Model.DOCKER, "create_docker", '--gpus "device=0,1"', "--device /dev/kfd --device /dev/dri"),
+        (Model.DOCKER, "create_podman", "--device nvidia.com/gpu=1", "--device /dev/kfd --device /dev/dri"),
+    ],
+    ids=["Apptainer", "Docker", "Podman"],
+)
+
+
+@IN_A_CLOUD
+def test_a_server_creates_nvidias_files_and_asks_for_those_gpus(tmp_path, model, call, nvidia, amd):
+    add_nvidia(tmp_path)
+    add_amd(tmp_path)
+    arguments = in_server(tmp_path, model, call)
+    assert (nvidia in arguments, amd in arguments) == (True, False)
+    assert (tmp_path / "created").exists()
+
+
+@IN_A_CLOUD
+def test_a_server_gives_amds_gpus_to_a_container_of_any_user(tmp_path, model, call, nvidia, amd):
+    add_amd(tmp_path)
+    files = [tmp_path / "dev/kfd", tmp_path / "dev/dri/renderD129"]
+    for file in files:
+        file.chmod(0o660)
+    arguments = in_server(tmp_path, model, call)
+    assert (nvidia in arguments, amd in arguments) == (False, True)
+    assert {file.stat().st_mode & 0o777 for file in files} == {0o666}

@@ -283,21 +283,25 @@ def _privilege_options(plan: ContainerPlan) -> Iterator[ContainerOption]:
 
 
 def _gpu_options(plan: ContainerPlan) -> Iterator[ContainerOption]:
-    """Ask for particular GPUs. Asked only for so many, an engine gives the first ones to every container."""
-    numbers = list(map(str, plan.spec.gpus))
     if plan.gpu_devices:
         yield from map(_device_option, plan.gpu_devices)
         # The files keep their groups, and the image's user need not be root.
         if groups := sorted({str(file.stat().st_gid) for file in plan.gpu_devices} - {"0"}):
             arguments = [word for group in groups for word in ("--group-add", group)]
             yield _host_config_option(arguments, GroupAdd=groups)
-    elif numbers and plan.podman:
+    elif plan.spec.gpus:
+        yield nvidia_option(plan.spec.gpus, podman=plan.podman)
+
+
+def nvidia_option(gpus: Sequence[int], *, podman: bool) -> ContainerOption:
+    """Ask for particular GPUs. Asked only for so many, an engine gives the first ones to every container."""
+    numbers = list(map(str, gpus))
+    if podman:
         names = [f"nvidia.com/gpu={number}" for number in numbers]
         arguments = [word for name in names for word in ("--device", name)]
-        yield _host_config_option(arguments, DeviceRequests=[{"Driver": "cdi", "DeviceIDs": names}])
-    elif numbers:
-        request = {"DeviceIDs": numbers, "Capabilities": [["gpu"]]}
-        yield _host_config_option(["--gpus", f'"device={plan.spec.gpu_list}"'], DeviceRequests=[request])
+        return _host_config_option(arguments, DeviceRequests=[{"Driver": "cdi", "DeviceIDs": names}])
+    request = {"DeviceIDs": numbers, "Capabilities": [["gpu"]]}
+    return _host_config_option(["--gpus", f'"device={",".join(numbers)}"'], DeviceRequests=[request])
 
 
 KERNEL_CALLS = (

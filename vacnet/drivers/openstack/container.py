@@ -18,7 +18,14 @@ from msgspec.structs import replace
 from vacnet.config.model import Model
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.apptainer.driver import build_command
-from vacnet.drivers.docker.create import SECCOMP, TMP_BINDS, ContainerPlan, machine_binds, seccomp_profile
+from vacnet.drivers.docker.create import (
+    SECCOMP,
+    TMP_BINDS,
+    ContainerPlan,
+    machine_binds,
+    nvidia_option,
+    seccomp_profile,
+)
 from vacnet.drivers.docker.pull import image_reference, image_registry
 from vacnet.drivers.host import CVMFS
 from vacnet.drivers.process.limits import SCRATCH, TMP
@@ -48,8 +55,9 @@ _SCRIPT = Path(__file__).with_suffix(".sh")
 _EXIT = re.compile(rb"([0-9]{1,3})(?: ([0-9]{1,18}))?\n")
 """The exit code and, if the container was killed for its memory, the limit."""
 _EXIT_BYTES_MAX = 64
-_GPU_OPTION = '"$([ -e /dev/nvidiactl ] || [ ! -e /dev/kfd ] && echo --nv || echo --rocm)" '
-"""Only the server knows whose GPUs it has. All of them are the container's."""
+_HAS_AMD = '[ -n "$has_amd" ]'
+"""Only the server knows whose GPUs it has: see `prepare_gpus` in the script."""
+_GPU_OPTION = f'"$({_HAS_AMD} && echo --rocm || echo --nv)" '
 _KEY = re.compile(r"\w+", re.ASCII)
 
 
@@ -86,6 +94,7 @@ def container_user_data(
         "repositories": " ".join(_repositories(spec)),
         "machine_keys": " ".join(filter(_KEY.fullmatch, metadata.feature_keys(MACHINEFEATURES))),
         "job_keys": " ".join(filter(_KEY.fullmatch, metadata.feature_keys(JOBFEATURES))),
+        "has_gpus": "yes" if target.gpus else "",
         "has_token": "yes" if spec.has_token else "",
         "has_user_data": "yes" if exists(spec.directory / USER_DATA) else "",
         "memory_bytes": spec.memory_bytes,
@@ -129,17 +138,26 @@ def _docker(spec: Spec, settings: DockerSettings, home: Path) -> _Engine:
     registry = image_registry(image)
     if not image.startswith(f"{registry}/"):  # Podman does not assume a registry
         image = f"{registry}/{image}"
-    spec = replace(spec, target=replace(spec.target, root_image=image), gpus=tuple(range(spec.target.gpus)))
+    spec = replace(spec, target=replace(spec.target, root_image=image))
     profile = f"printf %s {shlex.quote(seccomp_profile())} >{shlex.quote(str(home / SECCOMP))} && "
     functions = {}
     # The server has only this container, so SELinux has no other to protect from it.
     for program, more in (("docker", ()), ("podman", ("--security-opt", "label=disable"))):
         plan = ContainerPlan(spec=spec, settings=settings, cvmfs=CVMFS, podman=program == "podman")
         _, _, _, *arguments = shlex.split(plan.command_line())  # after `docker run --detach`
-        create = _quote((program, "create", *more, *arguments), spec, home)
-        functions[f"create_{program}"] = profile + create if spec.target.allow_containers else create
+        create = f'{program} create "$@" {_quote((*more, *arguments), spec, home)}'
+        create = profile + create if spec.target.allow_containers else create
+        functions[f"create_{program}"] = _set_gpu_arguments(plan) + create
     sources = (bind.source for bind in machine_binds(spec, CVMFS))
     return _Engine(image, [path for path in sources if path.parent == spec.directory / TMP_BINDS], functions)
+
+
+def _set_gpu_arguments(plan: ContainerPlan) -> str:
+    """Return shell code that puts the arguments for a container's GPUs into `$@`."""
+    if not (numbers := range(plan.spec.target.gpus)):
+        return ""
+    nvidia = shlex.join(nvidia_option(numbers, podman=plan.podman).arguments)
+    return f"if {_HAS_AMD}; then set -- --device /dev/kfd --device /dev/dri; else set -- {nvidia}; fi; "
 
 
 def _apptainer(spec: Spec, home: Path) -> _Engine:

@@ -6,7 +6,7 @@ log=$home/log
 small=65 # KiB; smaller files are sent every round, others in the background
 round_seconds=2 feature_seconds=6 slow_seconds=60 patience_seconds=900
 log_bytes=4194304
-stopping='' killed_at='' engine='' sender=''
+stopping='' killed_at='' engine='' sender='' has_amd=''
 
 say() { printf 'vacnet: %s\n' "$*" | tee -a "$log"; }
 has() { command -v "$1" >/dev/null; }
@@ -175,6 +175,15 @@ mount_repositories() {
     has_repositories || fail 500 "/cvmfs/$repository is unavailable in the server"
 }
 
+# The server has only this container, so its user may open the GPUs, whoever that is.
+prepare_gpus() {
+    # NVIDIA's device files are created on first use, which that user is not allowed to do.
+    { timeout 120 nvidia-smi; timeout 120 nvidia-modprobe -u -c0; } >/dev/null 2>&1
+    [ -e /dev/kfd ] && [ ! -e /dev/nvidiactl ] || return 0
+    has_amd=yes
+    chmod a+rw /dev/kfd /dev/dri/renderD*
+}
+
 # --- the engines ----------------------------------------------------------------------------------
 
 prepare_docker() {
@@ -307,6 +316,7 @@ ends_at=$((now + life_seconds)) owner=0 token_mode=600
 has curl || install_packages curl || fail 500 "the server has no curl, and cannot install it"
 make_folders || fail 500 "the server cannot write to $home"
 mount_repositories
+[ -z "$has_gpus" ] || prepare_gpus
 "prepare_$model"
 patiently get_files || fail 700 "the server cannot get its files from the factory"
 "set_up_$model"
