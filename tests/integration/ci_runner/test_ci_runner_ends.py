@@ -94,6 +94,24 @@ def test_a_spare_runner_may_take_longer_to_start_than_the_patience(site, github)
     assert Machine(site, Example(site, github, boot_seconds=12), is_spare=True).message()[:3] == "200"
 
 
+@pytest.mark.engine("gitea")
+@pytest.mark.parametrize(
+    ("before_its_first_line", "starts"),
+    [
+        pytest.param("while time.monotonic() < began + 9: pass", 1, id="busy"),
+        pytest.param("Path('starts').read_text() == '+' and stopped.wait()", 2, id="asleep"),
+    ],
+)
+def test_a_silent_gitea_runner_is_started_again_unless_it_is_busy(site, gitea, before_its_first_line, starts):
+    example, first = Example(site, gitea), "def gitea_runner():\n"
+    lines = ["print(end='+', file=open('starts', 'a'))", "began = time.monotonic()", before_its_first_line]
+    slow = first + "".join(f"    {line}\n" for line in lines)
+    example.program.write_text(example.program.read_text().replace(first, slow))
+    gitea.submit("true")
+    machine = Machine(site, example, is_spare=True)
+    assert (machine.message()[:3], len((machine.home / "starts").read_text())) == ("200", starts)
+
+
 def test_a_runner_that_github_finds_too_old_is_a_fault_of_the_host(site, github):
     github.refuses_fetching = True
     example = Example(site, github)
