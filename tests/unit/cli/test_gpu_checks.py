@@ -1,5 +1,7 @@
 """What `vacnet config check` says about GPUs, on a host with stand-ins for them."""
 
+import os
+
 import pytest
 
 from tests import wording
@@ -7,6 +9,8 @@ from tests.builders import make_settings
 from tests.support.gpus import add_amd, add_nvidia
 from tests.unit.drivers.toy_docker import toy_docker
 from vacnet.cli.checks import gpus as checks
+from vacnet.cli.checks.isolation import check_isolation
+from vacnet.cli.checks.services import check_services
 
 CONTAINER = 'machine_model = "docker"\nroot_image = "docker://a:b"\n'
 PROCESS = 'machine_model = "process"\ncommand = "/bin/true"\nsandbox = "none"\n'
@@ -68,3 +72,20 @@ def test_a_rootless_engine_needs_amds_files_open_to_all(root):
         assert check(CONTAINER, socket=engine.socket_address) == []
         (root / "dev/kfd").chmod(0o660)
         assert check(CONTAINER, socket=engine.socket_address) == [("targets.t.gpus", "gpus.no-groups")]
+
+
+def test_the_host_is_tried_once_for_all_targets_and_checks_and_again_for_new_settings(root, monkeypatch):
+    add_nvidia(root)
+    bwrap, tries = root / "bwrap", root / "tries"
+    bwrap.write_text(f"#!/bin/sh\necho >>{tries}; exit 1\n")
+    bwrap.chmod(0o755)
+    monkeypatch.setenv("PATH", str(root))
+    monkeypatch.setattr("vacnet.cli.checks.isolation.ENGINE_SOCKETS", ())
+    monkeypatch.setattr(os, "geteuid", lambda: 54321)  # so that it is not run as another user
+    target = 'machine_model = "process"\ncommand = "/bin/true"\ngpus = 1\nnetwork = "private"\n'
+    text = f'[factory]\ngpus = 2\n[runtimes.docker]\nsocket = "unix://{root}/none"\n'
+    text += f"[targets.a]\n{target}[targets.b]\n{target}"
+    for reading in (1, 2):
+        settings = make_settings(text, state_directory=str(root / "state"))
+        assert all(list(one(settings)) for one in (checks.check_gpus, check_isolation, check_services))
+        assert tries.read_text().count("\n") == reading

@@ -6,15 +6,14 @@ import asyncio
 import stat
 from collections.abc import Iterator
 from contextlib import closing
-from pathlib import Path
 
+from vacnet.cli.checks.capabilities import capabilities_for
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.model import KIND_OF_MODEL, Model, Target
 from vacnet.config.site import Settings
 from vacnet.drivers import gpus
 from vacnet.drivers.base import RefusalError, is_installed
 from vacnet.drivers.docker.client import DockerClient
-from vacnet.drivers.process import prepare
 from vacnet.drivers.process.gpus import usable_gpus
 from vacnet.factory.health.checks import at_setting, with_effect
 from vacnet.machines.driver import UnavailableError
@@ -62,9 +61,11 @@ def check_gpus(settings: Settings) -> Iterator[FileProblem]:
         yield at_setting(settings, "factory.gpus", with_effect(error.problem, "machines with GPUs will fail"))
         return
     for target in fitting:
-        check = _check_container if target.machine_model is Model.DOCKER else _check_process
+        is_docker = target.machine_model is Model.DOCKER
         try:
-            problem = asyncio.run(check(settings, target))
+            problem = (
+                asyncio.run(_check_container(settings)) if is_docker else _check_process(settings, target)
+            )
         except UnavailableError as error:
             problem = with_effect(error.problem, _NO_START)
         if problem:
@@ -75,11 +76,8 @@ def _at_gpus(settings: Settings, target: Target, problem: Problem) -> FileProble
     return at_setting(settings, f"targets.{target.name}.gpus", problem, target.places.get("gpus"))
 
 
-async def _check_process(settings: Settings, target: Target) -> Problem | None:
-    process = target.process_settings(settings.process)
-    try:
-        found = await prepare.find_capabilities(process, Path(settings.state_directory))
-    except UnavailableError:  # reported with the setting that is wrong
+def _check_process(settings: Settings, target: Target) -> Problem | None:
+    if not (found := capabilities_for(settings, target)):
         return None
     usable_gpus(range(settings.factory.gpus), found.user)
     if found.bwrap or target.machine_model is not Model.PROCESS:
@@ -91,7 +89,7 @@ async def _check_process(settings: Settings, target: Target) -> Problem | None:
     )
 
 
-async def _check_container(settings: Settings, _target: Target) -> Problem | None:
+async def _check_container(settings: Settings) -> Problem | None:
     with closing(DockerClient(settings.docker.socket)) as client:
         try:
             podman = await client.ask(lambda api: api.podman)

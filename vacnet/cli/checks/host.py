@@ -21,9 +21,9 @@ import msgspec
 from msgspec.structs import replace
 
 from vacnet.api.conditions import Status
+from vacnet.cli.checks.capabilities import capabilities_or_problem
 from vacnet.cli.checks.isolation import is_other_users_factory
 from vacnet.config.model import Model
-from vacnet.config.sections import ProcessSettings
 from vacnet.config.site import Settings
 from vacnet.console.doctor import bad, good, warning
 from vacnet.console.health import Finding
@@ -46,6 +46,7 @@ from vacnet.factory.udp import ENLARGE_BUFFER, RECEIVE_BUFFER_BYTES, Endpoint
 from vacnet.machines import directory, selinux
 from vacnet.machines.driver import UnavailableError
 from vacnet.paths import exists, is_dir
+from vacnet.problems import Problem
 from vacnet.quantities import size
 
 
@@ -392,13 +393,15 @@ def check_processes(settings: Settings) -> Iterator[Finding]:
         text = "process machines were not checked: the factory runs as another user"
         yield warning("process.other-user", text, "run `vacnet doctor` as that user")
         return
-    variants = dict.fromkeys(target.process_settings(settings.process) for target in targets)
-    yield from dict.fromkeys(found for process in variants for found in _check_isolation(process, state))
+    offers = (capabilities_or_problem(settings, target) for target in targets)
+    yield from dict.fromkeys(found for offer in offers for found in _check_isolation(offer, state))
 
 
-def _check_isolation(process: ProcessSettings, state: Path) -> Iterator[Finding]:
+def _check_isolation(capabilities: prepare.Capabilities | Problem, state: Path) -> Iterator[Finding]:
+    if isinstance(capabilities, Problem):
+        yield Finding(Status.CRITICAL, "process", capabilities)
+        return
     try:
-        capabilities = asyncio.run(prepare.find_capabilities(process, state))
         if exists(state):
             prepare.check_reach(capabilities.user, state)
     except UnavailableError as error:

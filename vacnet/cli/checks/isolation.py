@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
+from vacnet.cli.checks.capabilities import capabilities_or_problem
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.model import Model, Target
 from vacnet.config.pipe import possible_targets
@@ -64,11 +65,9 @@ def _at_option(settings: Settings, target: Target, option: str, problem: Problem
 
 
 def _check_process(settings: Settings, target: Target) -> Iterator[FileProblem]:
-    process = target.process_settings(settings.process)
-    try:
-        found = asyncio.run(prepare.find_capabilities(process, Path(settings.state_directory)))
-    except UnavailableError as error:  # a wrong user is reported by another check
-        problem = with_effect(error.problem, "process machines will not start here")
+    found = capabilities_or_problem(settings, target)
+    if isinstance(found, Problem):  # a wrong user is reported by another check
+        problem = with_effect(found, "process machines will not start here")
         if problem.code == "sandbox.cannot-list":
             yield at_setting(settings, "state_directory", problem)
         elif problem.code == "sandbox.required":

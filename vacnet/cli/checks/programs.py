@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 from vacnet.config.model import Model, Target
 from vacnet.config.program import without_password
 from vacnet.config.show import SECRET_NAME
-from vacnet.config.site import Settings
 from vacnet.config.variables import references
 from vacnet.drivers.apptainer.driver import can_set
 from vacnet.drivers.apptainer.image_config import read_image_config
 from vacnet.drivers.apptainer.images import pulled_file, remote_image
 from vacnet.drivers.base import HangSafeReader
-from vacnet.drivers.process.prepare import Capabilities, find_capabilities
+from vacnet.drivers.process.prepare import Capabilities
 from vacnet.factory.health.checks import check_open_secret, with_effect
 from vacnet.fetch.user_data import local_path
-from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import Launch, find_file, read_launch
 from vacnet.problems import Problem, ProblemError
 
@@ -29,12 +26,8 @@ Found = tuple[str, Problem]
 _PASSWORD = re.compile(r"://[^\s/:]*:[^\s/]+@")
 
 
-async def check_program(settings: Settings, target: Target) -> list[Found]:
-    """Return what would keep a target's program from running here as its settings say."""
-    host, state = None, Path(settings.state_directory)
-    if target.machine_model is Model.PROCESS:
-        with suppress(UnavailableError):  # reported with the setting that is wrong
-            host = await find_capabilities(target.process_settings(settings.process), state)
+async def check_program(target: Target, host: Capabilities | None, state: Path) -> list[Found]:
+    """Return what would keep a target's program from running here. Only a process has a `host`."""
     try:
         return await HangSafeReader().run(f"{target.name}'s files", lambda: list(_check(target, host, state)))
     except ProblemError as error:

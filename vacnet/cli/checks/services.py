@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
-from pathlib import Path
 
 from vacnet.api.conditions import Status
+from vacnet.cli.checks.capabilities import capabilities_for
 from vacnet.cli.checks.isolation import is_other_users_factory
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.model import Target
@@ -14,10 +13,8 @@ from vacnet.config.pipe import possible_targets
 from vacnet.config.site import Settings
 from vacnet.console.doctor import good
 from vacnet.console.health import Finding
-from vacnet.drivers.process import prepare
 from vacnet.drivers.process.services.host import find_problems
 from vacnet.factory.health.checks import at_setting, with_effect
-from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
 
@@ -46,9 +43,5 @@ def _find(settings: Settings) -> Iterator[tuple[Target, list[Problem]]]:
     if not targets or is_other_users_factory(settings):
         return
     for target in targets:
-        process = target.process_settings(settings.process)
-        try:
-            host = asyncio.run(prepare.find_capabilities(process, Path(settings.state_directory)))
-        except UnavailableError:  # reported with the setting that is wrong
-            continue
-        yield target, list(find_problems(target, host.user, host.no_sandbox_reason))
+        if host := capabilities_for(settings, target):
+            yield target, list(find_problems(target, host.user, host.no_sandbox_reason))

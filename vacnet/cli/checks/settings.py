@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from vacnet.accounting.spool import check_benchmark
+from vacnet.cli.checks.capabilities import capabilities_for
 from vacnet.cli.checks.gpus import check_gpus
 from vacnet.cli.checks.isolation import check_isolation
 from vacnet.cli.checks.programs import check_program
@@ -289,19 +290,20 @@ def _check_credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
             yield _at_target(target, found.option, with_effect(problem, _NO_START))
 
 
-def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
-    files, offers = HangSafeReader(), {}
-    targets = [target for target in settings.targets if target.mounts]
+def _offers_to_processes(settings: Settings, targets: list[Target]) -> dict[str, prepare.Capabilities | None]:
     processes = (target for target in targets if target.machine_model is Model.PROCESS)
-    for process in {target.process_settings(settings.process) for target in processes}:
-        with suppress(UnavailableError):  # reported with the setting that is wrong
-            offers[process] = asyncio.run(prepare.find_capabilities(process, Path(settings.state_directory)))
+    return {target.name: capabilities_for(settings, target) for target in processes}
+
+
+def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
+    targets = [target for target in settings.targets if target.mounts]
+    files, offers = HangSafeReader(), _offers_to_processes(settings, targets)
 
     async def check(target: Target) -> Problem | None:
         try:
             await check_directories(target, files)
             if target.machine_model is Model.PROCESS:
-                found = offers.get(target.process_settings(settings.process))
+                found = offers[target.name]
                 reason = found.no_sandbox_reason if found else ""
                 await files.run(f"{target.name}'s mounts", lambda: check_mounts(target, reason))
                 if found:
@@ -317,7 +319,9 @@ def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
 
 def _check_programs(settings: Settings) -> Iterator[FileProblem]:
     targets = list(filter(has_launch, settings.targets))
-    for target, found in zip(targets, _gather(check_program(settings, one) for one in targets), strict=True):
+    offers, state = _offers_to_processes(settings, targets), Path(settings.state_directory)
+    checks = (check_program(one, offers.get(one.name), state) for one in targets)
+    for target, found in zip(targets, _gather(checks), strict=True):
         yield from (_at_target(target, option, problem) for option, problem in found)
 
 
