@@ -106,6 +106,12 @@ def _nvidia_minors() -> list[int]:
     return minors or sorted(int(name) for name in names if name.isdecimal())
 
 
+def has_mig_instances(card: Path) -> bool:
+    """Return whether a GPU is divided. A program then needs the device files of an instance, too."""
+    minor = card.name.removeprefix("nvidia")
+    return any((ROOT / f"proc/driver/nvidia/capabilities/gpu{minor}/mig").glob("gi[0-9]*"))
+
+
 def _amd_minors() -> list[int]:
     """Ask the compute driver, because files in /dev/dri may be from any maker. Its other nodes are CPUs."""
     nodes = (ROOT / "sys/class/kfd/kfd/topology/nodes").glob("[0-9]*")

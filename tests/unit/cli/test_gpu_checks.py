@@ -44,6 +44,34 @@ def test_a_virtual_machine_gets_none(root):
     assert check('machine_model = "vm"\nroot_image = "/a.qcow2"') == [("targets.t.gpus", "gpus.not-for-vm")]
 
 
+def test_the_gpus_that_the_site_gives_to_a_pipe_are_checked_too(root):
+    add_amd(root)
+    settings = make_settings(
+        '[factory]\ngpus = 1\n[pipes.vo]\nvacuum_pipe_url = "https://vo.example.org/pipe"\ngpus = 1\n'
+        'allow_machine_models = ["vm", "vm-raw"]\n'
+    )
+    found = [(one.place.line, one.key, one.code) for one in checks.check_gpus(settings)]
+    assert found == [(5, "pipes.vo.gpus", "gpus.not-for-vm")]
+
+
+def test_a_divided_gpu_is_reported_if_it_is_offered(root):
+    add_nvidia(root, (1, 0))
+    for folder in ("gpu0/mig/gi1", "gpu1/mig"):
+        (root / "proc/driver/nvidia/capabilities" / folder).mkdir(parents=True)
+    assert check(PROCESS, offered=1) == [("targets.t.gpus", "gpus.not-hidden")]
+    assert check(PROCESS, offered=2) == [("factory.gpus", "gpus.mig")]
+
+
+@pytest.mark.parametrize(("is_own", "code"), [(True, "gpus.no-permission"), (False, "gpus.not-hidden")])
+def test_an_admins_own_permissions_say_nothing_about_another_users_factory(root, monkeypatch, is_own, code):
+    add_amd(root)
+    monkeypatch.setattr(os, "geteuid", lambda: 54321)
+    monkeypatch.setattr(os, "access", lambda _path, _mode: False)
+    text = f"[factory]\ngpus = 1\n[targets.t]\ngpus = 1\n{PROCESS}"
+    settings = make_settings(text, state_directory=str(root / "new" if is_own else root))
+    assert [one.code for one in checks.check_gpus(settings)] == [code]
+
+
 def test_processes_without_a_sandbox_can_use_all(root):
     add_amd(root)
     assert check(PROCESS) == [("targets.t.gpus", "gpus.not-hidden")]

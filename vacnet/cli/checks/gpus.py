@@ -8,8 +8,10 @@ from collections.abc import Iterator
 from contextlib import closing
 
 from vacnet.cli.checks.capabilities import capabilities_for
+from vacnet.cli.checks.isolation import is_other_users_factory
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.model import KIND_OF_MODEL, Model, Target
+from vacnet.config.pipe import possible_targets
 from vacnet.config.site import Settings
 from vacnet.drivers import gpus
 from vacnet.drivers.base import RefusalError, is_installed
@@ -27,7 +29,7 @@ _CDI_FOLDERS = ("etc/cdi", "run/cdi")
 _NOT_FOR_VM = Problem(
     "gpus.not-for-vm",
     "virtual machines on this host get no GPUs: they start without, and keep them from other machines",
-    "remove gpus, or set machine_model to process, docker or apptainer",
+    "remove gpus, or choose another machine_model (for a pipe, with allow_machine_models)",
 )
 _NO_TOOLKIT = Problem(
     "gpus.no-toolkit",
@@ -48,38 +50,61 @@ _NO_CDI = Problem(
 
 def check_gpus(settings: Settings) -> Iterator[FileProblem]:
     """Yield the problems of targets with GPUs. Those that need more than are offered are only too large."""
-    numbers, fitting = range(settings.factory.gpus), []
-    for target in (one for one in settings.targets if 0 < one.gpus <= len(numbers)):
-        if KIND_OF_MODEL[target.machine_model] == "VM":
-            yield _at_gpus(settings, target, _NOT_FOR_VM)
-        else:
-            fitting.append(target)
+    fitting = [
+        (f"{section}.{target.name}.gpus", target)
+        for section, targets in (("targets", settings.targets), ("pipes", possible_targets(settings)))
+        for target in targets
+        if 0 < target.gpus <= settings.factory.gpus
+    ]
+    of_host = _check_host(settings) if not all(_is_vm(target) for _, target in fitting) else None
+    if of_host:
+        yield at_setting(settings, "factory.gpus", of_host)
+    found = {
+        (key, problem): at_setting(settings, key, problem, target.places.get("gpus"))
+        for key, target in fitting
+        if (_is_vm(target) or not of_host) and (problem := _check_target(settings, target))
+    }
+    yield from found.values()
+
+
+def _is_vm(target: Target) -> bool:
+    return KIND_OF_MODEL[target.machine_model] == "VM"
+
+
+def _check_host(settings: Settings) -> Problem | None:
     try:
-        if fitting:
-            gpus.find_gpus().only(numbers)
+        offered = gpus.find_gpus().only(range(settings.factory.gpus))
     except UnavailableError as error:
-        yield at_setting(settings, "factory.gpus", with_effect(error.problem, "machines with GPUs will fail"))
-        return
-    for target in fitting:
-        is_docker = target.machine_model is Model.DOCKER
-        try:
-            problem = (
-                asyncio.run(_check_container(settings)) if is_docker else _check_process(settings, target)
-            )
-        except UnavailableError as error:
-            problem = with_effect(error.problem, _NO_START)
-        if problem:
-            yield _at_gpus(settings, target, problem)
+        return with_effect(error.problem, "machines with GPUs will fail")
+    if divided := [str(number) for number, card in enumerate(offered.cards) if gpus.has_mig_instances(card)]:
+        return Problem(
+            "gpus.mig",
+            f"MIG divides GPU {', '.join(divided)}, but vacnet gives out only whole GPUs, so programs may "
+            "find none",
+            "turn MIG off with `nvidia-smi -mig 0`; machines_per_gpu lets machines share a GPU",
+        )
+    return None
 
 
-def _at_gpus(settings: Settings, target: Target, problem: Problem) -> FileProblem:
-    return at_setting(settings, f"targets.{target.name}.gpus", problem, target.places.get("gpus"))
+def _check_target(settings: Settings, target: Target) -> Problem | None:
+    if _is_vm(target):
+        return _NOT_FOR_VM
+    try:
+        if target.machine_model is Model.DOCKER:
+            return asyncio.run(_check_container(settings))
+        return _check_process(settings, target)
+    except UnavailableError as error:
+        return with_effect(error.problem, _NO_START)
 
 
 def _check_process(settings: Settings, target: Target) -> Problem | None:
     if not (found := capabilities_for(settings, target)):
         return None
-    usable_gpus(range(settings.factory.gpus), found.user)
+    numbers = range(settings.factory.gpus)
+    if found.user or not is_other_users_factory(settings):
+        usable_gpus(numbers, found.user)
+    else:
+        gpus.find_gpus().only(numbers).check_files()
     if found.bwrap or target.machine_model is not Model.PROCESS:
         return None
     return Problem(
