@@ -10,6 +10,7 @@ import pytest
 from tests import codes
 from tests.integration.private import machines
 from tests.integration.private.machines import WAIT, hold, output_of, release, with_docker
+from tests.integration.private.own_factory import after_mounting, run_in_factory
 from tests.integration.private.world import HOST, OUTSIDE, Mirror
 from tests.integration.process.process_site import MIB, NOBODY, PATIENCE_SECONDS, until
 from vacnet.drivers.process import processes, status
@@ -22,6 +23,11 @@ pytestmark = pytest.mark.engine("private-docker")
 
 RUN = "docker run --rm"
 SERVICE = "docker run -d -p 5432:80 -v $HOME:/www tiny httpd -f -h /www >/dev/null"
+BUILDKIT = (
+    "tar -C app -c . | curl -s --unix-socket /var/run/docker.sock --data-binary @- >log "
+    "-H 'Content-Type: application/x-tar' 'http://docker/build?version=2&t=by-buildkit'"
+)
+"""Builds the folder `app`. Newer clients would need a plugin for that."""
 
 
 async def test_two_machines_publish_the_same_port_and_see_only_their_own_containers(site):
@@ -58,8 +64,7 @@ async def test_a_job_pulls_from_a_plain_mirror_builds_and_reaches_a_service_by_n
         mkdir app
         printf 'FROM {OUTSIDE}:5000/tiny\\nRUN wget -O /built {OUTSIDE}\\n' >app/Dockerfile
         DOCKER_BUILDKIT=0 docker build -q -t app app >/dev/null 2>log || cat log
-        tar -C app -c . | curl -s --unix-socket /var/run/docker.sock --data-binary @- >log \\
-            -H 'Content-Type: application/x-tar' 'http://docker/build?version=2&t=by-buildkit'
+        {BUILDKIT}
         docker network create job >/dev/null
         docker run -d --network job --name service by-buildkit httpd -f >/dev/null
         {RUN} --network job app sh -c 'until wget -qO- service/built 2>/dev/null; do sleep 1; done'
@@ -68,6 +73,30 @@ async def test_a_job_pulls_from_a_plain_mirror_builds_and_reaches_a_service_by_n
         script, private_docker=True, registry_mirror=f"http://{OUTSIDE}:5000", memory_bytes=512 * MIB
     )
     assert await output_of(site, spec) == ["outside"]
+
+
+@pytest.mark.slow
+def test_the_engine_works_if_the_state_directory_is_mounted_nosuid_and_nodev(world, root):
+    factory = after_mounting(f"mount --bind -o nosuid,nodev {root} {root}")
+    script = f"""
+        mkdir app; printf 'FROM tiny\\nRUN echo built >/built\\n' >app/Dockerfile; {BUILDKIT}
+        {RUN} --pull never --init --privileged by-buildkit cat /built
+    """
+    assert run_in_factory(factory, root, script, has_docker=True) == ["built"]
+
+
+@pytest.mark.slow
+def test_containers_see_what_the_host_mounts_later_as_autofs_does(world, root):
+    (root / "later").mkdir()
+    factory = after_mounting("mount --make-rshared /")
+    script = f"{WAIT}; cat {root}/later/file; {RUN} -v {root}/later:/later:rslave tiny cat /later/file"
+    meanwhile = f"""
+        test -z "$(grep {root} /proc/self/mountinfo)"  # in the other direction, no mount arrives
+        mount -t tmpfs tmpfs {root}/later
+        echo mounted >{root}/later/file
+    """
+    said = run_in_factory(factory, root / "state", script, has_docker=True, meanwhile=meanwhile)
+    assert said == ["ready", "mounted", "mounted"]
 
 
 @pytest.mark.slow
@@ -120,7 +149,8 @@ async def test_a_job_that_changes_its_routes_does_not_reach_the_hosts_loopback(s
 
 
 def leftovers(spec, found):
-    return [*machines.living(found), *machines.mounts_with(spec.directory), *spec.directory.glob(SYSTEM)]
+    files = [path for name in (SYSTEM, "*resolv.conf") for path in spec.directory.glob(name)]
+    return [*machines.living(found), *machines.mounts_with(spec.directory), *files]
 
 
 @pytest.mark.parametrize(

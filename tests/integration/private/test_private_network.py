@@ -7,15 +7,14 @@ import socket
 import socketserver
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
-import vacnet
 from tests import codes
 from tests.integration.private import machines
 from tests.integration.private.machines import WAIT, hold, output_of, release, with_network
-from tests.integration.private.world import HOST, OUTSIDE, OUTSIDE_V6
+from tests.integration.private.own_factory import TOP, after_mounting, run_in_factory
+from tests.integration.private.world import HOST, OUTSIDE, OUTSIDE_V6, ROUTER_V6
 from tests.integration.process.process_site import NOBODY, PATIENCE_SECONDS, interpreter_for_nobody
 from vacnet.drivers.process import processes
 from vacnet.machines.driver import StartFailedError
@@ -23,7 +22,6 @@ from vacnet.machines.driver import StartFailedError
 pytestmark = pytest.mark.engine("private-docker")
 
 GET = "busybox wget -qO-"
-TOP = Path(vacnet.__file__).parents[1]
 
 
 async def test_two_machines_and_the_host_each_have_their_own_port(site, world):
@@ -41,8 +39,8 @@ async def test_the_outside_and_the_hosts_own_address_are_reached_over_both_ip_ve
     with world.outside():
         world.say("four", OUTSIDE, 80)
         world.say("six", OUTSIDE_V6, 80)
-    spec = with_network(site, f"{GET} {HOST}; {GET} {OUTSIDE}; {GET} http://[{OUTSIDE_V6}]")
-    assert await output_of(site, spec) == ["host", "four", "six"]
+    spec = with_network(site, f"{GET} http://[{OUTSIDE_V6}]; {GET} {OUTSIDE}; {GET} {HOST}")
+    assert await output_of(site, spec) == ["six", "four", "host"]
 
 
 SEND_AROUND = f"""#!/usr/bin/python3
@@ -82,52 +80,49 @@ class NameServer(socketserver.BaseRequestHandler):
         connection.sendto(query[:2] + b"\x81\x80" + counts + question + answer, self.client_address)
 
 
-ONE_MACHINE = """
-import asyncio, sys
-from pathlib import Path
-from tests.integration.private.machines import output_of, with_network
-from tests.integration.process.process_site import Site
-
-async def main(root, script):
-    site = Site(Path(root), "bwrap")
-    lines = await output_of(site, with_network(site, script))
-    await site.close()
-    print("", *lines, sep="\\nsaid ")
-
-asyncio.run(main(*sys.argv[1:]))
-"""
+def with_resolver(root, address):
+    """Return the words for a factory whose resolv.conf is a link into /run, as with systemd-resolved."""
+    return after_mounting(f"""
+        mkdir {root}/upper {root}/work {root}/state
+        mount -t overlay -o lowerdir=/etc,upperdir={root}/upper,workdir={root}/work overlay /etc
+        mount -t tmpfs -o mode=755 tmpfs /run
+        mkdir /run/resolver
+        printf '%s\\n' 'nameserver {address}' 'search site.example' >/run/resolver/stub.conf
+        ln -sf ../run/resolver/stub.conf /etc/resolv.conf
+    """)
 
 
-def run_in_factory(words, root, script, **options):
-    """Return what a machine says whose driver runs in a process of its own, which `words` start."""
-    done = subprocess.run(
-        [*words, "-c", ONE_MACHINE, str(root), script], capture_output=True, text=True, check=False, **options
-    )
-    assert done.returncode == 0, done.stderr
-    return [line.removeprefix("said ") for line in done.stdout.splitlines() if line.startswith("said ")]
+class ServerForBothVersions(socketserver.UDPServer):
+    address_family = socket.AF_INET6
+
+
+LOOK_UP = "getent ahostsv4 outside | head -1"
 
 
 @pytest.mark.parametrize("address", ["127.0.0.53", pytest.param("::1", marks=pytest.mark.slow)])
 def test_names_resolve_if_the_hosts_resolver_is_on_its_loopback(world, root, address):
-    class Server(socketserver.UDPServer):
-        address_family = socket.AF_INET6 if ":" in address else socket.AF_INET
-
-    world.serve(Server((address, 53), NameServer))
-    # An /etc of its own, in which resolv.conf is a link into /run, as with systemd-resolved.
-    set_up = f"""
-        mkdir {root}/upper {root}/work
-        mount -t overlay -o lowerdir=/etc,upperdir={root}/upper,workdir={root}/work overlay /etc
-        mount -t tmpfs -o mode=755 tmpfs /run
-        mkdir /run/resolver
-        printf 'nameserver {address}\\nsearch site.example\\n' >/run/resolver/stub.conf
-        ln -sf ../run/resolver/stub.conf /etc/resolv.conf
-        exec "$@"
-    """
-    (root / "state").mkdir()
-    words = ["unshare", "--mount", "sh", "-ec", set_up, "sh", sys.executable]
-    script = "getent ahostsv4 outside | head -1"
-    (said,) = run_in_factory(words, root / "state", script, cwd=TOP)
+    world.serve(ServerForBothVersions((address if ":" in address else f"::ffff:{address}", 53), NameServer))
+    (said,) = run_in_factory(with_resolver(root, address), root / "state", LOOK_UP)
     assert said.split()[0] == OUTSIDE
+
+
+@pytest.mark.slow
+def test_names_resolve_if_the_hosts_resolver_has_a_link_local_address(world, root):
+    with world.outside():
+        world.serve(ServerForBothVersions((ROUTER_V6, 53, 0, socket.if_nametoindex("far")), NameServer))
+    (said,) = run_in_factory(with_resolver(root, f"{ROUTER_V6}%cable"), root / "state", LOOK_UP)
+    assert said.split()[0] == OUTSIDE
+
+
+@pytest.mark.slow
+def test_containers_use_the_resolver_on_the_hosts_loopback_too(world, root):
+    world.serve(socketserver.UDPServer(("127.0.0.53", 53), NameServer))
+    with world.outside():
+        world.say("found", OUTSIDE, 80)
+    ask = "tiny wget -qO- outside.site.example"
+    script = f"docker network create job >/dev/null; docker run {ask}; docker run --network job {ask}"
+    said = run_in_factory(with_resolver(root, "127.0.0.53"), root / "state", script, has_docker=True)
+    assert said == ["found", "found"]
 
 
 @pytest.mark.slow
@@ -137,7 +132,7 @@ def test_a_factory_that_is_not_root_gives_a_private_network_too(world, root):
     os.chown(root, NOBODY, NOBODY)
     script = f"id -u; grep CapEff /proc/self/status; {GET} {HOST}; {GET} 127.0.0.1:5432 2>/dev/null"
     user = {"user": NOBODY, "group": NOBODY, "extra_groups": []}
-    said = run_in_factory(interpreter_for_nobody(root), root, script, cwd=TOP, **user)
+    said = run_in_factory(interpreter_for_nobody(root), root, script, **user)
     assert said == [str(NOBODY), f"CapEff:\t{0:016}", "host"]
 
 

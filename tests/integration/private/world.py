@@ -15,15 +15,18 @@ from tests.engines.network_of import network_of
 from tests.integration.docker import tiny_registry
 
 HOST, OUTSIDE, OUTSIDE_V6 = "10.0.2.15", "10.0.2.2", "2001:db8::2"
+ROUTER_V6 = "fe80::2"
 _CABLE = """
 ip link add cable type veth peer name far netns {outside}
 ip address add 10.0.2.15/24 dev cable
 ip address add 2001:db8::1/64 dev cable nodad
+ip address add fe80::1/64 dev cable nodad
 ip link set cable up
 """
 _FAR_END = """
 ip address add 10.0.2.2/24 dev far
 ip address add 2001:db8::2/64 dev far nodad
+ip address add fe80::2/64 dev far nodad
 ip link set far up
 """
 

@@ -76,10 +76,10 @@ def test_ids_that_the_factorys_container_lacks_are_refused(etc):
         first_id(DAEMON.pw_uid, "uid")
 
 
-def test_only_name_servers_on_the_loopback_are_replaced():
+def test_only_name_servers_that_a_machine_cannot_reach_are_replaced():
     kept = "# nameserver 127.0.0.1\n\nnameserver 10.0.2.3\nsearch example.org\noptions edns0\n"
-    found = reachable_resolvers(f"nameserver\t127.0.0.53\n{kept}nameserver ::1")
-    assert found == f"nameserver 198.19.254.3\n{kept}nameserver fd00::3\n"
+    found = reachable_resolvers(f"nameserver\t127.0.0.53\nnameserver fe80::1%eth0\n{kept}nameserver ::1")
+    assert found == f"nameserver 198.19.254.3\nnameserver fd00::3\n{kept}nameserver fd00::3\n"
 
 
 @pytest.fixture

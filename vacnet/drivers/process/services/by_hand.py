@@ -12,7 +12,9 @@ from pathlib import Path
 
 import vacnet
 from vacnet.drivers.process import child, processes, system_calls
+from vacnet.drivers.process.layer import Layer
 from vacnet.drivers.process.plan import Plan
+from vacnet.drivers.process.services.planning import own_resolv_conf
 
 _PROGRAM = f"import sys; sys.path.insert(0, sys.argv.pop(1)); from {__name__} import main; sys.exit(main())"
 _NO_LIMITS = {"cgroups": [], "disk_bytes": 0, "niceness": 0}
@@ -32,11 +34,12 @@ def main() -> int | str:
     docker = plan["services"].get("docker")
     if docker and Path(docker["run"], "docker.sock").is_socket():
         return f"{docker['run']} is in use by a Docker engine; wait until the machine has ended, or remove it"
+    Layer(files=own_resolv_conf(Path(plan["directory"]))).create(plan["user"])  # it went with the machine
     system_calls.become_subreaper()
     try:
         return _run(plan, sys.argv[2:])
     finally:
-        processes.end(os.getpid(), [], _reap)
+        processes.end_all(lambda: processes.descendants(os.getpid(), processes.table()), [])
         if docker:
             shutil.rmtree(docker["run"], ignore_errors=True)
 
@@ -64,13 +67,3 @@ def _run(plan: Plan, command: list[str]) -> int | str:
             log.copy()
     code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
     return code if code >= 0 else processes.SIGNAL_BASE - code
-
-
-def _reap() -> bool:
-    """Collect the children that have ended. Return False if no child is left."""
-    try:
-        while os.waitpid(-1, os.WNOHANG)[0]:
-            pass
-    except ChildProcessError:
-        return False
-    return True

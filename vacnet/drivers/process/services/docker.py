@@ -38,7 +38,8 @@ _NO_PORT_DRIVER = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent
 """Newer engines ask rootlesskit who forwards ports. Nobody does: the job shares their network."""
 _PACKET_BYTES_MAX = 4096
 _CGROUPS = "/sys/fs/cgroup"
-_REMOUNT, _BIND, _RECURSIVE = 0x20, 0x1000, 0x4000
+_REMOUNT, _BIND, _RECURSIVE, _SLAVE = 0x20, 0x1000, 0x4000, 0x80000
+_NEW_MOUNTS = 0x20000
 
 
 def start(service: Service, plan: DockerPlan, namespaces: Namespaces, variables: dict[str, str]) -> None:
@@ -54,7 +55,9 @@ def start(service: Service, plan: DockerPlan, namespaces: Namespaces, variables:
             for handle in (*sandbox, namespaces.network):
                 system_calls.setns(handle)
             with contextlib.suppress(PermissionError):  # as in some containers; most jobs do without
-                _adjust_mounts()
+                _clear_flags("/run")
+            with contextlib.suppress(PermissionError):
+                _mount_own_sys()
             namespaces.become_root(namespaces.inner)
 
         rootlesskit.listen()
@@ -66,11 +69,24 @@ def start(service: Service, plan: DockerPlan, namespaces: Namespaces, variables:
                 return
 
 
-def _adjust_mounts() -> None:
-    """Change the sandbox's mounts for the engine, while this process is root and they are not locked."""
-    # BuildKit cannot mount layers if bwrap's nosuid and nodev are locked. These flags protect nothing here:
-    # the engine can create neither devices nor files that belong to the host's root.
-    system_calls.mount("", "/run", flags=_REMOUNT | _BIND)
+def _clear_flags(point: str) -> None:
+    """Take nosuid and nodev from a mount, before a new user name space locks them.
+
+    BuildKit cannot mount layers if they are locked. They protect nothing here: the engine can create neither
+    devices nor files that belong to the host's root.
+    """
+    system_calls.mount("", point, flags=_REMOUNT | _BIND)
+
+
+def _leave_flags_of_host(folder: str) -> None:
+    """Mount a folder without the flags of its file system, only for this process and its children."""
+    system_calls.unshare(_NEW_MOUNTS)
+    system_calls.mount("", "/", flags=_SLAVE | _RECURSIVE)
+    system_calls.mount(folder, folder, flags=_BIND)
+    _clear_flags(folder)
+
+
+def _mount_own_sys() -> None:
     # The engine looks for its bridges in /sys, and a privileged container can mount a writable /sys only if
     # there is one already. Its files still belong to the host's root.
     os.chdir(_CGROUPS)
@@ -94,6 +110,8 @@ def _sandbox(service: Service, plan: DockerPlan) -> Iterator[list[int]]:
     def enter() -> None:
         os.dup2(question_end, 0)
         os.dup2(answer_end, 1)
+        with contextlib.suppress(PermissionError):
+            _leave_flags_of_host(plan["run"])  # hardened hosts mount /var with nosuid and nodev
         child.become_user(service.plan)
 
     os.write(question, b"\n")

@@ -5,6 +5,7 @@ Sources: dockerd(8), resolv.conf(5), unshare(1).
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -24,6 +25,8 @@ RUN = Path("/run")
 _ENGINE_SEES = ("--dev-bind", str(TUN), str(TUN))
 """For containers that run a VPN, or a rootless engine in turn."""
 _OWN_NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc")
+_FOLLOW_HOST = "--propagation=slave"
+"""As in the sandbox: what autofs mounts later appears, and what the host unmounts does not stay in use."""
 _PROGRAMS = "/run/docker-bin"
 _FIRST_PROCESS = (
     f"set -e; mkdir {_PROGRAMS}; PATH=$PATH:{_PROGRAMS}; "
@@ -70,7 +73,7 @@ def _plan_docker(spec: Spec, user: User, sandbox: list[str]) -> DockerPlan:
     shell = ["/bin/sh", "-c", _FIRST_PROCESS, find_program("docker-init")]
     return {
         "sandbox": [*sandbox, find_program("cat")],
-        "arguments": [find_program("unshare"), *_OWN_NAMESPACES, *shell, *engine],
+        "arguments": [find_program("unshare"), *_OWN_NAMESPACES, _FOLLOW_HOST, *shell, *engine],
         "run": str(own_copy(spec.directory, RUN)),
         "first_uid": first_id(user["uid"], "uid"),
         "first_gid": first_id(user["uid"], "gid"),
@@ -86,21 +89,30 @@ def services_layer(spec: Spec) -> Layer:
     if not target.has_private_network or not exists(RESOLV_CONF):
         return layer
     real, of_host = RESOLV_CONF.resolve(), processes.text(str(RESOLV_CONF))
-    own = reachable_resolvers(of_host)
-    if own == of_host and not target.private_docker:
+    if reachable_resolvers(of_host) == of_host and not target.private_docker:
         return layer
     # A mount on a file goes when the host replaces that file, as resolvers do with theirs below /run.
     cover = ["--tmpfs", str(real.parent)] if RUN in real.parent.parents and not target.private_docker else []
-    copy = spec.directory / RESOLV_CONF.name
-    arguments = [*cover, "--ro-bind", str(copy), str(real)]
-    return layer + Layer(arguments=arguments, files={copy: own.encode(errors="surrogateescape")})
+    arguments = [*cover, "--ro-bind", str(own_copy(spec.directory, RESOLV_CONF)), str(real)]
+    return layer + Layer(arguments=arguments, files=own_resolv_conf(spec.directory))
+
+
+def own_resolv_conf(directory: Path) -> dict[Path, bytes]:
+    """Return the path and the content of the resolv.conf for the machine of `directory`."""
+    content = reachable_resolvers(processes.text(str(RESOLV_CONF)))
+    return {own_copy(directory, RESOLV_CONF): os.fsencode(content)}
 
 
 def reachable_resolvers(resolv_conf: str) -> str:
-    """Return a resolv.conf in which slirp4netns stands for the name servers on the host's loopback."""
+    """Return a resolv.conf in which slirp4netns stands for the name servers that only the host can reach."""
     lines = resolv_conf.splitlines(keepends=True)
     for number, line in enumerate(lines):
         keyword, address, *_ = *line.split(), "", ""
-        if keyword == "nameserver" and (is_loopback(address) or address == "0.0.0.0"):  # noqa: S104 (not to listen on)
+        if keyword == "nameserver" and _is_only_for_host(address):
             lines[number] = f"nameserver {RESOLVER_V6 if ':' in address else RESOLVER_V4}\n"
     return "".join(lines)
+
+
+def _is_only_for_host(address: str) -> bool:
+    """Whether an address means the host itself, or names one of its interfaces, as `fe80::1%eth0` does."""
+    return is_loopback(address) or address == "0.0.0.0" or "%" in address  # noqa: S104 (not to listen on)
