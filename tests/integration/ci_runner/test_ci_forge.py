@@ -108,6 +108,18 @@ def test_bad_settings_get_an_error(site, github, change):
     assert _fails_in_one_line(Example(site, github, change).run("register"))
 
 
+def test_settings_and_token_may_be_saved_as_on_windows(site, github):
+    example = Example(site, github)
+    for file in (example.token_file, example.home / "forge.ini"):
+        file.write_text(file.read_text(), "utf-8-sig", newline="\r\n")
+    assert example.output("waiting") == "0"
+
+
+def test_an_answer_that_is_too_long_gets_an_error(site, github):
+    github.submit("true", labels="x" * (33 << 20))
+    assert _fails_in_one_line(Example(site, github).run("waiting"))
+
+
 def test_the_token_follows_no_redirect_to_another_server(site, github):
     with GitHub() as other:
         github.moved_to = other.url
