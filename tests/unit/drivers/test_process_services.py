@@ -1,5 +1,6 @@
 """Ids, name servers and what a host lacks, for machines with their own network or engine."""
 
+import errno
 import os
 import pwd
 
@@ -7,6 +8,7 @@ import pytest
 
 from tests import wording
 from vacnet.config.model import Model, Network, Target
+from vacnet.drivers.process import system_calls
 from vacnet.drivers.process.sandbox import NOT_INSTALLED, TURNED_OFF
 from vacnet.drivers.process.services import host, subordinate_ids
 from vacnet.drivers.process.services.namespaces import IDS, inner_map, outer_map
@@ -76,6 +78,11 @@ def test_ids_that_the_factorys_container_lacks_are_refused(etc):
         first_id(DAEMON.pw_uid, "uid")
 
 
+def test_a_user_that_the_host_no_longer_knows_is_named_by_its_number(etc):
+    with wording.raises(UnavailableError, "private-docker.user-gone"):
+        first_id(1_999_999_999, "uid")
+
+
 def test_only_name_servers_that_a_machine_cannot_reach_are_replaced():
     kept = "# nameserver 127.0.0.1\n\nnameserver 10.0.2.3\nsearch example.org\noptions edns0\n"
     found = reachable_resolvers(f"nameserver\t127.0.0.53\nnameserver fe80::1%eth0\n{kept}nameserver ::1")
@@ -108,3 +115,14 @@ def test_a_network_needs_a_sandbox_and_a_device_that_the_machines_user_may_open(
     assert codes_of(found, bare_host) == ["needs-sandbox", "no-tun"]
     host.TUN.chmod(0o666)
     assert list(host.find_problems(NETWORK, USER, "")) == []
+
+
+def test_a_kernel_that_is_too_old_or_allows_no_network_namespaces_is_named(bare_host, monkeypatch):
+    def old_kernel(*_):
+        raise OSError(errno.ENOSYS, "pidfd_getfd: Function not implemented")
+
+    (bare_host / "limit").write_text("0\n")
+    monkeypatch.setattr(host, "NETWORKS_MAX", str(bare_host / "limit"))
+    monkeypatch.setattr(system_calls, "pidfd_getfd", old_kernel)
+    found = list(host.find_problems(NETWORK, USER, ""))
+    assert codes_of(found[2:], bare_host) == ["no-namespaces", "no-pidfd-getfd"]

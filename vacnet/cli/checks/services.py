@@ -11,11 +11,15 @@ from vacnet.config.file_problems import FileProblem
 from vacnet.config.model import Target
 from vacnet.config.pipe import possible_targets
 from vacnet.config.site import Settings
+from vacnet.config.text import is_loopback, parse_address
 from vacnet.console.doctor import good
 from vacnet.console.health import Finding
+from vacnet.drivers.process import processes
 from vacnet.drivers.process.services.host import find_problems
 from vacnet.factory.health.checks import at_setting, with_effect
 from vacnet.problems import Problem
+
+HOSTS = "/etc/hosts"
 
 
 def check_services(settings: Settings) -> Iterator[FileProblem]:
@@ -25,6 +29,9 @@ def check_services(settings: Settings) -> Iterator[FileProblem]:
         for problem in problems:
             told = with_effect(problem, "this target's machines will not start here")
             yield at_setting(settings, f"targets.{target.name}.{option}", told, target.places.get(option))
+    for target, problem in _find_unreachable_mirrors(settings):
+        key, place = f"targets.{target.name}.registry_mirror", target.places.get("registry_mirror")
+        yield at_setting(settings, key, problem, place)
 
 
 def diagnose_services(settings: Settings) -> Iterator[Finding]:
@@ -35,7 +42,25 @@ def diagnose_services(settings: Settings) -> Iterator[Finding]:
         if not problems:
             what = "Docker engine" if target.private_docker else "network"
             found.append(good("process.services", f"this host has what a machine's own {what} needs"))
+    found += [Finding(Status.WARNING, "process", one) for _, one in _find_unreachable_mirrors(settings)]
     yield from dict.fromkeys(found)
+
+
+def _find_unreachable_mirrors(settings: Settings) -> Iterator[tuple[Target, Problem]]:
+    """Yield mirrors whose name means the loopback here, as the host's own does on Debian."""
+    for target in (*settings.targets, *possible_targets(settings)):
+        name, _ = parse_address(target.registry_mirror.partition("//")[2].rstrip("/")) or ("", 0)
+        if target.private_docker and _is_loopback_name(name):
+            text = f"{HOSTS} puts {name} on the loopback, but a machine with private_docker has its own"
+            remedy = f"name the mirror by a network address, or give {name} one in {HOSTS}"
+            problem = Problem("private-docker.mirror-on-loopback", text, remedy)
+            yield target, with_effect(problem, "jobs pull from Docker Hub instead")
+
+
+def _is_loopback_name(name: str) -> bool:
+    entries = (line.partition("#")[0].lower().split() for line in processes.text(HOSTS).splitlines())
+    addresses = [words[0] for words in entries if name in words[1:]]
+    return bool(addresses) and all(map(is_loopback, addresses))
 
 
 def _find(settings: Settings) -> Iterator[tuple[Target, list[Problem]]]:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from vacnet.config.model import Target
+from vacnet.drivers.process import processes, system_calls
 from vacnet.drivers.process.access import may_use
 from vacnet.drivers.process.plan import User
 from vacnet.drivers.process.sandbox import TURNED_OFF, sandbox_remedy
@@ -18,6 +19,7 @@ from vacnet.paths import exists
 from vacnet.problems import Problem
 
 TUN = Path("/dev/net/tun")
+NETWORKS_MAX = "/proc/sys/user/max_net_namespaces"
 PATH = f"{SYSTEM_PATH}:/usr/libexec/docker"
 _ENGINE = "docker.io (or docker-ce)"
 _DOCKER_PACKAGES = {
@@ -49,8 +51,34 @@ def find_problems(target: Target, user: User | None, no_sandbox_reason: str) -> 
         missing = "run `modprobe tun`, or give the device to the factory's container"
         remedy = f"run `chmod 666 {TUN}`, which is its usual mode" if exists(TUN) else missing
         yield Problem("private-network.no-tun", text, remedy)
+    yield from _find_kernel_problems(what)
     if target.private_docker:
         yield from _find_docker_problems(user)
+
+
+def _find_kernel_problems(what: str) -> Iterator[Problem]:
+    if processes.number(NETWORKS_MAX) == 0:
+        yield Problem(
+            "private-network.no-namespaces",
+            f"{what} needs network namespaces, which are turned off",
+            "run `sysctl -w user.max_net_namespaces=15000`, and add the setting to a file in /etc/sysctl.d",
+        )
+    try:
+        _try_pidfd_getfd()
+    except OSError as error:
+        yield Problem(
+            "private-network.no-pidfd-getfd",
+            f"{what} needs a system call that fails here ({error.strerror})",
+            "use Linux 5.6 or newer, and allow pidfd_getfd in any seccomp filter of the factory",
+        )
+
+
+def _try_pidfd_getfd() -> None:
+    own = system_calls.pidfd_open(os.getpid())
+    try:
+        os.close(system_calls.pidfd_getfd(own, own))
+    finally:
+        os.close(own)
 
 
 def _find_docker_problems(user: User | None) -> Iterator[Problem]:

@@ -30,9 +30,9 @@ def first_id(uid: int, kind: Kind) -> int:
     """Return the first of `IDS` ids for a user's containers: its own in /etc/subuid or subgid, or ours.
 
     Raises:
-        UnavailableError: somebody else has one of them, or this host does not have them.
+        UnavailableError: somebody else has one of them, this host does not have them, or the user is gone.
     """
-    name, listed = pwd.getpwuid(uid).pw_name, ETC / f"sub{kind}"
+    name, listed = _name_of(uid), ETC / f"sub{kind}"
     ranges = list(_read(listed, 1, 2))
     own = (first for owner, first, count in ranges if owner in {name, str(uid)} and count >= IDS)
     first = next(own, FIRST + uid % BLOCKS * IDS)
@@ -50,6 +50,15 @@ def first_id(uid: int, kind: Kind) -> int:
         text = f"{what}, which the factory cannot give away, as in a container with few ids"
         raise UnavailableError("private-docker.ids-missing", text, remedy)
     return first
+
+
+def _name_of(uid: int) -> str:
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        text = f"process_user has the uid {uid}, which this host no longer knows"
+        remedy = "check the user database, such as LDAP; if the user has a new uid, restart the factory"
+        raise UnavailableError("private-docker.user-gone", text, remedy) from None
 
 
 def _read(file: Path, first: int, count: int | None = None) -> Iterator[tuple[str, int, int]]:
