@@ -15,9 +15,10 @@ from tests.integration.private.world import HOST, OUTSIDE, Mirror
 from tests.integration.process.process_site import MIB, NOBODY, PATIENCE_SECONDS, until
 from vacnet.drivers.process import processes, status
 from vacnet.drivers.process.by_hand import equivalent_command
-from vacnet.drivers.process.limits import SYSTEM
+from vacnet.drivers.process.limits import SYSTEM, remove_cgroups
 from vacnet.drivers.process.services.subordinate_ids import first_id
 from vacnet.machines.driver import StartFailedError
+from vacnet.machines.machine import REBOOTED
 
 pytestmark = pytest.mark.engine("private-docker")
 
@@ -172,6 +173,39 @@ async def test_all_runs_without_root_inside_the_cgroups_and_is_gone_after_kill_9
     await site.ended(driver, spec.id)
     await driver.remove(spec.id)
     assert leftovers(spec, found) == []
+
+
+@pytest.mark.slow
+async def test_after_a_reboot_the_next_factory_removes_the_files_of_containers(site):
+    closed = "mkdir -m 0 /data/closed /h/closed; touch /data/closed/file /h/closed/file"
+    script = f"set -e; docker run -v data:/data -v $HOME:/h tiny sh -ec '{closed}'; {WAIT}"
+    spec = with_docker(site, script)
+    await hold(site, spec)
+    await site.drivers.pop().close()
+    found = machines.processes_of(spec)
+    os.kill(machines.supervisor_of(spec), signal.SIGKILL)
+    await until(lambda: not machines.living(found), "all have ended")
+    folder = status.read_folder(spec.directory)
+    remove_cgroups(folder.plan["cgroups"])
+    folder.write(processes.SUPERVISOR, folder.supervisor | {"boot_id": "an earlier one"})
+    driver = site.driver()
+    assert (await site.ended(driver, spec.id)).lost == REBOOTED
+    await driver.remove(spec.id)
+    assert {path.lstat().st_uid for path in spec.directory.rglob("*")} == {0, NOBODY}
+    assert leftovers(spec, found) == []
+
+
+@pytest.mark.slow
+async def test_containers_of_two_machines_have_the_same_ids_but_not_each_others_files_or_processes(site):
+    touch = f"{RUN} -v $HOME:/h tiny touch /h/file"
+    first = with_docker(site, f"{SERVICE}; {touch}; {WAIT}")
+    await hold(site, first)
+    look = f"ls {first.directory}/scratch; grep -hx -e httpd -e dockerd /proc/*/comm"
+    script = f"{touch}; {RUN} --privileged --pid host tiny nsenter -t 1 -m /bin/sh -c '{look}' 2>/dev/null"
+    second = with_docker(site, script)
+    assert await output_of(site, second) == ["dockerd"]
+    owners = {(spec.directory / "scratch" / "file").stat().st_uid for spec in (first, second)}
+    assert owners == {first_id(NOBODY, "uid")}
 
 
 @pytest.mark.parametrize("stays", [pytest.param(False, marks=pytest.mark.slow), True], ids=["stop", "leave"])
