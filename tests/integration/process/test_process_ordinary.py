@@ -1,6 +1,7 @@
 """What programs expect of a computer: its user and its name are known, and /var/tmp can be written."""
 
 import os
+import pwd
 import tempfile
 from pathlib import Path
 
@@ -55,11 +56,9 @@ async def test_the_user_database_follows_a_home_that_the_target_sets(site):
 
 
 @in_bwrap
-async def test_a_home_in_which_the_site_keeps_ssh_keys_stays_that_of_the_user(site, kept, monkeypatch):
-    monkeypatch.setattr(prepare, "_look_up", lambda _user: ("worker", str(kept)))
-    assert await _said(site, HOME_OF_ENTRY) != [str(kept)]
-    (kept / ".ssh").mkdir()
-    assert await _said(site, HOME_OF_ENTRY) == [str(kept)]
+async def test_the_user_has_a_full_name_without_which_git_makes_no_commit(site):
+    on_host = pwd.getpwnam(site.settings.process_user or pwd.getpwuid(os.geteuid()).pw_name)
+    assert await _said(site, "getent passwd $(id -u) | cut -d: -f5") == [on_host.pw_gecos or on_host.pw_name]
 
 
 @as_root
@@ -72,7 +71,7 @@ async def test_a_user_without_an_entry_gets_a_name_a_group_and_a_shell(site, mon
 
 @in_both
 async def test_the_name_of_the_machine_resolves(site):
-    assert await _said(site, "hostname -i; hostname -f") == ["127.0.1.1", "host-00.example.org"]
+    assert await _said(site, "hostname -f") == ["host-00.example.org"]
 
 
 @in_bwrap

@@ -13,6 +13,7 @@ from tests.integration.process.process_site import NOBODY, Site, interpreter_for
 from vacnet.config.sections import ProcessSettings
 from vacnet.drivers.process import prepare
 from vacnet.drivers.process.driver import ProcessDriver
+from vacnet.drivers.process.names import Account
 from vacnet.machines.driver import UnavailableError
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs a factory that is root")
@@ -44,7 +45,7 @@ async def test_a_payload_is_told_the_name_of_its_user(site):
 
 @pytest.mark.parametrize("name", [r"DOMAIN\new user$", "O'Brien@example.org"])
 async def test_the_name_of_a_user_arrives_unchanged(site, monkeypatch, name):
-    monkeypatch.setattr(prepare, "_look_up", lambda _user: (name, ""))
+    monkeypatch.setattr(prepare, "look_up", lambda _user: Account(name=name))
     spec = site.spec('printf %s "$USER"')
     await site.run(spec)
     assert site.console(spec) == name

@@ -33,9 +33,9 @@ from vacnet.drivers.gpus import Gpus, Maker
 from vacnet.drivers.host import CVMFS, FUSE, check_cvmfs_in_time, host_directories
 from vacnet.drivers.process.driver import ProcessDriver
 from vacnet.drivers.process.gpus import usable_gpus
+from vacnet.drivers.process.hosts_file import HOSTS, with_own_name
 from vacnet.drivers.process.layer import Layer, own_copy
 from vacnet.drivers.process.limits import SCRATCH, TMP, UNPACKED
-from vacnet.drivers.process.names import HOSTS, with_host
 from vacnet.drivers.process.plan import EngineFolder, PrivatePlan, User
 from vacnet.drivers.process.prepare import (
     Capabilities,
@@ -45,6 +45,7 @@ from vacnet.drivers.process.prepare import (
     try_command,
     user_variables,
 )
+from vacnet.drivers.process.processes import read
 from vacnet.drivers.process.sandbox import namespace_remedy
 from vacnet.machines.driver import MachineStatus, UnavailableError
 from vacnet.machines.environment import NO_LAUNCH, SYSTEM_PATH, Launch, public_command
@@ -68,7 +69,6 @@ FAILED = 255
 """Apptainer's exit code if it cannot start a container. Its last line says why."""
 _GO = {"GOGC": "off", "GOMEMLIMIT": "64MiB"}
 """Apptainer itself runs for only 0.1 s. Without garbage collection it is a tenth faster."""
-_LOCALHOST = b"127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback"
 _FATAL = "FATAL:"
 _END_BYTES = 2048
 _NOT_UNPACKED = re.compile(rb"^FATAL: +(while extracting .*)", re.MULTILINE | re.DOTALL)
@@ -241,13 +241,13 @@ def build_command(
 
 
 def _with_own_name(command: Command, spec: Spec) -> Command:
-    """Let a container resolve its own name: Apptainer's /etc/hosts has only localhost."""
+    """Let a container resolve its own name: Apptainer gives it the host's /etc/hosts as it is."""
     *options, image, program = command.arguments
     file = own_copy(spec.directory, HOSTS)
     return replace(
         command,
         arguments=[*options, "--mount", _mount_argument(file, str(HOSTS), "ro"), image, program],
-        layer=Layer(files={file: with_host(_LOCALHOST, spec.host_name)}),
+        layer=Layer(files={file: with_own_name(read(str(HOSTS)) or b"", spec)}),
     )
 
 

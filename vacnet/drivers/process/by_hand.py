@@ -6,9 +6,9 @@ import shlex
 from itertools import pairwise
 from pathlib import Path
 
+from vacnet.drivers.process.hosts_file import HOSTS
 from vacnet.drivers.process.layer import own_copy
 from vacnet.drivers.process.limits import SYSTEM, TMP, UNPACKED
-from vacnet.drivers.process.names import HOSTS
 from vacnet.drivers.process.plan import Plan
 from vacnet.drivers.process.services.by_hand import with_services
 

@@ -31,6 +31,7 @@ from vacnet.drivers.host import check_directories
 from vacnet.drivers.process import limits, prepare, processes, services, status, supervisor, system_calls
 from vacnet.drivers.process.by_hand import equivalent_command
 from vacnet.drivers.process.fork_client import ForkServer
+from vacnet.drivers.process.ordinary import keeps_home
 from vacnet.drivers.process.plan import EngineFolder, Plan
 from vacnet.drivers.process.prepare import Capabilities, Command
 from vacnet.machines.driver import MachineStatus, StartFailedError, UnavailableError, Usage
@@ -164,9 +165,12 @@ class ProcessDriver:
         capabilities = await self._capabilities_for(spec.target)
         await prepare.check_mount_points(spec.target, capabilities, self._files)
         launch = await launch_of(spec, self._files)
-        place = f"the program or interpreter of target {spec.target.name}"
+        keeps = await keeps_home(capabilities.view_of(spec.target), capabilities.account, self._files)
         return await self._files.run(
-            place, lambda: prepare.build_command(spec, capabilities, launch, offers_gpus=self._offers_gpus)
+            f"the program or interpreter of target {spec.target.name}",
+            lambda: prepare.build_command(
+                spec, capabilities, launch, offers_gpus=self._offers_gpus, keeps_home=keeps
+            ),
         )
 
     async def _run(self, spec: Spec) -> EngineFolder:

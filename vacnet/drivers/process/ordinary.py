@@ -17,11 +17,15 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.host import host_directories
 from vacnet.drivers.process.layer import Layer, own_copy
 from vacnet.drivers.process.names import UNNAMED, Account, names_layer
 from vacnet.drivers.process.program import MachineView
-from vacnet.drivers.process.sandbox import hidden_directories
+from vacnet.drivers.process.ssh_includes import ssh_layer
+from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Spec
 from vacnet.paths import is_dir
 
@@ -29,51 +33,54 @@ TEMPORARY = (Path("/var/tmp"), Path("/run/lock"))  # noqa: S108 (the sandbox get
 HOST = ".host"
 LINKS_MAX = 1000
 """Any user can fill the host's folder, which must not slow down starts."""
-HOME_SETTINGS = (".ssh", ".m2", ".gradle")
+HOME_SETTINGS = (".ssh", ".m2", ".gradle", ".pgpass", ".postgresql", ".condor")
 """What programs look for in the home of the user database."""
-SHELLS = ("/bin/bash", "/bin/sh")
 LOCALE = "C.UTF-8"
 """Without it, Java and Ruby fail on names and text that are not ASCII, and PostgreSQL stores plain bytes."""
 _NOT_ONLY_OWNER = stat.S_IRWXG | stat.S_IRWXO
 
 
-def find_shell() -> str:
-    """Return the shell of machines. That of their user is often `nologin`."""
-    return next((shell for shell in SHELLS if os.access(shell, os.X_OK)), SHELLS[-1])
+async def keeps_home(view: MachineView, account: Account, files: HangSafeReader) -> bool:
+    """Return True if the user's entry must keep its home on the host, because machines may need that."""
+    if not (view.sandboxed and account.home):
+        return False
+    try:
+        return await files.run(account.home, lambda: _is_prepared(view, Path(account.home)))
+    except UnavailableError:  # its file server hangs, which need not stop machines that do not use it
+        return True
 
 
-def account_of(view: MachineView, name: str, host_home: str, home: str) -> Account:
-    """Return the entry of a machine's user, whose `name` and `host_home` are empty if it has none.
+def _is_prepared(view: MachineView, home: Path) -> bool:
+    """Return True if the site lets machines write to a home, or has put keys or settings into it."""
+    mounts = host_directories(view.target)
+    is_writable = any(home.is_relative_to(mount.inside) for mount in mounts if not mount.read_only)
+    try:
+        return any(map(view.sees, [home] if is_writable else [home / name for name in HOME_SETTINGS]))
+    except OSError:  # NFS refuses root what it shows to the home's owner
+        return view.user is not None
 
-    Its home is `home`, unless the site has put keys or settings for machines into the home on the host.
-    """
-    is_prepared = host_home and any(view.has_directory(Path(host_home, one)) for one in HOME_SETTINGS)
-    return Account(
-        name=name or UNNAMED,
-        uid=view.user["uid"] if view.user else os.geteuid(),
-        gid=view.user["gid"] if view.user else os.getegid(),
-        home=host_home if is_prepared else home,
-        shell=find_shell(),
-    )
+
+def account_inside(account: Account, home: str) -> Account:
+    """Return the entry that the machines' user has in a sandbox."""
+    return replace(account, name=account.name or UNNAMED, home=home)
 
 
 def ordinary_layer(spec: Spec, view: MachineView, account: Account, used: Sequence[str]) -> Layer:
     """Return the layer of every sandbox. `used` are the paths of the machine's program and directory."""
     mounts = [mount.inside for mount in host_directories(spec.target)]
     named = [Path(os.path.normpath(path)) for path in (str(view.state_directory), *mounts, *used) if path]
-    named += [path.resolve() for path in named]
-    hidden = hidden_directories(view.state_directory)
-    layer = names_layer(spec, account)
+    named += [Path(os.path.realpath(path)) for path in named]
+    layer = names_layer(spec, account) + ssh_layer(spec.directory, view.user)
     for folder in dict.fromkeys(path.resolve() for path in TEMPORARY if is_dir(path)):
-        if not any(map(folder.is_relative_to, (Path("/tmp"), *hidden))):  # noqa: S108 (the sandbox's own)
-            layer += _own_folder(spec, view, folder, named, hidden)
+        if not any(map(folder.is_relative_to, view.hidden)):
+            layer += _own_folder(spec, account.uid, folder, named, view.hidden)
     return layer
 
 
-def _own_folder(spec: Spec, view: MachineView, folder: Path, named: list[Path], hidden: list[Path]) -> Layer:
+def _own_folder(spec: Spec, uid: int, folder: Path, named: list[Path], hidden: list[Path]) -> Layer:
     own = own_copy(spec.directory, folder)
     arguments = ["--bind", str(own), str(folder)]
-    entries = islice(_entries(folder, view.user["uid"] if view.user else os.geteuid()), LINKS_MAX)
+    entries = islice(_entries(folder, uid), LINKS_MAX)
     links = {own / entry.name: _link_for(entry) for entry in entries}
     for top in sorted({folder / path.parts[0] for path in _below(folder, named + hidden)}):
         if top.is_symlink():
@@ -89,7 +96,7 @@ def _own_folder(spec: Spec, view: MachineView, folder: Path, named: list[Path], 
 
 
 def _below(folder: Path, paths: list[Path]) -> list[Path]:
-    return [path.relative_to(folder) for path in paths if folder in path.parents]
+    return [path.relative_to(folder) for path in paths if str(path).startswith(f"{folder}/")]
 
 
 def _entries(folder: Path, uid: int) -> Iterator[Path]:

@@ -31,7 +31,8 @@ from vacnet.drivers.process import limits, processes
 from vacnet.drivers.process.gpus import gpu_access
 from vacnet.drivers.process.layer import Layer
 from vacnet.drivers.process.limits import SCRATCH, SYSTEM, TMP, UNPACKED, WRITABLE
-from vacnet.drivers.process.ordinary import LOCALE, account_of, find_shell, ordinary_layer
+from vacnet.drivers.process.names import Account, find_shell, look_up
+from vacnet.drivers.process.ordinary import LOCALE, account_inside, ordinary_layer
 from vacnet.drivers.process.plan import Plan, PrivatePlan, ServicesPlan, User
 from vacnet.drivers.process.program import MachineView, find_program
 from vacnet.drivers.process.sandbox import (
@@ -67,10 +68,12 @@ class Capabilities(msgspec.Struct, frozen=True):
     """The path of bwrap, or empty if there is no sandbox."""
     no_sandbox_reason: str
     state_directory: Path
-    user_name: str = ""
-    """The name of `user`, or of the factory's user; empty if that has none, as in some containers."""
-    user_home: str = ""
-    """That user's home on the host."""
+    account: Account = Account()
+    """That of `user`, or of the factory's user."""
+
+    @property
+    def user_name(self) -> str:
+        return self.account.name
 
     @property
     def controllers(self) -> frozenset[str]:
@@ -115,7 +118,7 @@ async def find_capabilities(settings: ProcessSettings, state_directory: Path) ->
         raise UnavailableError("sandbox.required", text, remedy)
     bwrap = "" if reason else shutil.which("bwrap") or ""
     trees = await asyncio.to_thread(limits.cgroup_trees)
-    found = Capabilities(user, trees, bwrap, reason, state_directory, *_look_up(user))
+    found = Capabilities(user, trees, bwrap, reason, state_directory, await asyncio.to_thread(look_up, user))
     if bwrap:
         await _check_listable(found, state_directory, find_unlistable(user, state_directory, ()))
     return found
@@ -152,15 +155,6 @@ async def _check_listable(found: Capabilities, point: Path, folders: list[Path])
 
 def _true() -> str:
     return shutil.which("true") or "/bin/true"
-
-
-def _look_up(user: User | None) -> tuple[str, str]:
-    """Return the name and the home of a user; both are empty if it has no entry."""
-    try:
-        entry = pwd.getpwuid(user["uid"] if user else os.geteuid())
-    except KeyError:
-        return "", ""
-    return entry.pw_name, entry.pw_dir
 
 
 def choose_user(process_user: str) -> User | None:
@@ -227,7 +221,7 @@ def check_reach(user: User | None, directory: Path) -> None:
         return
     for folder in (*reversed(directory.parents), directory):
         if not permits(folder.stat(), user["uid"], (user["gid"], *user["groups"]), os.X_OK):
-            name, _ = _look_up(user)
+            name = look_up(user).name
             raise UnavailableError(
                 "process-user.cannot-enter",
                 f"the user {name} (process_user) cannot enter {folder}, which is on the path to {directory}",
@@ -307,7 +301,12 @@ def prepare(spec: Spec, capabilities: Capabilities, command: Command) -> Plan:
 
 
 def build_command(
-    spec: Spec, capabilities: Capabilities, launch: Launch = NO_LAUNCH, *, offers_gpus: bool = False
+    spec: Spec,
+    capabilities: Capabilities,
+    launch: Launch = NO_LAUNCH,
+    *,
+    offers_gpus: bool = False,
+    keeps_home: bool = False,
 ) -> Command:
     """Return the command of a plain process. If the factory `offers_gpus`, only their machines may use them.
 
@@ -324,7 +323,8 @@ def build_command(
         str(find_program(target.container_command, spec.directory / USER_DATA))
     ]
     home = launch.variables.get("HOME", str(spec.directory / SCRATCH))
-    account = account_of(view, capabilities.user_name, capabilities.user_home, home)
+    on_host = capabilities.account
+    account = account_inside(on_host, on_host.home if keeps_home else home) if bwrap else on_host
     devices, own_gpus = gpu_access(spec.gpus, capabilities.user, sandboxed=bool(bwrap))
     gpu_variables = own_gpus or (NONE_VISIBLE if offers_gpus and not bwrap else {})
     layer = (
@@ -337,10 +337,7 @@ def build_command(
 
     command = Command(
         arguments=[*in_sandbox(target.working_directory), *(public_command(target) or program)],
-        environment=environment(
-            spec, account.name if bwrap else capabilities.user_name, sandboxed=bool(bwrap)
-        )
-        | gpu_variables,
+        environment=environment(spec, account.name, sandboxed=bool(bwrap)) | gpu_variables,
         sandboxed=bool(bwrap),
         layer=layer,
         services=plan_services(spec, view.user, capabilities.no_sandbox_reason, partial(in_sandbox, "")),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+from functools import cached_property
 from pathlib import Path
 
 import msgspec
@@ -16,7 +17,7 @@ from vacnet.drivers.process.sandbox import HIDDEN
 from vacnet.machines.driver import StartFailedError
 from vacnet.machines.environment import SYSTEM_PATH, Launch
 from vacnet.machines.user_data import PROGRAM_START_BYTES, USER_DATA_COMMAND, parse_interpreter
-from vacnet.paths import is_dir, is_file
+from vacnet.paths import exists, is_dir, is_file
 
 
 def find_program(container_command: str, user_data: Path) -> Path:
@@ -66,13 +67,18 @@ def find_program(container_command: str, user_data: Path) -> Path:
     return path
 
 
-class MachineView(msgspec.Struct, frozen=True):
+class MachineView(msgspec.Struct, frozen=True, dict=True):
     """The host's files as a target's processes see them. Methods raise `StartFailedError` or `OSError`."""
 
     target: Target
     user: User | None
     state_directory: Path
     sandboxed: bool
+
+    @cached_property
+    def hidden(self) -> list[Path]:
+        """The real paths of the host's directories that a sandbox does not show."""
+        return [Path(os.path.realpath(one)) for one in ("/tmp", *HIDDEN, self.state_directory)]  # noqa: S108 (the sandbox has its own)
 
     def find_command(self, launch: Launch) -> list[str]:
         """Return `command` with the path of its program, after checking it and `working_directory`."""
@@ -98,9 +104,11 @@ class MachineView(msgspec.Struct, frozen=True):
         self._check_interpreter(path, what, is_public=name == written)
         return [str(path), *launch.command[1:]]
 
-    def has_directory(self, path: Path) -> bool:
-        """Return True if machines see a directory at this path."""
-        return not self._hidden_by(path) and os.access(f"{self._on_host(path)}/", os.F_OK)
+    def sees(self, path: Path) -> bool:
+        """Return True if machines find something at this path."""
+        return (
+            not self._hidden_by(path) and exists(self._on_host(path)) and not self._hidden_by(path.resolve())
+        )
 
     def _check_directory(self, directory: str) -> None:
         written = self.target.working_directory
@@ -138,12 +146,10 @@ class MachineView(msgspec.Struct, frozen=True):
                 raise StartFailedError("program.no-permission", text, remedy)
 
     def _hidden_by(self, path: Path) -> Path | None:
-        if not self.sandboxed or any(
-            path.is_relative_to(one.inside) for one in host_directories(self.target)
-        ):
+        points = [Path(one.inside) for one in host_directories(self.target)]
+        if not self.sandboxed or any(map(path.is_relative_to, (*points, *map(Path.resolve, points)))):
             return None
-        hidden = (Path(one).resolve() for one in ("/tmp", *HIDDEN, self.state_directory))  # noqa: S108 (the sandbox has its own)
-        return next(filter(path.is_relative_to, hidden), None)
+        return next(filter(path.is_relative_to, self.hidden), None)
 
     def _on_host(self, path: Path) -> Path:
         mounts = (one for one in reversed(host_directories(self.target)) if path.is_relative_to(one.inside))

@@ -5,6 +5,5 @@ echo "[127.0.0.1]:$PORT $(cat "$SITE/key.pub")" >~/.ssh/known_hosts
 printf 'Host forge\nHostName 127.0.0.1\nPort %s\nUser root\n' "$PORT" >~/.ssh/config
 git clone --quiet "forge:$SITE/app.git"
 cd app
-git config user.name job
-git commit --quiet --allow-empty --message "from a machine" # the address is made from the host's name
+git commit --quiet --allow-empty --message "from a machine" # the author is made from the names of user and host
 git push --quiet origin HEAD:main
