@@ -29,7 +29,7 @@ from msgspec.structs import replace
 
 from vacnet.drivers.host import MOUNTINFO, Mount, find_mount, parse_mounts
 from vacnet.drivers.process import processes
-from vacnet.drivers.process.plan import EngineFolder
+from vacnet.drivers.process.plan import DOCKER_DATA, EngineFolder
 from vacnet.drivers.process.processes import SIGNAL_BASE, Values
 from vacnet.machines.spec import JOBOUTPUTS
 from vacnet.paths import exists
@@ -334,7 +334,8 @@ def _deleted_files(pid: int, names: list[str], *, with_root: bool) -> Iterator[o
                 if mount is None:
                     continue
                 real = f"{mount.root}/{place.removeprefix(mount.point)}"
-                counts = (with_root and mount.point == "/") or any(name in real for name in names)
+                is_layer = f"upperdir={DOCKER_DATA}/" in mount.super_options  # of the machine's own engine
+                counts = is_layer or (with_root and mount.point == "/") or any(name in real for name in names)
                 # `stat` only these files: others may be on a file server that hangs.
                 if counts and (status := descriptor.stat()).st_nlink == 0:
                     yield status

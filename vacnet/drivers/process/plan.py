@@ -11,6 +11,9 @@ import msgspec
 from vacnet.drivers.process import processes
 from vacnet.drivers.process.processes import Values
 
+DOCKER_DATA = "/run/docker-data"
+"""Where a machine's own Docker engine keeps images and containers, as it sees the path."""
+
 
 class User(TypedDict):
     """The user that a payload runs as, by its numeric ids."""

@@ -12,7 +12,7 @@ from pathlib import Path
 from vacnet.config.text import is_loopback
 from vacnet.drivers.process import processes
 from vacnet.drivers.process.layer import Layer, own_copy
-from vacnet.drivers.process.plan import DockerPlan, ServicesPlan, User
+from vacnet.drivers.process.plan import DOCKER_DATA, DockerPlan, ServicesPlan, User
 from vacnet.drivers.process.services.host import TUN, find_problems, find_program
 from vacnet.drivers.process.services.network import RESOLVER_V4, RESOLVER_V6
 from vacnet.drivers.process.services.subordinate_ids import first_id
@@ -64,7 +64,7 @@ def _plan_docker(spec: Spec, user: User, sandbox: list[str]) -> DockerPlan:
         "--host=unix:///run/docker.sock",
         f"--group={user['gid']}",
     ]
-    engine += ["--data-root=/run/docker-data", f"--userland-proxy-path={find_program('docker-proxy')}"]
+    engine += [f"--data-root={DOCKER_DATA}", f"--userland-proxy-path={find_program('docker-proxy')}"]
     engine.append(f"--init-path={_PROGRAMS}/docker-init")
     if mirror := spec.target.registry_mirror.rstrip("/"):
         engine.append(f"--registry-mirror={mirror}")
