@@ -24,6 +24,7 @@ from vacnet.drivers.host import host_directories
 from vacnet.drivers.process.layer import Layer, own_copy
 from vacnet.drivers.process.names import UNNAMED, Account, names_layer
 from vacnet.drivers.process.program import MachineView
+from vacnet.drivers.process.sandbox import HIDDEN
 from vacnet.drivers.process.ssh_includes import ssh_layer
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.spec import Spec
@@ -44,8 +45,11 @@ async def keeps_home(view: MachineView, account: Account, files: HangSafeReader)
     """Return True if the user's entry must keep its home on the host, because machines may need that."""
     if not (view.sandboxed and account.home):
         return False
+    home = Path(account.home)
+    if not view.target.mounts and any(map(home.is_relative_to, HIDDEN)):  # the usual case needs no thread
+        return False
     try:
-        return await files.run(account.home, lambda: _is_prepared(view, Path(account.home)))
+        return await files.run(account.home, lambda: _is_prepared(view, home))
     except UnavailableError:  # its file server hangs, which need not stop machines that do not use it
         return True
 
