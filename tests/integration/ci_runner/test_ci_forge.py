@@ -108,6 +108,13 @@ def test_bad_settings_get_an_error(site, github, change):
     assert _fails_in_one_line(Example(site, github, change).run("register"))
 
 
+def test_a_forge_that_cannot_be_reached_is_named(site):
+    with Forgejo() as forge:
+        example = Example(site, forge)
+    done = example.run("waiting")
+    assert (_fails_in_one_line(done), forge.url in done.stderr) == (True, True)
+
+
 def test_settings_and_token_may_be_saved_as_on_windows(site, github):
     example = Example(site, github)
     for file in (example.token_file, example.home / "forge.ini"):

@@ -40,9 +40,9 @@ def doctor(*, factory: Annotated[str | None, FACTORY] = None, options: FactoryOp
 
     That includes the settings, the key, the disk, the clock and the ports.
 
-    It changes nothing and needs no running factory. Run it as root to check
-    everything. Exit code 1 if something does not work; 0 if there are only
-    warnings.
+    It needs no running factory, and changes nothing itself, but it runs each
+    target's work_command. Run it as root to check everything. Exit code 1 if
+    something does not work; 0 if there are only warnings.
 
     Example: vacnet doctor || vacnet doctor --json > for-a-colleague.json
 
