@@ -98,6 +98,10 @@ def _kill_again_and_again(stage, member, lots, times):
     return wrong
 
 
+def _outcomes(stage):
+    return Counter(row.outcome for record in stage.records().values() for row in record.rows.values())
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("kills", [12, 51])
 def test_kills_at_random_moments_of_three_factories_under_load_cost_no_container(
@@ -111,11 +115,11 @@ def test_kills_at_random_moments_of_three_factories_under_load_cost_no_container
                 for one in stage.members
             ]
             wrong = [line for one in each for line in one.result()]
+        # A few kills can be over before each target has had its turn.
+        until(lambda: {"ok", "nowork", "error"} <= _outcomes(stage).keys(), PATIENCE_SECONDS, "all are seen")
         stage.rest()
         wrong += stage.wrong((STOPPED, FIZZLED, *REFUSED))
-        rows = [row for record in stage.records().values() for row in record.rows.values()]
-    outcomes = Counter(row.outcome for row in rows)
+        outcomes = _outcomes(stage)
     words = f"{kills} kills of 3 factories, seed {seed}: {dict(outcomes)}, {len(wrong)} wrong"
     record_property("told", f"containers random moments {words}")
     assert not wrong, "\n".join([f"seed {seed}", *wrong])
-    assert {"ok", "nowork", "error"} <= outcomes.keys()
