@@ -9,9 +9,9 @@ import pytest
 from tests.simulation.checkers import BrokenPromiseError
 from tests.simulation.decide_space import LOSSY, play, scheduler, target
 from tests.simulation.payloads import Always, Queue
+from vacnet.agent import space_target
 from vacnet.agent.constraints import CONSTRAINTS
 from vacnet.agent.events import HoldOrdered
-from vacnet.agent.space_target import SpaceTarget
 
 Patch = pytest.MonkeyPatch
 HELD_AT, RELEASED_AT, MENDED_AT = 60.0, 140.0, 200.0
@@ -85,6 +85,6 @@ def test_a_factory_that_starts_what_it_knows_to_be_held_is_caught(monkeypatch):
 
 @pytest.mark.slow
 def test_factories_that_do_not_hear_of_a_hold_are_caught(monkeypatch):
-    monkeypatch.setattr(SpaceTarget, "_merge_hold", lambda *_: None)
+    monkeypatch.setattr(space_target, "merge_holds", lambda _name, own, _heard: own)
     with pytest.raises(BrokenPromiseError, match="started a held target"):
         _scenario()
