@@ -323,7 +323,8 @@ async def test_numbers_are_the_lowest_free_and_ids_are_never_given_twice(harness
             ids.append(machine_id)
             if number % 2:
                 harness.engine.end(machine_id)
-                await until(lambda number=number: len(manager.live()) == (number + 1) // 2)
+                # Not `live`: an ended machine keeps its number until it has been cleaned up.
+                await until(lambda number=number: len(list(manager._workers)) == (number + 1) // 2)
     assert [machine_id.rsplit("_", 1)[1] for machine_id in ids] == ["00", "01", "01", "02"]
     assert len(set(ids)) == 4
 
