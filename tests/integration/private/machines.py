@@ -8,7 +8,7 @@ from tools.engine import tiny_archive
 from vacnet.config.model import Network
 from vacnet.drivers.process import processes
 
-WAIT = "echo ready; until [ -e $JOBOUTPUTS/go ]; do sleep 0.05; done"
+WAIT = "echo ready; until [ -e $JOBOUTPUTS/go ]; do sleep 0.05; done"  # a shell can only poll
 """Holds a script until `release` is called."""
 
 

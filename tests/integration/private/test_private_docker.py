@@ -232,7 +232,7 @@ async def test_a_container_that_takes_too_much_memory_is_killed_and_the_machine_
 @pytest.mark.slow
 @pytest.mark.parametrize("delete", [pytest.param("true", id="kept"), pytest.param("rm /big", id="deleted")])
 async def test_the_files_of_containers_count_as_the_machines_disk(site, delete):
-    fill = f"exec 3>/big; {delete}; head -c 60000000 /dev/zero >&3; sleep 600"
+    fill = f"exec 3>/big; {delete}; head -c 60000000 /dev/zero >&3; sleep 600"  # keeps the file open
     spec = with_docker(site, f"{RUN} --init tiny sh -c '{fill}'", disk_bytes=40 * MIB)
     assert (await site.run(spec, site.driver(guard_seconds=0.5))).over_disk
 

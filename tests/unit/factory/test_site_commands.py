@@ -186,7 +186,7 @@ async def test_an_epilog_that_never_succeeds_frees_the_room_and_is_then_late(tmp
 
 
 async def test_a_restart_does_not_take_back_the_room_that_a_hanging_epilog_has_freed(tmp_path):
-    host, freed = Host(tmp_path, "sleep 600", seconds=0.5), asyncio.Event()
+    host, freed = Host(tmp_path, "sleep 600", seconds=0.5), asyncio.Event()  # an epilog that hangs
     host.epilogs.room_seconds, host.epilogs.retry_seconds = 0.5, 600
     spec = await host.machine()
     async with running(host.epilogs):
