@@ -15,11 +15,10 @@ from vacnet.config.text import is_loopback, parse_address
 from vacnet.console.doctor import good
 from vacnet.console.health import Finding
 from vacnet.drivers.process import processes
+from vacnet.drivers.process.hosts_file import HOSTS, addresses_in
 from vacnet.drivers.process.services.host import find_problems
 from vacnet.factory.health.checks import at_setting, with_effect
 from vacnet.problems import Problem
-
-HOSTS = "/etc/hosts"
 
 
 def check_services(settings: Settings) -> Iterator[FileProblem]:
@@ -58,8 +57,7 @@ def _find_unreachable_mirrors(settings: Settings) -> Iterator[tuple[Target, Prob
 
 
 def _is_loopback_name(name: str) -> bool:
-    entries = (line.partition("#")[0].lower().split() for line in processes.text(HOSTS).splitlines())
-    addresses = [words[0] for words in entries if name in words[1:]]
+    addresses = addresses_in(processes.text(str(HOSTS)).lower(), name)
     return bool(addresses) and all(map(is_loopback, addresses))
 
 

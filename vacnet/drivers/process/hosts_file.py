@@ -29,21 +29,21 @@ def with_own_name(hosts: bytes, spec: Spec) -> bytes:
     """Return the host's file with those forms of the machine's name that the site has not entered."""
     text = os.fsdecode(hosts).lower()
     names = dict.fromkeys((spec.host_name, spec.host_name.partition(".")[0]))
-    missing = [name for name in names if not _addresses_in(text, name.lower())]
+    missing = [name for name in names if not addresses_in(text, name.lower())]
     if not missing:
         return hosts
     address = LOOPBACK if spec.target.has_private_network else _host_address(text)
     return hosts + os.fsencode(f"\n{address} {' '.join(missing)}\n")
 
 
-def _addresses_in(hosts: str, name: str) -> list[str]:
+def addresses_in(hosts: str, name: str) -> list[str]:
     entries = (line.partition("#")[0].split() for line in hosts.splitlines() if name in line)
     return [words[0] for words in entries if name in words[1:]]
 
 
 def _host_address(hosts: str) -> str:
     """Return the address at which other hosts most likely reach this one."""
-    entered = filter(_is_reachable, _addresses_in(hosts, socket.gethostname().lower()))
+    entered = filter(_is_reachable, addresses_in(hosts, socket.gethostname().lower()))
     return next(entered, "") or next(filter(_is_reachable, _interface_addresses()), LOOPBACK)
 
 
