@@ -268,3 +268,12 @@ def test_workers_that_empty_a_seldom_asked_queue_without_a_proof_do_not_set_its_
     run = Run(2, 4, {"t": (ONLY_THE_COMMAND + "work_seconds = 100", payload)}, writes_job_started=False)
     assert [at for at in range(100, 3200, 10) if run.until(at).status("t").jobs_set_aside] == []
     assert len(taken(run)) == len(trickle)
+
+
+@pytest.mark.parametrize("seed", [2, 3])
+def test_machines_started_during_a_split_are_not_taken_to_be_booting_when_it_heals(seed):
+    far = f"processors = 16\ncut_off_hours = [[{at_hour(300)}, {at_hour(900)}]]"
+    payload = "work_seconds = 200\njobs_per_hour = 300"
+    run = Run(1, 16, {"t": (ONLY_THE_COMMAND, payload)}, seed, writes_job_started=False, more_hosts=far)
+    waiting = [run.until(at).status("t").demand.waiting for at in range(900, 1100, 5)]
+    assert max(waiting) <= 5

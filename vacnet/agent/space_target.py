@@ -213,6 +213,8 @@ class SpaceTarget(msgspec.Struct):
 
     def _put(self, report: TargetReport, now: float) -> None:
         if self.counted and (before := self.totals.reports.get(report.factory)):
+            if not before.live:
+                self.counted.on_the_way.note_silence(report.factory, now)
             self.counted.on_the_way.read_row(self.local.target, report.factory, before.row, report.row, now)
             if self.local.target.spare_machines:
                 self.counted.spares.read_row(self.local.target, before.row, report.row)

@@ -30,6 +30,8 @@ STILL_BOOTS, STILL_FACTOR = 2.0, 4.0
 """If the count has not fallen for so many usual boots, one more machine tries; each next, so much later."""
 TRIES_MAX = 4
 """After so many, the wait grows no more."""
+RETURN_SECONDS = 30.0
+"""A factory that is heard again may take so long to deliver the rows that changed meanwhile."""
 
 
 class _Entry(msgspec.Struct):
@@ -79,6 +81,8 @@ class OnTheWay(msgspec.Struct):
     """Verdicts since the queue was asked: the jobs of these machines are still in the count."""
     _started_at: dict[str, float] = msgspec.field(default_factory=dict)
     """When each factory was last seen to start a machine."""
+    _silent_at: dict[str, float] = msgspec.field(default_factory=dict)
+    """When a factory was last silent, until its next row has come."""
     _read_at: float = NEVER
     _moved_at: float = NEVER
     """When the count last fell, or one more machine tried because it did not."""
@@ -88,8 +92,13 @@ class OnTheWay(msgspec.Struct):
 
     # --- rows -------------------------------------------------------------------------------------------
 
+    def note_silence(self, factory: str, now: float) -> None:
+        self._silent_at[factory] = now
+
     def read_row(self, target: Target, factory: str, before: TargetRow, after: TargetRow, now: float) -> None:
         """Note the starts and verdicts between two rows of a factory."""
+        if after is not before and now < self._silent_at.pop(factory, NEVER) + RETURN_SECONDS:
+            return  # all that it started while it was silent would seem to be booting now
         # A machine that will take no job is taken back. A restart takes back no more than those.
         started = max(after.jobs_served - before.jobs_served, -before.jobs_unproven)
         if started > 0:
@@ -131,6 +140,7 @@ class OnTheWay(msgspec.Struct):
         """Forget the machines that had reached the queue before it was asked."""
         last, self.answer, self._read_at, self.is_emptied = self.answer, answer, now, False
         self._started_at = {factory: at for factory, at in self._started_at.items() if at >= now}
+        self._silent_at = {name: at for name, at in self._silent_at.items() if now < at + RETURN_SECONDS}
         self._verdicts.remove(math.inf, until=answer.asked_at)
         # An older answer comes back when the factory that had the newest is gone.
         if NEVER < last.asked_at < answer.asked_at and target.proof is not Proof.JOB_STARTED:
