@@ -97,5 +97,9 @@ async def test_nothing_stays_paused_if_the_supervisor_is_killed_during_a_stop(si
     below = processes.descendants(supervisor, processes.table())
     os.kill(supervisor, signal.SIGKILL)
     await stop
-    left = (processes.find_process(one.pid) for one in below)
-    assert [one.pid for one in left if one and one.alive] == []
+
+    def are_gone():
+        left = (processes.find_process(one.pid) for one in below)
+        return not any(one and one.alive for one in left)
+
+    await until(are_gone, "its processes are gone")  # in a sandbox, the kernel may still be ending them
