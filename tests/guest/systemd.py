@@ -43,17 +43,19 @@ class Answer:
 class Guest:
     """A guest with a disk of its own; `boot` it first."""
 
-    def __init__(self, image: Path, home: Path) -> None:
+    def __init__(self, image: Path, home: Path, memory_mib: int) -> None:
         """Make the disk, which holds only what is different from the image's.
 
         Args:
             image: the folder with `disk`, `kernel` and `initrd`; they stay as they are.
             home: a folder for the guest's own files.
+            memory_mib: its memory.
 
         Raises:
             OSError: there is no room for it, or no QEMU.
         """
         self._image = image
+        self._memory_mib = memory_mib
         self._disk = home / "disk"
         self._console = home / "console"
         self._ends = ExitStack()
@@ -70,7 +72,7 @@ class Guest:
         self._port = self._ends.enter_context(ours)
         self._lines = self._ends.enter_context(ours.makefile("rb"))
         with theirs:
-            words = _words(self._image, self._disk, self._console, theirs.fileno())
+            words = _words(self._image, self._disk, self._console, theirs.fileno(), self._memory_mib)
             self._machine = subprocess.Popen(words, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL)
         self._ends.callback(self._machine.wait)
         self._ends.callback(self._machine.kill)
@@ -98,7 +100,7 @@ class Guest:
         held = io.BytesIO()
         with tarfile.open(fileobj=held, mode="w") as archive:
             archive.add(source, place.lstrip("/"), filter=_of_root)
-        answer = self.run("tar --extract --directory=/", given=held.getvalue())
+        answer = self.run("tar --extract --directory=/", given=held.getvalue(), seconds=STEP_SECONDS)
         if answer.code:
             raise OSError(f"{source} was not copied: {answer.output}")
 
@@ -139,17 +141,18 @@ def says(guest: Guest, command: str) -> str:
 
 
 @contextmanager
-def booted(image: Path | None = None) -> Iterator[Guest]:
+def booted(image: Path | None = None, memory_mib: int = MEMORY_MIB) -> Iterator[Guest]:
     """Boot a guest, and power it off after the block; what was written to its disk is gone then.
 
     Args:
         image: the folder with its disk and kernel; None: that of `cached_image`.
+        memory_mib: its memory.
 
     Raises:
         OSError: it cannot be built or does not boot.
     """
     with tempfile.TemporaryDirectory(prefix="vacnet-guest-") as held:
-        guest = Guest(image or cached_image(), Path(held))
+        guest = Guest(image or cached_image(), Path(held), memory_mib)
         try:
             guest.boot()
             yield guest
@@ -158,10 +161,10 @@ def booted(image: Path | None = None) -> Iterator[Guest]:
             guest.cut_power()
 
 
-def _words(image: Path, disk: Path, console: Path, port: int) -> list[str]:
+def _words(image: Path, disk: Path, console: Path, port: int, memory_mib: int) -> list[str]:
     """Return the command that boots a disk with an image's kernel."""
     return [
-        *("qemu-system-x86_64", "-accel", "tcg,thread=multi", "-smp", "2", "-m", str(MEMORY_MIB)),
+        *("qemu-system-x86_64", "-accel", "tcg,thread=multi", "-smp", "2", "-m", str(memory_mib)),
         *("-display", "none", "-vga", "none", "-nodefaults", "-no-user-config"),
         *("-kernel", str(image / "kernel"), "-initrd", str(image / "initrd")),
         *("-append", "console=ttyS0 quiet panic=-1 systemd.getty_auto=0"),

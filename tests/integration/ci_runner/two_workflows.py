@@ -106,6 +106,7 @@ class Host:
             "mirror.example.org": ADDRESS,
             "gitea/runner-images:ubuntu-latest": "ci/base",
             'patience = "30"': 'patience = "300"',
+            "work_seconds = 5 ": "work_seconds = 60",  # asking would keep an emulated processor busy
         }
         _edit(draft / "files/ci-runner/forge.ini", of_forge)
         _edit(draft / "conf.d/ci-runner-docker.toml", of_target)
@@ -210,9 +211,11 @@ def play(host: Host) -> None:
     began = time.monotonic()
 
     def have_met() -> bool:
+        if meeting.is_complete.wait(120):  # looking at the machines slows an emulated guest
+            return True
         ended = [one["message"] for one in host.machines() if one["outcome"]]
         assert not ended, "\n".join([*ended, *(_log(gitea, name) for name in NAMES)])
-        return meeting.is_complete.wait(20)
+        return False
 
     until(have_met, "both jobs run")
     directories = [Path(one["directory"]) for one in host.machines()]

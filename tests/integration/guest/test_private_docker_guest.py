@@ -1,11 +1,17 @@
 """A machine with its own Docker under the packaged unit: Debian 13, systemd and cgroup version 2."""
 
+import shutil
+from pathlib import Path
+
 import pytest
 
+from tests.engines.act import ACT
+from tests.engines.gitea import GITEA
 from tests.guest.packaged import packaged_image
 from tests.guest.systemd import booted, says
+from tests.integration.ci_runner import job_images, two_workflows
 from tools.engine import tiny_archive
-from tools.space.space import until
+from tools.space.space import CHECKOUT, until
 
 pytestmark = [
     pytest.mark.slow,
@@ -14,7 +20,21 @@ pytestmark = [
 ]
 
 PATIENCE_SECONDS = 900.0
-FILES = {
+WORKFLOWS_SECONDS = 3000.0
+HOST_FILES = {
+    "/etc/vacnet/conf.d/host.toml": """
+[factory]
+processors = PROCESSORS
+overload_per_processor = 1000     # an emulated processor is always busy
+memory_free_min = "0 MiB"
+disk_free_min = "0 MiB"
+
+[runtimes.process]
+process_user = "vacpayload"
+""",
+    "/etc/systemd/system/vacnet.service.d/test.conf": "[Service]\nTimeoutStartSec=600\nWatchdogSec=180\n",
+}
+JOB_FILES = {
     "/etc/vacnet/conf.d/targets.toml": """
 [targets.job]
 target_share = 1
@@ -22,14 +42,6 @@ machine_model = "process"
 user_data = "/etc/vacnet/files/job"
 private_docker = true
 memory_per_processor = "500 MiB"
-
-[factory]
-processors = 1
-overload_per_processor = 1000     # an emulated processor is always busy
-memory_free_min = "0 MiB"
-
-[runtimes.process]
-process_user = "vacpayload"
 """,
     "/etc/vacnet/files/job": """#!/bin/sh -e
 docker import /srv/tiny.tar tiny
@@ -38,9 +50,17 @@ docker run -d --init -p 5432:80 -v "$HOME:/www:ro" tiny httpd -f -h /www
 docker run --rm --user "$(id -u)" -v "$HOME:/job" tiny touch /job/written
 while sleep 1; do busybox wget -qO- 127.0.0.1:5432/page >>"$JOBOUTPUTS/answers" || true; done
 """,
-    "/etc/systemd/system/vacnet.service.d/test.conf": "[Service]\nTimeoutStartSec=600\nWatchdogSec=180\n",
 }
 MACHINES = "/var/lib/vacnet/machines"
+
+
+def start_factory(guest, files, processors):
+    says(guest, "chmod 666 /dev/net/tun")  # the guest has no udev, which would do this
+    says(guest, "vacnet config init --space vac.example.org")
+    for place, text in (HOST_FILES | files).items():
+        content = text.replace("PROCESSORS", str(processors))
+        says(guest, f"mkdir -p $(dirname {place}) && cat >{place} <<'END'\n{content}END")
+    says(guest, "systemctl daemon-reload && systemctl enable --now vacnet")
 
 
 def wait_for(guest, command):
@@ -54,11 +74,7 @@ def wait_for(guest, command):
 def test_the_engine_is_in_the_machines_cgroup_outlives_a_restart_and_leaves_nothing():
     with booted(packaged_image()) as guest:
         guest.run("cat >/srv/tiny.tar", given=tiny_archive())
-        says(guest, "chmod 666 /dev/net/tun")  # the guest has no udev, which would do this
-        says(guest, "vacnet config init --space vac.example.org")
-        for place, text in FILES.items():
-            says(guest, f"mkdir -p $(dirname {place}) && cat >{place} <<'END'\n{text}END")
-        says(guest, "systemctl daemon-reload && systemctl enable --now vacnet")
+        start_factory(guest, JOB_FILES, processors=1)
         answers = f"{MACHINES}/*/joboutputs/answers"
         wait_for(guest, f"grep served {answers}")
         cgroups = says(guest, "ps -o cgroup:200= -C dockerd,slirp4netns,httpd,user_data").split()
@@ -76,3 +92,27 @@ def test_the_engine_is_in_the_machines_cgroup_outlives_a_restart_and_leaves_noth
         says(guest, "vacnet drain --reason test --now --wait")
         wait_for(guest, f"test ! -e /sys/fs/cgroup{cgroup} -a ! -e {MACHINES}/*/system")
         assert says(guest, "ps -o pid= -C dockerd,containerd,slirp4netns,httpd || true") == ""
+
+
+@pytest.mark.timeout(2 * WORKFLOWS_SECONDS, func_only=True)
+@pytest.mark.engine("gitea")
+@pytest.mark.engine("act")
+@pytest.mark.engine("registry")
+def test_two_workflows_use_one_port_build_images_and_leave_nothing(tmp_path, record_property):
+    job_images.make_layers(tmp_path / "layers")
+    with booted(packaged_image(), memory_mib=6144) as guest:
+        guest.copy(tmp_path / "layers", "/srv/ci/layers")
+        guest.copy(Path(shutil.which("docker-registry")), "/usr/local/bin/docker-registry")
+        for program in (GITEA, ACT):
+            guest.copy(program, str(program))
+        for folder in ("tests/engines", "tests/integration/ci_runner"):
+            guest.copy(CHECKOUT / folder, f"/root/{folder}")
+        assert says(guest, "stat --file-system --format=%T /sys/fs/cgroup") == "cgroup2fs"
+        # Docker gives containerd 15 s to start. An emulated processor is slowest the first time.
+        says(guest, "containerd --version && dockerd --version")
+        start_factory(guest, {}, processors=2)
+        command = f"cd /root && python3 -m {two_workflows.__name__} vacnet /etc/vacnet /srv/ci"
+        answer = guest.run(command, seconds=WORKFLOWS_SECONDS)
+        logs = f"tail -n 40 {MACHINES}/*/*.log; journalctl -u vacnet -n 30"
+        assert answer.code == 0, answer.output + guest.run(logs).output
+    record_property("told", f"two workflows on cgroup v2: {'; '.join(answer.output.splitlines()[-2:])}")
