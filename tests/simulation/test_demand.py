@@ -276,4 +276,5 @@ def test_machines_started_during_a_split_are_not_taken_to_be_booting_when_it_hea
     payload = "work_seconds = 200\njobs_per_hour = 300"
     run = Run(1, 16, {"t": (ONLY_THE_COMMAND, payload)}, seed, writes_job_started=False, more_hosts=far)
     waiting = [run.until(at).status("t").demand.waiting for at in range(900, 1100, 5)]
-    assert max(waiting) <= 5
+    assert 0 < max(waiting) <= 5
+    assert run.useless("t", since=920) <= 1

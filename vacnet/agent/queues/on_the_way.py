@@ -97,10 +97,11 @@ class OnTheWay(msgspec.Struct):
 
     def read_row(self, target: Target, factory: str, before: TargetRow, after: TargetRow, now: float) -> None:
         """Note the starts and verdicts between two rows of a factory."""
-        if after is not before and now < self._silent_at.pop(factory, NEVER) + RETURN_SECONDS:
-            return  # all that it started while it was silent would seem to be booting now
         # A machine that will take no job is taken back. A restart takes back no more than those.
         started = max(after.jobs_served - before.jobs_served, -before.jobs_unproven)
+        has_returned = after is not before and now < self._silent_at.pop(factory, NEVER) + RETURN_SECONDS
+        if has_returned and started > self.answer.waiting:  # these are of the whole silence, and not booting
+            started = 0
         if started > 0:
             self._started_at[factory] = now
             self._start(target, factory, started, now)
