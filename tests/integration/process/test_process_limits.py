@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -14,9 +15,10 @@ from tests.integration.process.process_site import (
     until,
     with_argument,
 )
-from vacnet.drivers.process import console_log, processes
+from vacnet.drivers.process import console_log, processes, system_calls
 from vacnet.drivers.process.prepare import NICENESS
 
+CLONE_FS, CLONE_NEWNS = 0x200, 0x20000
 NICENESS_MAX = 19
 """The kernel's: nobody is nicer."""
 HOG = "(head -c 300000000 /dev/zero && sleep 1000) | tail -n 1"
@@ -121,7 +123,20 @@ async def test_deleted_files_that_are_still_open_count_as_disk(site):
 
 
 @pytest.fixture
-def small(root):
+def own_mounts():
+    """Keep this thread's mounts from other tests, whose bwrap fails if one goes away while it starts."""
+    directory, shared = Path.cwd(), os.open("/proc/thread-self/ns/mnt", os.O_RDONLY)
+    system_calls.unshare(CLONE_NEWNS)
+    subprocess.run(["mount", "--make-rslave", "/"], check=True)
+    yield
+    system_calls.unshare(CLONE_FS)  # from the threads that the test has started
+    system_calls.setns(shared)
+    os.close(shared)
+    os.chdir(directory)
+
+
+@pytest.fixture
+def small(own_mounts, root):
     """A file system of eight megabytes for the machines' directories."""
     made = root / "machines"
     made.mkdir()

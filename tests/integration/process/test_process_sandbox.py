@@ -1,6 +1,7 @@
 """What bwrap hides, shows and ends."""
 
 import os
+import shutil
 import signal
 
 import pytest
@@ -109,3 +110,18 @@ async def test_a_failing_bwrap_is_reported_with_its_message(root, monkeypatch):
     monkeypatch.setenv("PATH", f"{root}:{os.environ['PATH']}")
     site = Site(root, "bwrap")
     assert "setting up uid map: Permission denied" in (await site.driver().probe()).text
+
+
+@pytest.mark.engine("bwrap")
+async def test_a_mount_that_goes_away_during_the_trial_does_not_cost_the_sandbox(root, monkeypatch):
+    failure = 'bwrap: Unable to apply mount flags: remount "/newroot/mnt": No such file or directory'
+    (root / "once").mkdir()
+    (root / "once").chmod(0o777)
+    (root / "bwrap").write_text(
+        f"#!/bin/sh\nif mkdir {root}/once/failed; then echo '{failure}' >&2; exit 1; fi\n"
+        f'exec {shutil.which("bwrap")} "$@"\n'
+    )
+    (root / "bwrap").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{root}:{os.environ['PATH']}")
+    assert await Site(root, "bwrap").driver().probe() is None
+    assert (root / "once" / "failed").exists()

@@ -24,12 +24,13 @@ from msgspec.structs import replace
 
 from vacnet.config.model import Model, Target
 from vacnet.config.sections import ProcessSettings
-from vacnet.drivers.base import HangSafeReader, payload_variables, signal_number
+from vacnet.drivers.base import HangSafeReader, payload_variables
 from vacnet.drivers.gpus import NONE_VISIBLE
 from vacnet.drivers.host import host_directories, permits
 from vacnet.drivers.process import limits, processes
 from vacnet.drivers.process.gpus import gpu_access
 from vacnet.drivers.process.layer import Layer
+from vacnet.drivers.process.leaving import signal_number
 from vacnet.drivers.process.limits import SCRATCH, SYSTEM, TMP, UNPACKED, WRITABLE
 from vacnet.drivers.process.names import Account, find_shell, look_up
 from vacnet.drivers.process.ordinary import LOCALE, account_inside, ordinary_layer
@@ -235,7 +236,10 @@ async def _try_sandbox(user: User | None) -> str:
     if bwrap is None:
         return NOT_INSTALLED
     arguments = [*NAME_SPACES, "--ro-bind", "/", "/", "--dev", "/dev", "--proc", "/proc", "--tmpfs", "/tmp"]  # noqa: S108 (the sandbox's own)
-    return await try_command([bwrap, *arguments, "--", _true()], user)
+    trial = partial(try_command, [bwrap, *arguments, "--", _true()], user)
+    reason = await trial()
+    # bwrap fails if the host unmounts something at that moment, and this answer is kept until a restart.
+    return await trial() if "remount" in reason else reason
 
 
 async def try_command(command: list[str], user: User | None) -> str:
