@@ -119,6 +119,12 @@ def test_a_job_that_was_set_aside_is_tried_again_although_no_spare_machine_fits_
     assert max(waits(run.until(600))) < 200
 
 
+def test_a_spare_machine_has_not_missed_a_job_that_was_taken_since_the_queue_was_asked():
+    options = spare(2, "find_work_seconds = 90\nwork_seconds = 400")
+    run = Run(1, 4, {"ci": (options, SLOW_BOOT + "jobs = [[0, 1]]")}).until(HOUR / 2)
+    assert (len(waits(run)), run.useless("ci")) == (1, 0)
+
+
 def test_spare_machines_that_fail_are_replaced_slowly():
     run = Run(3, 4, {"ci": (spare(2), f"{NO_JOBS}error_part = 1.0\nerror_code = 600")}).until(800)
     assert 4 <= len(run.machines("ci")) <= 24

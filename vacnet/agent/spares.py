@@ -15,6 +15,7 @@ from vacnet.agent.capacity import Capacity, ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.events import StopMachine
 from vacnet.agent.own_machine import OwnMachine
+from vacnet.agent.queues.set_aside import has_found_work
 from vacnet.agent.replacing import Replacing
 from vacnet.agent.standing import ROUNDING
 from vacnet.api.rules import Rule
@@ -194,7 +195,12 @@ class Spares(msgspec.Struct):
         counted = target.space.counted
         if counted is None or not machine.jobs:
             return False
-        return self._has_passed(max(machine.created_at, counted.spares.stuck_since) + self._patience(target))
+        status, since = target.space.status, max(machine.created_at, counted.spares.stuck_since)
+        if not self._has_passed(since + self._patience(target)):
+            return False
+        if status.demand.is_known and has_found_work(status, status.answer.asked_at):
+            return self._has_passed(self.now + LOOK_SECONDS)  # the jobs of that count may all be taken
+        return True
 
     def _patience(self, target: ScheduledTarget) -> float:
         """Return how long a machine may take to boot and get a job that waits."""
