@@ -17,7 +17,7 @@ from pathlib import Path
 from tests.guest.debian import cached, cached_image, run
 
 _TOP = Path(__file__).parents[2]
-_PACKED = ("vacnet", "conf", "tools/deb", "tools/package", "requirements/x509.txt")
+_PACKED = ("vacnet", "conf", "tools/deb", "tools/package", "requirements/run.txt")
 LATER = "later.deb"
 """This checkout's package, in the guest's /root. The one that is installed only has an earlier version."""
 
