@@ -21,6 +21,7 @@ from vacnet.decide.use_ledger import UseLedger
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.messages import Address
 from vacnet.gossip.rows import BackoffWindow, Hold, PendingQuery, QueryResult, RowCondition, SharedSettings
+from vacnet.gossip.security import KeyEntry
 from vacnet.outcomes import Outcome
 
 
@@ -429,9 +430,9 @@ class PeersChanged(msgspec.Struct, frozen=True):
 
 
 class KeysChanged(msgspec.Struct, frozen=True):
-    """The key file was edited: `(role, 32 bytes)` in the order of the file, the first one sends."""
+    """The key file was edited: its keys in their order; the first one sends."""
 
-    keys: tuple[tuple[str, bytes], ...]
+    keys: tuple[KeyEntry, ...]
 
 
 class QuestionAnswered(msgspec.Struct, frozen=True):

@@ -473,6 +473,8 @@ class KeyState(msgspec.Struct, frozen=True, kw_only=True):
     """Whether this factory sends with it."""
     peers: tuple[str, ...]
     """Live factories that use it."""
+    encrypts: bool | None = None
+    """`null`: the factory is too old to encrypt."""
 
 
 class Peers(Response, frozen=True, kw_only=True):

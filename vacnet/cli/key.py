@@ -10,6 +10,7 @@ from __future__ import annotations
 import secrets
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -19,14 +20,24 @@ from cyclopts import Parameter
 from vacnet.cli.app import DEFAULT_OUTPUT, LOCAL, FactoryOptions, OutputOptions, group
 from vacnet.cli.edit_file import MODE_SECRET, edit, write_new
 from vacnet.cli.errors import CommandError
+from vacnet.cli.key_encryption import check_switch, unencrypted_keys
 from vacnet.cli.load_config import join_problems, key_file, read_key_file, shell_path
 from vacnet.cli.output import ask_if_running, print_json, print_message, print_result, print_table
 from vacnet.config.file_problems import EditError, FileProblem
-from vacnet.config.key_file import FILE_BYTES_MAX, Key, add_key, drop_key, format_key, read_keys, use_key
+from vacnet.config.key_file import (
+    FILE_BYTES_MAX,
+    Key,
+    add_key,
+    drop_key,
+    format_key,
+    is_encrypting,
+    read_keys,
+    use_key,
+)
 from vacnet.config.toml import SourceFile
 from vacnet.console.peers import KeyList, ListedKey, keys_view, missing_key_warning
 from vacnet.exits import Exit
-from vacnet.gossip.security import key_id
+from vacnet.gossip.security import cipher_problem, key_id
 from vacnet.paths import exists
 
 
@@ -40,6 +51,7 @@ class KeyMade(msgspec.Struct, frozen=True, kw_only=True):
     """Where it was written; `null`: nowhere."""
     line: str | None
     """The secret itself, as in a key file; `null`: it is only in the file."""
+    encrypts: bool = False
 
 
 class KeyFileChanged(msgspec.Struct, frozen=True, kw_only=True):
@@ -113,11 +125,18 @@ def _load(file: Path | None, config: Path | None) -> KeyFile:
 # --- commands ---------------------------------------------------------------------------------------
 
 app = group("key")
+Encrypt = Annotated[bool | None, Parameter(negative="--no-encrypt")]
 
 
-def new_key_line(role: Literal["member", "observe"] = "member") -> str:
+def new_key_line(role: Literal["member", "observe"] = "member", *, encrypts: bool = False) -> str:
     """Make a new key, and return its line for a key file."""
-    return format_key(secrets.token_bytes(KEY_BYTES), role)
+    return format_key(secrets.token_bytes(KEY_BYTES), role, encrypts=encrypts)
+
+
+def _host_encrypts(config: Path | None) -> bool:
+    with suppress(CommandError, OSError):  # a key can be made anywhere, also without settings
+        return is_encrypting(_load(None, config).keys)
+    return False
 
 
 @app.command
@@ -126,6 +145,8 @@ def new(
     /,
     *,
     role: Literal["member", "observe"] = "member",
+    encrypt: Encrypt = None,
+    config: Path | None = None,
     as_json: Annotated[bool, Parameter(name="--json")] = False,
 ) -> None:
     """Make a new key, and write it to a new FILE or to stdout.
@@ -140,11 +161,16 @@ def new(
     Args:
         file: New file; an existing one is never overwritten.
         role: What the key allows.
+        encrypt: Whether the key encrypts gossip; default: as this host's present key, if you can read it.
+        config: Settings that name the present key; default: /etc/vacnet.
         as_json: Print the result as JSON with its `schema` number.
     """
-    line = new_key_line(role)
+    encrypts = _host_encrypts(config) if encrypt is None else encrypt
+    line = new_key_line(role, encrypts=encrypts)
     if file is None:
-        print_result(KeyMade(role=role, file=None, line=line), line, OutputOptions(json=as_json))
+        print_result(
+            KeyMade(role=role, file=None, line=line, encrypts=encrypts), line, OutputOptions(json=as_json)
+        )
         return
     if not exists(file.parent):
         raise CommandError(
@@ -159,13 +185,15 @@ def new(
         raise CommandError(
             "file.exists",
             f"{file} already exists and will not be overwritten",
-            f"choose another name, or add a new key to this file with `vacnet key new --role {role} | vacnet "
-            f"key add - --file {shell_path(file)}`",
+            f"choose another name, or add a new key to this file with `vacnet key new --role {role}"
+            f"{' --encrypt' if encrypts else ''} | vacnet key add - --file {shell_path(file)}`",
         ) from error
     if as_json:
-        print_json(KeyMade(role=role, file=str(file), line=None))
+        print_json(KeyMade(role=role, file=str(file), line=None, encrypts=encrypts))
         return
-    print(f"wrote a new {role} key to {file}, which only its owner can read")
+    print(
+        f"wrote a new {'encrypted ' if encrypts else ''}{role} key to {file}, which only its owner can read"
+    )
     where = (
         "in the space. If a host already has a key file, do not overwrite it: copy the new file to another "
         "directory"
@@ -179,7 +207,7 @@ def new(
 
 @app.command(name="list")
 def list_(*, file: Path | None = None, options: FactoryOptions = LOCAL) -> int:
-    """List the keys of the key file: id, role, which one is used to send, and who uses each.
+    """List the keys of the key file: id, role, encryption, which one sends, and who uses each.
 
     Who uses them is shown if the factory runs. Exit code 78 if a line of the file
     is not a key.
@@ -209,6 +237,7 @@ def _with_users(ring: KeyFile, options: FactoryOptions) -> tuple[ListedKey, ...]
         ListedKey(
             id=_id(key),
             role=key.role,
+            encrypts=key.encrypts,
             seals=[_id(key)] == ring.members()[:1],
             peers=None if loaded is None else users.get(_id(key), ()),
             loaded=None if loaded is None else _id(key) in users,
@@ -244,11 +273,13 @@ def add(
     from_stdin = source == Path("-")
     data = sys.stdin.buffer.read(FILE_BYTES_MAX + 1) if from_stdin else read_key_file(source)
     keys = _keys_in("stdin" if from_stdin else str(source), data)
+    if any(key.encrypts for key in keys) and (lack := cipher_problem()):
+        raise CommandError(lack)
     ring = _load(file, config)
 
     def append(text: str) -> str:
         for key in keys:
-            text = add_key(text, key.secret, key.role)
+            text = add_key(text, key.secret, key.role, encrypts=key.encrypts)
         return text
 
     changed = ring.edit(append)
@@ -256,6 +287,9 @@ def add(
     named = f"key{'s' if len(keys) > 1 else ''} {ids}"
     text = f"added {named} to {ring.path}" if changed else f"{ring.path} already has {named}"
     print_result(KeyFileChanged(file=str(ring.path), key=ids, changed=changed), text, options)
+    for key, problem in unencrypted_keys(_load(ring.path, None).keys):
+        if key in keys and is_encrypting(ring.keys):
+            print_message(f"vacnet: {problem}")
     if changed and not options.json:
         _print_next(_after_add(keys, ring))
 
@@ -284,21 +318,26 @@ def _after_add(added: Sequence[Key], before: KeyFile) -> str:
 
 
 @app.command
-def use(key: str, /, *, file: Path | None = None, options: FactoryOptions = LOCAL) -> None:
+def use(
+    key: str, /, *, force: bool = False, file: Path | None = None, options: FactoryOptions = LOCAL
+) -> None:
     """Send with another key of the key file. The second step of a key change.
 
     Do this only when all factories have the key: without it, they cannot read what
-    this one sends.
+    this one sends. The first encrypted key is refused while a member is too old for it.
 
     Example: vacnet key use 3f00ab12
 
     Args:
         key: Id of the key, or its beginning, as `vacnet key list` shows it.
+        force: Use the key even if it ends encryption, or a member may be too old for it.
         file: Key file to change; default: the one in the settings.
         options: Which factory to ask about the key, and how to print.
     """
     ring = _load(file, options.config)
     found = ring.find(key)
+    if not force:
+        check_switch(ring.keys, found, options)
     changed = ring.edit(lambda text: use_key(text, found.secret))
     text = f"{ring.path}: {'now' if changed else 'already'} sending with key {_id(found)}"
     print_result(KeyFileChanged(file=str(ring.path), key=_id(found), changed=changed), text, options)
@@ -344,7 +383,7 @@ def drop(
 
 
 @app.command
-def rotate(*, options: FactoryOptions = LOCAL) -> int:
+def rotate(*, encrypt: Encrypt = None, options: FactoryOptions = LOCAL) -> int:
     """Change the key on all hosts, through your own ssh: add a new one, use it, drop the old ones.
 
     Nothing changes unless every member and every peer is reached. After an interruption
@@ -352,12 +391,15 @@ def rotate(*, options: FactoryOptions = LOCAL) -> int:
 
     Example: vacnet key rotate
 
+    Example: vacnet key rotate --encrypt
+
     Args:
+        encrypt: Begin or end encrypting gossip; default: as before. Refused while a member is too old.
         options: Which factory of this host knows the members, and how to print.
     """
     from vacnet.cli.hosts.rotate import rotate_key  # late: the other commands stay on this host
 
-    return rotate_key(options)
+    return rotate_key(options, encrypt=encrypt)
 
 
 def _check_unused(key: ListedKey) -> None:

@@ -30,7 +30,7 @@ from vacnet.config.text import ADDRESS_FORM, parse_address, resolver_problem
 from vacnet.exits import Exit
 from vacnet.gossip.messages import Address
 from vacnet.gossip.observer import Observer
-from vacnet.gossip.security import Key, KeyRing, Role
+from vacnet.gossip.security import CipherError, Key, Role, make_key
 from vacnet.paths import exists
 from vacnet.problems import Problem
 from vacnet.view.space import ObserverView
@@ -79,8 +79,12 @@ def _missing_options(remote: RemoteOptions, loaded: LoadedConfig) -> CommandErro
 
 def load_key(path: Path, space: str) -> Key:
     """Return the key from a file, derived for a space. A member key is preferred: every factory has it."""
-    ring = KeyRing([(key.role, key.secret) for key in read_named_keys(path)], space).keys
-    return next((key for key in ring if key.role is Role.MEMBER), ring[0])
+    keys = read_named_keys(path)
+    key = next((key for key in keys if key.role == Role.MEMBER), max(keys, key=lambda key: key.encrypts))
+    try:
+        return make_key(key.role, key.secret, space, encrypts=key.encrypts)
+    except CipherError as error:
+        raise CommandError(error.problem.about(str(path))) from error
 
 
 def resolve_peer(peer: str) -> tuple[tuple[Address, ...], Problem | None]:

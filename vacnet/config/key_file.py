@@ -5,6 +5,10 @@
     # made by vacnet key new
     member  6b1f...   # the first member key authenticates what this factory sends
     observe 90c2...   # can only read
+    member  07ad... encrypted
+
+A key with the word `encrypted` also encrypts. Releases before 0.31 take its line for invalid, so they cannot
+use that secret in the clear.
 
 The first `member` key is used to send, and all keys to receive. To replace a key, add the new one on all
 hosts, then move it to the top on all hosts, and then remove the old one. Invalid lines are reported and
@@ -19,6 +23,7 @@ feeds.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from shlex import quote
 
@@ -32,9 +37,12 @@ KEY_BYTES = 32
 KEYS_MAX = 16
 """Maximum number of keys. Replacing a key takes two, and each observer has one."""
 FILE_BYTES_MAX = 1 << 16
+ENCRYPTED = "encrypted"
+ENCRYPTED_SINCE = "0.31"
+"""The first release that knows the word."""
 
 _HEX = re.compile(r"[0-9A-Fa-f]*", re.ASCII)
-_EXPECTED = f"`member` or `observe` followed by {2 * KEY_BYTES} hexadecimal digits"
+_EXPECTED = f"`member` or `observe` followed by {2 * KEY_BYTES} hexadecimal digits, and perhaps `{ENCRYPTED}`"
 _COPY_AGAIN = "copy the line again from another host, or remove it"
 
 
@@ -44,9 +52,20 @@ class Key:
 
     role: str
     secret: bytes = field(repr=False)
+    encrypts: bool = False
+
+    @property
+    def entry(self) -> tuple[str, bytes, bool]:
+        """The key as gossip takes it."""
+        return self.role, self.secret, self.encrypts
 
 
-def format_key(secret: bytes, role: str = "member") -> str:
+def is_encrypting(keys: Iterable[Key]) -> bool:
+    """Return whether a factory with these keys encrypts what it sends."""
+    return next((key.encrypts for key in keys if key.role == "member"), False)
+
+
+def format_key(secret: bytes, role: str = "member", *, encrypts: bool = False) -> str:
     """Format a key as a line of the file, without a line feed.
 
     Raises:
@@ -57,7 +76,9 @@ def format_key(secret: bytes, role: str = "member") -> str:
             f"expected a role ({' or '.join(ROLES)}) and {KEY_BYTES} bytes, got {role!r} and {len(secret)} "
             "bytes"
         )
-    return f"{role} {secret.hex()}"
+    # An older release only reports the number of the line, so the line itself says what is wrong.
+    mark = f" {ENCRYPTED}  # needs vacnet {ENCRYPTED_SINCE} or newer" if encrypts else ""
+    return f"{role} {secret.hex()}{mark}"
 
 
 def read_keys(
@@ -102,9 +123,9 @@ def _parse_line(line: str) -> Key | Problem | None:
     words = line.partition("#")[0].split()
     if not words:
         return None
-    if len(words) != 2 or words[0] not in ROLES:  # noqa: PLR2004 - role and digits
+    if len(words) == 1 or words[0] not in ROLES or words[2:] not in ([], [ENCRYPTED]):
         return Problem("keys.invalid-line", f"the line is not {_EXPECTED}", _COPY_AGAIN)
-    role, digits = words
+    role, digits, *mark = words
     if len(digits) != 2 * KEY_BYTES or not _HEX.fullmatch(digits):
         text = f"the key ({len(digits)} characters) is not {2 * KEY_BYTES} hexadecimal digits"
         return Problem("keys.invalid-key", text, _COPY_AGAIN)
@@ -113,20 +134,26 @@ def _parse_line(line: str) -> Key | Problem | None:
         text = "the key repeats a single byte, so it is an example, not a secret"
         remedy = f"run `vacnet key new --role {role}` once, and use the new key on all hosts instead"
         return Problem("keys.example", text, remedy)
-    return Key(role, secret)
+    return Key(role, secret, bool(mark))
 
 
 # --- edits ------------------------------------------------------------------------------------------
 
 
-def add_key(text: str, secret: bytes, role: str) -> str:
+def add_key(text: str, secret: bytes, role: str, *, encrypts: bool = False) -> str:
     """Add a key at the end of the file's text, unless it is already there.
 
     Raises:
-        EditError: there are too many keys.
+        EditError: there are too many keys, or the key is there with another use.
     """
-    added = format_key(secret, role)
+    added = format_key(secret, role, encrypts=encrypts)
     lines, keys = _parse_file(text)
+    if any(key.secret == secret and key.encrypts != encrypts for key in keys.values()):
+        raise EditError(
+            "keys.other-use",
+            f"it already has this key {'without' if encrypts else 'with'} `{ENCRYPTED}`",
+            "a key cannot change that, so make a new one",
+        )
     if secret in {key.secret for key in keys.values()}:
         return text
     if len(keys) >= KEYS_MAX:

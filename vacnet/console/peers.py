@@ -20,6 +20,7 @@ from vacnet.quantities import plural
 KEY_COLUMNS = (
     Column(key="id", title="KEY"),
     Column(key="role", title="role"),
+    Column(key="encrypts", title="encrypts"),
     Column(key="seals", title="sends"),
     Column(key="peers", title="peers", right=True),
     Column(key="note", title="note", drop=9, below=True, width=24),
@@ -44,6 +45,8 @@ class ListedKey(msgspec.Struct, frozen=True, kw_only=True):
     """Live factories that use it; None: no factory answers."""
     loaded: bool | None
     """Whether the running factory has it; None: no factory answers."""
+    encrypts: bool | None = None
+    """Missing in releases that cannot encrypt."""
 
 
 class KeyList(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,6 +70,7 @@ def _key_row(key: ListedKey) -> Row:
     cells = {
         "id": cell(key.id, Tone.STRONG),
         "role": cell(key.role),
+        "encrypts": cell("yes" if key.encrypts else "no"),
         "seals": cell("yes" if key.seals else ""),
         "peers": cell("" if key.peers is None else len(key.peers)),
         "note": cell(NOT_LOADED if key.loaded is False else model.summarize_names(key.peers or ())),

@@ -40,6 +40,7 @@ from vacnet.factory.settings import Places, RunOptions
 from vacnet.factory.settings_events import SettingsEvents
 from vacnet.factory.systemd import notify_reloading, notify_systemd, take_variables
 from vacnet.factory.udp import ListenError
+from vacnet.gossip.security import cipher_problem
 from vacnet.paths import exists
 from vacnet.problems import ProblemError
 from vacnet.record.disk_full import file_remedy
@@ -144,9 +145,11 @@ def usable_keys(settings: Settings) -> tuple[KeysChanged | None, tuple[FileProbl
     if any(problem.fatal for problem in problems):
         return None, problems
     path = settings.space.key_file
+    if any(key.encrypts for key in keys) and (lack := cipher_problem()):
+        return None, (*problems, FileProblem.at(Place(path), "", lack, fatal=True))
     if exposed := check_open_secret(Path(path)):
         problems += (FileProblem.at(Place(path), "", exposed, fatal=False),)
-    return KeysChanged(tuple((key.role, key.secret) for key in keys)), problems
+    return KeysChanged(tuple(key.entry for key in keys)), problems
 
 
 def usable_peers(settings: Settings) -> tuple[tuple[Peer, ...] | None, tuple[FileProblem, ...]]:

@@ -276,6 +276,7 @@ def key_states(ring: KeyRing, table: Table, now: float) -> tuple[KeyState, ...]:
             id=key.id.hex(),
             role=key.role,
             seals=key is ring.sealing,
+            encrypts=key.encrypts,
             peers=tuple(sorted(name for key_id, name in used if key_id == key.id)),
         )
         for key in ring.keys

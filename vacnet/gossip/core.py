@@ -19,7 +19,7 @@ from vacnet.gossip.discovery import AddressValidation, SeedAddresses
 from vacnet.gossip.liveness import Liveness
 from vacnet.gossip.messages import Address, Message, Type, encode
 from vacnet.gossip.rows import FactoryRow, PendingQuery
-from vacnet.gossip.security import Counters, Header, Key, KeyRing, Reject, factory_id, seal
+from vacnet.gossip.security import Counters, Header, Key, KeyRing, Reject, factory_id
 from vacnet.gossip.table import Member, RowChange, Table
 
 BURST_SECONDS = 0.1
@@ -256,7 +256,7 @@ class Core:
         self.sequence += 1
         header = Header(kind, key.id, self.me.factory_id, self.me.epoch, self.sequence)
         body = message if isinstance(message, bytes) else encode(message)
-        self.outbox.put(seal(header, body, key.secret), addresses, urgent=urgent)
+        self.outbox.put(key.seal(header, body), addresses, urgent=urgent)
 
     def emit(self, event: GossipEvent) -> None:
         """Add an event for the agent."""

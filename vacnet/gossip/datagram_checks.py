@@ -23,7 +23,7 @@ from vacnet.config.text import format_address
 from vacnet.gossip import constants
 from vacnet.gossip.core import Core, TokenBucket, WrongKey
 from vacnet.gossip.messages import SHAPES, Address, Type
-from vacnet.gossip.security import NOBODY, Header, Key, Reject, Rejected, Role, open_body, unpack_header
+from vacnet.gossip.security import KEY_ID_AT, NOBODY, Header, Key, Reject, Rejected, Role
 from vacnet.gossip.table import Link, Member
 from vacnet.problems import Problem
 
@@ -73,10 +73,9 @@ def authenticate(core: Core, data: bytes, address: Address) -> tuple[ReceivedDat
         Unvalidated: the sender has to be challenged.
         Rejected: the datagram is not accepted.
     """
-    header = unpack_header(data)
-    if (key := core.keys.find(header.key_id)) is None:
+    if (key := core.keys.find(data[KEY_ID_AT])) is None:
         raise Rejected(Reject.KEY)
-    body = open_body(data, key.secret)
+    header, body = key.open(data)
     member = None if key.role is Role.OBSERVE else core.table.by_id(header.factory_id)
     link = _valid_link(member, header, address)
     datagram = ReceivedDatagram(header, key, address, len(body), member, link)
@@ -150,7 +149,8 @@ REFUSALS = {
         "key.other-space",
         "the factory there has one of our keys, but its datagrams fail authentication",
         "most likely its [space] name differs from ours: make the names match, and restart the factory whose "
-        "settings you changed. If the names already match, the datagrams are damaged or forged",
+        "settings you changed. If the names already match, only one of the two key files has `encrypted` "
+        "after the key, or the datagrams are damaged or forged",
     ),
 }
 

@@ -59,7 +59,7 @@ class ObserverSession:
         body = messages.encode(replace(cast("Hello", message), padding=bytes(max(0, missing))))
         self._sequence += 1
         header = Header(kind, self._key.id, security.NOBODY, 1, self._sequence)
-        return Datagram(security.seal(header, body, self._key.secret), address)
+        return Datagram(self._key.seal(header, body), address)
 
     def open(self, data: bytes) -> tuple[Header, Message]:
         """Decode an answer.
@@ -67,10 +67,9 @@ class ObserverSession:
         Raises:
             Rejected: it is not an answer, or is sealed with another key.
         """
-        header = security.read_header(data)
-        if header.key_id != self._key.id:
+        if security.read_header(data).key_id != self._key.id:
             raise Rejected(Reject.KEY)
-        body = security.open_body(data, self._key.secret)
+        header, body = self._key.open(data)
         if header.type not in ANSWERS:
             raise Rejected(Reject.TYPE)
         return header, messages.decode(header.type, body)
@@ -306,6 +305,7 @@ class QueryClient:
     """Fetches all items of a topic from one factory, page by page."""
 
     def __init__(self, key: Key, topic: messages.Topic, address: Address, rng: Random, now: float) -> None:
+        self.key = key
         self._session = ObserverSession(key)
         self._topic = topic
         self._address = address
@@ -337,9 +337,9 @@ class QueryClient:
         out, self._out = self._out, []
         return out
 
-    def is_echoed_in(self, data: bytes) -> bool:
-        """Return whether a datagram has the nonce of the last request. This is much faster than `receive`."""
-        return self._nonce.to_bytes(8).lstrip(b"\0") in data
+    def is_echoed_in(self, body: bytes) -> bool:
+        """Return whether a body has the nonce of the last request. This is much faster than `receive`."""
+        return self._nonce.to_bytes(8).lstrip(b"\0") in body
 
     def receive(self, data: bytes, now: float) -> None:
         """Add the items in an answer.

@@ -1,10 +1,17 @@
-"""Keys, the authenticated frame of a datagram, and the window that detects replays.
+"""Keys, the two frames of a datagram, and the window that detects replays.
 
     magic 'VN' | version | type | key id | sender | epoch | sequence | body ... | tag
         2          1        1       4        8        4        8                  16   bytes, big-endian
 
 The tag is a keyed BLAKE2b hash of header and body (RFC 7693 section 2.9). It must be checked before any byte
-of the body is read. Datagrams are not encrypted, because names and counts of targets are no secret.
+of the body is read.
+
+A key that encrypts uses AES-SIV (RFC 5297) instead, in a frame of the same length:
+
+    magic 'VN' | version | 128 + type | key id | tag | encrypted: sender | epoch | sequence | body ...
+
+The sender is encrypted too, because anybody can hash a guessed name. SIV needs no nonce. The header could not
+give one: all observers send as nobody, and count from 1.
 
 The shared secret is never used directly. The key is derived from it with the name of the space as salt, so
 that two spaces with the same secret reject each other's datagrams. The key id only selects a key and proves
@@ -19,8 +26,8 @@ import hmac
 import struct
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Final, NamedTuple
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 
@@ -31,6 +38,10 @@ from vacnet.gossip.constants import (
     REPLAY_BITS,
     TAG_BYTES,
 )
+from vacnet.problems import Problem, ProblemError
+
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
 
 class Reject(enum.StrEnum):
@@ -87,7 +98,15 @@ NOBODY: Final = bytes(8)
 """The sender id of observers, which are not factories."""
 SECRET_BYTES: Final = 32
 """256 bits, like WireGuard's keys. BLAKE2b accepts up to 64 bytes (RFC 7693)."""
+ENCRYPTED: Final = 128
+"""Added to the type of an encrypted datagram. An older release then still reports the unknown key."""
+KEY_ID_AT: Final = slice(4, 8)
 _FRAME: Final = struct.Struct(">2sBB4s8sIQ")
+_HEADER: Final = struct.Struct(">3xB4s8sIQ")
+_CLEAR: Final = struct.Struct(">2sBB4s")
+_HIDDEN: Final = struct.Struct(">8sIQ")
+_CLEAR_BYTES: Final = _CLEAR.size
+_HIDDEN_BYTES: Final = _HIDDEN.size
 _REPLAY_MASK: Final = (1 << REPLAY_BITS) - 1
 
 
@@ -120,14 +139,15 @@ def key_id(secret: bytes) -> bytes:
     return hashlib.blake2b(secret).digest()[:4]
 
 
-def derive_key(secret: bytes, space: str) -> bytes:
-    """Return the key that `space` derives from this secret; 32 bytes."""
+def derive_key(secret: bytes, space: str, *, encrypts: bool = False) -> bytes:
+    """Return the key that `space` derives from this secret: 32 bytes, or 64 for AES-256-SIV."""
     salt = hashlib.blake2b(space.encode(), digest_size=16, person=b"vacnet-space").digest()
-    return hashlib.blake2b(b"", digest_size=32, key=secret, salt=salt, person=b"vacnet-v1").digest()
+    size, person = (64, b"vacnet-v1-siv") if encrypts else (32, b"vacnet-v1")
+    return hashlib.blake2b(b"", digest_size=size, key=secret, salt=salt, person=person).digest()
 
 
 def seal(header: Header, body: bytes, key: bytes) -> bytes:
-    """Build a datagram from header and body, and add the tag."""
+    """Build an unencrypted datagram from header and body, and add the tag."""
     data = _FRAME.pack(MAGIC, VERSION, *header) + body
     return data + _tag(data, key)
 
@@ -142,12 +162,17 @@ def frame_error(data: bytes) -> Reject | None:
 
 
 def unpack_header(data: bytes) -> Header:
-    """Return the header of a datagram that has no `frame_error`."""
-    return Header(*_FRAME.unpack_from(data)[2:])
+    """Return the header of an unencrypted datagram that has no `frame_error`."""
+    return tuple.__new__(Header, _HEADER.unpack_from(data))  # twice as fast as calling `Header`
+
+
+def message_type(data: bytes) -> int:
+    """Return the type that a datagram of either frame claims to have."""
+    return data[3] & ~ENCRYPTED
 
 
 def read_header(data: bytes) -> Header:
-    """Check the frame and return the header.
+    """Check the frame and return the header. Of an encrypted datagram, only the key id is right.
 
     Raises:
         Rejected: these bytes are not a datagram of this protocol.
@@ -158,7 +183,7 @@ def read_header(data: bytes) -> Header:
 
 
 def open_body(data: bytes, key: bytes) -> bytes:
-    """Check the tag and return the body.
+    """Check the tag of an unencrypted datagram and return the body.
 
     Raises:
         Rejected: the tag is wrong.
@@ -194,6 +219,85 @@ class Key:
     def __repr__(self) -> str:
         return f"Key({self.id.hex()}, {self.role})"
 
+    @property
+    def encrypts(self) -> bool:
+        return isinstance(self, EncryptingKey)
+
+    def seal(self, header: Header, body: bytes) -> bytes:
+        """Build a datagram from header and body."""
+        return seal(header, body, self.secret)
+
+    def open(self, data: bytes) -> tuple[Header, bytes]:
+        """Return header and body of a datagram that has no `frame_error`.
+
+        Raises:
+            Rejected: the tag is wrong.
+        """
+        body = open_body(data, self.secret)
+        return unpack_header(data), body
+
+
+class CipherError(ProblemError):
+    """This installation cannot encrypt."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class EncryptingKey(Key):
+    """A key whose datagrams only its holders can read."""
+
+    cipher: AESSIV = field(compare=False)
+    wrong_tag: type[Exception] = field(compare=False)
+    """What the cipher raises; it cannot be imported at the top."""
+
+    def seal(self, header: Header, body: bytes) -> bytes:
+        clear = _CLEAR.pack(MAGIC, VERSION, header.type ^ ENCRYPTED, header.key_id)
+        return clear + self.cipher.encrypt(_HIDDEN.pack(*header[2:]) + body, [clear])
+
+    def open(self, data: bytes) -> tuple[Header, bytes]:
+        try:
+            text = self.cipher.decrypt(data[_CLEAR_BYTES:], [data[:_CLEAR_BYTES]])
+        except self.wrong_tag:
+            pass
+        else:
+            header = (data[3] ^ ENCRYPTED, self.id) + _HIDDEN.unpack_from(text)  # noqa: RUF005 (faster)
+            return tuple.__new__(Header, header), text[_HIDDEN_BYTES:]
+        raise Rejected(Reject.TAG)
+
+
+def make_key(role: str, secret: bytes, space: str, *, encrypts: bool = False) -> Key:
+    """Derive a key of `space`.
+
+    Raises:
+        CipherError: it encrypts, and this installation cannot.
+    """
+    parts = key_id(secret), Role(role), derive_key(secret, space, encrypts=encrypts)
+    if not encrypts:
+        return Key(*parts)
+    try:  # late: a space that does not encrypt needs neither the time nor the memory
+        from cryptography.exceptions import InvalidTag, UnsupportedAlgorithm
+        from cryptography.hazmat.primitives.ciphers.aead import AESSIV
+    except ImportError as error:
+        text = f"an encrypted key needs the Python package cryptography ({error})"
+        raise CipherError("keys.no-cipher", text, "install vacnet again, with its dependencies") from None
+    try:
+        return EncryptingKey(*parts, AESSIV(parts[2]), InvalidTag)
+    except UnsupportedAlgorithm:
+        text = "an encrypted key needs AES-SIV, which the OpenSSL of the Python package cryptography lacks"
+        raise CipherError("keys.no-cipher", text, "install that package as a wheel from PyPI") from None
+
+
+def cipher_problem() -> Problem | None:
+    """Return why this installation cannot encrypt, or None."""
+    try:
+        make_key(Role.MEMBER, bytes(SECRET_BYTES), "", encrypts=True)
+    except CipherError as error:
+        return error.problem
+    return None
+
+
+KeyEntry = tuple[str, bytes] | tuple[str, bytes, bool]
+"""Role, secret, and whether the key encrypts."""
+
 
 class KeyRing:
     """The keys of one space, in the order of the key file.
@@ -201,25 +305,31 @@ class KeyRing:
     Datagrams are sealed with the first member key, and accepted with any key. So a key can be replaced
     without an interruption: add the new key after the old one on all hosts, move it to the first place on all
     hosts, then remove the old one.
+
+    Answers are sealed with the key of the request. So once the first member key encrypts, observe keys that
+    do not are ignored. Such member keys are still accepted, because other hosts may not have switched yet.
     """
 
-    def __init__(self, keys: Sequence[tuple[str, bytes]], space: str) -> None:
-        """Derive the keys of `space` from pairs of role and secret.
+    def __init__(self, keys: Sequence[KeyEntry], space: str) -> None:
+        """Derive the keys of `space`.
 
         If two have the same id, the first is used.
 
         Raises:
             ValueError: a role is unknown or a secret is not 32 bytes.
+            CipherError: a key encrypts, and this installation cannot.
         """
-        if any(len(secret) != SECRET_BYTES for _, secret in keys):
+        if any(len(key[1]) != SECRET_BYTES for key in keys):
             raise ValueError(f"a key must have {SECRET_BYTES} bytes")
-        self.keys = tuple(Key(key_id(secret), Role(role), derive_key(secret, space)) for role, secret in keys)
-        self._by_id = {key.id: key for key in reversed(self.keys)}
+        self.keys = tuple(make_key(key[0], key[1], space, encrypts=any(key[2:])) for key in keys)
         self.sealing = next((key for key in self.keys if key.role is Role.MEMBER), None)
         """The key for sending; None if there is no member key, and then nothing is sent."""
+        is_secret = self.sealing is not None and self.sealing.encrypts
+        accepted = [key for key in self.keys if key.encrypts or key.role is Role.MEMBER or not is_secret]
+        self._by_id = {key.id: key for key in reversed(accepted)}
 
     def find(self, wanted: bytes) -> Key | None:
-        """Return the key with this id, or None."""
+        """Return the key with this id if it is accepted, or None."""
         return self._by_id.get(wanted)
 
 

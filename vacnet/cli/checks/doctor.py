@@ -18,9 +18,11 @@ from vacnet.cli.app import FACTORY, LOCAL, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError
 from vacnet.cli.hosts.messages import DOCTOR
 from vacnet.cli.hosts.reach import connected, route_to
+from vacnet.cli.key_encryption import unencrypted_keys
 from vacnet.cli.load_config import LoadedConfig, default_settings, load_config
 from vacnet.cli.output import WaitingLine, client_for, print_table
 from vacnet.config.file_problems import FileProblem
+from vacnet.config.key_file import is_encrypting
 from vacnet.config.model import Model
 from vacnet.config.site import Settings
 from vacnet.console import health as console_health
@@ -129,7 +131,7 @@ def _check_settings(loaded: LoadedConfig, on_host: Sequence[FileProblem]) -> Ite
 
 
 def _check_key(loaded: LoadedConfig) -> Iterator[Finding]:
-    """Yield the ids of the keys, never the keys, and whether other users can read the file."""
+    """Yield the ids of the keys, never the keys, who else can read the file, and what is unencrypted."""
     from vacnet.factory.health.checks import check_secret  # late: it imports the daemon's modules
 
     if not loaded.keys or loaded.settings is None:
@@ -139,7 +141,13 @@ def _check_key(loaded: LoadedConfig) -> Iterator[Finding]:
         status = Status.CRITICAL if path.stat().st_mode & stat.S_IROTH else Status.WARNING
         yield Finding(status, "key", problem.about(str(path)))
     ids = ", ".join(key_id(key.secret).hex() for key in loaded.keys)
-    yield good("key.loaded", f"{path} has {plural(len(loaded.keys), 'key')}: {ids}")
+    encrypts = is_encrypting(loaded.keys)
+    gossip = f"gossip is {'encrypted' if encrypts else 'not encrypted'}"
+    yield good("key.loaded", f"{path} has {plural(len(loaded.keys), 'key')}: {ids}; {gossip}")
+    yield from (Finding(Status.WARNING, "key", problem) for _, problem in unencrypted_keys(loaded.keys))
+    if encrypts and loaded.settings.vacquery.listen:
+        text = "the factory answers Vac's queries, which are not encrypted and name hosts and targets"
+        yield warning("key.vacquery-clear", text, "if nothing needs them any more, remove [vacquery]")
 
 
 _CHECK_NAMES: Mapping[str, str] = {

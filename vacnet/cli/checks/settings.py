@@ -51,6 +51,7 @@ from vacnet.fetch.http import read_file
 from vacnet.fetch.image_checks import inspect_image
 from vacnet.fetch.user_data import is_local, local_path, read_local
 from vacnet.fetch.writers import check_writers
+from vacnet.gossip.security import cipher_problem
 from vacnet.machines import user_data
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.environment import has_launch
@@ -69,6 +70,8 @@ def host_problems(loaded: LoadedConfig) -> tuple[FileProblem, ...]:
     checks = _CHECKS + (_PROJECT_CHECKS if loaded.draft and loaded.draft.openstack.cloud else _HOST_CHECKS)
     missing = [problem for check in checks for problem in check(loaded.draft)] if loaded.draft else []
     missing += _open_settings(loaded)
+    if loaded.settings and any(key.encrypts for key in loaded.keys) and (lack := cipher_problem()):
+        missing.append(FileProblem.at(Place(loaded.settings.space.key_file), "", lack, fatal=True))
     return (*obstacles, *sorted(missing, key=lambda problem: (problem.place.file, problem.place.line)))
 
 

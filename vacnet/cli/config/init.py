@@ -14,7 +14,7 @@ from vacnet.cli.errors import CommandError, UsageError
 from vacnet.cli.key import new_key_line
 from vacnet.cli.load_config import PEERS_NAME, or_sudo, read_key_file, shell_path
 from vacnet.cli.output import print_json
-from vacnet.config.key_file import read_keys
+from vacnet.config.key_file import is_encrypting, read_keys
 from vacnet.config.patterns import SPACE_NAME
 from vacnet.config.reader import show_value
 from vacnet.config.show import example_peers, example_settings
@@ -57,6 +57,7 @@ def init(
     config: Path = CONFIG_DIRECTORY,
     key: Path | None = None,
     space: str = "",
+    encrypt: bool = False,
     as_json: Annotated[bool, Parameter(name="--json")] = False,
 ) -> None:
     """Write commented settings, a peers file and a new key, and print the next steps.
@@ -64,16 +65,17 @@ def init(
     Existing files are never overwritten. Run this on the first host only; `vacnet config push`
     sets up the others.
 
-    Example: vacnet config init --space vac.example.org
+    Example: vacnet config init --space vac.example.org --encrypt
 
     Args:
         config: Directory for the files; default: /etc/vacnet.
         key: Use the key in this file, copied from another host, instead of making a new one.
         space: Name of the space, the same on all hosts; default: this host's domain, else its name.
+        encrypt: Make a key that encrypts gossip; all hosts then need vacnet 0.31 or newer.
         as_json: Print the result as JSON with its `schema` number.
     """
     directory = config.absolute()  # printed in commands for other hosts and shells
-    done = _write_files(directory, key, space)
+    done = _write_files(directory, key, space, encrypt=encrypt)
     if as_json:
         print_json(SettingsMade(directory=str(directory), files=done))
         return
@@ -88,7 +90,7 @@ def init(
     print(f"\n{_next_steps(directory, joins=joins)}")
 
 
-def _write_files(directory: Path, key: Path | None, space: str) -> dict[str, str]:
+def _write_files(directory: Path, key: Path | None, space: str, *, encrypt: bool) -> dict[str, str]:
     """Check everything, then write the files that are missing; return `wrote` or `kept` for each name."""
     if space and exists(directory / MAIN_FILE):
         raise CommandError(
@@ -101,9 +103,10 @@ def _write_files(directory: Path, key: Path | None, space: str) -> dict[str, str
     except RefusedError as error:
         text = f"--space {show_value(space)} is not {SPACE_NAME.expected}"
         raise UsageError("init.bad-space", text, "choose another name") from error
-    key_text = (
-        _given_key(key, directory / KEY_NAME) if key else f"# made by vacnet config init\n{new_key_line()}\n"
-    )
+    new_key = f"# made by vacnet config init\n{new_key_line(encrypts=encrypt)}\n"
+    key_text = _given_key(key, directory / KEY_NAME) if key else new_key
+    if encrypt:
+        _check_encrypts(key or directory / KEY_NAME)
     host = host_defaults(find(RunOptions(config=directory / MAIN_FILE)))
     settings_text = example_settings(host, name)
     if not os.access(nearest := nearest_existing(directory), os.W_OK):
@@ -120,6 +123,16 @@ def _write_files(directory: Path, key: Path | None, space: str) -> dict[str, str
     }
     make_directories(directory)
     return done
+
+
+def _check_encrypts(path: Path) -> None:
+    """Raise CommandError if there is a key already, and it does not encrypt."""
+    if exists(path) and not is_encrypting(read_keys(SourceFile(str(path), path.read_bytes()))[0]):
+        raise CommandError(
+            "init.not-encrypted",
+            f"the key in {path} is not encrypted, and --encrypt cannot change that",
+            "leave out --encrypt; `vacnet key rotate --encrypt` changes a running space",
+        )
 
 
 def make_directories(directory: Path) -> None:

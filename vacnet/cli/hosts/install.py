@@ -229,7 +229,7 @@ def prepare(site: Site, plan: Plan) -> dict[Host, Failure]:
     if (own := loaded.settings) is None or not loaded.keys:
         problem = join_problems(loaded.problems).about("no host can be added")
         return dict.fromkeys(plan.new, CommandError(problem, exit_code=Exit.BAD_SETTINGS))
-    keys = "".join(f"{format_key(key.secret, key.role)}\n" for key in loaded.keys)
+    keys = "".join(f"{format_key(key.secret, key.role, encrypts=key.encrypts)}\n" for key in loaded.keys)
     users = [word for pair in new_settings.process_users(own).items() for word in pair]
     peers, names = new_settings.peers_file(site), _factory_names(site, plan)
 

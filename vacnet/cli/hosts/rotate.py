@@ -3,6 +3,9 @@
 No step begins before every factory has finished the last, so any two always share a key. Nothing is
 remembered: each run makes a new key and drops all others, also those of an interrupted run, which somebody
 who has left since may know.
+
+Whether a member can encrypt is asked on its host, because gossip does not know what a stopped or silent one
+has installed.
 """
 
 from __future__ import annotations
@@ -28,7 +31,8 @@ from vacnet.cli.hosts.login import BARE, Login, log_in
 from vacnet.cli.hosts.root_steps import traces_on
 from vacnet.cli.hosts.side_by_side import Failure, side_by_side
 from vacnet.cli.hosts.site import Host, Site, confirm, find_site
-from vacnet.config.key_file import KEY_BYTES, KEYS_MAX, format_key
+from vacnet.cli.key_encryption import runs_old_release
+from vacnet.config.key_file import ENCRYPTED_SINCE, KEY_BYTES, KEYS_MAX, format_key
 from vacnet.config.text import clean
 from vacnet.console.host_names import as_ranges
 from vacnet.console.peers import KeyList
@@ -58,6 +62,10 @@ class KeyRotated(msgspec.Struct, frozen=True, kw_only=True):
     """What has stopped the change, by factory."""
     left_out: dict[str, Problem] = {}
     """The listed hosts that are no members and have not got the key, and why."""
+    encrypts: bool = False
+    """Whether the new key encrypts."""
+    ignored: tuple[str, ...] = ()
+    """Ids of the observe keys that get no answers, because they do not encrypt."""
 
 
 class _Done(msgspec.Struct, frozen=True):
@@ -87,15 +95,37 @@ class _KeyRing:
         return [key.id for key in self._listed.keys if key.role == "member"]
 
     @property
+    def encrypts(self) -> bool:
+        return any(key.seals and key.encrypts for key in self._listed.keys)
+
+    @property
+    def unencrypted_observe_keys(self) -> list[str]:
+        return [key.id for key in self._listed.keys if key.role != "member" and not key.encrypts]
+
+    @property
     def is_full(self) -> bool:
         return len(self._listed.keys) >= KEYS_MAX
 
-    def add(self, secret: bytes, new: str) -> None:
-        self._key("add", "-", stdin=f"{format_key(secret)}\n")
+    @property
+    def _knows_encryption(self) -> bool:
+        return all(key.encrypts is not None for key in self._listed.keys)
+
+    def check_release(self) -> None:
+        """Raise ClientError unless both the installed release and the running one can encrypt."""
+        if not self._knows_encryption:
+            text = f"its vacnet is older than {ENCRYPTED_SINCE}, and cannot encrypt"
+            raise ClientError("rotate.too-old", text, "upgrade it")
+        if runs_old_release(self._run(Peers, "peers", "list")):
+            text = f"its factory still runs a release older than {ENCRYPTED_SINCE}, which cannot encrypt"
+            raise ClientError("rotate.too-old", text, "restart it; machines keep running")
+
+    def add(self, line: str, new: str) -> None:
+        self._key("add", "-", stdin=f"{line}\n")
         self._await(lambda loaded: new in loaded)
 
     def use(self, new: str) -> None:
-        self._key("use", new)
+        """Use --force, where it exists: this run has checked the members' releases on their hosts."""
+        self._key("use", new, *(["--force"] if self._knows_encryption else []))
         self._await(lambda loaded: loaded.get(new, False))
 
     def drop(self, old: set[str]) -> None:
@@ -142,7 +172,8 @@ class _KeyRing:
         raise ClientError("rotate.step-failed", f"`vacnet {' '.join(words[:2])}` failed there: {said}")
 
 
-def rotate_key(options: FactoryOptions) -> int:
+def rotate_key(options: FactoryOptions, *, encrypt: bool | None) -> int:
+    """Change the key; unless `encrypt` says otherwise, the new one encrypts if any host does."""
     output.client_for(options).health()  # only a running factory knows the members
     site = confirm(find_site((), options))
     if site.own.state != Liveness.LIVE:
@@ -151,12 +182,19 @@ def rotate_key(options: FactoryOptions) -> int:
     try:
         with ExitStack() as logins:
             rings, left_out = _log_in_everywhere(site, logins)
-            result = replace(_change(site, rings), left_out=left_out)
+            encrypts = any(ring.encrypts for ring in rings) if encrypt is None else encrypt
+            result = replace(_change(site, rings, encrypts=encrypts), left_out=left_out)
     except _StoppedError as stop:
-        return _report(stop, names, options)
+        return _report(stop, names, options, {None: "", True: " --encrypt", False: " --no-encrypt"}[encrypt])
     dropped = f"dropped {', '.join(result.dropped)}"
-    text = f"all of {plural(len(result.factories), 'host')} now use the key {result.key}; {dropped}"
-    lines = (f"{name} is left out: {problem.text}" for name, problem in left_out.items())
+    key = f"{'encrypted ' if encrypts else ''}key {result.key}"
+    text = f"all of {plural(len(result.factories), 'host')} now use the {key}; {dropped}"
+    lines = [f"{name} is left out: {problem.text}" for name, problem in left_out.items()]
+    lines += [
+        f"observe key {one} is not encrypted, so it gets no answers; make another with `vacnet key new "
+        "--role observe`"
+        for one in result.ignored
+    ]
     output.print_result(result, "\n".join((*lines, text)), options)
     return Exit.OK
 
@@ -202,7 +240,7 @@ def _why_no_factory(host: Host, error: ClientError) -> ClientError:
     return ClientError("rotate.maybe-member", text, remedy)
 
 
-def _change(site: Site, rings: Sequence[_KeyRing]) -> KeyRotated:
+def _change(site: Site, rings: Sequence[_KeyRing], *, encrypts: bool) -> KeyRotated:
     secret = secrets.token_bytes(KEY_BYTES)
     new, old = key_id(secret).hex(), {key for ring in rings for key in ring.members}
 
@@ -211,16 +249,24 @@ def _change(site: Site, rings: Sequence[_KeyRing]) -> KeyRotated:
         if failed := {ring.host.name: error for ring, error in results if error}:
             raise _StoppedError(failed, state)
 
+    if encrypts:
+        step("checking the releases", _KeyRing.check_release, "no key was changed")
     in_use = "the old key is still accepted"
     if any(ring.is_full for ring in rings):  # of interrupted runs
         unused = old - {key for ring in rings for key in ring.members[:1]}
         step("dropping unused keys", lambda ring: ring.drop(unused), in_use)
-    step("adding the new key", lambda ring: ring.add(secret, new), in_use)
+    step("adding the new key", lambda ring: ring.add(format_key(secret, encrypts=encrypts), new), in_use)
     _check_no_stranger(site, rings, in_use)
     step("switching to the new key", lambda ring: ring.use(new), in_use)
     _check_no_stranger(site, rings, in_use)
     step("dropping the old key", lambda ring: ring.drop(old), "some hosts still accept the old key")
-    return KeyRotated(key=new, dropped=tuple(sorted(old)), factories=tuple(ring.host.name for ring in rings))
+    return KeyRotated(
+        key=new,
+        dropped=tuple(sorted(old)),
+        factories=tuple(ring.host.name for ring in rings),
+        encrypts=encrypts,
+        ignored=tuple(sorted({key for ring in rings for key in ring.unencrypted_observe_keys if encrypts})),
+    )
 
 
 def _check_no_stranger(site: Site, rings: Sequence[_KeyRing], state: str) -> None:
@@ -240,7 +286,7 @@ def _check_no_stranger(site: Site, rings: Sequence[_KeyRing], state: str) -> Non
         raise _StoppedError(failed, state)
 
 
-def _report(stop: _StoppedError, names: tuple[str, ...], options: FactoryOptions) -> int:
+def _report(stop: _StoppedError, names: tuple[str, ...], options: FactoryOptions, flag: str) -> int:
     problems = {name: error.problem for name, error in stop.failed.items()}
     if options.json:
         output.print_json(KeyRotated(factories=names, failed=problems))
@@ -248,7 +294,7 @@ def _report(stop: _StoppedError, names: tuple[str, ...], options: FactoryOptions
         print("\n".join(f"{name}: FAILED: {problem}" for name, problem in problems.items()), flush=True)
     output.print_message(
         f"vacnet: {stop.state}, because of {','.join(as_ranges(problems))}; fix that, or remove a host that "
-        "is gone with `vacnet peers remove HOST`, and run `vacnet key rotate` again"
+        f"is gone with `vacnet peers remove HOST`, and run `vacnet key rotate{flag}` again"
     )
     codes = {error.exit_code for error in stop.failed.values()}
     return codes.pop() if len(codes) == 1 else Exit.FAILED

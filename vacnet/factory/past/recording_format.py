@@ -42,7 +42,7 @@ from vacnet.agent.events import DatagramReceived, Effect, Event, KeysChanged, Se
 from vacnet.config.model import Target
 from vacnet.config.queue import Queue
 from vacnet.gossip.messages import Address
-from vacnet.gossip.security import KeyRing, key_id
+from vacnet.gossip.security import CipherError, KeyRing, key_id
 from vacnet.problems import Problem, ProblemError
 from vacnet.quantities import plural
 from vacnet.view.space import view_of
@@ -111,6 +111,8 @@ def thaw(data: bytes, secrets: Secrets, space: str) -> Any:
         return _Unpickler(io.BytesIO(data), secrets, space).load()
     except RecordingError:
         raise
+    except CipherError as error:
+        raise RecordingError(error.problem) from error
     except Exception as error:
         raise RecordingError(_DAMAGED) from error
 
@@ -135,9 +137,9 @@ class _Pickler(pickle.Pickler):
     def _tag(self, value: object) -> tuple[Any, ...]:
         match value:
             case KeyRing():
-                return "ring", [(str(key.role), key.id) for key in value.keys]
+                return "ring", [(str(key.role), key.id, key.encrypts) for key in value.keys]
             case KeysChanged():
-                return "keys", [(role, key_id(secret)) for role, secret in value.keys]
+                return "keys", [(key[0], key_id(key[1]), *key[2:]) for key in value.keys]
             case MethodType():
                 return "method", value.__self__, value.__name__
             case MappingProxyType():
@@ -204,15 +206,15 @@ class _Unpickler(pickle.Unpickler):
                 return self._structs[number]
         raise RecordingError(_TAMPERED.about(f"unknown tag {str(pid)[:20]!r}"))
 
-    def _with_secrets(self, keys: Sequence[tuple[str, bytes]]) -> list[tuple[str, bytes]]:
-        missing = [key.hex() for _, key in keys if key not in self._secrets]
+    def _with_secrets(self, keys: Sequence[Any]) -> list[Any]:
+        missing = [key.hex() for _, key, *_ in keys if key not in self._secrets]
         if missing:
             what, them = ("key", "it") if len(missing) == 1 else ("keys", "them")
             needed = f"the replay needs {what} {', '.join(missing)} for space {self._space}"
             raise RecordingError(
                 "recording.key-missing", needed, f"use --key to name a file that contains {them}"
             )
-        return [(role, self._secrets[key]) for role, key in keys]
+        return [(role, self._secrets[key], *encrypts) for role, key, *encrypts in keys]
 
 
 MAGIC: Final = "vacnet-recording"

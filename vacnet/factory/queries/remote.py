@@ -48,7 +48,7 @@ from vacnet.gossip.messages import Address, Topic, Type
 from vacnet.gossip.observer import QueryClient
 from vacnet.gossip.protocol import Gossip
 from vacnet.gossip.rows import Detail, MachineItem, PendingQuery, QueryResult
-from vacnet.gossip.security import Key, Rejected, Role, frame_error, unpack_header
+from vacnet.gossip.security import KEY_ID_AT, Key, Rejected, Role, frame_error, message_type
 from vacnet.gossip.table import Member
 from vacnet.machines.manager import MachineManager
 from vacnet.machines.rows import ended_machine_state
@@ -148,15 +148,17 @@ class QuerySender:
 
     def take(self, data: bytes) -> bool:
         """Handle a datagram if it answers an open query; return whether it did."""
-        if not self._open or frame_error(data) is not None or unpack_header(data).type != Type.ANSWER:
+        if not self._open or frame_error(data) is not None or message_type(data) != Type.ANSWER:
             return False
-        for query, progress in self._open.items():
-            if not query.is_echoed_in(data):
-                continue
-            with suppress(Rejected):
-                query.receive(data, boot_seconds())
-                progress.set()
-                return True
+        key = next((query.key for query in self._open if query.key.id == data[KEY_ID_AT]), None)
+        with suppress(Rejected):
+            body = key.open(data)[1] if key else b""
+            for query, progress in self._open.items():
+                if query.is_echoed_in(body):
+                    with suppress(Rejected):
+                        query.receive(data, boot_seconds())
+                        progress.set()
+                        return True
         return False
 
     async def read_machines(

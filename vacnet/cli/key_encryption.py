@@ -1,0 +1,69 @@
+"""What the commands for keys check about encryption: who is too old for it, and which keys defeat it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from vacnet.api.answers import Peers
+from vacnet.api.client import ClientError
+from vacnet.cli.app import FactoryOptions
+from vacnet.cli.errors import CommandError
+from vacnet.cli.hosts.package import is_older
+from vacnet.cli.output import client_for
+from vacnet.config.key_file import ENCRYPTED_SINCE, Key, is_encrypting
+from vacnet.console.model import summarize_names
+from vacnet.gossip.security import key_id
+from vacnet.problems import Problem
+
+
+def runs_old_release(peers: Peers) -> bool:
+    """Return whether the factory that gave this answer cannot encrypt, whatever is installed on its host."""
+    return any(key.encrypts is None for key in peers.keys)
+
+
+def check_switch(keys: Sequence[Key], new: Key, options: FactoryOptions) -> None:
+    """Raise CommandError if sending with `new` would end encryption, or begin it too early for a member."""
+    if new.role != "member" or new.encrypts == is_encrypting(keys):
+        return
+    refused = f"key {key_id(new.secret).hex()} is not used"
+    if not new.encrypts:
+        text = f"{refused}, because it is not encrypted, and the present one is"
+        remedy = "make another with `vacnet key new --encrypt`; or, to end encryption, use --force"
+        raise CommandError("keys.ends-encryption", text, remedy)
+    anyway = f"if all members have vacnet {ENCRYPTED_SINCE} or newer, use --force"
+    try:
+        peers = client_for(options).peers()
+    except ClientError as error:
+        text = f"{refused}, because the members' releases are not known: {error.problem.text}"
+        raise CommandError("keys.members-unknown", text, f"start the factory; or, {anyway}") from error
+    old = [
+        f"{one.factory or one.name} ({one.version or 'release unknown'})"
+        for one in peers.peers
+        if is_older(one.version, ENCRYPTED_SINCE)
+    ]
+    if names := [*([peers.factory] if runs_old_release(peers) else []), *sorted(old)]:
+        text = f"{refused}, because it is encrypted, which may cut off {summarize_names(names)}"
+        remedy = f"upgrade and restart each, or remove one that is gone with `vacnet peers remove`; {anyway}"
+        raise CommandError("keys.member-too-old", text, remedy)
+
+
+def unencrypted_keys(keys: Sequence[Key]) -> Iterator[tuple[Key, Problem]]:
+    """Yield what is wrong with each unencrypted key of a file that has an encrypted member key."""
+    encrypted = next((key for key in keys if key.encrypts and key.role == "member"), None)
+    if encrypted is None:
+        return
+    sending = next(key for key in keys if key.role == "member")
+    for key in (key for key in keys if not key.encrypts):
+        name = key_id(key.secret).hex()
+        drop = f"`vacnet key drop {name}`"
+        if key is sending:
+            text = f"this host still sends in the clear, with key {name}"
+            use = f"`vacnet key use {key_id(encrypted.secret).hex()}`"
+            yield key, Problem("key.sends-clear", text, f"once all hosts have the encrypted key, run {use}")
+        elif key.role == "member":
+            text = f"member key {name} is not encrypted, so whoever has it is still answered in the clear"
+            yield key, Problem("key.answers-clear", text, f"once no host sends with it, run {drop}")
+        elif sending.encrypts:
+            text = f"observe key {name} is not encrypted, so it gets no answers"
+            remedy = f"give its holders one from `vacnet key new --role observe --encrypt`, and run {drop}"
+            yield key, Problem("key.observe-ignored", text, remedy)
