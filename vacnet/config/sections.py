@@ -147,6 +147,9 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
         float, Setting(number(0.1, 1000), vac=("overload_per_cpu", "overload_per_processor"))
     ] = 1.25
     """Nothing starts while the load average, divided by all processors of the host, is higher."""
+    overflow_after_seconds: Annotated[int, Setting(integer(1, 86_400))] = 0
+    """Keeps this factory in reserve: it starts machines only for counted jobs that have waited so long, and
+    that no factory without this setting has room for. Default: it is not in reserve."""
     disk_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="disk_free_min")] = GIB
     """Nothing starts while less than this is free on the disk of `state_directory`."""
     memory_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="memory_free_min")] = GIB // 2
@@ -346,11 +349,14 @@ class MetadataSettings(msgspec.Struct, frozen=True, kw_only=True):
     root_public_key: Annotated[str, Setting(OPTIONAL_PATH, vac=("root_public_key",))] = ""
     """File with the ssh key that may log in to virtual machines as root; empty: none."""
     listen: Annotated[str, Setting(or_empty(patterns.METADATA_ADDRESS), restart=True)] = ""
-    """Where the servers of a cloud get their data and report back, by plain HTTP: an address that they can
-    reach, unless you set `url`. Empty: no servers are started."""
+    """Where the servers of a cloud get their data and report back: an address that they can reach, unless
+    you set `url`. Empty: no servers are started."""
     url: Annotated[str, Setting(or_empty(patterns.WEB_FOLDER), restart=True)] = ""
     """URL at which servers reach `listen`, if that is behind NAT or a proxy with TLS; empty: `listen`
     itself."""
+    variables_over_tls: Annotated[bool, Setting(boolean(), restart=True)] = True
+    """A cloud's containers get their command and variables over TLS, which needs no set-up. With `false`,
+    whoever reads the traffic can read them."""
 
 
 class VacQuerySettings(msgspec.Struct, frozen=True, kw_only=True):
