@@ -173,6 +173,8 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "note": ("", "why it drains, starts nothing or holds a target; printable, only shown to people"),
         "conditions": ("", "what is wrong there, the worst first; only shown to people; null: not known"),
         "shared": ("", "its version of what all hosts should share; null: not known"),
+        "overflow_after_seconds": ("seconds", "how long jobs wait before it takes them; 0: not in reserve"),
+        "processors_in_reserve": ("processors", "its free ones in reserve; left out of its other counts"),
     },
     "Shared": {
         "generation": ("", "the number of the last push of settings that it got; 0: none"),

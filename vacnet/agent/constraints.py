@@ -162,6 +162,7 @@ CONSTRAINTS: Mapping[Rule, Callable[[StartCheck], object]] = {
     Rule.QUOTA_UNKNOWN: Blocked(Rule.QUOTA_UNKNOWN),
     Rule.QUOTA_USED_UP: Blocked(Rule.QUOTA_USED_UP),
     Rule.FIT_NEVER: lambda check: not placement.fits(check.definition, check.capacity.whole()),
+    Rule.OVERFLOW_RESERVE: lambda check: (overflow := check.target.space.overflow) and overflow.held_back,
     Rule.TIME_SHORT: lambda check: not placement.has_time(check.definition, check.room, check.now),
     Rule.ROOM_EPILOG: _awaits_epilog,
     Rule.ROOM_AWAITED: lambda check: check.target.awaited.processors and not check.fits,

@@ -364,6 +364,8 @@ class AgentSettings(msgspec.Struct, frozen=True, kw_only=True):
     processors_per_superslot: int = 1
     starting_max: int = 0
     """How many machines may be starting at the same time; 0: any number."""
+    overflow_after_seconds: int = 0
+    """0 unless the factory is in reserve."""
     advertise: str = ""
     exclude: frozenset[str] = frozenset()
     settings_digest: bytes = b""

@@ -3,7 +3,7 @@
 - A *fit* host takes its usual turns.
 - A *doubted* one has had a machine fail, hang or miss jobs. It gets jobs last, and spare machines move away.
 - An *unfit* one cannot start the target for a while. It also asks the queue last, adds nothing to the
-  target's fair share, and is not kept empty for it.
+  target's fair share, and is not kept empty for it. A factory in reserve always counts as unfit.
 
 Lack of room, caps and a busy moment say nothing about fitness.
 """
@@ -34,6 +34,8 @@ PASSING_VETOES = frozenset({Rule.HOST_SETTLING, Rule.HOST_OVERLOAD, Rule.HOST_ME
 
 
 def fitness_of(check: StartCheck) -> Fitness:
+    if check.host.settings.overflow_after_seconds:
+        return Fitness.UNFIT
     if not PASSING_VETOES.issuperset(check.host.vetoes) or any(CONSTRAINTS[rule](check) for rule in UNFIT):
         return Fitness.UNFIT
     return Fitness.DOUBTED if check.now < check.local.self_check.doubted_until else Fitness.FIT

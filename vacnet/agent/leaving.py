@@ -82,10 +82,13 @@ class Leaving(msgspec.Struct):
 
     def _surplus(self) -> int:
         space = self.target.space
-        return space.staying.surplus(space.status) if space.staying else 0
+        return space.staying.surplus(space.status, keeps_spares=not space.overflow) if space.staying else 0
 
     def _own_surplus(self) -> int:
-        surplus = 0 if self.target.space.replacement.is_active else self._surplus()
+        space = self.target.space
+        if space.replacement.is_active:
+            return 0
+        surplus = max(self._surplus(), space.overflow.take_slots_to_move(self.now) if space.overflow else 0)
         return surplus and surplus - jobs_stopped_first(self.target)
 
     def _ask(self, machine: OwnMachine, reason: str) -> AskToLeave:

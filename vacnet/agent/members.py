@@ -73,6 +73,16 @@ class CountedMembers(msgspec.Struct, frozen=True):
             if row is not None and not row.gone
         ]
 
+    def delay_of(self, factory: str, own: float) -> float:
+        """Return the `overflow_after_seconds` of a factory that counts; `own` is that of this one."""
+        other = self.by_name.get(factory)
+        return other.member.row.overflow_after_seconds if other else own
+
+    def has_own_host(self) -> bool:
+        """Return whether a factory that is not in reserve is live."""
+        members = (one.member for one in self.by_name.values() if one.live)
+        return any(member.row_version and not member.row.overflow_after_seconds for member in members)
+
     def targets_except(self, names: set[str]) -> frozenset[str]:
         """Return the other targets that have a share on a live factory."""
         found: set[str] = set()

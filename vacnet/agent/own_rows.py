@@ -34,6 +34,8 @@ def is_urgent(scheduler: Scheduler, target: ScheduledTarget, row: TargetRow) -> 
     status, before = target.space.status, scheduler.table.me.targets.find(target.name)
     if before is None or not status.demand.is_dealt:
         return False
+    if target.space.overflow and bool(before.can_start) != bool(row.can_start):
+        return True
     room = scheduler.space_free + BACKLOG_PART * scheduler.space_processors
     has_backlog = status.demand.wanted * target.definition.min_processors > room
     is_answer = before.waiting_at != row.waiting_at and status.demand.wanted > 0 and bool(status.candidates)

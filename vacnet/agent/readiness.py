@@ -129,13 +129,14 @@ class Host(msgspec.Struct):
 
     def row(self, instance: bytes, processors_free: int, *, suspect: bool = False) -> FactoryRow:
         """Return this factory's row; `suspect` if it suspects itself. Gossip decides when to announce it."""
-        settings, facts = self.settings, self.facts
+        settings, facts, free = self.settings, self.facts, max(0, processors_free)
+        in_reserve = free if settings.overflow_after_seconds else 0
         return FactoryRow(
             name=settings.factory,
             advertise=settings.advertise,
             instance=instance,
-            processors_total=settings.processors,
-            processors_free=max(0, processors_free),
+            processors_total=settings.processors - in_reserve,
+            processors_free=free - in_reserve,
             weight=settings.weight,
             flags=self.flags() | (Flags.SUSPECT if suspect else Flags.NONE),
             deadline_at=facts.deadline_at,
@@ -148,6 +149,8 @@ class Host(msgspec.Struct):
             note=self._note(suspect=suspect),
             conditions=facts.conditions,
             shared=facts.shared,
+            overflow_after_seconds=settings.overflow_after_seconds,
+            processors_in_reserve=in_reserve,
         )
 
     def _note(self, *, suspect: bool) -> str:

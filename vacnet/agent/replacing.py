@@ -24,8 +24,9 @@ from vacnet.gossip.rows import TargetRow
 
 ROOM_SECONDS = 10.0
 """If no host has started a missing successor in this time, there is no room for one."""
-FULL = (LACKS_ROOM | {Rule.CAP_FACTORY, Rule.CAP_SPACE}) - {Rule.FIT_NEVER, Rule.ROOM_EPILOG}
-"""The constraints that the end of a machine lifts."""
+_LIMITS = {Rule.CAP_FACTORY, Rule.CAP_SPACE, Rule.OVERFLOW_RESERVE}
+FULL = (LACKS_ROOM | _LIMITS) - {Rule.FIT_NEVER, Rule.ROOM_EPILOG}
+"""The constraints that the end of a machine lifts: in reserve, once jobs wait for it."""
 
 
 class Replacing(msgspec.Struct):
@@ -103,9 +104,12 @@ class Replacing(msgspec.Struct):
 
     def _before_us(self, slots_of: Callable[[TargetRow], int]) -> int:
         """Return the slots of the hosts that go first. The order is fixed, so that not too many go."""
-        own = tickets.lot(self.target.claim.factory)
+        own = self._place(self.target.claim.factory)
         others = (one for one in self.target.space.others() if one.live and slots_of(one.row))
-        return sum(slots_of(one.row) for one in others if tickets.lot(one.factory) < own)
+        return sum(slots_of(one.row) for one in others if self._place(one.factory) < own)
+
+    def _place(self, factory: str) -> tuple[float, int]:
+        return -self.target.space.tier_of(factory), tickets.lot(factory)
 
 
 def _slots_outdated(row: TargetRow) -> int:

@@ -483,7 +483,8 @@ class Scheduler:
 def _effect_of_answers(target: ScheduledTarget, now: float) -> tuple[object, ...]:
     status = target.space.status
     is_doubted = now < target.local.self_check.doubted_until
-    return status.state, status.demand, status.jobs_set_aside, is_doubted
+    overflow = target.space.overflow and target.space.overflow.machines
+    return status.state, status.demand, status.jobs_set_aside, is_doubted, overflow
 
 
 def _pass_over(targets: Sequence[ScheduledTarget], rule: Rule) -> None:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from vacnet.agent.events import AgentSettings, AskQueue, PersistHold, PersistRestart, PersistWindow
 from vacnet.agent.local_target import LocalTarget
 from vacnet.agent.members import CountedMembers
+from vacnet.agent.overflow import Overflow
 from vacnet.agent.queues.answers import CountedQueue
 from vacnet.agent.queues.backlog import Backlog
 from vacnet.agent.queues.spare_count import with_spares_as_demand
@@ -66,6 +67,8 @@ class SpaceTarget(msgspec.Struct):
     staying: StayingWorkers | None = None
     """In its place, if workers stay. No older factory has such a target, so any version will do."""
     backlog: Backlog = msgspec.field(default_factory=Backlog)
+    overflow: Overflow | None = None
+    """None unless this factory is in reserve."""
     spares_allowed: int = 0
     """For how many more spare machines this host sees room and share in the space."""
     replacement: Replacement = Replacement()
@@ -131,6 +134,11 @@ class SpaceTarget(msgspec.Struct):
         """Return the rows of other factories that the last update counted."""
         return [report for factory, report in self.totals.reports.items() if factory != self.factory]
 
+    def tier_of(self, factory: str) -> float:
+        """Return a factory's `overflow_after_seconds`; 0 unless it is in reserve."""
+        own = self.overflow.after_seconds if self.overflow else 0
+        return self._members.delay_of(factory, own) if self._members else own
+
     def machines_excusing(self, status: TargetStatus, now: float) -> int:
         """Return how many machines excuse noworks: all where strays are usual, else those without a proof."""
         are_usual = self._strays.are_known(now) or status.demand.is_known  # workers race for counted jobs
@@ -160,6 +168,7 @@ class SpaceTarget(msgspec.Struct):
         ends += [at for at in (local.queue.expires_at(status), self._orders.due(status, now)) if at > now]
         if self.counted and now < self.counted.spares.paused_until:
             ends.append(self.counted.spares.paused_until)
+        ends.append(self._review_overflow(settings.overflow_after_seconds, members, now))
         self._valid_until = min((members.changes_at, local.next_change(now), *ends))
         if _has_changed(window, local.window):
             yield PersistWindow(local.target.name, local.window)
@@ -167,6 +176,16 @@ class SpaceTarget(msgspec.Struct):
             yield PersistHold(local.target.name, local.hold)
         if restarts != local.restarts:
             yield PersistRestart(local.target.name, local.restarts)
+
+    def _review_overflow(self, after_seconds: int, members: CountedMembers, now: float) -> float:
+        """Work out what this factory may start if it is in reserve; return when that changes by itself."""
+        if not after_seconds:
+            self.overflow = None
+            return math.inf
+        self.overflow = self.overflow or Overflow(after_seconds)
+        self.overflow.after_seconds = after_seconds
+        self.overflow.review(self.status, self.totals.reports.values(), members, now)
+        return self.overflow.next_change(now)
 
     # --- rows of others -----------------------------------------------------------------------------------
 

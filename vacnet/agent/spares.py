@@ -47,12 +47,17 @@ def idle_machines(target: ScheduledTarget) -> list[OwnMachine]:
 def jobs_stopped_first(target: ScheduledTarget) -> int:
     """Return for how many jobs there are machines on the hosts that give theirs up before this one.
 
-    Hosts go in a fixed order, so that together they end no more than is surplus; fit ones go last.
+    Hosts go in a fixed order, so that together they end no more than is surplus: those in reserve first, and
+    fit ones last.
     """
-    own = target.local.fitness is Fitness.FIT, tickets.lot(target.claim.factory)
+
+    def place(factory: str, *, is_fit: bool) -> tuple[float, bool, int]:
+        return -target.space.tier_of(factory), is_fit, tickets.lot(factory)
+
+    own = place(target.claim.factory, is_fit=target.local.fitness is Fitness.FIT)
     others = (one for one in target.space.others() if one.live and one.row.jobs_unproven)
     return sum(
-        one.row.jobs_unproven for one in others if (not one.row.doubted, tickets.lot(one.factory)) < own
+        one.row.jobs_unproven for one in others if place(one.factory, is_fit=not one.row.doubted) < own
     )
 
 
@@ -213,14 +218,15 @@ class Spares(msgspec.Struct):
 
 
 def _surplus_slots(target: ScheduledTarget) -> int:
-    """Return for how many jobs the space has idle machines beyond `spare_machines`.
+    """Return for how many jobs the space has idle machines beyond `spare_machines`; in reserve, any.
 
     While jobs wait, nobody knows which machines will take them.
     """
     definition, demand = target.definition, target.demand
     if demand.waiting > target.space.status.jobs_set_aside:
         return 0
-    return max(0, demand.spare - definition.spare_machines) * slots_each(definition)
+    kept = 0 if target.space.overflow else definition.spare_machines
+    return max(0, demand.spare - kept) * slots_each(definition)
 
 
 def _own_surplus(target: ScheduledTarget) -> int:

@@ -32,12 +32,13 @@ class Turns(msgspec.Struct, frozen=True):
     now: float
 
     def places(self, target: ScheduledTarget) -> dict[str, Place]:
-        """Return the places of all candidates, and that of this factory."""
+        """Return the places of all candidates in this factory's tier, and its own."""
         space, factory = target.space, target.claim.factory
         row = self.announced.get(target.name) or target.local.row(self.now)
         row = replace(row, doubted=row.doubted or target.local.fitness is not host_order.Fitness.FIT)
         own = TargetReport(factory, live=True, keeps_tickets=True, row=row)
-        reports = (own, *(space.totals.reports[name] for name in space.status.candidates))
+        tier, candidates = space.tier_of(factory), space.status.candidates
+        reports = (own, *(space.totals.reports[name] for name in candidates if space.tier_of(name) == tier))
         is_counted = space.status.demand.is_dealt
         return {
             one.factory: host_order.place_of(one, has_started=is_counted and space.has_started(one.factory))
@@ -52,6 +53,13 @@ class Turns(msgspec.Struct, frozen=True):
             turn.reset()
             target.reason = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.demand.waiting})
             return False
+        if overflow := target.space.overflow:
+            wanted = min(wanted, overflow.machines)
+            # Others of its tier come out of reserve at the same moment, and have yet to be heard.
+            if self.now < (heard_at := overflow.offered_at + target.definition.claim_wait_seconds):
+                turn.reset()
+                turn.due, target.reason = heard_at, Reason(target.name, Rule.CAP_CLAIMED)
+                return False
         places = self.places(target)
         own, room = places[target.claim.factory], self.capacity.can_start(target, self.now)
         if not (own.is_full or own.has_started):  # the others count on no more room than they know of

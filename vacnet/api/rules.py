@@ -52,6 +52,7 @@ class Rule(enum.StrEnum):
     QUOTA_UNKNOWN = "quota.unknown"
     QUOTA_USED_UP = "quota.used-up"
     FIT_NEVER = "fit.never"
+    OVERFLOW_RESERVE = "overflow.reserve"
     TIME_SHORT = "time.short"
     ROOM_EPILOG = "room.epilog"
     ROOM_AWAITED = "room.awaited"
@@ -192,6 +193,7 @@ ADVICE: Mapping[Rule, Advice] = {
         "memory_per_processor, disk_gb_per_processor or gpus), or raise this host's limits in [factory]",
         may_be_harmless=True,
     ),
+    Rule.OVERFLOW_RESERVE: Advice("this factory is in reserve"),
     Rule.TIME_SHORT: Advice(NO_START),
     Rule.ROOM_EPILOG: Advice("a machine can start when an epilog has run"),
     Rule.ROOM_AWAITED: Advice("a machine starts when others have left"),

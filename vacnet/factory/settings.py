@@ -303,6 +303,7 @@ def for_agent(
         memory_free_bytes_min=factory.memory_free_bytes_min,
         disk_free_bytes_min=factory.disk_free_bytes_min,
         processors_per_superslot=factory.processors_per_superslot,
+        overflow_after_seconds=factory.overflow_after_seconds,
         advertise=advertised(space.advertise),
         exclude=frozenset(space.exclude),
         settings_digest=settings.digest(),

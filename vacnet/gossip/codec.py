@@ -325,6 +325,8 @@ def factory_to_wire(row: FactoryRow, version: int, departed_at: float | None, no
         note=printable(row.note, constants.LINE_BYTES_MAX),
         conditions=None if row.conditions is None else list(_conditions_to_wire(row.conditions, now)),
         shared=None if row.shared is None else _shared_to_wire(row.shared),
+        overflow_after_seconds=clamp(row.overflow_after_seconds),
+        processors_in_reserve=clamp(row.processors_in_reserve),
     )
 
 
@@ -348,4 +350,6 @@ def factory_from_wire(wire: WireFactory, name: str, now: float) -> FactoryRow:
         note=wire.note,
         conditions=None if wire.conditions is None else _conditions_from_wire(wire.conditions, now),
         shared=None if wire.shared is None else SharedSettings(*astuple(wire.shared)),
+        overflow_after_seconds=wire.overflow_after_seconds,
+        processors_in_reserve=wire.processors_in_reserve,
     )

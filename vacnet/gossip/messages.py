@@ -231,6 +231,8 @@ class WireFactory(Struct, array_like=True, frozen=True):
     note: Line = ""
     conditions: Annotated[list[WireCondition], Meta(max_length=constants.CONDITIONS_MAX)] | None = None
     shared: WireShared | None = None
+    overflow_after_seconds: U32 = 0
+    processors_in_reserve: U32 = 0
 
 
 TargetList = Annotated[list[WireTarget], Meta(max_length=constants.ROWS_MAX)]

@@ -219,6 +219,10 @@ class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
     """The worst first. None if unknown: older releases neither send them nor pass them on."""
     shared: SharedSettings | None = None
     """None if unknown, likewise."""
+    overflow_after_seconds: int = 0
+    """0 unless it is in reserve, or the row came through an older release."""
+    processors_in_reserve: int = 0
+    """Its free ones, if it is. They are neither in the total nor free, so that no release counts on them."""
 
 
 NOT_COUNTED = -1

@@ -60,6 +60,7 @@ class AgentSpace:
                     machines_per_gpu=kind.machines_per_gpu,
                     weight=kind.benchmark_per_processor,
                     processors_per_superslot=kind.processors_per_superslot,
+                    overflow_after_seconds=kind.overflow_after_seconds,
                 ),
                 keys=KeysChanged((("member", SECRET),)),
                 address=address_of(number),
@@ -69,6 +70,7 @@ class AgentSpace:
                 network=self.network,
                 rng=Random(rng.random()),
                 watch=watch,
+                extra_boot_seconds=kind.extra_boot_seconds,
             )
             for number, kind in enumerate(site.each())
         ]

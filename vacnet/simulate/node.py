@@ -137,6 +137,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
     rng: Random
     watch: Callable[[str, object, float], None]
     """Called with the factory's name, an effect or the end of a machine, and the time."""
+    extra_boot_seconds: float = 0.0
     agent: Agent | None = None
     machines: dict[str, RestoredMachine] = msgspec.field(default_factory=dict)
     workers: dict[str, Worker] = msgspec.field(default_factory=dict)
@@ -276,6 +277,7 @@ class Node(msgspec.Struct, eq=False, kw_only=True):
             factory=self.name,
             processors=effect.processors,
             deadline_at=math.inf if target.outlives_deadline else self.run_time(effect.deadline_at),
+            extra_boot_seconds=self.extra_boot_seconds,
             stays=target.stays,
             waits=target.spare_machines > 0,
             on_proof=lambda: self._prove(uuid),

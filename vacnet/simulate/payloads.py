@@ -35,6 +35,8 @@ class Worker(msgspec.Struct, eq=False, kw_only=True):
     on_end: Callable[[int], None]
     """Called with the code of its shutdown message."""
     on_proof: Callable[[], None] = lambda: None
+    extra_boot_seconds: float = 0.0
+    """That of its host."""
     leave_by: float = math.inf
     """Its `shutdowntime`, once it was asked to leave."""
     jobs: int = 0
@@ -86,7 +88,8 @@ class Workload:
         """Boot the worker of a machine that was just decided on."""
         self._booting.add(worker)
         self._expect(self.payload.slots(worker.processors))
-        self._after(START_SECONDS + self._rng.uniform(*self.payload.boot_seconds), worker, self._look)
+        boot_seconds = START_SECONDS + self._rng.uniform(*self.payload.boot_seconds)
+        self._after(boot_seconds + worker.extra_boot_seconds, worker, self._look)
 
     def stop(self, worker: Worker) -> None:
         """End a worker without a message. Its jobs are lost."""

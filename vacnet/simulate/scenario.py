@@ -93,6 +93,7 @@ _PERIODS = Check(
 TOP: Mapping[str, Check] = {"hours": number(0.05, HOURS_MAX), "trace_from_hour": _AMOUNT}
 HOSTS: Mapping[str, Check] = {
     "count": integer(1, FACTORIES_MAX),
+    "extra_boot_seconds": number(0, DAY_SECONDS),
     "down_hours": _PERIODS,
     "cut_off_hours": _PERIODS,
     **{
@@ -105,6 +106,7 @@ HOSTS: Mapping[str, Check] = {
             "gpus",
             "machines_per_gpu",
             "benchmark",
+            "overflow_after_seconds",
         )
     },
 }

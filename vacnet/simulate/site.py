@@ -66,6 +66,10 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     processors_per_superslot: int = 1
     benchmark_per_processor: float = 1.0
     """The speed of a processor, relative to those of other kinds."""
+    overflow_after_seconds: int = 0
+    """0 unless they are in reserve."""
+    extra_boot_seconds: float = 0.0
+    """How much longer their machines take to boot, as a cloud's servers do."""
     down_hours: Periods = Periods()
     """When these hosts are off. Their machines are lost."""
     cut_off_hours: Periods = Periods()

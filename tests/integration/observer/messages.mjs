@@ -123,7 +123,7 @@ const factoryRow = shape([
   ["software_version", shown(0, 64)], ["load_hundredths", u32], ["memory_free_mib", u64],
   ["disk_free_mib", u64], ["departed_age", orNil(u32)], ["common_digest", bytes(0, 16), null],
   ["note", shown(0, 128), null], ["conditions", orNil(list(condition, 12)), null],
-  ["shared", orNil(shared), null],
+  ["shared", orNil(shared), null], ["overflow_after_seconds", u32, null], ["processors_in_reserve", u32, null],
 ]);
 
 function span(read) {

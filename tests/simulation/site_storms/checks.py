@@ -35,6 +35,7 @@ class Checks:
         self.storm = storm
         self.edited_at = -math.inf
         self._second, self._wakes = 0, Counter()
+        self._empty_at = {}
 
     def see(self, node, what):
         """Check an effect before it is carried out."""
@@ -42,8 +43,10 @@ class Checks:
             self._check_room(node, what)
             self._check_gpus(node, what)
             self._check_caps(node, what)
+            self._check_reserve(node, what)
         elif isinstance(what, events.Decided):
             explain_decision(node.agent.scheduler, what.decision)  # as the daemon does
+            self._note_empty_queues(node)
             for row in node.agent.gossip.table.me.targets.values():
                 require(0 <= row.failed <= row.tried, "more failures than tries", row)
         elif isinstance(what, events.PersistSuspicion) and what.suspicion.failed:
@@ -85,6 +88,17 @@ class Checks:
         for option, use in uses.items():
             cap = getattr(target, option) or math.inf
             require(use <= cap, "cap passed", f"{node.name} brings {target.name} to {use}; {option} is {cap}")
+
+    def _check_reserve(self, node, order):
+        if delay := node.settings.overflow_after_seconds:
+            require(order.target.has_count, "no count in reserve", f"{order.target.name} on {node.name}")
+            since = self._empty_at.get((node.name, order.target.name), 0.0)
+            require(self.storm.clock.now >= since + delay, "out of reserve too early", node.name)
+
+    def _note_empty_queues(self, node):
+        for name, target in node.agent.scheduler.targets.items():
+            if not target.demand.waiting:
+                self._empty_at[node.name, name] = self.storm.clock.now
 
     def woken(self, node, due):
         require(node.now - due <= STALL_SECONDS, "timer in the past", f"{node.name}, by {node.now - due} s")

@@ -26,7 +26,7 @@ DATAGRAM_HOSTS_MAX = 4
 JOBS_MAX = 150
 """For each target."""
 EXTRAS_PART = 0.2
-"""So many storms have shared GPUs, and so many have epilogs."""
+"""So many storms have shared GPUs, so many epilogs, and so many hosts in reserve."""
 STOP_ALL_WORK = {
     Kind.NOT_MADE, Kind.TARGET_REMOVED, Kind.HOLD, Kind.HOLD_HERE, Kind.DRAIN, Kind.UNHEALTHY,
     Kind.HOST_TROUBLE, Kind.KILL, Kind.POWER_CUT,
@@ -100,6 +100,9 @@ def draw(seed, pace=None):
     if extras.random() < EXTRAS_PART:
         for target in extras.sample(list(targets.values()), extras.randint(1, len(targets))):
             target.options["epilog_command"] = f"/bin/sleep {extras.choice((0.1, 2, 30))}"
+    if extras.random() < EXTRAS_PART:
+        for host in extras.sample(hosts, extras.randrange(len(hosts))):
+            host["overflow_after_seconds"] = extras.choice((1, 30, 30, 300))
     return Plan(
         seed=seed,
         seconds=seconds,

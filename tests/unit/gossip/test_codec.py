@@ -217,7 +217,8 @@ def test_as_many_conditions_travel_as_fit_and_keep_their_beginning(target, arriv
 
 def test_a_row_of_an_older_release_has_unknown_conditions():
     wire = codec.factory_to_wire(FactoryRow(name="f", conditions=()), 1, None, NOW)
-    older = msgspec.convert(structs.astuple(wire)[:-2], messages.WireFactory)
+    known = wire.__struct_fields__.index("conditions")
+    older = msgspec.convert(structs.astuple(wire)[:known], messages.WireFactory)
     assert [codec.factory_from_wire(one, "f", NOW).conditions for one in (wire, older)] == [(), None]
 
 
@@ -306,6 +307,7 @@ def test_entries_and_evidence_are_packed_and_a_torn_rest_is_none():
 def _table_of_longest(count):
     row = FactoryRow(name="f" * 253, advertise="a" * 64, software_version="v" * 64, note="n" * 200)
     row = structs.replace(row, shared=SharedSettings(1 << 40, bytes(20), bytes(20), bytes(20)))
+    row = structs.replace(row, overflow_after_seconds=1 << 40, processors_in_reserve=1 << 40)
     table = Table(structs.replace(row, conditions=(RowCondition("c" * 8, "t" * 8, 2, -1e9),) * 99), 1, NOW)
     for number in range(count):
         target = f"{number:03}" + "t" * 60

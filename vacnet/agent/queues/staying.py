@@ -101,11 +101,12 @@ class StayingWorkers(msgspec.Struct):
             return False
         return self.need.taken_at >= local.message_at - local.target.fizzle_seconds
 
-    def surplus(self, status: TargetStatus) -> int:
+    def surplus(self, status: TargetStatus, *, keeps_spares: bool) -> int:
         """Return how many slots the space has too many; none while the queue cannot be asked."""
         if self._answer is None:
             return 0
-        return max(0, status.jobs_unproven - self._slots_kept)
+        kept = self._slots_kept if keeps_spares else max(self.need.slots, self.keep.slots)
+        return max(0, status.jobs_unproven - kept)
 
     def apply(self, status: TargetStatus, replacement: Replacement, now: float) -> TargetStatus:
         """Return the status with the missing workers. Without an answer, one keeps the jobs going."""
