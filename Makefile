@@ -84,13 +84,14 @@ wording: ## record what vacnet says in tests/wording/ again; read the difference
 	rm -f tests/wording/*.txt
 	RECORD_WORDING=1 $(PYTHON_BIN) -m pytest -q -n 2 -m "not slow" tests/unit
 
-fuzz: ## ten minutes of storms, then 200,000 bad datagrams; STORMS="--seconds S", FUZZ="--inputs N --seed X"
+fuzz: ## ten minutes of storms, then 200,000 bad datagrams in each frame; STORMS="--seconds S", FUZZ="--inputs N --seed X"
 	@tools/bootstrap dev
 	@$(PYTHON_BIN) -m tests.simulation.site_storms $(STORMS)
 	@$(PYTHON_BIN) -m coverage run --branch --data-file=.coverage.fuzz --include='vacnet/gossip/*' -m tests.fuzz --inputs 30000 --seed 1
 	@$(PYTHON_BIN) -m coverage report --data-file=.coverage.fuzz
 	@$(PYTHON_BIN) -m pytest -q --hypothesis-profile=fuzz --timeout=1200 tests/fuzz $(LAWS)
 	@$(PYTHON_BIN) -m tests.fuzz $(FUZZ)
+	@$(PYTHON_BIN) -m tests.fuzz --encrypt $(FUZZ)
 
 check: ## style, types, layers, sizes and names
 	@tools/bootstrap dev

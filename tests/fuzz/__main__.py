@@ -1,4 +1,4 @@
-"""`python -m tests.fuzz --inputs N --seconds S --seed X`: feed a factory, tell what came of it.
+"""`python -m tests.fuzz --inputs N --seconds S --seed X [--encrypt]`: feed a factory, tell what came of it.
 
 Ends with 1 when an exception left the engine (the datagram is printed, and the seed repeats it) or when
 memory grew. `make fuzz` also measures which branches of `vacnet/gossip` the first inputs reach.
@@ -25,9 +25,10 @@ def main():
     parser.add_argument("--inputs", type=int, default=200_000)
     parser.add_argument("--seconds", type=float, default=float("inf"))
     parser.add_argument("--seed", type=int, default=int(time.time()))
+    parser.add_argument("--encrypt", action="store_true", help="with keys that encrypt")
     given = parser.parse_args()
     _say(f"seed {given.seed}, at most {given.inputs:,} inputs or {given.seconds:g} s")
-    target = Target(given.seed)
+    target = Target(given.seed, encrypts=given.encrypt)
     try:
         grown = _run(target, given.inputs, given.seconds)
     except Exception:  # whatever escapes is the finding: its input is told, and it goes on unchanged

@@ -26,9 +26,9 @@ RIVALS: Final = [
 ]
 
 
-def small_space():
+def small_space(keys=None):
     """Return three factories that know each other."""
-    return space(3, targets=3)
+    return space(3, targets=3, keys=keys)
 
 
 @cache

@@ -26,11 +26,10 @@ from vacnet.gossip.messages import Hello, Query, Topic, Type, Welcome, decode, e
 from vacnet.gossip.observer import Observer, QueryClient
 from vacnet.gossip.protocol import Gossip
 from vacnet.gossip.rows import Detail, QueryResult
-from vacnet.gossip.security import Header, KeyRing, Reject, Rejected, derive_key, factory_id, key_id, seal
+from vacnet.gossip.security import Header, KeyRing, Reject, Rejected, factory_id, message_type
 
 LOOKS: Final = b"o" * 32
 KEYS: Final = [("member", SECRET), ("observe", LOOKS)]
-RING: Final = KeyRing(KEYS, SPACE)
 FRESH_AFTER: Final = 20_000
 """Inputs that one factory gets at most."""
 LOOK_AFTER: Final = 1_000
@@ -71,12 +70,13 @@ class Target:
     _since: int
     _sequence: int
 
-    def __init__(self, seed):
+    def __init__(self, seed, *, encrypts=False):
         self.rng = Random(seed)
         self.tally = Tally()
         self.last = b""
         """The last datagram, for the one that goes wrong."""
-        self._keys = {secret: derive_key(secret, SPACE) for _, secret in KEYS}
+        self._ring = KeyRing([(*key, encrypts) for key in KEYS], SPACE)
+        self._keys = dict(zip((SECRET, LOOKS), self._ring.keys, strict=True))
         self._renew()
 
     def feed(self, count):
@@ -104,7 +104,7 @@ class Target:
             if isinstance(happening, QueryReceived):
                 gossip.answer(happening.query, TOLD, self._now)
         for wish in gossip.drain():
-            if isinstance(wish, Datagram) and wish.data[3] == Type.HELLO:
+            if isinstance(wish, Datagram) and message_type(wish.data) == Type.HELLO:
                 self._hello = wish
 
     def _feed_inquiry(self):
@@ -113,7 +113,7 @@ class Target:
         inquiry.wake(self._now)
         for asked in inquiry.drain():
             self._asked = asked
-        query = decode(Type.QUERY, self._asked.data[28:-16])
+        query = decode(Type.QUERY, self._body(self._asked))
         content = answer(self.rng, query.nonce if isinstance(query, Query) else 0)
         self.last = self._seal(Type.ANSWER, content, ITSELF, LOOKS, 1)
         self.tally.sealed += 1
@@ -123,7 +123,7 @@ class Target:
             self._ask()
 
     def _ask(self):
-        self._inquiry = QueryClient(RING.keys[1], Topic.MACHINES, NOWHERE, Random(1), self._now)
+        self._inquiry = QueryClient(self._keys[LOOKS], Topic.MACHINES, NOWHERE, Random(1), self._now)
 
     def _feed_observer(self):
         _, content = body(self.rng)
@@ -149,12 +149,15 @@ class Target:
 
     def _seal(self, kind, content, sender, secret, epoch):
         self._sequence += 1
-        header = Header(kind, key_id(secret), factory_id(sender), epoch, self._sequence)
-        return seal(header, content, self._keys[secret])
+        key = self._keys[secret]
+        return key.seal(Header(kind, key.id, factory_id(sender), epoch, self._sequence), content)
+
+    def _body(self, sent):
+        return self._ring.find(sent.data[4:8]).open(sent.data)[1]
 
     def _echo(self, sender):
         """Return the echo of the nonce that the factory sent last, by whoever it is."""
-        hello = None if self._hello is None else decode(Type.HELLO, self._hello.data[28:-16])
+        hello = None if self._hello is None else decode(Type.HELLO, self._body(self._hello))
         nonce = hello.nonce if isinstance(hello, Hello) else 0
         return Type.WELCOME, encode(Welcome(nonce, 9, self.rng.choice((b"", b"instance")), sender))
 
@@ -179,21 +182,19 @@ class Target:
         if self.tally.inputs:
             self.tally.rejects += self._gossip.counters.rejects
         self._since = self.tally.inputs
-        net = small_space()
+        net = small_space(self._ring)
         self._addresses = {name: net.address(name) for name in net.nodes}
         self._datagrams = [data for _, _, data in net.recorded]
         self._sequence = 1_000_000
         self._hello = None
         self._now = net.now
         self._gossip = net.gossip(ITSELF)
-        self._gossip.set_keys(RING, net.now)
-        self._observer = _welcomed(net)
+        self._observer = _welcomed(net, self._keys[LOOKS])
         self._ask()
 
 
-def _welcomed(net):
+def _welcomed(net, key):
     """Return an observer that the factory has answered."""
-    key = RING.keys[1]
     observer = Observer(key, SPACE, [net.address(ITSELF)], Random(1), net.now)
     observer.wake(net.now)
     for asked in observer.drain():

@@ -29,23 +29,24 @@ ODD = (
 )
 
 
-@pytest.mark.parametrize("seed", [1, 2])
-def test_nothing_that_arrives_is_an_exception(seed):
-    target = Target(seed)
+@pytest.mark.parametrize(("seed", "encrypts"), [(1, False), (2, False), (3, True)])
+def test_nothing_that_arrives_is_an_exception(seed, encrypts):
+    target = Target(seed, encrypts=encrypts)
     target.feed(INPUTS)
     tally = target.tally
     assert tally.sealed > INPUTS / 2
     assert tally.decoded > INPUTS / 100
 
 
-def test_the_fuzzer_finds_an_error_that_is_there(monkeypatch):
+@pytest.mark.parametrize("encrypts", [False, True])
+def test_the_fuzzer_finds_an_error_that_is_there(monkeypatch, encrypts):
     def fragile(spans):
         if any(span.latest > 1 << 31 for span in spans):
             raise ZeroDivisionError
 
     monkeypatch.setattr(replication, "check", fragile)
     with pytest.raises(ZeroDivisionError):
-        Target(1).feed(INPUTS)
+        Target(1, encrypts=encrypts).feed(INPUTS)
 
 
 def _value(field):

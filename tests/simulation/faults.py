@@ -241,12 +241,12 @@ def _resolve(storm, node):
 
 def _rotate(storm, rng):
     """Change the member key by three edits at each factory: add, put first, take the old away."""
-    if len([role for role, _ in storm.keys.keys if role == "member"]) > 1:
+    if len([role for role, *_ in storm.keys.keys if role == "member"]) > 1:
         return
     storm.did["key-rotation"] += 1
     (old,) = (key for key in storm.keys.keys if key[0] == "member")
     rest = tuple(key for key in storm.keys.keys if key[0] != "member")
-    new = ("member", rng.randbytes(32))
+    new = ("member", rng.randbytes(32), storm.encryption.random() < 1 / 2)
     for number, keys in enumerate(((old, new, *rest), (new, old, *rest), (new, *rest))):
         storm.clock.after(number * ROTATION_STEP_SECONDS, _edit_keys, storm, KeysChanged(keys), rng)
 

@@ -22,6 +22,7 @@ from tests.simulation.gossip_only import GossipOnly
 from tests.simulation.payloads import Always, Queue
 from tests.simulation.world import Scenario, Weather, World
 from vacnet.agent.agent import Agent
+from vacnet.agent.events import KeysChanged
 from vacnet.config.model import Proof, Target
 from vacnet.gossip.constants import LIVE_BEATS, heartbeat_seconds
 
@@ -163,6 +164,12 @@ class Storm(World):
         )
         super().__init__(scenario, plan.seed, guards, plan.rng("space"), plan.rng("network"))
         self.untimely = bool(UNTIMELY & plan.faults)
+        self.encryption = plan.rng("encryption")
+        """Tosses the coins for whether the first keys encrypt, and each later one."""
+        encrypts = self.encryption.random() < 1 / 2
+        self.keys = KeysChanged(tuple((*key, encrypts) for key in self.keys.keys))
+        for node in self.nodes:
+            node.keys = self.keys
 
     def carry_out(self):
         """Run the plan to its end; return how long its tables took to be the same.

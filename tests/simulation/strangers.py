@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.simulation.checkers import BrokenPromiseError
 from vacnet.gossip.messages import Address, Announce, Digest, Origin, Rows, Type, Welcome, encode
 from vacnet.gossip.packed import Evidence, pack
-from vacnet.gossip.security import Header, KeyRing, factory_id, seal
+from vacnet.gossip.security import Header, KeyRing, factory_id
 
 NAME = "intruder.example.org"
 GUISES = 4
@@ -50,8 +50,9 @@ def send_in_vain(storm, node, data, source, what):
 def intrude(storm, node, rng):
     """Say all that members say, to one factory, under keys that may not say it."""
     for _ in range(GUISES):
-        secret = rng.choice((rng.randbytes(32), dict(storm.keys.keys)["observe"]))
-        if key := KeyRing([("member", secret)], node.settings.space).sealing:
+        _, observe, encrypts = next(key for key in storm.keys.keys if key[0] == "observe")
+        secret = rng.choice((rng.randbytes(32), observe))
+        if key := KeyRing([("member", secret, encrypts)], node.settings.space).sealing:
             _say(storm, node, rng, key)
     send_in_vain(storm, node, rng.randbytes(rng.randrange(1300)), ADDRESS, "noise")
 
@@ -64,7 +65,7 @@ def _say(storm, node, rng, key):
     source = rng.choice((ADDRESS, speaker.address))
     for kind, body in _sayings(name, epoch, rng):
         header = Header(kind, key.id, factory_id(speaker.name), epoch, rng.getrandbits(40))
-        send_in_vain(storm, node, seal(header, body, key.secret), source, "somebody without a member's key")
+        send_in_vain(storm, node, key.seal(header, body), source, "somebody without a member's key")
 
 
 def _sayings(name, epoch, rng):

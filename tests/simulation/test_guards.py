@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import math
+from dataclasses import replace
 
 import pytest
 
@@ -15,7 +16,7 @@ from vacnet.gossip import replication
 from vacnet.gossip.anti_entropy import AntiEntropy, Pulls
 from vacnet.gossip.discovery import AddressValidation
 from vacnet.gossip.membership import Membership
-from vacnet.gossip.security import Key, KeyRing, Role
+from vacnet.gossip.security import KeyRing, Role
 
 pytestmark = pytest.mark.medium
 
@@ -100,7 +101,7 @@ def test_an_observer_that_is_believed_is_caught(monkeypatch):
 
     def promoting(self, wanted):
         key = find(self, wanted)
-        return Key(key.id, Role.MEMBER, key.secret) if key else None
+        return replace(key, role=Role.MEMBER) if key else None
 
     monkeypatch.setattr(KeyRing, "find", promoting)
     with pytest.raises(BrokenPromiseError, match="without a member's key changed"):

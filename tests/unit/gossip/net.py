@@ -180,7 +180,10 @@ class Net:
 
     def _send(self, node, datagram):
         assert len(datagram.data) <= DATAGRAM_BYTES_MAX
-        assert read_header(datagram.data).epoch <= node.epoch, "sent before its epoch was durable"
+        header = read_header(datagram.data)
+        if (key := node.gossip.keys.find(header.key_id)) and key.encrypts:
+            header, _ = key.open(datagram.data)
+        assert header.epoch <= node.epoch, "sent before its epoch was durable"
         node.sent += 1
         node.bytes += len(datagram.data)
         self.recorded.append((node.address, datagram.address, datagram.data))
@@ -217,11 +220,11 @@ class Net:
         return [happening for _, happening in self.nodes[name].happenings if isinstance(happening, kind)]
 
 
-def space(count, seed=1, faults=None, targets=0):
+def space(count, seed=1, faults=None, targets=0, keys=None):
     """Return a space of factories f0, f1, ... that all list f0, run until complete."""
     net = Net(seed, faults)
     for number in range(count):
-        net.add(f"f{number}", peers=["f0"] if number else [])
+        net.add(f"f{number}", peers=["f0"] if number else [], keys=keys)
     for node, target in itertools.product(net.running(), range(targets)):
         net.set_row(node.name, row_of(f"target-{target}", net.now))
     took = net.run(30.0, until=net.complete)
