@@ -43,7 +43,7 @@ from vacnet.gossip.messages import (
 )
 from vacnet.gossip.packed import pack
 from vacnet.gossip.rows import BackoffWindow, FactoryRow, TargetRow
-from vacnet.gossip.security import Header, KeyRing, open_body, seal, unpack_header
+from vacnet.gossip.security import Header, KeyRing
 from vacnet.gossip.table import Member
 
 EPOCH = 1_000_000_000
@@ -61,7 +61,9 @@ BUFFER_BYTES = 32 << 20
 class Crowd:
     """Factories that share a table and a socket."""
 
-    def __init__(self, space: str, secret: bytes, count: int, targets: list[str], factory: Address) -> None:
+    def __init__(
+        self, space: str, secret: bytes, count: int, targets: list[str], factory: Address, *, encrypts: bool
+    ) -> None:
         """Write their rows; `factory` is the address of the one that is measured."""
         self._socket = _bound()
         self.port: int = self._socket.getsockname()[1]
@@ -71,7 +73,7 @@ class Crowd:
         """When its last urgent news came to each."""
         self._factory = factory
         self._random = Random(1)
-        ring = KeyRing([("member", secret)], space)
+        ring = KeyRing([("member", secret, encrypts)], space)
         self._key = ring.keys[0]
         names = [f"node{number:05}.example.org" for number in range(count)]
         row, now = FactoryRow(name=names[0]), time.monotonic()
@@ -152,12 +154,8 @@ class Crowd:
             return
         self._count(data)
         _, _, to = PACKET_INFO.unpack(ancillary[0][2])
-        header = unpack_header(data)
-        self._answer(
-            self._members[socket.inet_ntoa(to)],
-            header,
-            decode(header.type, open_body(data, self._key.secret)),
-        )
+        header, body = self._key.open(data)
+        self._answer(self._members[socket.inet_ntoa(to)], header, decode(header.type, body))
 
     def _answer(self, member: Member, header: Header, message: Message) -> None:
         match message:
@@ -232,7 +230,7 @@ class Crowd:
         member.counter += 1
         member.heard_at = self._core.now
         header = Header(kind, self._key.id, member.factory_id, member.epoch, member.counter)
-        data = seal(header, encode(message), self._key.secret)
+        data = self._key.seal(header, encode(message))
         source = PACKET_INFO.pack(0, socket.inet_aton((member.address or ("", 0))[0]), bytes(4))
         self._socket.sendmsg([data], [(socket.IPPROTO_IP, IP_PKTINFO, source)], 0, self._factory)
         self._count(data)

@@ -2,7 +2,7 @@
 
 Measured is what the UDP reader calls, `EventLoop.feed`, with a real agent behind it that knows a hundred
 other factories and whose effects go nowhere. The best of several rounds counts: other load of the host comes
-in bursts.
+in bursts. A factory that encrypts and one that does not take turns.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from random import Random
 
-from tools.bench.figure import Figure
+from tools.bench.figure import Figure, encrypted
 from vacnet.agent import events
 from vacnet.agent.agent import Agent
 from vacnet.agent.events import AgentSettings, DatagramReceived, Effect, KeysChanged, Restored, Woke
@@ -21,11 +21,10 @@ from vacnet.factory.event_loop import EventLoop, Handler
 from vacnet.gossip import codec
 from vacnet.gossip.messages import Address, Announce, Hello, Type, Welcome, WireTarget, decode, encode
 from vacnet.gossip.rows import TargetRow, initial_window
-from vacnet.gossip.security import Header, KeyRing, Rejected, factory_id, open_body, read_header, seal
+from vacnet.gossip.security import Header, Key, Rejected, factory_id, make_key
 
 SPACE = "bench"
 SECRET = bytes(range(32))
-KEY = KeyRing([("member", SECRET)], SPACE).keys[0]
 PEERS = 100
 ROWS = 10
 ROUND = 1000
@@ -35,8 +34,9 @@ ROUNDS = 15
 class Peer:
     """Another factory, which seals its datagrams in order."""
 
-    def __init__(self, number: int) -> None:
+    def __init__(self, number: int, key: Key) -> None:
         """Take a name and an address by the number."""
+        self._key = key
         self.name = f"factory{number}.example.org"
         self.address: Address = (f"10.0.{number // 250}.{1 + number % 250}", 8885)
         self._sequence = 0
@@ -45,7 +45,7 @@ class Peer:
     def datagram(self, kind: Type, body: bytes) -> bytes:
         """Return the next datagram."""
         self._sequence += 1
-        return seal(Header(kind, KEY.id, factory_id(self.name), 1, self._sequence), body, KEY.secret)
+        return self._key.seal(Header(kind, self._key.id, factory_id(self.name), 1, self._sequence), body)
 
     def heartbeat(self) -> bytes:
         """Return an announcement of nothing."""
@@ -88,16 +88,17 @@ DATAGRAMS: dict[str, Callable[[Peer], bytes]] = {
 class Factory:
     """An agent behind an event loop, which knows its peers."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, encrypts: bool) -> None:
         """Make it and greet the peers."""
+        self.key = make_key("member", SECRET, SPACE, encrypts=encrypts)
         self._sent: list[events.Send] = []
         targets = tuple(Target(name=f"target{n}", target_share=0.0) for n in range(ROWS))
         settings = AgentSettings(space=SPACE, factory="here.example.org", processors=8, targets=targets)
         restored = Restored(epoch=1, instance=b"here")
-        agent = Agent(settings, restored, KeysChanged((("member", SECRET),)), Random(1), 0.0)
+        agent = Agent(settings, restored, KeysChanged((("member", SECRET, encrypts),)), Random(1), 0.0)
         handlers: dict[type[Effect], Handler] = dict.fromkeys(Effect.__args__, self._handle)
         self.loop = EventLoop(agent, time.monotonic, handlers, lambda _most: None, _fail)
-        self.peers = [Peer(number) for number in range(PEERS)]
+        self.peers = [Peer(number, self.key) for number in range(PEERS)]
         for peer in self.peers:
             self._greet(peer)
 
@@ -112,8 +113,9 @@ class Factory:
         self.loop.feed(DatagramReceived(peer.datagram(Type.HELLO, encode(hello)), peer.address))
         nonce = 0
         for sent in self._sent:
-            if read_header(sent.data).type == Type.WELCOME and sent.address == peer.address:
-                message = decode(Type.WELCOME, sent.data[28:-16])
+            header, body = self.key.open(sent.data)
+            if header.type == Type.WELCOME and sent.address == peer.address:
+                message = decode(Type.WELCOME, body)
                 nonce = message.nonce if isinstance(message, Welcome) else 0
         welcome = encode(Welcome(nonce, 0, peer.name.encode()[:8], peer.name))
         self.loop.feed(DatagramReceived(peer.datagram(Type.WELCOME, welcome), peer.address))
@@ -131,14 +133,14 @@ class Factory:
         return 1e6 * spent / ROUND
 
 
-def floor_microseconds(make: Callable[[Peer], bytes]) -> float:
+def floor_microseconds(make: Callable[[Peer], bytes], key: Key) -> float:
     """Return the CPU time for tag and decoding alone; 0 for a datagram that is refused."""
-    peer = Peer(0)
+    peer = Peer(0, key)
     datagrams = [make(peer) for _ in range(ROUND)]
     began = time.thread_time()
     try:
         for data in datagrams:
-            decode(Type.ANN, open_body(data, KEY.secret))
+            decode(Type.ANN, key.open(data)[1])
     except Rejected:
         return 0.0
     return 1e6 * (time.thread_time() - began) / ROUND
@@ -154,13 +156,17 @@ def measure(_seconds: float) -> Iterator[Figure]:
 
 
 async def _figures() -> list[Figure]:
-    factory = Factory()
+    plain, secret = Factory(encrypts=False), Factory(encrypts=True)
     how = f"whole path with the agent, {PEERS} factories known, best of {ROUNDS} x {ROUND}"
     figures = []
     for name, make in DATAGRAMS.items():
-        own, floor = zip(
-            *((factory.microseconds(make), floor_microseconds(make)) for _ in range(ROUNDS)), strict=True
-        )
-        figures.append(Figure(f"received: {name}", min(own), "us of CPU", None, how, min(floor) or None))
-    factory.loop.close()
+        rounds = [
+            (plain.microseconds(make), secret.microseconds(make), floor_microseconds(make, plain.key))
+            for _ in range(ROUNDS)
+        ]
+        own, own_encrypted, floor = map(min, zip(*rounds, strict=True))
+        figure = Figure(f"received: {name}", own, "us of CPU", None, how, floor or None)
+        figures += [figure, encrypted(figure, own_encrypted)]
+    plain.loop.close()
+    secret.loop.close()
     return figures

@@ -33,6 +33,7 @@ class Swarm(msgspec.Struct, frozen=True):
     count: int
     seeds: list[Address]
     targets: list[str]
+    encrypts: bool
 
 
 class _Factory:
@@ -43,7 +44,7 @@ class _Factory:
         targets = tuple(Target(name=name, target_share=1.0, fizzle_seconds=60) for name in swarm.targets)
         name = f"swarm{number}.example.org"
         settings = AgentSettings(space=swarm.space, factory=name, processors=0, targets=targets)
-        keys = KeysChanged((("member", bytes.fromhex(swarm.key)),))
+        keys = KeysChanged((("member", bytes.fromhex(swarm.key), swarm.encrypts),))
         restored = Restored(epoch=int(time.time()), instance=secrets.token_bytes(8))
         agent = Agent(settings, restored, keys, Random(number), boot_seconds())
         handlers = dict.fromkeys(events.Effect.__args__, self._send)

@@ -36,7 +36,9 @@ process_user = "nobody"
 """
 
 
-def write(factory: Factory, *, space: str, key: bytes, port: int, processors: int) -> None:
+def write(
+    factory: Factory, *, space: str, key: bytes, port: int, processors: int, encrypts: bool = False
+) -> None:
     """Write the main settings and the key file of one factory."""
     (factory.config / "conf.d").mkdir(parents=True)
     factory.state.mkdir()
@@ -51,7 +53,7 @@ def write(factory: Factory, *, space: str, key: bytes, port: int, processors: in
         processors=processors,
     )
     write_file(factory.config / "vacnet.toml", main + (_AS_ROOT if os.geteuid() == 0 else ""))
-    write_keys(factory.config, [key])
+    write_keys(factory.config, [key], encrypts=encrypts)
 
 
 def add(factory: Factory, name: str, fragment: str) -> None:
@@ -59,9 +61,10 @@ def add(factory: Factory, name: str, fragment: str) -> None:
     write_file(factory.config / "conf.d" / f"{name}.toml", fragment)
 
 
-def write_keys(config: Path, keys: Iterable[bytes]) -> None:
+def write_keys(config: Path, keys: Iterable[bytes], *, encrypts: bool = False) -> None:
     """Write the key file; the first key seals."""
-    write_file(config / "space.key", "".join(f"{format_key(key)}\n" for key in keys), mode=0o600)
+    lines = "".join(f"{format_key(key, encrypts=encrypts)}\n" for key in keys)
+    write_file(config / "space.key", lines, mode=0o600)
 
 
 def read_key(config: Path) -> bytes:

@@ -196,7 +196,14 @@ class Space:
 
     @classmethod
     def make(
-        cls, directory: Path, count: int, *, name: str = "demo", processors: int = 4, fragment: str = ""
+        cls,
+        directory: Path,
+        count: int,
+        *,
+        name: str = "demo",
+        processors: int = 4,
+        fragment: str = "",
+        encrypts: bool = False,
     ) -> Space:
         """Write the settings of a space of `count` factories into a directory; nothing is started.
 
@@ -206,6 +213,7 @@ class Space:
             name: of the space.
             processors: of each factory; more than the host has is fine.
             fragment: TOML that all of them get beside their own settings.
+            encrypts: whether their key does.
         """
         directory.mkdir(parents=True, exist_ok=True)
         directory.chmod(settings.DIRECTORY_MODE)
@@ -213,7 +221,9 @@ class Space:
         key = secrets.token_bytes(32)
         first = space.member(1)
         for member in space.members:
-            settings.write(member, space=name, key=key, port=member.port, processors=processors)
+            settings.write(
+                member, space=name, key=key, port=member.port, processors=processors, encrypts=encrypts
+            )
             peers = {} if member is first else {f"127.0.0.1:{first.port}": first.name}
             settings.write_peers(member.config, peers)
         space.settings("fragment", fragment)
