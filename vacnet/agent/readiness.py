@@ -156,7 +156,7 @@ class Host(msgspec.Struct):
     def _note(self, *, suspect: bool) -> str:
         """Return what other hosts show about this one.
 
-        It is sent unencrypted, also to observers, so it has only fixed phrases, names of targets and the
+        Observers get it, perhaps unencrypted, so it has only fixed phrases, names of targets and the
         admin's own reasons: never the text of an error. It has no measurements: each change is sent to all.
         """
         facts = self.facts

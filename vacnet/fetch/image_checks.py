@@ -183,7 +183,7 @@ _VALUE = r'"%s"\s*:\s*"([A-Za-z0-9+/=\\n\s]+)"'
 
 
 def check_cryptography(option: str) -> Problem | None:
-    """Check that the extra `x509` is installed, which `option` needs."""
+    """Check that the library is there, which `option` needs: a clone may have been pulled without it."""
     try:
         import cryptography  # noqa: F401 (only checks whether it is installed)
     except ImportError:
@@ -206,7 +206,7 @@ def check_signature(path: Path, pattern: str, authorities: Path) -> None:
     """
     if problem := check_cryptography("image_signing_dn"):
         raise UnavailableError(problem)
-    from cryptography import x509  # optional: only signed images and proxies need it
+    from cryptography import x509  # late: few targets need it
 
     certificate_pem, signature, digest = _read_signature(path)
     try:

@@ -99,7 +99,7 @@ def _read(path: Path, what: str) -> bytes:
 
 
 def _read_certificates(path: Path) -> tuple[Certificate, ...]:
-    from cryptography import x509  # optional: only signed images and proxies need it
+    from cryptography import x509  # late: few targets need it
 
     try:
         return tuple(x509.load_pem_x509_certificates(_read(path, "certificate")))
