@@ -69,6 +69,7 @@ def room_for(site, target):
     """Return how many machines of a target the empty site runs, even if all have the largest size."""
     needs, most = needs_of(target, target.max_processors), target.max_machines_per_factory or math.inf
     nodes = [site.nodes[factory_name(number)] for number in site.plan.targets[target.name].hosts]
+    nodes = [one for one in nodes if target.has_count or not one.settings.overflow_after_seconds]
     # Superslots keep processors idle on purpose, depending on which machines started together.
     machines = sum(
         min(one.whole.hold(needs), most) for one in nodes if one.settings.processors_per_superslot == 1
@@ -76,7 +77,8 @@ def room_for(site, target):
     for other in site.targets.values():
         if other is not target and not other.has_count:  # a host may keep room for its probe
             probe = needs_of(other, other.min_processors)
-            machines -= max(one.whole.hold(needs) - one.whole.less(probe).hold(needs) for one in nodes)
+            lost = (one.whole.hold(needs) - one.whole.less(probe).hold(needs) for one in nodes)
+            machines -= max(lost, default=0)
     caps = target.max_machines_running, target.max_processors_running // target.max_processors
     return min([max(int(any(one.whole.hold(needs) for one in nodes)), machines), *filter(None, caps)])
 
