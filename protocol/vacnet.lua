@@ -7,9 +7,11 @@
 --   or put it into Wireshark's folder of personal Lua plugins
 --
 -- It shows what stands in the datagrams. Whether a tag is good it cannot tell: that takes the key.
+-- Of an encrypted datagram it shows only the type and the key id, and says that the rest is encrypted.
 
 local PORT = 8885
 local HEADER, TAG, DEPTH = 28, 16, 32
+local ENCRYPTED, CLEAR = 128, 8  -- what is added to the type of an encrypted datagram, and its readable bytes
 
 -- Type of message -> { name, shape of its body }.
 local TYPES = {
@@ -59,6 +61,8 @@ local SHAPES = {
         { "note", "str" },
         { "conditions", "list", "Condition" },
         { "shared", "shape", "Shared" },
+        { "overflow_after_seconds", "int" },
+        { "processors_in_reserve", "int" },
     },
     Window = {
         { "number", "int" },
@@ -278,7 +282,9 @@ local header = {
     version = ProtoField.uint8("vacnet.version", "Version"),
     type = ProtoField.uint8("vacnet.type", "Type", base.DEC, (function()
         local names = {}
-        for number, one in pairs(TYPES) do names[number] = one[1] end
+        for number, one in pairs(TYPES) do
+            names[number], names[number + ENCRYPTED] = one[1], one[1] .. ", encrypted"
+        end
         return names
     end)()),
     key_id = ProtoField.bytes("vacnet.key_id", "Key id"),
@@ -287,6 +293,7 @@ local header = {
     sequence = ProtoField.uint64("vacnet.sequence", "Sequence"),
     body = ProtoField.none("vacnet.body", "Body"),
     tag = ProtoField.bytes("vacnet.tag", "Tag, not verified"),
+    encrypted = ProtoField.bytes("vacnet.encrypted", "Encrypted sender, epoch, sequence and body"),
     null = ProtoField.string("vacnet.nil", "Nil"),
     later = ProtoField.bytes("vacnet.later", "Field of a later release"),
 }
@@ -498,6 +505,14 @@ function vacnet.dissector(tvb, pinfo, tree)
     top:add(header.version, tvb(2, 1))
     top:add(header.type, tvb(3, 1))
     top:add(header.key_id, tvb(4, 4))
+    local hidden = TYPES[tvb(3, 1):uint() - ENCRYPTED]
+    if hidden then
+        pinfo.cols.info = string.format("%s, encrypted with key %s: sender and body cannot be shown", hidden[1],
+            tostring(tvb(4, 4):bytes()):lower())
+        top:add(header.tag, tvb(CLEAR, TAG))
+        top:add(header.encrypted, tvb(CLEAR + TAG))
+        return length
+    end
     top:add(header.sender, tvb(8, 8))
     top:add(header.epoch, tvb(16, 4))
     top:add(header.sequence, tvb(20, 8))

@@ -1,7 +1,8 @@
 """The files of `protocol/vectors`.
 
 `keys.json` has what is derived from names and secrets, `messages.json` every message at its least, as usual
-and at its most, `stories.json` what a receiver makes of datagrams that arrive one after the other.
+and at its most, `stories.json` what a receiver makes of datagrams that arrive one after the other, and
+`encrypted.json` the messages under a key that encrypts.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from vacnet.gossip import codec
 from vacnet.gossip.anti_entropy import pack_hashes
 from vacnet.gossip.messages import WireWindow
 from vacnet.gossip.rows import FactoryRow, hold_hash, merge_windows, window_hash
-from vacnet.gossip.security import derive_key, factory_id, key_id
+from vacnet.gossip.security import derive_key, factory_id, key_id, make_key
 from vacnet.gossip.table import Table
 
 FOLDER: Final = Path(__file__).parents[2] / "protocol" / "vectors"
@@ -81,6 +82,26 @@ def messages_file() -> str:
     return _text({"space": scene.SPACE, "secret": scene.MEMBER.hex(), "messages": found})
 
 
+RFC_5297: Final = {
+    "key": "fffefdfcfbfaf9f8f7f6f5f4f3f2f1f0f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff",
+    "associated_data": "101112131415161718191a1b1c1d1e1f2021222324252627",
+    "plaintext": "112233445566778899aabbccddee",
+    "output": "85632d07c6e8f37f950acd320a2ecc9340c02b9690c4dc04daef7f6afe5c",
+}
+"""The example in its appendix A.1."""
+
+
+def encrypted_file() -> str:
+    """Return each datagram of `messages.json` under the same secret, if that encrypts."""
+    plain, key = (make_key("member", scene.MEMBER, scene.SPACE, encrypts=one) for one in (False, True))
+    found = [
+        {"name": name, "datagram": key.seal(*plain.open(scene.Speaker().says(kind, 7, body))).hex()}
+        for name, kind, body in messages()
+    ]
+    space = {"space": scene.SPACE, "secret": scene.MEMBER.hex(), "key": key.secret.hex()}
+    return _text({"rfc_5297": RFC_5297, **space, "messages": found})
+
+
 def stories_file() -> str:
     """Return what a receiver makes of what reaches it."""
     receiver = {
@@ -120,6 +141,7 @@ def _held(story: Story) -> dict[str, Any]:
 FILES: Final[Mapping[str, Callable[[], str]]] = {
     "keys.json": keys_file,
     "messages.json": messages_file,
+    "encrypted.json": encrypted_file,
     "stories.json": stories_file,
 }
 

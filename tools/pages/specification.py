@@ -20,7 +20,7 @@ from vacnet.gossip import constants, security
 from vacnet.gossip.datagram_checks import GREETINGS, REQUESTS
 from vacnet.gossip.messages import Topic, Type
 from vacnet.gossip.rows import Flags
-from vacnet.gossip.security import Header, Reject, derive_key, factory_id, key_id, seal
+from vacnet.gossip.security import Header, Reject, derive_key, factory_id, key_id, make_key, seal
 
 SPEC: Final = ROOT / "protocol/SPEC.md"
 _BLOCK = re.compile(r"(<!-- table: (?P<name>[^>]+?) -->\n).*?(<!-- end -->)", re.DOTALL)
@@ -190,6 +190,21 @@ def _example(_argument: str) -> str:
     return "\n".join(["```", *lines, "```"])
 
 
+def _encrypted_example(_argument: str) -> str:
+    """Return the same heartbeat under a key that encrypts."""
+    key = make_key("member", bytes(range(32)), "vac01.example.org", encrypts=True)
+    header = Header(Type.ANN, key.id, factory_id("factory2.example.org"), 1_700_000_100, 7)
+    data = key.seal(header, msgspec.msgpack.encode([1, 1, 1, False, None, [], b"\0"]))
+    parts = {
+        "key, 1st half": key.secret[:32],
+        "key, 2nd half": key.secret[32:],
+        "clear": data[:8],
+        "tag": data[8:24],
+        "ciphertext": data[24:],
+    }
+    return "\n".join(["```", *(f"{name:14} {value.hex()}" for name, value in parts.items()), "```"])
+
+
 _PARTS: Final = {
     "magic": (0, 2),
     "version, type": (2, 4),
@@ -210,4 +225,5 @@ TABLES: Final[Mapping[str, Callable[[str], str]]] = {
     "flags": _flags,
     "topics": _topics,
     "example": _example,
+    "encrypted": _encrypted_example,
 }

@@ -2,7 +2,8 @@
 //
 //   node observer.mjs --peer 127.0.0.1:8885 --key FILE --space NAME
 //
-// prints the table of the space as JSON and ends; with 75 when nobody answers in time.
+// prints the table of the space as JSON and ends; with 75 when nobody answers in time, and with 78
+// for a key that encrypts (section 4.1), because Node 20 has no AES-SIV.
 
 import { randomBytes } from "node:crypto";
 import { createSocket } from "node:dgram";
@@ -143,6 +144,10 @@ class Observer {
 
 function keyIn(file) {
   const lines = readFileSync(file, "utf8").split("\n").map((line) => line.split("#")[0].trim().split(/\s+/));
+  if (lines.some((words) => words[2] === "encrypted")) {
+    process.stderr.write(`${file} has an encrypted key, which this observer cannot use; use vacnet space --peer\n`);
+    process.exit(78);
+  }
   return Buffer.from(lines.find((words) => words.length === 2)[1], "hex");
 }
 

@@ -138,6 +138,15 @@ def test_with_another_key_or_name_it_is_told_nothing(installed: Path, space: Spa
     assert [one.communicate()[0] for one in looking] == ["", ""]
 
 
+@pytest.mark.slow
+def test_it_refuses_a_key_that_encrypts(installed: Path, space: Space, directory: Path) -> None:
+    key = directory / "encrypted.key"
+    key.write_text(format_key(secrets.token_bytes(32), "observe", encrypts=True) + "\n")
+    looking = _look(installed, space, key, space.name)
+    told, problem = looking.communicate(timeout=60)
+    assert (looking.returncode, told, str(key) in problem) == (78, "", True)
+
+
 def _at_work(space: Space) -> bool:
     state = space.member(2).space()
     targets = {} if state is None else {one.name: one for one in state.targets}

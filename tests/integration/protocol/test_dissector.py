@@ -53,6 +53,13 @@ def test_every_field_of_the_vectors_is_shown_as_the_codec_reads_it(tmp_path: Pat
         assert shown == by_codec(data), one["name"]
 
 
+def test_an_encrypted_datagram_is_shown_as_such_and_not_as_malformed(tmp_path: Path) -> None:
+    told = json.loads((FOLDER / "encrypted.json").read_text())["messages"]
+    shown = by_tshark(tmp_path, [bytes.fromhex(one["datagram"]) for one in told])
+    names = {tuple(name for name, _ in pairs) for pairs in shown}
+    assert names == {("magic", "version", "type", "key_id", "tag", "encrypted")}
+
+
 @pytest.mark.slow
 def test_what_real_factories_say_is_shown_as_the_codec_reads_it(
     space: Space, captured: Capture, tmp_path: Path

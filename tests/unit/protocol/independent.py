@@ -1,4 +1,4 @@
-"""An independent reader of the protocol: hashlib, msgpack and what `protocol/SPEC.md` says, nothing of ours.
+"""An independent reader of the protocol: hashlib, msgpack, AES-SIV and what `protocol/SPEC.md` says.
 
 Rules of this file: it imports nothing of the project; its tables were copied by hand out of the
 specification's text. Where it and the codec disagree, one of the three is wrong.
@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import msgpack
+from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
 U8, U16, U32, U64 = (1 << 8) - 1, (1 << 16) - 1, (1 << 32) - 1, (1 << 64) - 1
 
@@ -37,6 +38,14 @@ def space_key(secret: bytes, space: str) -> bytes:
 
 def tag(data: bytes, key: bytes) -> bytes:
     return hashlib.blake2b(data, digest_size=16, key=key).digest()
+
+
+def decrypted(datagram: bytes, secret: bytes, space: str) -> bytes:
+    """Return header and body of an encrypted datagram, as the other frame has them."""
+    salt = hashlib.blake2b(space.encode(), digest_size=16, person=b"vacnet-space").digest()
+    key = hashlib.blake2b(b"", digest_size=64, key=secret, salt=salt, person=b"vacnet-v1-siv").digest()
+    hidden = AESSIV(key).decrypt(datagram[8:], [datagram[:8]])
+    return datagram[:3] + bytes([datagram[3] ^ 128]) + datagram[4:8] + hidden
 
 
 def mark(fid: bytes, epoch: int, version: int) -> bytes:

@@ -6,6 +6,7 @@ from random import Random
 
 import msgspec
 import pytest
+from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
 from tests.unit.protocol import independent
 from tests.vectors.files import FILES, FOLDER, named
@@ -15,7 +16,16 @@ from vacnet.gossip.core import GossipConfig
 from vacnet.gossip.messages import Type, decode
 from vacnet.gossip.protocol import Gossip
 from vacnet.gossip.rows import FactoryRow
-from vacnet.gossip.security import KeyRing, Reject, derive_key, factory_id, key_id, open_body, read_header
+from vacnet.gossip.security import (
+    KeyRing,
+    Reject,
+    derive_key,
+    factory_id,
+    key_id,
+    make_key,
+    open_body,
+    read_header,
+)
 from vacnet.gossip.table import HeartbeatInterval, Member
 
 WITHOUT_STORY = {Reject.FULL: "takes 10,000 factories", Reject.RATE: "takes 200 requests"}
@@ -51,6 +61,22 @@ def test_names_and_secrets_become_the_same_ids_and_keys_for_all():
         data, key = bytes.fromhex(one["data"]), bytes.fromhex(one["key"])
         assert independent.tag(data, key).hex() == one["tag"]
         assert open_body(data + bytes.fromhex(one["tag"]), key) == data[28:]
+
+
+def test_the_cipher_gives_the_example_of_rfc_5297():
+    told = {name: bytes.fromhex(value) for name, value in _file("encrypted.json")["rfc_5297"].items()}
+    assert AESSIV(told["key"]).encrypt(told["plaintext"], [told["associated_data"]]) == told["output"]
+
+
+def test_an_encrypted_message_is_as_long_as_the_plain_one_and_both_readers_find_that_in_it():
+    told = _file("encrypted.json")
+    secret = bytes.fromhex(told["secret"])
+    key = make_key("member", secret, told["space"], encrypts=True)
+    for pair in zip(told["messages"], MESSAGES["messages"], strict=True):
+        data, plain = (bytes.fromhex(one["datagram"]) for one in pair)
+        assert len(data) == len(plain)
+        assert independent.decrypted(data, secret, told["space"]) == plain[:-16]
+        assert key.open(data) == (read_header(plain), plain[28:-16])
 
 
 def test_buckets_and_windows_hash_and_merge_to_the_same_for_all():
