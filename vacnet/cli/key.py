@@ -324,7 +324,7 @@ def use(
     """Send with another key of the key file. The second step of a key change.
 
     Do this only when all factories have the key: without it, they cannot read what
-    this one sends. The first encrypted key is refused while a member is too old for it.
+    this one sends. The first encrypted key is refused while a member is too old.
 
     Example: vacnet key use 3f00ab12
 
@@ -386,8 +386,9 @@ def drop(
 def rotate(*, encrypt: Encrypt = None, options: FactoryOptions = LOCAL) -> int:
     """Change the key on all hosts, through your own ssh: add a new one, use it, drop the old ones.
 
-    Nothing changes unless every member and every peer is reached. After an interruption
-    the space stays whole; run the command again. Observe keys are kept.
+    Nothing changes unless every member and every peer is reached. After an
+    interruption the space stays whole; run the command again. Observe keys are
+    kept, but those that do not encrypt get no answers while the space does.
 
     Example: vacnet key rotate
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -21,13 +22,22 @@ import pytest
 from tests.engines.workers import WORKERS
 from tests.integration.pages.blocks import Block
 from tests.integration.pages.debian_hosts import SWITCH_ADDRESS, DebianHosts
-from tools.space.space import until
+from tools.space.space import CHECKOUT, until
 
 MARKS = [pytest.mark.slow, *map(pytest.mark.engine, ("nspawn", "redis", "workers"))]
 SECONDS = 600.0
 PASSWORD = "made-up-s3cret"  # noqa: S105
 BROKER_URL = f"redis://:{PASSWORD}@{SWITCH_ADDRESS}"
 PACKAGE = "/srv/shop/vacnet.deb"
+CAPTURE = """
+import sys
+from tests.integration.protocol.capture import Capture
+capture = Capture([8885], "")
+print(flush=True)
+sys.stdin.read()
+capture.close()
+print(*map(bytes.hex, capture.datagrams))
+"""
 MISSING_MODULE = "shop_payments"
 SITE = """
 [factory]
@@ -121,6 +131,15 @@ class CelerySite:
 
         until(have_ended, SECONDS, what)
         return self.jobs(now)
+
+    def gossip_during(self, work: Callable[[], object]) -> list[bytes]:
+        """Return the datagrams that pass the switch while `work` runs."""
+        command = self.hosts.on_switch(sys.executable, "-c", CAPTURE)
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        with subprocess.Popen(command, cwd=CHECKOUT, text=True, **pipes) as capture:
+            assert capture.stdout.readline()
+            work()
+            return list(map(bytes.fromhex, capture.communicate()[0].split()))
 
     def _redis(self, *words: str) -> list[str]:
         command = ("redis-cli", "-s", self._socket, "--pass", PASSWORD, "--no-auth-warning", *words)

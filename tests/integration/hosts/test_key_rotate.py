@@ -27,12 +27,12 @@ def keys(host, role="member"):
     return [line for line in host.path(KEYS).read_text().splitlines() if line.startswith(role)]
 
 
-def start(host):
-    return subprocess.Popen(host.command(*ROTATE), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
+def start(host, *flags):
+    return subprocess.Popen(host.command(*ROTATE, *flags), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
 
 
-def rotate(host):
-    with start(host) as process:
+def rotate(host, *flags):
+    with start(host, *flags) as process:
         return json.loads(process.communicate()[0]), process.returncode
 
 
@@ -175,3 +175,30 @@ def test_an_unknown_ssh_key_or_a_password_for_sudo_stops_it_whatever_ssh_allows(
     site.start_factories()
     result, code = rotate(first)
     assert (code, codes(result)) == (77, {second.name: "ssh.unknown-key", third.name: "ssh.no-sudo"})
+
+
+def test_encryption_waits_for_each_old_member_is_kept_and_can_be_ended(site):
+    first, second, third = site.hosts
+    second.install("ac75c9c5")
+    third.install("45ed7499")
+    site.start_factories()
+    old = keys(first)
+    second.install(None)  # upgraded, but not restarted
+    third.shell("kill -KILL $(cat /run/vacnet.pid)")
+    site.wait_whole(2)
+
+    result, code = rotate(first, "--encrypt")
+
+    assert (code, codes(result)) == (1, dict.fromkeys((second.name, third.name), "rotate.too-old"))
+    assert all(keys(host) == old for host in site.hosts)
+    second.stop_factory()
+    second.start_factory()
+    third.install(None)
+    assert rotate(first, "--encrypt")[1] == 0, "what a silent member has installed counts"
+    third.start_factory()
+    for flags, encrypts in (((), True), (("--no-encrypt",), False)):
+        old = keys(first)
+        assert "encrypted" in old[0]
+        assert rotate(first, *flags)[0]["encrypts"] == encrypts
+        assert_one_new_key(site, old)
+    assert "encrypted" not in keys(first)[0]

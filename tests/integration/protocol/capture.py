@@ -15,17 +15,18 @@ ADDRESS = bytes([192, 0, 2, 1])
 
 
 class Capture:
-    """What goes to and from some UDP ports of loopback, from now until it is closed.
+    """What goes to and from some UDP ports of an interface (empty: of all), from now until it is closed.
 
     Raises:
         PermissionError: it takes root, or the capability to open raw sockets.
     """
 
-    def __init__(self, ports: Iterable[int]) -> None:
+    def __init__(self, ports: Iterable[int], interface: str = "lo") -> None:
         self._ports = frozenset(ports)
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.ntohs(ETH_P_ALL))
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4 << 20)
-        self._socket.bind(("lo", 0))
+        if interface:
+            self._socket.bind((interface, 0))
         self._socket.settimeout(0.1)
         self.datagrams: list[bytes] = []
         self._stopped = threading.Event()
