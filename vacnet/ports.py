@@ -111,8 +111,15 @@ class Port:
         assert runner.server is not None  # noqa: S101 (there is one after setup)
         return cls(runner.server.request_handler, request_factory=runner.server.request_factory)
 
-    async def listen(self, where: socket.socket | tuple[str, int], peer: str = "") -> asyncio.Server:
+    async def listen(
+        self,
+        where: socket.socket | tuple[str, int],
+        peer: str = "",
+        wrap: Callable[[Connection], asyncio.BufferedProtocol] = lambda connection: connection,
+    ) -> asyncio.Server:
         """Serve at a socket or an address. `peer` names all its clients; by default, their addresses do.
+
+        `wrap` can put a layer such as TLS between the socket and each connection.
 
         Raises:
             OSError: the address cannot be used.
@@ -124,7 +131,7 @@ class Port:
         # files, and push out its own first requests. So only the kernel is told the real length.
         at_once = max(1, self.strangers.most // 16)
         loop = asyncio.get_running_loop()
-        listening = await loop.create_server(partial(Connection, self, peer), backlog=at_once, **place)
+        listening = await loop.create_server(lambda: wrap(Connection(self, peer)), backlog=at_once, **place)
         for one in listening.sockets:
             with one.dup() as same:
                 same.listen(BACKLOG)

@@ -6,7 +6,6 @@ import asyncio
 import queue
 import re
 import shutil
-import signal
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -155,13 +154,6 @@ async def launch_of(spec: Spec, files: HangSafeReader) -> Launch:
     if not has_launch(spec.target):
         return NO_LAUNCH
     return await files.run(f"{spec.target.name}'s environment_file", lambda: read_launch(spec.target, spec))
-
-
-def signal_number(name: str) -> int:
-    """Convert a signal as images name it: `SIGINT`, `int`, `2` or `SIGRTMIN+3`. The default is SIGTERM."""
-    found = re.fullmatch(r"(?:SIG)?([A-Z]+[12]?)?([+-]?[0-9]{1,2})?", name.upper())
-    number = signal.Signals.__members__.get(f"SIG{found[1]}", 0) + int(found[2] or 0) if found else 0
-    return number if 0 < number < signal.NSIG else int(signal.SIGTERM)
 
 
 class Locks:

@@ -2,7 +2,7 @@
 
 A machine is identified by its source address, or by its own port together with a secret path. Other clients
 get nothing. The answers come from `machines.metadata_router`. Servers of a cloud share a port that faces the
-network, and are identified by a secret (`machines.metadata_secrets`).
+network, and are identified by a secret (`machines.metadata_secrets`). It also speaks TLS (`metadata_tls`).
 
 Machines are not trusted: each is one client within the bounds of `vacnet.ports`, and has a rate of requests.
 On the host's own ports all unknown clients count as one stranger, because a process on the host can use many
@@ -35,14 +35,24 @@ from vacnet.config.sections import MetadataSettings
 from vacnet.config.text import format_address
 from vacnet.factory.host import boot_seconds
 from vacnet.factory.logs import log_failure
+from vacnet.factory.metadata_tls import KEY_FILE, OptionalTls, TlsKey, load_key
 from vacnet.factory.systemd import KeptSockets
 from vacnet.gossip.core import TokenBucket
-from vacnet.machines.driver import HTTP_PORT, MetadataClient, UnavailableError, loopback_url, secret_path
+from vacnet.machines.driver import (
+    HTTP_PORT,
+    MetadataClient,
+    UnavailableError,
+    WayBack,
+    loopback_url,
+    secret_path,
+)
 from vacnet.machines.metadata_pages import MachineMetadata, Response, SiteMetadata, seed_disk
 from vacnet.machines.metadata_router import TTL_HEADER, Request, SessionTokens, Upload, respond
-from vacnet.machines.metadata_secrets import Secrets, remote_address
+from vacnet.machines.metadata_secrets import Secrets, own_tls_url, remote_address
+from vacnet.machines.server_pages import offer_launch, respond_to_server
 from vacnet.machines.spec import NEVER_ASKED, Spec
 from vacnet.machines.uploads import Outputs, UploadError
+from vacnet.paths import exists
 from vacnet.ports import BACKLOG, Port, connection_of
 
 BURST = 300.0
@@ -121,6 +131,8 @@ class MetadataServer:
         """The servers of a cloud by machine id; None until their secrets have been restored."""
         self._remote_url = ""
         """Empty until their port is open."""
+        self._key: TlsKey | None = None
+        """None until a server needs TLS."""
         self._shared_ports: dict[tuple[str, int], _Socket] = {}
         self._own_ports: dict[str, _Socket] = {}
         self._served: dict[str, _ServedMachine] = {}
@@ -167,6 +179,9 @@ class MetadataServer:
             if self._remote is None:
                 specs = await asyncio.to_thread(self._secrets.restore, machines)
                 self._remote = {spec.id: self._serve_remote(spec) for spec in specs}
+                if exists(file := machines.parent / KEY_FILE):
+                    with suppress(UnavailableError):  # plain HTTP still works, and `add_launch` reports it
+                        self._key = await asyncio.to_thread(load_key, file)
             if not self._remote_url:
                 address, port, url = remote_address(self._settings)
                 self._shared_ports[address, port] = await self._open(address, port, "", remote=True)
@@ -187,6 +202,29 @@ class MetadataServer:
         if self._remote is not None and spec.id not in self._remote:
             self._remote[spec.id] = self._serve_remote(spec)
         return self._remote_url + path
+
+    async def add_launch(self, spec: Spec, launch: bytes) -> WayBack:
+        """Serve a server of a cloud that fetches a launch (see `MetadataService`).
+
+        Raises:
+            UnavailableError: as for `add_remote`, or TLS cannot be used.
+        """
+        way_back = WayBack(await self.add_remote(spec))
+        if tls_url := own_tls_url(self._settings):
+            key = await self._need_key(spec.directory.parent)
+            way_back = WayBack(tls_url + way_back.url.removeprefix(self._remote_url), key.pin)
+        try:
+            await asyncio.to_thread(offer_launch, spec.directory, launch)
+        except OSError as error:
+            text = f"the machine's variables cannot be saved in {spec.directory} ({error.strerror})"
+            raise UnavailableError("metadata.launch-not-saved", text, "check that disk") from None
+        return way_back
+
+    async def _need_key(self, machines: Path) -> TlsKey:
+        async with self._remote_lock:
+            if self._key is None:
+                self._key = await asyncio.to_thread(load_key, machines.parent / KEY_FILE)
+            return self._key
 
     def seed(self, client: MetadataClient) -> bytes:
         """Return a CD-ROM image with a machine's current metadata (see `MetadataService`)."""
@@ -244,8 +282,10 @@ class MetadataServer:
         number = found.getsockname()[1]  # the kernel chose it for port 0
         if family == socket.AF_INET:  # systemd's names cannot have colons
             self._kept.keep(machine_id or f"{address}-{number}", found.fileno())
-        service = self._remote_port if remote else self._local_port
-        return _Socket(await service.listen(found, machine_id), number)
+        if remote:
+            with_tls = partial(OptionalTls, lambda: self._key)
+            return _Socket(await self._remote_port.listen(found, machine_id, with_tls), number)
+        return _Socket(await self._local_port.listen(found, machine_id), number)
 
     # --- requests ---------------------------------------------------------------------------------------
 
@@ -257,6 +297,8 @@ class MetadataServer:
             return Response(403, b"no machine of this factory has this address\n")
         if not self._local_port.admit(request, served.client.spec.id):
             return _TOO_MANY
+        with suppress(OSError):
+            (served.client.spec.directory / NEVER_ASKED).unlink(missing_ok=True)
         answer = await self._answer_machine(request, served, path)
         if TTL_HEADER in answer.headers:
             with suppress(OSError, AttributeError):
@@ -271,17 +313,25 @@ class MetadataServer:
             return Response(403, b"forbidden\n")
         if not self._remote_port.admit(request, machine_id):
             return _TOO_MANY
-        return await self._answer_machine(request, replace(served, base=self._remote_url + own_path), path)
+        served = replace(served, base=self._remote_url + own_path)
+        return await self._answer_machine(request, served, path, is_server=True)
 
-    async def _answer_machine(self, request: web.BaseRequest, served: _ServedMachine, path: str) -> Response:
-        with suppress(OSError):
-            (served.client.spec.directory / NEVER_ASKED).unlink(missing_ok=True)
+    def _may_launch(self, request: web.BaseRequest) -> bool:
+        """Whether a request came over TLS, or need not. What comes from the site's proxy is plain again."""
+        has_tls = request.get_extra_info("ssl_object") is not None
+        return has_tls or self._remote_url.startswith("https:") or not self._settings.variables_over_tls
+
+    async def _answer_machine(
+        self, request: web.BaseRequest, served: _ServedMachine, path: str, *, is_server: bool = False
+    ) -> Response:
         now = boot_seconds()
         if not served.limit.take(now):
             return _TOO_MANY
         headers = {name.lower(): value for name, value in request.headers.items()}
-        metadata = MachineMetadata(served.client, self._site, served.base)
-        answer = respond(Request(request.method, path, headers), metadata, self._tokens, now)
+        asked, home = Request(request.method, path, headers), served.client.spec.directory
+        if is_server and (own := respond_to_server(asked, home, may_launch=self._may_launch(request))):
+            return own
+        answer = respond(asked, MachineMetadata(served.client, self._site, served.base), self._tokens, now)
         if isinstance(answer, Upload):
             return await self._upload(request, served.outputs, answer.name)
         return answer

@@ -286,6 +286,15 @@ def loopback_url(port: int, spec: Spec) -> str:
     return f"http://{HOST_LOOPBACK}:{port}{secret_path(spec)}"
 
 
+class WayBack(msgspec.Struct, frozen=True):
+    """How a server of a cloud reaches its factory."""
+
+    url: str
+    """The server's base URL, which contains a secret."""
+    pin: str = ""
+    """The digest of the only TLS key that it may accept; empty for plain HTTP, and for the site's proxy."""
+
+
 class MetadataService(Protocol):
     """The metadata service of a factory."""
 
@@ -328,6 +337,13 @@ class MetadataService(Protocol):
 
         Raises:
             UnavailableError: `[metadata]` names no address that can be used, or the disk is full.
+        """
+
+    async def add_launch(self, spec: Spec, launch: bytes) -> WayBack:
+        """Like `add_remote`, for a server that fetches a launch (`server_pages`), and so has to use TLS.
+
+        Raises:
+            UnavailableError: as for `add_remote`, or TLS cannot be used.
         """
 
     def seed(self, client: MetadataClient) -> bytes:

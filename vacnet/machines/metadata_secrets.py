@@ -10,11 +10,12 @@ import hmac
 import re
 import secrets
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from vacnet.config.sections import MetadataSettings
 from vacnet.config.text import format_address, is_loopback, parse_address, parse_ip
 from vacnet.machines.directory import read_small, unfinished, write_atomically
-from vacnet.machines.driver import UnavailableError
+from vacnet.machines.driver import HTTP_PORT, UnavailableError
 from vacnet.machines.spec import Spec
 
 SECRET_FILE = "metadata.secret"  # noqa: S105 (a file's name)
@@ -47,6 +48,26 @@ def remote_address(settings: MetadataSettings) -> tuple[str, int, str]:
             "set url in [metadata] to the address at which they reach it, and restart the factory",
         )
     return *found, settings.url.rstrip("/") or f"http://{format_address(*found)}"
+
+
+def own_tls_url(settings: MetadataSettings) -> str:
+    """Return the URL at which servers reach the factory's own TLS; empty if they are not to use that.
+
+    Raises:
+        UnavailableError: the settings do not say, or name a proxy without TLS.
+    """
+    url = urlsplit(remote_address(settings)[2])
+    if url.scheme == "https" or not settings.variables_over_tls:
+        return ""
+    if url.path:
+        raise UnavailableError(
+            "metadata.no-tls",
+            f'commands and variables go to servers over TLS, but url in [metadata] is "{settings.url}", '
+            "a proxy without TLS",
+            "give the proxy TLS and an https:// address, or set variables_over_tls = false there; then "
+            "restart the factory",
+        )
+    return f"https://{url.netloc}" if url.port else f"https://{url.netloc}:{HTTP_PORT}"
 
 
 class Secrets:

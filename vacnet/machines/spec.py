@@ -250,7 +250,8 @@ EXIT = "exit"
 REPORTS = {"vacnet.log": CONSOLE, "vacnet.exit": EXIT}
 """What a server uploads about its container, and the files in the machine's directory that this becomes."""
 NEVER_ASKED = "never-asked"
-"""This file exists until a virtual machine sends its first request to the metadata service."""
+"""This file exists until a virtual machine sends its first request to the metadata service. In a cloud, it
+exists until a container that proves itself by its age has run for that long."""
 SPEC = "spec.json"
 
 

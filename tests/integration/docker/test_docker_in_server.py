@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from tests.archives import unpack
 from tests.guest.server import write_busybox
 from tests.integration.docker.docker_site import socket_of_engine
+from tests.support.toy_servers import PROGRAMS
 from tests.unit.factory.test_metadata_remote import free_address
 from tests.unit.machines.samples import HOST, spec
 from vacnet.config.model import Model, Target
@@ -27,10 +28,6 @@ from vacnet.outcomes import parse_message
 
 pytestmark = [pytest.mark.engine("docker"), pytest.mark.slow]
 
-PROGRAMS = (
-    *("cat", "chmod", "chown", "cksum", "cp", "curl", "env", "find", "grep", "id", "ls", "mkdir", "mv"),
-    *("rm", "setpriv", "sleep", "tail", "tee", "timeout", "touch", "tr", "wc"),
-)
 TOKEN = {"token_file": "/token"}
 WAITS = 'trap "echo 100 asked >$JOBOUTPUTS/shutdown_message; exit 7" TERM\n: >$JOBOUTPUTS/job_started\n'
 

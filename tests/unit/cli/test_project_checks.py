@@ -20,6 +20,8 @@ SPACE = answers()["/v1/space"]
 WAY_BACK = '[metadata]\nlisten = "127.0.0.1:8995"\nurl = "https://factory.example.org"\n'
 VM = '[targets.sim]\nmachine_model = "vm"\nroot_image = "image:blank"\n'
 CONTAINER = '[targets.sim]\nmachine_model = "docker"\nroot_image = "debian:12"\ncontainer_command = "true"\n'
+WORKER = 'container_image = "image:blank"\n[targets.sim]\nroot_image = "docker://shop:1"\ncommand = "work"\n'
+PLAIN_PROXY = WAY_BACK.replace("https://factory.example.org", "http://proxy.example.org/vacnet")
 
 
 @pytest.fixture
@@ -58,6 +60,13 @@ def test_a_project_needs_no_engine_on_the_host(ask, lines):
     assert ask("config check", f'network = "vm-net"\n{lines}{WAY_BACK}')["problems"] == []
 
 
+@pytest.mark.parametrize(
+    "way_back", [WAY_BACK, f"{PLAIN_PROXY}variables_over_tls = false"], ids=["tls", "plain"]
+)
+def test_a_container_with_a_command_needs_tls_or_the_word_of_the_site(ask, way_back):
+    assert ask("config check", f'network = "vm-net"\n{WORKER}{way_back}')["problems"] == []
+
+
 LACKS = {
     "metadata.no-listen": ("metadata.listen", VM),
     "openstack.no-network": ("runtimes.openstack.network", f'network = "other"\n{VM}{WAY_BACK}'),
@@ -72,6 +81,10 @@ LACKS = {
         "targets.sim",
         f'[targets.sim]\nmachine_model = "process"\nuser_data = "/bin/sh"\n{WAY_BACK}',
     ),
+    "metadata.no-tls": ("metadata.url", WORKER + PLAIN_PROXY),
+    "openstack.not-as-is": ("targets.sim", f'{WORKER}machine_model = "apptainer"\n{WAY_BACK}'),
+    "openstack.cannot-set": ("targets.sim", f'{WORKER}environment = ["a.b=two\\nlines"]\n{WAY_BACK}'),
+    "variable.not-set": ("targets.sim", f'{WORKER}environment = ["A=${{B}}"]\n{WAY_BACK}'),
     "metadata.loopback": ("metadata.listen", VM + WAY_BACK.replace("factory.example.org", "localhost")),
 }
 

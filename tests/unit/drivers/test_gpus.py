@@ -112,7 +112,7 @@ def test_a_container_gets_amds_files_beside_its_other_devices(root, monkeypatch)
 
 def in_server(root, model, call):
     """Run the parts of a server's script that concern GPUs; return the arguments that its engine gets."""
-    target = Target(name="t", machine_model=model, root_image="example.org/a:b", gpus=2)
+    target = Target(name="t", machine_model=model, root_image="example.org/a:b", user_data="job", gpus=2)
     script = container_user_data(sample_spec(target, root), "http://factory.example.org").decode()
     parts = r"^(?:has_gpus=.*|(?:create|run)_\w+\(\).*|prepare_gpus\(\)(?s:.*?)^}|.* prepare_gpus)$"
     lines = [*re.findall(parts, script, re.MULTILINE), call]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from vacnet.config.model import Model, Target
@@ -26,10 +26,20 @@ Found = tuple[str, Problem]
 _PASSWORD = re.compile(r"://[^\s/:]*:[^\s/]+@")
 
 
-async def check_program(target: Target, host: Capabilities | None, state: Path) -> list[Found]:
-    """Return what would keep a target's program from running here. Only a process has a `host`."""
+async def check_program(
+    target: Target, host: Capabilities | None, state: Path, more: Callable[[Launch], None] = lambda _: None
+) -> list[Found]:
+    """Return what would keep a target's program from running here. Only a process has a `host`.
+
+    `more` is a further check, which raises `ProblemError`.
+    """
+
+    def check() -> list[Found]:
+        more(launch := read_launch(target))
+        return list(_check(target, launch, host, state))
+
     try:
-        return await HangSafeReader().run(f"{target.name}'s files", lambda: list(_check(target, host, state)))
+        return await HangSafeReader().run(f"{target.name}'s files", check)
     except ProblemError as error:
         return [("", with_effect(error.problem, "this target's machines will not start here"))]
     except OSError as error:
@@ -37,8 +47,7 @@ async def check_program(target: Target, host: Capabilities | None, state: Path) 
         return [("", Problem("program.unchecked", text, "run this check as the factory's user"))]
 
 
-def _check(target: Target, host: Capabilities | None, state: Path) -> Iterator[Found]:
-    launch = read_launch(target)
+def _check(target: Target, launch: Launch, host: Capabilities | None, state: Path) -> Iterator[Found]:
     if host:
         host.view_of(target).find_command(launch)
     if target.machine_model is Model.APPTAINER:

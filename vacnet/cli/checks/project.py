@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import shlex
 import time
@@ -13,6 +14,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from vacnet.api.conditions import Status
+from vacnet.cli.checks.programs import Found, check_program
 from vacnet.cli.checks.project_names import NAME_CHECKS
 from vacnet.cli.cloud import ask_cloud, problem_of
 from vacnet.config.file_problems import FileProblem
@@ -33,6 +35,7 @@ from vacnet.drivers.openstack.images import (
     find_named,
     why_unsafe,
 )
+from vacnet.drivers.openstack.launch import check_variables, needs_launch
 from vacnet.drivers.openstack.login import SECTION
 from vacnet.drivers.openstack.offer import Chooser
 from vacnet.drivers.openstack.quota import Quota, read_quota
@@ -40,7 +43,7 @@ from vacnet.drivers.openstack.request import is_container
 from vacnet.drivers.openstack.servers import Server, list_servers
 from vacnet.factory.health.checks import at_setting
 from vacnet.machines.driver import UnavailableError
-from vacnet.machines.metadata_secrets import remote_address
+from vacnet.machines.metadata_secrets import own_tls_url, remote_address
 from vacnet.machines.spec import LABEL_PREFIX
 from vacnet.paths import exists
 from vacnet.problems import Problem
@@ -73,6 +76,11 @@ def project_problems(
 
     if problem := _check_way_back(settings):
         yield at("metadata.listen", problem)
+    launched = [one for one in targets if needs_launch(one) and not why_unfit(one, settings.openstack)]
+    if launched and not problem and (problem := _check_tls(settings)):
+        yield at("metadata.url", problem)
+    for target in launched:
+        yield from (at_target(target, *found) for found in _check_launch(target, settings))
     try:
         yield from ask_cloud(settings.openstack, check)
     except UnavailableError as error:
@@ -94,6 +102,18 @@ def _check_way_back(settings: Settings) -> Problem | None:
             "metadata.loopback", text, "set listen or url in [metadata] to an address that they reach"
         )
     return None
+
+
+def _check_tls(settings: Settings) -> Problem | None:
+    try:
+        own_tls_url(settings.metadata)
+    except UnavailableError as error:
+        return error.problem
+    return None
+
+
+def _check_launch(target: Target, settings: Settings) -> list[Found]:
+    return asyncio.run(check_program(target, None, Path(settings.state_directory), check_variables))
 
 
 def _check_cloud(cloud: Cloud, quota: Quota) -> Iterator[Problem]:

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from vacnet.drivers.base import signal_number
 from vacnet.drivers.docker.status import Container
 from vacnet.drivers.process import leaving, processes
 from vacnet.machines.directory import write_atomically
@@ -44,7 +43,7 @@ class ContainerLeaving:
             self._advance(api, container)
 
     def _advance(self, api: Api, container: Container) -> None:
-        number, done = signal_number(container.stop_signal), dict(self._done)
+        number, done = leaving.signal_number(container.stop_signal), dict(self._done)
         if first := _find_first(container):
             leaving.Leaving(number, partial(self._send, api, container.id, done), done).advance(first)
         elif (

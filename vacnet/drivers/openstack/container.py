@@ -2,7 +2,8 @@
 
 It is `container.sh`, after the values of one machine. The engine's arguments are those of the drivers for
 Docker and Apptainer, with the paths of the server. Every value is quoted, so the shell interprets none. The
-target's own user_data, the features and the token are not in it: the server fetches them from the factory.
+target's own user_data, the features, the token and the `launch` are not in it: the server fetches them from
+the factory.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from vacnet.config.model import Model
+from vacnet.config.model import Model, Proof, Target
 from vacnet.config.sections import DockerSettings
 from vacnet.drivers.apptainer.driver import build_command
 from vacnet.drivers.docker.create import (
@@ -28,6 +29,7 @@ from vacnet.drivers.docker.create import (
 )
 from vacnet.drivers.docker.pull import image_reference, image_registry
 from vacnet.drivers.host import CVMFS
+from vacnet.drivers.openstack.launch import needs_launch
 from vacnet.drivers.process.limits import SCRATCH, TMP
 from vacnet.machines.directory import read_small
 from vacnet.machines.driver import MachineStatus, MetadataClient
@@ -70,8 +72,13 @@ class _Engine(msgspec.Struct, frozen=True):
     """The bodies of shell functions by name."""
 
 
+def reports_age(target: Target) -> bool:
+    """Whether a server says when its container has passed `fizzle_seconds`: its own boot takes longer."""
+    return needs_launch(target) and target.proof is Proof.FIZZLE
+
+
 def container_user_data(
-    spec: Spec, base_url: str, settings: DockerSettings | None = None, *, home: Path = HOME
+    spec: Spec, base_url: str, settings: DockerSettings | None = None, *, pin: str = "", home: Path = HOME
 ) -> bytes:
     """Build the user_data of a server that runs a container. Blocks.
 
@@ -79,6 +86,7 @@ def container_user_data(
         spec: the machine, whose directory has been prepared.
         base_url: what `MetadataService.add_remote` returned.
         settings: the site's limits for Docker containers.
+        pin: see `WayBack`.
         home: the machine's directory in the server.
     """
     target, metadata = spec.target, MachineMetadata(MetadataClient(spec=spec))
@@ -87,6 +95,7 @@ def container_user_data(
     uploads = {file: name for name, file in REPORTS.items()}
     values = {
         "base": base_url,
+        "pin": pin,
         "home": home,
         "model": "docker" if is_docker else "apptainer",
         "name": spec.name,
@@ -97,6 +106,10 @@ def container_user_data(
         "has_gpus": "yes" if target.gpus else "",
         "has_token": "yes" if spec.has_token else "",
         "has_user_data": "yes" if exists(spec.directory / USER_DATA) else "",
+        "has_launch": "yes" if needs_launch(target) else "",
+        "one_signal": "yes" if target.gets_one_signal else "",
+        "outlives_deadline": "yes" if target.outlives_deadline else "",
+        "fizzle_seconds": target.fizzle_seconds if reports_age(target) else "",
         "memory_bytes": spec.memory_bytes,
         "grace_seconds": target.grace_seconds,
         "life_seconds": target.max_wallclock_seconds + OVERTIME_SECONDS,
@@ -145,7 +158,10 @@ def _docker(spec: Spec, settings: DockerSettings, home: Path) -> _Engine:
     for program, more in (("docker", ()), ("podman", ("--security-opt", "label=disable"))):
         plan = ContainerPlan(spec=spec, settings=settings, cvmfs=CVMFS, podman=program == "podman")
         _, _, _, *arguments = shlex.split(plan.command_line())  # after `docker run --detach`
-        create = f'{program} create "$@" {_quote((*more, *arguments), spec, home)}'
+        create = f'{program} create "$@"'
+        if needs_launch(spec.target):  # that adds the image and the command
+            create, arguments = f"with_launch {create}", arguments[: -1 - len(plan.command)]
+        create += f" {_quote((*more, *arguments), spec, home)}"
         create = profile + create if spec.target.allow_containers else create
         functions[f"create_{program}"] = _set_gpu_arguments(plan) + create
     sources = (bind.source for bind in machine_binds(spec, CVMFS))

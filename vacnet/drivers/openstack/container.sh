@@ -2,11 +2,11 @@
 # container.py puts variables and functions before this text. Needs sh, GNU coreutils and findutils.
 
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive
-log=$home/log
+log=$home/log private=$home/private
 small=65 # KiB; smaller files are sent every round, others in the background
 round_seconds=2 feature_seconds=6 slow_seconds=60 patience_seconds=900
 log_bytes=4194304
-stopping='' killed_at='' engine='' sender='' has_amd=''
+stopping='' killed_at='' engine='' sender='' has_amd='' hides_errors='' pid='' leaving='' signalled=''
 
 say() { printf 'vacnet: %s\n' "$*" | tee -a "$log"; }
 has() { command -v "$1" >/dev/null; }
@@ -43,7 +43,11 @@ thrice() {
 
 # --- the factory ----------------------------------------------------------------------------------
 
-http() { curl --silent --globoff --connect-timeout 10 --speed-limit 1 --speed-time 30 "$@"; }
+# With a pin, curl accepts only the factory's key. --insecure leaves out the authorities, and not that check.
+http() {
+    curl --silent --globoff --connect-timeout 10 --speed-limit 1 --speed-time 30 \
+        ${pin:+--insecure --pinnedpubkey "$pin"} "$@"
+}
 
 # get PAGE FILE MODE: replaces a file in one step.
 get() {
@@ -70,6 +74,28 @@ get_files() {
 get_changes() {
     get machinefeatures/shutdowntime machinefeatures/shutdowntime 644 &&
         get jobfeatures/shutdowntime_job jobfeatures/shutdowntime_job 644 && get_token
+}
+
+# See server_pages.py for the next four.
+get_launch() {
+    status=$(http --header "@$private/claim" --output "$private/launch" --write-out '%{http_code}' "$base/launch") ||
+        return 1
+    [ "$status" != 410 ] || fail 500 "somebody else has fetched this server's variables from the factory"
+    [ "$status" = 200 ]
+}
+
+confirm_launch() { http --fail --header "@$private/claim" --request DELETE "$base/launch"; }
+
+get_request() {
+    case $(http --fail "$base/request") in
+    stop) stopping=yes ;;
+    leave) leaving=yes ;;
+    esac
+}
+
+report_age() {
+    [ -n "$fizzle_seconds" ] && [ "$now" -ge $((began_at + fizzle_seconds)) ] &&
+        http --fail --request DELETE "$base/booting" && fizzle_seconds=''
 }
 
 # put FILE NAME: fails only if another try may work.
@@ -205,20 +231,63 @@ prepare_docker() {
     esac
 }
 
+read_launch() {
+    mkdir -m 700 "$private" && read -r claim </proc/sys/kernel/random/uuid &&
+        printf 'X-Vacnet-Claim: %s\n' "$claim" >"$private/claim" || fail 500 "the server cannot write to $home"
+    patiently get_launch || fail 700 "the server cannot get its variables from the factory"
+    . "$private/launch"
+    patiently confirm_launch
+}
+
+# The engine quotes the program and the directory, which may have been made from secret variables.
+hide_errors() {
+    [ -n "$hides_errors" ] || return 0
+    why=''
+    echo "check command and working_directory" >"$log"
+}
+
 set_up_docker() {
-    "create_$engine" >/dev/null 2>>"$log" || fail 500 "$engine cannot create the container: $(last_words)"
+    "create_$engine" >/dev/null 2>>"$log" ||
+        { hide_errors && fail 500 "$engine cannot create the container: $(last_words)"; }
 }
 
 start_docker() { exec "$engine" start --attach "$name"; }
 
-stop_docker() { "$engine" stop -t "$grace_seconds" "$name" >/dev/null 2>&1 & }
+stop_docker() {
+    if [ -n "$one_signal" ]; then
+        leaving=yes
+        { sleep "$grace_seconds" && "$engine" kill "$name"; } >/dev/null 2>&1 &
+    else
+        "$engine" stop -t "$grace_seconds" "$name" >/dev/null 2>&1 &
+    fi
+}
+
+# Sets the container's first process and its signal, once it has started.
+find_process() {
+    [ -z "$pid" ] || return 0
+    found=$("$engine" inspect --format '{{.State.Pid}} {{.Config.StopSignal}}' "$name" 2>/dev/null)
+    case $found in
+    [1-9]*) pid=${found%% *} signal=${found#* } ;;
+    *) return 1 ;;
+    esac
+}
+
+# The one signal. cloud-init needs Python, so most servers can look for the worker as a host does.
+signal_worker() {
+    if python3 -I "$home/leave.pyz" 2>/dev/null; then
+        exec python3 -I "$home/leave.pyz" "$pid" "$signal"
+    fi
+    say "the server lacks Python 3.9 or Linux 5.3, so the container's first process gets the signal"
+    [ "$now" -ge $((began_at + 10)) ] || sleep $((began_at + 10 - now)) # to set its handler
+    "$engine" kill --signal "${signal:-TERM}" "$name" >/dev/null
+}
 
 end_docker() {
     "$engine" inspect --format '{{.State.Status}} {{.State.ExitCode}} {{.State.OOMKilled}} {{.State.Error}}' \
         "$name" >"$home/state" 2>>"$log" || return 0
     read -r state engine_code out_of_memory why <"$home/state"
     case $state in
-    created | configured) fail 500 "$engine cannot start the container: ${why:-$(last_words)}" ;;
+    created | configured) hide_errors && fail 500 "$engine cannot start the container: ${why:-$(last_words)}" ;;
     running) fail 700 "$engine lost contact with the container: $(last_words)" ;;
     esac
     code=$engine_code
@@ -281,19 +350,30 @@ watch() {
     features_at=0 slow_at=0
     while kill -0 "$container" 2>/dev/null; do
         tick
-        [ "$now" -lt "$ends_at" ] || stopping=yes # even if the factory is gone
+        if [ "$now" -ge "$ends_at" ]; then # even if the factory is gone
+            [ -n "$outlives_deadline" ] && leaving=yes || stopping=yes
+        fi
         if [ -n "$stopping" ] && [ -z "$killed_at" ]; then
             say "stopping the container"
             killed_at=$((now + grace_seconds + 5))
             "stop_$model"
+        fi
+        if [ -n "$leaving" ] && [ -z "$signalled" ] && find_process; then
+            say "asking the worker to leave"
+            signalled=yes
+            signal_worker 2>>"$log" &
         fi
         [ -z "$killed_at" ] || [ "$now" -lt "$killed_at" ] || kill -9 "$container"
         send_small
         if [ "$now" -ge "$features_at" ] && [ -z "$stopping" ]; then
             features_at=$((now + feature_seconds))
             get_changes
+            [ -z "$one_signal" ] || get_request
+            [ -z "$stopping" ] && { [ -z "$leaving" ] || [ -n "$signalled" ]; } || continue
         fi
-        if [ "$now" -ge "$slow_at" ] && ! kill -0 "$sender" 2>/dev/null; then
+        report_age
+        if [ "$now" -ge "$slow_at" ] && ! kill -0 "$sender" 2>/dev/null &&
+            { [ -z "$hides_errors" ] || find_process; }; then
             slow_at=$((now + slow_seconds))
             { send_large; has_repositories; } &
             sender=$!
@@ -319,12 +399,18 @@ mount_repositories
 [ -z "$has_gpus" ] || prepare_gpus
 "prepare_$model"
 patiently get_files || fail 700 "the server cannot get its files from the factory"
+[ -z "$has_launch" ] || read_launch
 "set_up_$model"
-[ -z "$stopping" ] || fail 100 "stopped before the container started"
+rm -rf "$private"
+[ -z "$one_signal" ] || get_request
+[ -z "$stopping$leaving" ] || fail 100 "stopped before the container started"
+tick
+began_at=$now
 "start_$model" </dev/null >>"$log" 2>&1 &
 container=$!
 watch
 wait "$container"
 code=$?
 "end_$model"
+report_age
 printf '%s\n' "$code" >"$home/exit"

@@ -25,12 +25,13 @@ from vacnet.config.contradictions import PROGRAM_OPTIONS
 from vacnet.config.model import Model, Network, Target
 from vacnet.config.sections import MIB, DockerSettings, OpenStackSettings
 from vacnet.config.site import Settings
-from vacnet.drivers.base import RefusalError
+from vacnet.drivers.base import HangSafeReader, RefusalError, launch_of
 from vacnet.drivers.engine import PAUSED, EngineDriver
 from vacnet.drivers.openstack.cloud import Cloud, LostAnswerError
-from vacnet.drivers.openstack.container import with_container_end
+from vacnet.drivers.openstack.container import reports_age, with_container_end
 from vacnet.drivers.openstack.flavors import Needs
 from vacnet.drivers.openstack.images import FRESH_SECONDS, PROJECT_IMAGE, Image, NamedImages, check_unpinned
+from vacnet.drivers.openstack.launch import launch_script, needs_launch
 from vacnet.drivers.openstack.ledger import Ledger
 from vacnet.drivers.openstack.listing import ServerList
 from vacnet.drivers.openstack.login import COMPUTE, SECTION
@@ -51,10 +52,10 @@ from vacnet.drivers.openstack.servers import (
 from vacnet.drivers.openstack.shortages import Choice
 from vacnet.drivers.openstack.sweep import Sweeper
 from vacnet.drivers.openstack.uploads import Uploads
-from vacnet.machines import directory
-from vacnet.machines.driver import Images, MachineStatus, MetadataService, UnavailableError
-from vacnet.machines.environment import has_launch
-from vacnet.machines.spec import CONSOLE, JOBOUTPUTS, Spec
+from vacnet.machines import directory, server_pages
+from vacnet.machines.driver import Images, MachineStatus, MetadataService, UnavailableError, WayBack
+from vacnet.machines.server_pages import Asked
+from vacnet.machines.spec import CONSOLE, JOBOUTPUTS, NEVER_ASKED, Spec
 from vacnet.problems import Problem
 from vacnet.throttle import Throttle
 
@@ -115,6 +116,7 @@ class OpenStackDriver(EngineDriver[Server]):
         self.sweeper = Sweeper(self.cloud, self._ledger, self.listed, self._poll_soon)
         self._images, self._metadata = images, metadata
         self._docker = DockerSettings()
+        self._files = HangSafeReader()
         self._named = NamedImages(self.cloud, home / "image-owners")
         self._uploads = Uploads(self.cloud, factory)
         self._of_pipes: Sequence[Target] = ()
@@ -227,8 +229,8 @@ class OpenStackDriver(EngineDriver[Server]):
         if why := why_unfit(spec.target, self.project.settings):
             raise UnavailableError(why)
         image = await self._find_image(spec)
-        base_url = "" if spec.target.network is Network.NONE else await self._metadata.add_remote(spec)
-        user_data = await asyncio.to_thread(make_user_data, spec, base_url, self._docker)
+        way_back = await self._serve(spec)
+        user_data = await asyncio.to_thread(make_user_data, spec, way_back, self._docker)
         memory_bytes = max(spec.memory_bytes, image.min_ram * MIB)
         needs = Needs(spec.processors, memory_bytes, spec.disk_bytes, spec.target.gpus, image.root_bytes)
         choice = await self._reserve(spec.id, needs)
@@ -240,7 +242,7 @@ class OpenStackDriver(EngineDriver[Server]):
             choice=choice,
             networks=networks,
             user_data=user_data,
-            base_url=base_url,
+            base_url=way_back.url,
         )
         try:
             await self._request_server(spec, body, choice.flavor.name, request_version(settings))
@@ -253,6 +255,19 @@ class OpenStackDriver(EngineDriver[Server]):
             raise
         self.project.note_built(choice)
         return server_id
+
+    async def _serve(self, spec: Spec) -> WayBack:
+        """Let the metadata service answer a machine's server."""
+        if not needs_launch(spec.target):
+            return WayBack(
+                "" if spec.target.network is Network.NONE else await self._metadata.add_remote(spec)
+            )
+        launch = await asyncio.to_thread(launch_script, spec, await launch_of(spec, self._files))
+        way_back = await self._metadata.add_launch(spec, launch)
+        if reports_age(spec.target):
+            with suppress(OSError):  # a full disk: its age then counts from the server's start
+                (spec.directory / NEVER_ASKED).touch()
+        return way_back
 
     def cancel_start(self, machine_id: str) -> None:
         if machine_id in self._ledger.entries and not self._ledger.is_discarded(machine_id):
@@ -354,9 +369,16 @@ class OpenStackDriver(EngineDriver[Server]):
 
     # --- ending -------------------------------------------------------------------------------
 
+    async def ask_to_leave(self, machine_id: str) -> None:
+        server_pages.ask(self._machines / machine_id, Asked.LEAVE)
+
     async def _ask_to_end(self, obj: Server, grace_seconds: float) -> bool:
         with suppress(RefusalError, UnavailableError, OSError):
             await save_console(self.cloud, obj, self._machines / obj.machine_id / CONSOLE)
+        # Nova cuts the power a minute after its request, so that is only for a server that does not hear us.
+        was_asked = await asyncio.to_thread(_ask_to_stop, self._machines / obj.machine_id)
+        if was_asked and await self._has_ended(obj, grace_seconds + self.report_seconds):
+            return True
         try:
             await self.cloud.send(COMPUTE, f"/servers/{obj.id}/action", {"os-stop": None}, object)
         except RefusalError:  # 409: it is still building, or already stopping
@@ -390,10 +412,22 @@ class OpenStackDriver(EngineDriver[Server]):
         self.project.release(machine_id)
         self._poll_soon(machine_id)
         await self._metadata.remove_client(machine_id)
+        with suppress(OSError):  # a failing disk: it ends with the machine's directory
+            server_pages.remove_launch(self._machines / machine_id)
 
     def _poll_soon(self, machine_id: str) -> None:
         if self._changed.empty():
             self._changed.put_nowait(machine_id)
+
+
+def _ask_to_stop(home: Path) -> bool:
+    """Ask a server to stop its container; return False if it would not look for that request. Blocks."""
+    spec = directory.read_spec(home)
+    if spec and spec.target.gets_one_signal and not server_pages.is_launch_waiting(home):
+        with suppress(OSError):
+            server_pages.ask(home, Asked.STOP)
+            return True
+    return False
 
 
 def why_unfit(target: Target, settings: OpenStackSettings) -> Problem | None:
@@ -409,11 +443,11 @@ def why_unfit(target: Target, settings: OpenStackSettings) -> Problem | None:
         return Problem(
             "openstack.no-way-back", text, "remove network, or leave the target to other factories"
         )
-    if target.gets_one_signal or target.stop_signal or has_launch(target):
+    if target.machine_model is not Model.DOCKER and (needs_launch(target) or target.stop_signal):
         used = (option for option in (*PROGRAM_OPTIONS, "idle_seconds") if getattr(target, option))
         what = ", ".join(used) or "an image's own command"
-        remedy = "start the worker from user_data, or leave the target to other factories"
-        return Problem("openstack.not-as-is", f"servers of a cloud do not support {what}", remedy)
+        remedy = "set machine_model to docker, or leave the target to other factories"
+        return Problem("openstack.not-as-is", f"in a cloud, only Docker containers support {what}", remedy)
     if target.mounts:
         text = "the target has mounts, but a server cannot see directories of this host"
         return Problem("openstack.mounts", text, "remove mounts, or leave the target to other factories")

@@ -16,7 +16,7 @@ from vacnet.drivers.openstack.images import Image
 from vacnet.drivers.openstack.login import NETWORK, SECTION
 from vacnet.drivers.openstack.servers import TAG
 from vacnet.drivers.openstack.shortages import Choice
-from vacnet.machines.driver import MetadataClient, UnavailableError
+from vacnet.machines.driver import MetadataClient, UnavailableError, WayBack
 from vacnet.machines.metadata_pages import MachineMetadata
 from vacnet.machines.spec import PATH_NAMES, Spec
 
@@ -61,10 +61,11 @@ def is_container(target: Target) -> bool:
     return KIND_OF_MODEL[target.machine_model] != "VM"
 
 
-def make_user_data(spec: Spec, base_url: str, docker: DockerSettings) -> str:
+def make_user_data(spec: Spec, way_back: WayBack, docker: DockerSettings) -> str:
     """Return a server's user_data in base64, or raise `UnavailableError` if it is too large. Blocks."""
+    base_url = way_back.url
     if is_container(spec.target):
-        user_data = container_user_data(spec, base_url, docker)
+        user_data = container_user_data(spec, base_url, docker, pin=way_back.pin)
     else:
         user_data = MachineMetadata(MetadataClient(spec=spec), base=base_url).user_data() or b""
     if len(user_data) > USER_DATA_BYTES_MAX and base_url and spec.target.machine_model is Model.VM:

@@ -8,12 +8,14 @@ one process, which is found by walking down from the machine's first:
   as process 1. It is paused, so that it starts nothing new, and ends after its children.
 - The worker gets the signal once it has a handler. One that sets none gets it after `BOOT_SECONDS`.
 
-Supervisors import this file, so it imports nothing large. Sources: proc(5), pid_namespaces(7), signal(7).
+Supervisors import this file, so it imports nothing large. Servers of a cloud run it with their own Python,
+from 3.9 on. Sources: proc(5), pid_namespaces(7), signal(7).
 """
 
 from __future__ import annotations
 
 import os
+import re
 import signal
 import time
 
@@ -142,6 +144,13 @@ class Leaving:
         if key not in self._done:
             self._done[key] = _now()
             self._send(one, number)
+
+
+def signal_number(name: str) -> int:
+    """Convert a signal as images name it: `SIGINT`, `int`, `2` or `SIGRTMIN+3`. The default is SIGTERM."""
+    found = re.fullmatch(r"(?:SIG)?([A-Z]+[12]?)?([+-]?[0-9]{1,2})?", name.upper())
+    number = signal.Signals.__members__.get(f"SIG{found[1]}", 0) + int(found[2] or 0) if found else 0
+    return number if 0 < number < signal.NSIG else int(signal.SIGTERM)
 
 
 def children(parent: Process) -> list[Process]:
