@@ -97,6 +97,7 @@ _COMPUTED_DEFAULTS = {
     "min_wallclock_seconds": f"as `max_wallclock_seconds`; `{MIN_WALLCLOCK_SECONDS}` with `idle_seconds`",
     "fizzle_seconds": f"`{Target(name='').fizzle_seconds}`; `{FIZZLE_SECONDS}` with `idle_seconds`",
     "files_directory": "",
+    "overflow_after_seconds": "",
     "benchmark": "`{}`",
 }
 """What to print for keys whose built-in value is not simply the default of their field."""

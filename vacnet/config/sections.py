@@ -117,6 +117,14 @@ class SpaceSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Names of factories that are ignored, whatever key they have."""
 
 
+_OVERFLOW_DELAY = msgspec.structs.replace(
+    integer(1, 86_400),
+    expected="a whole number from 1 to 86400 (with 1, jobs come here as soon as the other hosts are full; "
+    "without the setting, this factory is not in reserve)",
+)
+"""0 is refused, because it could be read as either."""
+
+
 class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[factory]`: the resources that this host offers."""
 
@@ -147,7 +155,7 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
         float, Setting(number(0.1, 1000), vac=("overload_per_cpu", "overload_per_processor"))
     ] = 1.25
     """Nothing starts while the load average, divided by all processors of the host, is higher."""
-    overflow_after_seconds: Annotated[int, Setting(integer(1, 86_400))] = 0
+    overflow_after_seconds: Annotated[int, Setting(_OVERFLOW_DELAY)] = 0
     """Keeps this factory in reserve: it starts machines only for counted jobs that have waited so long, and
     that no factory without this setting has room for. Default: it is not in reserve."""
     disk_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="disk_free_min")] = GIB

@@ -48,7 +48,8 @@ def effective(settings: Settings, targets: Iterable[Target]) -> tuple[EffectiveV
 
 def _rows(settings: Settings, targets: Iterable[Target]) -> Iterator[EffectiveValue]:
     for key, setting in HOST_SETTINGS.items():
-        yield from _key_rows("", key, setting, _effective_value(settings, key), settings.places)
+        if key != "factory.overflow_after_seconds" or key in settings.places:  # 0 would be read as "at once"
+            yield from _key_rows("", key, setting, _effective_value(settings, key), settings.places)
     for pipe in settings.pipes:
         own = dict.fromkeys(("vacuum_pipe_url", "target_share", *PIPE_SETTINGS))
         for key, value in ({key: getattr(pipe, key) for key in own} | dict(pipe.options)).items():

@@ -276,6 +276,11 @@ def test_settings_that_rename_a_factory_or_that_were_emptied_are_refused(pushed,
     assert pushed.push() == {"wn2": "push.refused", "wn3": "push.refused"}
 
 
+def test_settings_that_put_other_hosts_in_reserve_are_refused(pushed):
+    write(pushed.hosts[0] / "conf.d/app.toml", "[factory]\noverflow_after_seconds = 60\n")
+    assert pushed.push() == {"wn2": "push.refused", "wn3": "push.refused"}
+
+
 def test_errors_on_this_host_end_the_push_before_any_login_and_can_be_undone(pushed):
     write(pushed.hosts[0] / "conf.d/app.toml", "[targets")
     pushed.logins = 0

@@ -20,6 +20,7 @@ from vacnet.cli.checks.isolation import check_isolation
 from vacnet.cli.checks.programs import check_program
 from vacnet.cli.checks.project import project_problems
 from vacnet.cli.checks.queues import check_queue
+from vacnet.cli.checks.reserve import check_reserve
 from vacnet.cli.checks.services import check_services
 from vacnet.cli.load_config import LoadedConfig
 from vacnet.cli.remote import resolve_peer
@@ -469,6 +470,7 @@ _CHECKS: _Checks = (
     _machine_names,
     _advertised_address,
     _check_accounting,
+    check_reserve,
     _check_pipes,
     lambda settings: _check_sources(settings.targets, settings),
     _user_data,

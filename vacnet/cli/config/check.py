@@ -17,6 +17,7 @@ from vacnet.config.show import restart_values
 from vacnet.config.site import Settings
 from vacnet.exits import Exit
 from vacnet.factory.settings import needs_restart
+from vacnet.problems import Problem
 from vacnet.quantities import plural
 
 
@@ -30,6 +31,8 @@ class SettingsChecked(msgspec.Struct, frozen=True, kw_only=True):
     """Problems in the files, then what this host lacks."""
     restart: tuple[str, ...] = ()
     """Edited settings that take effect only when the factory is restarted."""
+    notes: tuple[Problem, ...] = ()
+    """What is no fault, but may surprise: what a factory in reserve does not run."""
 
 
 def check(*, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT) -> int:
@@ -45,7 +48,9 @@ def check(*, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT
         config: Directory with vacnet.toml and conf.d/, or one file; default: /etc/vacnet.
         options: How to print.
     """
-    from vacnet.cli.checks.settings import host_problems  # late: it imports the drivers
+    # late: they import the drivers
+    from vacnet.cli.checks.reserve import reserve_notes
+    from vacnet.cli.checks.settings import host_problems
 
     loaded = load_config(config)
     with WaitingLine("checking this host"):
@@ -54,13 +59,15 @@ def check(*, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT
     refused = {problem.key for problem in on_host if problem.fatal}
     problems = (*loaded.problems, *(edit for edit in waiting if edit.key not in refused), *on_host)
     good = not any(problem.fatal for problem in problems)
+    notes = tuple(reserve_notes(loaded.settings)) if loaded.settings else ()
     if options.json:
-        print_json(SettingsChecked(good=good, problems=problems, restart=tuple(edit.key for edit in waiting)))
+        restart = tuple(edit.key for edit in waiting)
+        print_json(SettingsChecked(good=good, problems=problems, restart=restart, notes=notes))
     else:
         for problem in problems:
             print_message(str(problem) if problem.fatal else f"warning: {problem}")
         if good and loaded.settings:
-            print(_summary(loaded, loaded.settings, len(problems)))
+            print(_summary(loaded, loaded.settings, len(problems)), *notes, sep="\n")
     return Exit.OK if good else Exit.BAD_SETTINGS
 
 

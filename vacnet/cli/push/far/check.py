@@ -80,6 +80,11 @@ def _read(config: Path, staged: Path) -> tuple[list[str], list[str]]:
         problems.append(
             f"it would be renamed to {name}, so set [factory] name only in each host's vacnet.toml"
         )
+    was, will_be = (getattr(one.factory, "overflow_after_seconds", 0) for one in (old.settings, new.settings))
+    if will_be and not was:
+        problems.append(
+            "it would be put in reserve, so set overflow_after_seconds only in a host's vacnet.toml"
+        )
     return problems, list(map(str, waits_for_restart(old.settings, new.settings)))
 
 
