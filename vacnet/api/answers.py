@@ -104,6 +104,8 @@ class HealthNumbers(msgspec.Struct, frozen=True, kw_only=True):
     disk_total_bytes: int
     peers_stopped: tuple[str, ...] = ()
     """Factories that were stopped over ten minutes ago, and were not removed."""
+    overflow_after_seconds: int = 0
+    """0 unless this factory is in reserve."""
 
 
 class Readiness(enum.StrEnum):

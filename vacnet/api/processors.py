@@ -1,4 +1,4 @@
-"""Counts the processors of a space: in use, idle, drained and silent.
+"""Counts the processors of a space: in use, idle, drained, silent and in reserve.
 
 Old snapshots and the answers of older factories lack these counts, so they are estimated from the rest.
 """
@@ -39,11 +39,13 @@ def count_processors(factories: Iterable[FactoryState]) -> ProcessorCounts:
 
     A host whose limit was lowered below what its machines use counts with all that they use.
     """
-    in_use = idle = drained = silent = 0
+    in_use = idle = drained = silent = reserve = 0
     for factory in factories:
         by_target, total = factory.processors_by_target, factory.processors_total
         used = max(0, total - factory.processors_free) if by_target is None else sum(by_target.values())
         free = total - used if total > used else 0
+        if factory.overflow_after_seconds:  # in any state, or each restart of a cloud would swell the total
+            reserve, free = reserve + free, 0
         if factory.is_live and _STARTS_NOTHING.isdisjoint(factory.flags):
             in_use, idle = in_use + used, idle + free
         elif factory.is_silent:
@@ -51,7 +53,9 @@ def count_processors(factories: Iterable[FactoryState]) -> ProcessorCounts:
         else:
             in_use, drained = in_use + used, drained + free
     total = in_use + idle + drained + silent
-    return ProcessorCounts(total=total, in_use=in_use, idle=idle, drained=drained, silent=silent)
+    return ProcessorCounts(
+        total=total, in_use=in_use, idle=idle, drained=drained, silent=silent, reserve=reserve
+    )
 
 
 def in_use_by_target(space: Space) -> dict[str, float]:

@@ -163,6 +163,8 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     """`note` without the name of the state, if it begins with that; otherwise empty."""
     processors_by_target: dict[str, int] | None = None
     """Those of its running and starting machines, for targets that have any; null: not known."""
+    overflow_after_seconds: int = 0
+    """How long jobs wait before it takes them; 0: it is not in reserve."""
 
     @property
     def is_live(self) -> bool:
@@ -200,7 +202,7 @@ class Trouble(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ProcessorCounts(msgspec.Struct, frozen=True, kw_only=True):
-    """The processors of a space. `total` is the sum of the others."""
+    """The processors of a space. `total` is the sum of the others, without `reserve`."""
 
     total: int
     in_use: int
@@ -211,6 +213,8 @@ class ProcessorCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Free on hosts that drain, have left, or start nothing for another reason."""
     silent: int
     """All processors of silent hosts."""
+    reserve: int = 0
+    """Free on hosts in reserve, whatever their state. They are in none of the other counts."""
 
 
 class MachineState(msgspec.Struct, frozen=True, kw_only=True):

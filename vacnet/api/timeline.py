@@ -47,6 +47,8 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     idle: float = 0.0
     drained: float = 0.0
     silent: float = 0.0
+    reserve: float = 0.0
+    """Free on hosts in reserve."""
 
     @property
     def in_use(self) -> float:
@@ -108,16 +110,17 @@ def point_of(space: Space) -> Point:
         idle=counts.idle,
         drained=counts.drained,
         silent=counts.silent,
+        reserve=counts.reserve,
     )
 
 
 class Mean:
     """Adds up points, each weighted by how long it held."""
 
-    __slots__ = ("_by_kind", "_by_target", "_drained", "_idle", "_silent", "seconds")
+    __slots__ = ("_by_kind", "_by_target", "_drained", "_idle", "_reserve", "_silent", "seconds")
 
     def __init__(self) -> None:
-        self.seconds = self._idle = self._drained = self._silent = 0.0
+        self.seconds = self._idle = self._drained = self._silent = self._reserve = 0.0
         self._by_target: dict[str, float] = defaultdict(float)
         self._by_kind: dict[str, float] = defaultdict(float)
 
@@ -126,6 +129,7 @@ class Mean:
         self._idle += point.idle * seconds
         self._drained += point.drained * seconds
         self._silent += point.silent * seconds
+        self._reserve += point.reserve * seconds
         for name, processors in point.by_target.items():
             self._by_target[name] += processors * seconds
         for kind, processors in point.by_kind.items():
@@ -141,6 +145,7 @@ class Mean:
             idle=round(self._idle / seconds, 3),
             drained=round(self._drained / seconds, 3),
             silent=round(self._silent / seconds, 3),
+            reserve=round(self._reserve / seconds, 3),
         )
 
 

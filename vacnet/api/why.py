@@ -45,6 +45,8 @@ class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
     """Processors of this target's machines that were asked to leave."""
     doubted: bool = False
     """Whether the factory is not fit for the target, or a machine has lately failed or hung there."""
+    overflow_after_seconds: int = 0
+    """How long jobs wait before it takes them; 0: it is not in reserve."""
 
 
 class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):

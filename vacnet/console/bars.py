@@ -19,6 +19,7 @@ BLOCK = model.LEVELS[6]
 IN_USE: Ink = (BLOCK, "dim")
 """For processors whose target is not known."""
 IDLE: Ink = (model.NEUTRAL, "dim")
+RESERVE: Ink = (model.RESERVE, "dim")
 
 
 def target_bar(has: int, due: int, most: int, ink: Ink) -> Stack:
@@ -35,7 +36,8 @@ def host_bar(host: FactoryState, inks: Inks) -> Stack:
         parts = [(IN_USE, counts.in_use)]
     parts += [
         (IDLE, counts.idle),
+        (RESERVE, counts.reserve),
         ((model.HATCHED, "dim"), counts.drained),
         ((model.CROSSED, ""), counts.silent),
     ]
-    return Stack(tuple(parts), max(1, counts.total))
+    return Stack(tuple(parts), max(1, counts.total + counts.reserve))

@@ -16,7 +16,7 @@ from vacnet.api.space import FactoryFlag, FactoryState
 from vacnet.console import model
 from vacnet.console.bars import Inks, host_bar
 from vacnet.console.host_names import common_domain, natural_key, short_name
-from vacnet.console.host_status import LIVE, STATUSES, FactoryStatus, status_of
+from vacnet.console.host_status import IN_RESERVE, LIVE, STATUSES, FactoryStatus, status_of
 from vacnet.console.model import STALE_SECONDS, Cell, Column, Row, Span, Table, Tone, View, cell
 from vacnet.console.needs import SIGNS, Urgency, host_troubles, host_urgencies
 from vacnet.gossip.liveness import Liveness
@@ -89,7 +89,7 @@ def factory_row(factory: FactoryState, late_seconds: float, look: HostLook) -> R
             "here" if factory.itself else model.age(None if heard is None else heard + late_seconds)
         ),
         "note": _with_status(factory, status, note if factory.is_draining else trouble or note),
-        "meaning": cell(_with_deadline(trouble or _note(factory) or status.meaning, factory)),
+        "meaning": cell(_with_deadline(trouble or _note(factory) or _meaning(factory, status), factory)),
         "memory": cell(_size(factory.memory_free_bytes, known=known)),
         "disk": cell(_size(factory.disk_free_bytes, known=known)),
         "address": cell(model.clean(factory.address)),
@@ -101,8 +101,14 @@ def factory_row(factory: FactoryState, late_seconds: float, look: HostLook) -> R
 def describe(factory: FactoryState) -> str:
     """Return a factory's status and its full explanation."""
     status = status_of(factory)
-    text = _with_deadline(_note(factory) or status.meaning, factory)
+    text = _with_deadline(_note(factory) or _meaning(factory, status), factory)
     return _with_status(factory, status, text).text or status.name
+
+
+def _meaning(factory: FactoryState, status: FactoryStatus) -> str:
+    if status is IN_RESERVE:
+        return f"takes jobs that have found no room for {quantities.duration(factory.overflow_after_seconds)}"
+    return status.meaning
 
 
 def _size(count_bytes: int, *, known: bool) -> str:
@@ -163,13 +169,13 @@ def factories_table(state: SpaceState, columns: tuple[Column, ...], now: float) 
 
 def status_counts(factories: Collection[FactoryState]) -> list[Cell]:
     """Return how many factories have each status."""
-    others = [factory for factory in factories if not factory.is_live or factory.flags]
+    others = [one for one in factories if not one.is_live or one.flags or one.overflow_after_seconds]
     counts = Counter(status_of(factory).name for factory in others)
     # Live factories are not looked at one by one: there may be thousands, and this runs every second.
     counts[LIVE.name] += len(factories) - len(others)
     return [
         cell(f"{counts[status.name]} {status.name}", status.tone)
-        for status in (LIVE, *STATUSES[:-1])
+        for status in (LIVE, IN_RESERVE, *STATUSES[:-1])
         if counts[status.name]
     ]
 

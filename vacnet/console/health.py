@@ -161,8 +161,9 @@ def _summary(health: Health) -> str:
     if numbers is None:
         return f"{health.factory} answers"
     peers = numbers.peers_live + _absent(numbers)
+    reserve = "in reserve, " if numbers.overflow_after_seconds else ""
     return (
-        f"{health.factory}: {quantities.plural(numbers.machines_running, 'machine')} running, "
+        f"{health.factory}: {reserve}{quantities.plural(numbers.machines_running, 'machine')} running, "
         f"{numbers.peers_live} of {quantities.plural(peers, 'peer')} live, "
         f"up {quantities.duration(health.up_seconds)}"
     )

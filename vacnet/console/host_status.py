@@ -44,13 +44,15 @@ STATUSES: tuple[FactoryStatus, ...] = (
 )
 """All statuses, the worst first. The first one that applies is shown."""
 LIVE = STATUSES[-1]
-RANKS = {status.name: rank for rank, status in enumerate(STATUSES)}
+IN_RESERVE = FactoryStatus("in reserve", Tone.PLAIN, Liveness.LIVE)
+"""In place of `LIVE`, for a factory with `overflow_after_seconds`."""
+RANKS = {status.name: rank for rank, status in enumerate((*STATUSES, IN_RESERVE))}
 
 
 def status_of(factory: FactoryState) -> FactoryStatus:
     """Return the worst status that applies to a factory."""
     if factory.is_live and not factory.flags:
-        return LIVE
+        return IN_RESERVE if factory.overflow_after_seconds else LIVE
     flags = {factory.state, *factory.flags}
     return next((status for status in STATUSES if status.flag in flags), LIVE)
 

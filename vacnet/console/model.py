@@ -179,6 +179,7 @@ NEUTRAL = "\N{MIDDLE DOT}"
 
 HATCHED = "\N{BOX DRAWINGS LIGHT DIAGONAL UPPER RIGHT TO LOWER LEFT}"
 CROSSED = "\N{BOX DRAWINGS LIGHT DIAGONAL CROSS}"
+RESERVE = "\N{WHITE BULLET}"
 
 LIVE = "\N{BLACK CIRCLE}"
 DRAINING = "\N{CIRCLE WITH LEFT HALF BLACK}"
@@ -196,7 +197,7 @@ LEVELS = " \u2581\u2582\u2583\u2584\u2585\u2586\u2587\u2588"
 _TO_ASCII = str.maketrans(
     dict(zip(OK + NOWORK + ERROR + NEUTRAL + LIVE + DRAINING + SILENT, "o-x.*%_", strict=True))
     | dict(zip(MARK + ELLIPSIS + RULE + FULL, "|~-#", strict=True))
-    | {HATCHED: "/", CROSSED: "x"}
+    | {HATCHED: "/", CROSSED: "x", RESERVE: ","}
     | dict(zip(EIGHTHS, "    ####", strict=True))
     | dict(zip(LEVELS, " __--==##", strict=True))
 )

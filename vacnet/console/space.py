@@ -95,12 +95,13 @@ name_key = functools.lru_cache(maxsize=1 << 14)(natural_key)
 
 
 def unused(counts: ProcessorCounts, factories: Iterable[FactoryState]) -> list[tuple[str, int]]:
-    """Return the idle processors, and the drained, blocked and silent ones if there are any.
+    """Return the idle processors, and those that are drained, blocked, silent or in reserve if there are any.
 
     `counts.drained` includes the blocked ones, which are on hosts that nobody has drained.
     """
     drained = count_processors(one for one in factories if one.flags and one.is_draining).drained
     others = {"drained": drained, "blocked": max(0, counts.drained - drained), "silent": counts.silent}
+    others["more in reserve"] = counts.reserve
     return [("idle", counts.idle), *((what, count) for what, count in others.items() if count)]
 
 

@@ -33,12 +33,13 @@ def judge_space(state: SpaceState, thresholds: Thresholds) -> Assessment:
     live, counts = sum(one.is_live for one in state.factories), processors_of(state)
     waiting = sum(one.waiting or 0 for one in state.targets)
     troubled = {name for one in findings if one.status for name in one.factories}
+    reserve = f"{counts.reserve} more in reserve, " if counts.reserve else ""
     return Assessment(
         status=findings[0].status if findings else Status.OK,
         findings=findings,
         summary=(
             f"{state.space}: {live} of {plural(len(state.factories), 'host')} live, {counts.in_use} of "
-            f"{plural(counts.total, 'processor')} in use, {plural(waiting, 'job')} waiting"
+            f"{plural(counts.total, 'processor')} in use, {reserve}{plural(waiting, 'job')} waiting"
         ),
         performance=(
             f"hosts_live={live};;;0;{len(state.factories)} hosts_in_trouble={len(troubled)};;;0 "

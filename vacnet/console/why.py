@@ -38,6 +38,7 @@ GAP = "  "
 TICKETS_SHOWN = 4
 CANDIDATES_SHOWN = 3
 FACTORIES_SHOWN = 20
+NO_COUNT = "not for this target, because it has no queue or work_command"
 
 
 def proof(why: Why, width: int) -> str:
@@ -68,6 +69,7 @@ def proof_steps(why: Why, width: int) -> list[tuple[str, Sequence[str]]]:
         ("Here", _here(why)),
         ("Hold", _hold(why)),
         ("Queue", [model.clean(describe_queue(why.queue))] if why.queue else []),
+        ("Reserve", _reserve(why)),
         ("Rollout", [str(why.rollout or "")]),
         ("Window", _window(why)),
         ("Tickets", _tickets(why)),
@@ -112,6 +114,19 @@ def waits_without_room(why: Why) -> bool:
     """Return whether the target lacks room here but also has no work, so that more room would not help."""
     lacks_room = why.reason is not None and why.reason.rule in LACKS_ROOM
     return lacks_room and why.window.state in {WindowState.BACK_OFF, WindowState.EMPTY} and not why.vetoes
+
+
+def _reserve(why: Why) -> list[str]:
+    """Return which other factories are in reserve, the first tier first."""
+    tiers: dict[int, list[str]] = {}
+    for one in why.has:
+        if one.live and one.overflow_after_seconds and one.factory != why.factory:
+            tiers.setdefault(one.overflow_after_seconds, []).append(one.factory)
+    return [
+        f"{model.summarize_names(sorted(names))}: "
+        + (f"for jobs that have found no room for {duration(delay)}" if why.queue else NO_COUNT)
+        for delay, names in sorted(tiers.items())[:CANDIDATES_SHOWN]
+    ]
 
 
 def _hold(why: Why) -> list[str]:

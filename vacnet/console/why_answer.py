@@ -80,6 +80,7 @@ def answer(
         *facts,
         ("Past", proof["Past"][:1]),
         ("Queue", proof["Queue"]),
+        ("Reserve", proof["Reserve"]),
         ("Rollout", proof["Rollout"]),
         ("Space", [f"{_machines(why.has)}{_able_factories(why.has)}"]),
         ("Hosts", _on_some_hosts(why.target, space)),

@@ -37,7 +37,7 @@ GONE_SECONDS = 3600.0
 MACHINE_STATES = (State.CREATED, State.STARTING, State.RUNNING, State.STOPPING)
 TARGET_STATES = (*WindowState, *Unscheduled)
 FACTORY_STATES = tuple(state for state in Liveness if state is not Liveness.FORGOTTEN)
-PROCESSOR_STATES = ("in_use", "idle", "drained", "silent")
+PROCESSOR_STATES = ("in_use", "idle", "drained", "silent", "reserve")
 
 
 class Scrape(msgspec.Struct, frozen=True, kw_only=True):
@@ -226,6 +226,11 @@ METRICS: tuple[MetricSpec, ...] = (
         "vacnet_processors", "Processors that this factory's machines may use.", "itself.processors_total"
     ),
     _attribute_metric("vacnet_processors_free", "This factory's free processors.", "itself.processors_free"),
+    _attribute_metric(
+        "vacnet_overflow_after_seconds",
+        "How long jobs wait before this factory takes them; 0 unless it is in reserve.",
+        "itself.overflow_after_seconds",
+    ),
     MetricSpec(
         "vacnet_processors_used",
         "Processors in use by this factory's machines.",
@@ -353,8 +358,8 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     MetricSpec(
         "vacnet_space_processors_by_state",
-        "All processors of the space: in_use, idle, drained (free on hosts that drain or start nothing) and "
-        "silent (all those of silent hosts).",
+        "All processors of the space: in_use, idle, drained (free on hosts that drain or start nothing), "
+        "silent (all those of silent hosts) and reserve (free on hosts in reserve).",
         _space_processors,
         ("state",),
     ),

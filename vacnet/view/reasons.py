@@ -13,18 +13,17 @@ from msgspec.structs import replace
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import CONSTRAINTS, Blocked, StartCheck
 from vacnet.agent.events import EVERY_TARGET
-from vacnet.agent.overflow import HeldBack
 from vacnet.agent.readiness import MARGIN, Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Decision, Reason, Rule
 from vacnet.config.model import Target
-from vacnet.decide.demand import DemandKind
 from vacnet.decide.host_order import Fitness
 from vacnet.decide.placement import GB, Resources
 from vacnet.decide.target_status import Claim, TargetStatus
 from vacnet.decide.tickets import claimed_machines, processors_left
 from vacnet.gossip.rows import Hold
 from vacnet.quantities import duration, plural, size
+from vacnet.view.reserve import explain_reserve
 
 
 def explain_decision(scheduler: Scheduler, decision: Decision) -> Decision:
@@ -48,11 +47,17 @@ ISOLATED = Reason(
     "isolated: no contact with other factories, carrying on alone; run `vacnet peers check`",
 )
 """Shown together with the vetoes, but stops nothing."""
+ISOLATED_IN_RESERVE = Reason(
+    "",
+    Rule.HOST_ISOLATED,
+    "isolated: no contact with other factories, so nothing starts in reserve; run `vacnet peers check`",
+)
 
 
 def host_conditions(host: Host) -> tuple[Reason, ...]:
     """Return what an admin should know about this host: its vetoes, and whether it is isolated."""
-    return (*explain_vetoes(host), ISOLATED) if host.is_isolated else explain_vetoes(host)
+    isolated = ISOLATED_IN_RESERVE if host.settings.overflow_after_seconds else ISOLATED
+    return (*explain_vetoes(host), isolated) if host.is_isolated else explain_vetoes(host)
 
 
 def explain_vetoes(host: Host) -> tuple[Reason, ...]:
@@ -253,26 +258,6 @@ def _served(check: StartCheck) -> str:
     return f"its queue counted {jobs}, and enough machines have been started"
 
 
-def _in_reserve(check: StartCheck) -> str:
-    overflow = check.target.space.overflow
-    if overflow is None or overflow.held_back is None:
-        return "in reserve"
-    delay = duration(overflow.after_seconds)
-    no_count = "its queue gives no count" if check.definition.has_count else "it has no queue or work_command"
-    if check.target.demand.kind is DemandKind.VERSION_3:
-        no_count = "a factory in the space is too old for that"
-    words = {
-        HeldBack.NO_COUNT: f"it starts a target's machines only for counted jobs, and {no_count}",
-        HeldBack.CUT_OFF: "it starts nothing while it hears no factory without overflow_after_seconds",
-        HeldBack.NO_JOBS: f"it starts machines for jobs that have found no room for {delay}; there are none",
-        HeldBack.TOO_EARLY: f"it starts machines in {_until(check, overflow.overdue_at)}, "
-        f"when jobs will have found no room for {delay}",
-        HeldBack.BOOTING: "the machines for the waiting jobs are still booting",
-        HeldBack.ROOM_ELSEWHERE: "factories with a shorter delay, or none, have room for the waiting jobs",
-    }
-    return f"in reserve: {words[overflow.held_back]}"
-
-
 def _superslot(check: StartCheck) -> str:
     slots = check.capacity.superslots()
     first = f"; the first group ends in {_until(check, slots[0].deadline_at)}" if slots else ""
@@ -333,7 +318,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
         check.target.space.status, check.claims_before, check.target.claim.size
     ),
     Rule.FIT_NEVER: lambda check: why_too_large(check.definition, check.capacity.whole()),
-    Rule.OVERFLOW_RESERVE: _in_reserve,
+    Rule.OVERFLOW_RESERVE: explain_reserve,
     Rule.TIME_SHORT: _time,
     Rule.ROOM_EPILOG: _epilogs,
     Rule.ROOM_AWAITED: _awaited,

@@ -54,6 +54,7 @@ from vacnet.view.notices import differences, name_conflict
 from vacnet.view.past_shares import factor_for_due, past_share_of
 from vacnet.view.queues import as_observed, jobs_waiting, queue_of, waiting_seconds
 from vacnet.view.reasons import describe_cap, describe_hold, explain_target, host_conditions, why_no_share
+from vacnet.view.reserve import NO_OWN_HOST
 from vacnet.view.rollouts import is_outdated, rollout_of
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
 from vacnet.view.why import first_in_line
@@ -111,6 +112,11 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
     def _announced(self) -> AnnouncedVersions:
         return announced_versions(self.scheduler.table.live(self.now))
 
+    @cached_property
+    def _has_own_host(self) -> bool:
+        live = self.scheduler.table.live(self.now)
+        return any(one.name and one.row_version and not one.row.overflow_after_seconds for one in live)
+
     # --- factories ------------------------------------------------------------------------------------------
 
     def _factory(self, member: Member) -> FactoryState:
@@ -128,8 +134,8 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             heard_seconds=0.0 if itself or member.heard_at is None else max(0.0, self.now - member.heard_at),
             address=_address(member),
             flags=_flag_names(row.flags),
-            processors_total=row.processors_total,
-            processors_free=row.processors_free,
+            processors_total=row.processors_total + row.processors_in_reserve,
+            processors_free=row.processors_free + row.processors_in_reserve,
             machines_running=sum(target.machines_running for target in member.targets.values()),
             machines_starting=sum(target.machines_starting for target in member.targets.values()),
             load=measured.load,
@@ -146,11 +152,14 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
                 for name, target in member.targets.items()
                 if (processors := target.processors_running + target.processors_starting)
             },
+            overflow_after_seconds=row.overflow_after_seconds,
         )
 
     def _note(self, member: Member, *, differ: bool) -> str:
         """Return what needs attention on a live factory."""
         me = self.scheduler.table.me
+        if member.row.overflow_after_seconds and not (self._has_own_host or member.row.flags & Flags.VETO):
+            return NO_OWN_HOST
         if member is me and (reasons := host_conditions(self.scheduler.host)):
             return reasons[0].words
         notes = [self._flags_note(member)] if member is not me else []
@@ -178,6 +187,8 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
         for name, suspicion in suspected.items():
             how = "finds work elsewhere but not here" if suspicion.no_work else "fails here but not elsewhere"
             yield f"{name} {how}"
+        if member.row.overflow_after_seconds:  # it offers no room also when all is well
+            return
         told = {*suspected, *(one.target for one in member.row.conditions or ())}
         failing = sorted(row.target for row in member.targets.values() if _fails(row))
         where = "here" if member is self.scheduler.table.me else "there"
@@ -286,13 +297,15 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
     def _has_no_engine(self, target: ScheduledTarget) -> bool:
         """Return whether neither this host nor, as far as we know, any other has an engine for a target.
 
-        A factory with an engine would be a candidate, or would have tried the target.
+        A factory with an engine would be a candidate, would have tried the target, or is in reserve.
         """
         status = target.status
         tried = status.window.number or status.machines_running or status.machines_starting
         known = bool(status.candidates or tried or status.proof_at is not None)
         engines_away = self.scheduler.host.facts.engines_away
-        return not known and bool(engines_away.get(target.definition.machine_model))
+        if known or not engines_away.get(target.definition.machine_model):
+            return False
+        return not any(one.live and target.space.tier_of(one.factory) for one in target.space.others())
 
     def _state(self, target: ScheduledTarget) -> tuple[str, str]:
         """Return a target's state and what it means now."""

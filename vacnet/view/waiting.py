@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from vacnet.agent.agent import Agent
 from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import StartCheck
+from vacnet.agent.overflow import HeldBack
 from vacnet.api.conditions import UNTAKEN_SECONDS, WAITING_SECONDS, HostCondition, TargetProblem, Topic
 from vacnet.api.rules import LACKS_ROOM, Rule, advice_for
 from vacnet.config.model import Proof
@@ -15,6 +16,7 @@ from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
 from vacnet.quantities import duration_in_words
 from vacnet.view.failing import fails_everywhere
+from vacnet.view.reserve import NO_OWN_HOST
 
 RULE_SECONDS = 60.0
 INTENDED = frozenset(
@@ -102,6 +104,8 @@ def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
         return not any(_may_fit(member, target) for member in others)
     if target.reason.rule in INTENDED | REPORTED | NO_ROOM:
         return False
+    if (overflow := target.space.overflow) and overflow.held_back not in {None, HeldBack.CUT_OFF}:
+        return False
     has_room = StartCheck(target, agent.scheduler.capacity, now).fits
     return has_room and not fails_everywhere(target, agent.activity.ends.get(target.name, ()))
 
@@ -109,8 +113,10 @@ def _should_start(agent: Agent, target: ScheduledTarget, now: float) -> bool:
 def _may_fit(member: Member, target: ScheduledTarget) -> bool:
     """Return whether another host may ever run a target. Unless it says so, only an empty one tells."""
     host, row = member.row, member.targets.get(target.name)
-    if row is None or host.processors_total < target.definition.min_processors:
+    if row is None or host.processors_total + host.processors_in_reserve < target.definition.min_processors:
         return False
+    if host.overflow_after_seconds:  # it says nothing of its room until jobs have waited
+        return True
     if row.can_start or row.processors_running or row.processors_possible or host.flags or host.note:
         return True
     if target.definition.health_command or any(one.name in AWAY for one in host.conditions or ()):
@@ -131,6 +137,8 @@ def _waiting(name: str, rule: str, factory: str) -> TargetProblem:
     cause = f"although there is room; in the way is the rule {rule} ({advice_for(rule).verdict})"
     if rule in NEVER_FITS:
         cause = f"because its machines fit on no host (rule {rule})"
+    if rule == Rule.OVERFLOW_RESERVE:
+        cause = f"and {factory} is in reserve: {NO_OWN_HOST}"
     return TargetProblem(
         "queue.waiting",
         f"none of {name}'s waiting jobs has started for {duration_in_words(WAITING_SECONDS)}, {cause}",

@@ -47,7 +47,8 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
         weight=settings.weight,
     )
     lacks_room = target.reason is not None and target.reason.rule == Rule.FIT_NONE
-    counts = tuple(_counts(report, status, now) for report in (own, *target.space.others()))
+    reports = (own, *target.space.others())
+    counts = tuple(_counts(one, status, int(target.space.tier_of(one.factory)), now) for one in reports)
     likely = scheduler.capacity.room_likely_in(target, now) if lacks_room else math.inf
     order = _host_order(scheduler, target, now)
     return Why(
@@ -76,7 +77,7 @@ def why_of(agent: Agent, name: str, now: float) -> Why | None:
     )
 
 
-def _counts(report: TargetReport, status: TargetStatus, now: float) -> FactoryCounts:
+def _counts(report: TargetReport, status: TargetStatus, delay: int, now: float) -> FactoryCounts:
     row = report.row
     in_window = report.keeps_tickets and row.window.identity == status.window.identity
     return FactoryCounts(
@@ -103,7 +104,8 @@ def _counts(report: TargetReport, status: TargetStatus, now: float) -> FactoryCo
         error_ago=_ago(row.error_at, now),
         awaited=row.processors_awaited if report.live else 0,
         leaving=row.processors_leaving if report.live else 0,
-        doubted=row.doubted,
+        doubted=row.doubted and not delay,  # the rows of a factory in reserve always say so
+        overflow_after_seconds=delay,
     )
 
 

@@ -26,6 +26,13 @@ def test_each_processor_is_counted_once_and_claims_are_not_in_use(changes, expec
     assert count_processors([host]) == ProcessorCounts(total=sum(expected), **states)
 
 
+@pytest.mark.parametrize("changes", [{}, {"flags": ("veto",)}, {"state": "departed"}, {"state": "silent"}])
+def test_free_processors_in_reserve_are_never_in_the_total(changes):
+    host = make_factory("a", processors_by_target={"x": 10}, overflow_after_seconds=60, **changes)
+    counts = count_processors([host])
+    assert (counts.total, counts.reserve) == (10, 6)
+
+
 def test_machines_on_silent_hosts_are_not_in_use():
     hosts = [make_factory(state, state=state, processors_by_target={"x": 3}) for state in ("live", "silent")]
     assert in_use_by_target(make_view(hosts, processors=count_processors(hosts))) == {"x": 3}

@@ -15,7 +15,7 @@ from rich.text import Text
 
 from vacnet.api.space import FactoryState
 from vacnet.console import model
-from vacnet.console.bars import IDLE, IN_USE, host_bar
+from vacnet.console.bars import IDLE, IN_USE, RESERVE, host_bar
 from vacnet.console.factories import HostLook
 from vacnet.console.host_names import common_domain, natural_key, short_name
 from vacnet.console.model import Ink
@@ -132,7 +132,8 @@ def _cell(hosts: Sequence[FactoryState], look: HostLook) -> Ink:
 
 
 def _main_ink(host: FactoryState, look: HostLook) -> Ink:
+    free = RESERVE if host.overflow_after_seconds else IDLE
     if not (used := host.processors_by_target):
-        return IN_USE if host.processors_total > 2 * host.processors_free else IDLE
+        return IN_USE if host.processors_total > 2 * host.processors_free else free
     target = max(used, key=used.__getitem__)
-    return look.inks.get(target, IN_USE) if used[target] >= host.processors_free else IDLE
+    return look.inks.get(target, IN_USE) if used[target] >= host.processors_free else free

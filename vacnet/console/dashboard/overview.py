@@ -13,6 +13,7 @@ from rich.text import Text
 
 from vacnet import quantities
 from vacnet.api.answers import SpaceState
+from vacnet.api.processors import processors_of
 from vacnet.api.space import FactoryState, TargetState
 from vacnet.console import factories, model, table
 from vacnet.console.dashboard import host_map
@@ -106,7 +107,8 @@ class Overview(msgspec.Struct, kw_only=True):
         period = f"last {range_in_words(history.seconds)}"
         title = f"processors, {period}" if history.is_recorded else f"{period} (as seen here)"
         keys = "arrows: move" if scene.cursor else "[ ] range"
-        legend = f"{IDLE} idle  {DRAINED} {NOT_OFFERED}  {SILENT} silent   {keys}"
+        reserve = f"  {model.RESERVE} reserve" if processors_of(scene.state).reserve else ""
+        legend = f"{IDLE} idle  {DRAINED} {NOT_OFFERED}  {SILENT} silent{reserve}   {keys}"
         heading = spread(Text(title, "dim"), Text(model.clean(history.trouble) or legend, "dim"), width)
         if history.timeline is None:
             return [heading, *[Text()] * (height - 1)]

@@ -15,14 +15,14 @@ from vacnet.api.timeline import Mark, Timeline, last_update
 from vacnet.console import model
 from vacnet.console.plot import axes
 from vacnet.console.plot.colours import Depth, Palette
-from vacnet.console.plot.stack import NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
+from vacnet.console.plot.stack import IN_RESERVE, NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
 
 IDLE = model.NEUTRAL
 DRAINED, SILENT = model.HATCHED, model.CROSSED
 TICK = "\N{BOX DRAWINGS LIGHT VERTICAL AND LEFT}"
 POINTER = "\N{BLACK DOWN-POINTING TRIANGLE}"
-SIGNS = {"idle": IDLE, NOT_OFFERED: DRAINED, "silent": SILENT}
-TO_ASCII = str.maketrans(IDLE + DRAINED + SILENT + TICK + POINTER + model.MARK + model.ELLIPSIS, "./x+v|~")
+SIGNS = {"idle": IDLE, NOT_OFFERED: DRAINED, "silent": SILENT, IN_RESERVE: model.RESERVE}
+TO_ASCII = str.maketrans("".join(SIGNS.values()) + TICK + POINTER + model.MARK + model.ELLIPSIS, "./x,+v|~")
 
 GUTTER = 6
 """The width of the axis on the left, with its numbers."""

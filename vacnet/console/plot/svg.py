@@ -15,7 +15,7 @@ from vacnet.api.timeline import UPDATE, Timeline
 from vacnet.console import model
 from vacnet.console.plot import axes
 from vacnet.console.plot.colours import Palette
-from vacnet.console.plot.stack import NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
+from vacnet.console.plot.stack import IN_RESERVE, NO_DATA, NOT_OFFERED, By, Layer, Stack, stack_of
 
 
 class Theme(msgspec.Struct, frozen=True):
@@ -119,7 +119,8 @@ def _hatchings(theme: Theme) -> str:
 def _fill(stack: Stack, layer: Layer, theme: Theme) -> str:
     if layer.in_use:
         return stack.palette.entry(layer.name).full
-    return {"idle": theme.idle, NOT_OFFERED: "url(#drained)", "silent": "url(#silent)"}[layer.label]
+    fills = {"idle": theme.idle, NOT_OFFERED: "url(#drained)", "silent": "url(#silent)", IN_RESERVE: "none"}
+    return fills[layer.label]
 
 
 def _edges(stack: Stack) -> Iterator[tuple[Layer, list[float], list[float]]]:

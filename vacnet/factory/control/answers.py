@@ -104,6 +104,7 @@ def numbers(
         disk_free_bytes=disk.f_bavail * disk.f_frsize,
         disk_total_bytes=disk.f_blocks * disk.f_frsize,
         peers_stopped=tuple(sorted(factory.name for factory in others if factory.is_overdue)),
+        overflow_after_seconds=itself.overflow_after_seconds if itself else 0,
     )
 
 
