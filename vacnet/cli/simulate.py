@@ -70,8 +70,8 @@ def simulate(
     Example: vacnet simulate --from-live --set targets.X.target_share=30
 
     Args:
-        scenario: A TOML file, or a scenario that comes with vacnet: `jobs`, `month`, `queue-empties`,
-            `rough`, `shares` or `workers`.
+        scenario: A TOML file, or a scenario that comes with vacnet: `jobs`, `month`, `overflow`,
+            `queue-empties`, `rough`, `shares` or `workers`.
         from_live: Use the factories, targets and shares of the running space instead of a scenario.
         changes: Change a setting of the site, as in targets.lhcb.target_share=30; may be repeated.
         add_factories: Add this many factories, of the most common kind.
@@ -232,7 +232,7 @@ def _local_settings(space: SpaceState, options: FactoryOptions) -> Settings | No
 
 
 def _factories(space: SpaceState, superslot: int) -> tuple[Tables, list[str]]:
-    """Return the live factories, grouped by their number of processors, and the assumptions about them."""
+    """Return the live factories, grouped by their processors and delay, and the assumptions about them."""
     working = [
         factory
         for factory in space.factories
@@ -248,14 +248,20 @@ def _factories(space: SpaceState, superslot: int) -> tuple[Tables, list[str]]:
         text = f"space {space.space!r} has no targets, so there is nothing to simulate"
         raise CommandError("simulation.no-targets", text)
     tables: Tables = {}
-    for processors, count in sorted(Counter(factory.processors_total for factory in working).items()):
-        tables[f"of-{processors}"] = {
+    kinds = Counter((factory.overflow_after_seconds, factory.processors_total) for factory in working)
+    reserve = sorted(kind for kind in kinds if kind[0])
+    for (delay, processors), count in sorted(kinds.items()):
+        name = f"reserve-{reserve.index((delay, processors)) + 1}" if delay else f"of-{processors}"
+        tables[name] = {
             "count": count,
             "processors": processors,
             "memory_per_processor": "1 TiB",
             "processors_per_superslot": superslot,
+            **({"overflow_after_seconds": delay} if delay else {}),
         }
     assumed = ["no factory runs out of memory, disk space or GPUs"]
+    if reserve:
+        assumed.append("machines in reserve boot as fast as others, unless you set extra_boot_seconds")
     if left_out := len(space.factories) - len(working):
         assumed.append(f"{plural(left_out, 'factory')} left out (draining, or not live)")
     return tables, assumed

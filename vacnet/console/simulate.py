@@ -34,6 +34,15 @@ COLUMNS = (
     Column(key="probes", title="probes", right=True),
     Column(key="over_time", title="processors over time", drop=6),
 )
+RESERVE_COLUMNS = (
+    Column(key="name", title="IN RESERVE"),
+    Column(key="delay", title="after", right=True),
+    Column(key="hours_before", title="before", right=True, drop=1),
+    Column(key="hours", title="processor-hours", right=True),
+    Column(key="most", title="most at once", right=True, drop=2),
+    Column(key="started", title="started", right=True, drop=3),
+    Column(key="useless", title="useless", right=True, drop=4),
+)
 OVER_TIME_WIDTH = 30
 LEGEND = {
     "asked": "asked: the share set by target_share",
@@ -57,7 +66,7 @@ def simulate_view(result: Result) -> View:
     return View(
         facts=_facts(result),
         warnings=tuple(cell(f"assumed: {text}", Tone.FAINT) for text in result.assumed),
-        tables=(table,),
+        tables=(table, _reserve(result)) if result.reserve else (table,),
         legend=tuple(cell(text, Tone.FAINT) for text in legend),
     )
 
@@ -65,10 +74,12 @@ def simulate_view(result: Result) -> View:
 def _facts(result: Result) -> tuple[Cell, ...]:
     part = _percent(result.processors_idle, result.processors)
     was = f", {result.before.processors_idle:.1f} before the changes" if result.before else ""
+    reserve = sum(kind.processors for kind in result.reserve)
+    more = f", {reserve} more in reserve" if reserve else ""
     return (
         model.title("simulation of", result.scenario),
         *(cell(model.clean(change), Tone.STRONG) for change in result.changes),
-        cell(f"{plural(result.factories, 'factory')}, {plural(result.processors, 'processor')}"),
+        cell(f"{plural(result.factories, 'factory')}, {plural(result.processors, 'processor')}{more}"),
         cell(f"rule {result.rule}"),
         cell(f"{result.hours:g} h"),
         cell(f"seed {result.seed}"),
@@ -137,6 +148,23 @@ def _row(target: TargetResult, before: TargetResult | None, longest: float, high
             "over_time": cell(model.area(_averages(target.over_time, OVER_TIME_WIDTH), highest)[0], Tone.BAR),
         }
     )
+
+
+def _reserve(result: Result) -> Table:
+    before = {kind.name: kind.processor_hours for kind in result.before.reserve} if result.before else {}
+    rows = (
+        {
+            "name": cell(model.clean(kind.name), Tone.STRONG),
+            "delay": cell(duration(kind.overflow_after_seconds)),
+            "hours_before": cell(f"{before[kind.name]:.1f}") if kind.name in before else EMPTY,
+            "hours": cell(f"{kind.processor_hours:.1f}", Tone.STRONG),
+            "most": cell(f"{kind.processors_most}/{kind.processors}"),
+            "started": cell(kind.machines_started),
+            "useless": cell(kind.machines_useless),
+        }
+        for kind in result.reserve
+    )
+    return Table(columns=RESERVE_COLUMNS, rows=tuple(Row(cells=cells) for cells in rows))
 
 
 def _averages(values: Sequence[float], count: int) -> list[float]:

@@ -8,7 +8,8 @@ and waits are counted over the whole run.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
+from itertools import accumulate
 
 import msgspec
 from msgspec.structs import replace
@@ -18,7 +19,7 @@ from vacnet.api.timeline import Point, Timeline
 from vacnet.config.model import Target
 from vacnet.outcomes import Kind
 from vacnet.simulate.payloads import Workload
-from vacnet.simulate.site import HOUR_SECONDS, Site, factory_name
+from vacnet.simulate.site import HOUR_SECONDS, Hosts, Site, factory_name
 from vacnet.simulate.waits import Change, idle_while_jobs_wait, waits_of
 
 NO_WINDOW = -1
@@ -124,6 +125,21 @@ class TargetResult(msgspec.Struct, frozen=True, kw_only=True):
     """Its fraction of all that was used in the whole run, 0 to 1; weighted by benchmark, as shares are."""
 
 
+class ReserveResult(msgspec.Struct, frozen=True, kw_only=True):
+    """What one kind of host in reserve was used for in the whole run."""
+
+    name: str
+    overflow_after_seconds: int
+    processors: int
+    """Of all hosts of this kind."""
+    processor_hours: float
+    """From the start of each machine to its end, so with its boot and its idle time."""
+    processors_most: int
+    """The most that were in use at once."""
+    machines_started: int
+    machines_useless: int
+
+
 class Result(msgspec.Struct, frozen=True, kw_only=True):
     """The result of a simulation."""
 
@@ -137,6 +153,7 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     hours: float
     factories: int
     processors: int
+    """Without hosts in reserve, which also never count as idle."""
     processors_idle: float
     """On average."""
     machines_started: int
@@ -150,6 +167,8 @@ class Result(msgspec.Struct, frozen=True, kw_only=True):
     """The same without the changes, if requested."""
     processors_idle_while_jobs_wait: float = 0.0
     """Free processors that waiting jobs could have used, on average over the whole run."""
+    reserve: tuple[ReserveResult, ...] = ()
+    """The kinds of hosts in reserve, the shortest delay first."""
 
 
 def build_result(
@@ -169,7 +188,10 @@ def build_result(
     )
     in_all = parts_in_all(site, log)
     targets = tuple(replace(target, got_in_all=in_all[target.name]) for target in targets)
-    machine_changes = {target.name: _changes(log.machines(target.name)) for target in defined}
+    rented = _in_reserve(site)
+    machine_changes = {target.name: _changes(log.machines(target.name), rented) for target in defined}
+    in_reserve = course((span for span in log.spans.values() if span.factory in rented), site.seconds)
+    at_home = [everywhere - there for everywhere, there in zip(busy, in_reserve, strict=True)]
     return Result(
         scenario=site.name,
         changes=tuple(changes),
@@ -178,16 +200,42 @@ def build_result(
         seed=seed,
         hours=site.seconds / HOUR_SECONDS,
         factories=site.factories,
-        processors=site.processors,
-        processors_idle=round(site.processors - _late_average(busy), 3),
+        processors=site.own_processors,
+        processors_idle=round(site.own_processors - _late_average(at_home), 3),
         machines_started=sum(target.machines_started for target in targets),
         machines_useless=sum(target.machines_useless for target in targets),
         machines_failed=sum(target.machines_failed for target in targets),
         step_seconds=site.seconds / STEPS,
-        idle_over_time=tuple(round(site.processors - step, 3) for step in busy),
+        idle_over_time=tuple(round(site.own_processors - step, 3) for step in at_home),
         targets=targets,
         processors_idle_while_jobs_wait=round(idle_while_jobs_wait(site, log.workloads, machine_changes), 3),
+        reserve=tuple(_reserve_result(site, log, kind) for kind in site.reserve),
     )
+
+
+def _in_reserve(site: Site) -> set[str]:
+    """Return the names of the factories in reserve."""
+    return {factory_name(number) for number, kind in enumerate(site.each()) if kind.overflow_after_seconds}
+
+
+def _reserve_result(site: Site, log: RunLog, kind: Hosts) -> ReserveResult:
+    names = {factory_name(number) for number, one in enumerate(site.each()) if one is kind}
+    spans = [span for span in log.spans.values() if span.factory in names]
+    return ReserveResult(
+        name=kind.name,
+        overflow_after_seconds=kind.overflow_after_seconds,
+        processors=kind.count * kind.processors,
+        processor_hours=round(course(spans, site.seconds, 1)[0] * site.seconds / HOUR_SECONDS, 3),
+        processors_most=max(accumulate(change[2] for change in _changes(spans)), default=0),
+        machines_started=len(spans),
+        machines_useless=sum(span.kind is Kind.NOWORK for span in spans),
+    )
+
+
+def without_reserve(site: Site, rule: str) -> tuple[str, ...]:
+    """Return what to say about a run by a rule that ignores `overflow_after_seconds`."""
+    names = ", ".join(kind.name for kind in site.reserve)
+    return (f"the rule {rule} keeps nothing in reserve, and uses {names} like any other host",) * bool(names)
 
 
 def parts_in_all(site: Site, log: RunLog) -> dict[str, float]:
@@ -207,7 +255,7 @@ def _target_result(
     kinds = [span.kind for span in log.machines(target.name)]
     probes = log.probes(target.name)
     used = _late_average(steps)
-    due = max(1, int(round(asked * site.processors, 6) / target.min_processors))
+    due = max(1, int(round(asked * site.own_processors, 6) / target.min_processors))
     waits = waits_of(log.workloads[target.name].queue, site.seconds)
     return TargetResult(
         name=target.name,
@@ -232,20 +280,20 @@ def _target_result(
     )
 
 
-def _changes(spans: Iterable[Span]) -> list[Change]:
+def _changes(spans: Iterable[Span], rented: Container[str] = ()) -> list[Change]:
     """Return the starts and ends of machines, in order."""
     changes = []
     for span in spans:
-        changes.append((span.began, 1, span.processors))
+        changes.append((span.began, 1, span.processors, span.factory in rented))
         if span.ended is not None:
-            changes.append((span.ended, -1, -span.processors))
+            changes.append((span.ended, -1, -span.processors, span.factory in rented))
     return sorted(changes)
 
 
 def _first_time_with(spans: Iterable[Span], processors: int) -> float | None:
     """Return when machines first used this many processors together."""
     used = 0
-    for at, _, change in _changes(spans):
+    for at, _, change, _ in _changes(spans):
         used += change
         if used >= processors:
             return round(at, 3)
@@ -253,14 +301,16 @@ def _first_time_with(spans: Iterable[Span], processors: int) -> float | None:
 
 
 def timeline_of_run(site: Site, log: RunLog, points: int) -> Timeline:
-    """Return the processors of a run over time. There are no kinds, and all unused ones count as idle."""
+    """Return the processors of a run over time. There are no kinds; unused ones are idle or in reserve."""
     targets = site.targets_at(site.seconds)
     courses = [course(log.machines(target.name), site.seconds, points) for target in targets]
-    made = []
-    for used in zip(*courses, strict=True):
+    rented, made = _in_reserve(site), []
+    in_reserve = course((span for span in log.spans.values() if span.factory in rented), site.seconds, points)
+    for there, *used in zip(in_reserve, *courses, strict=True):
         by_target = {target.name: processors for target, processors in zip(targets, used, strict=True)}
-        idle = max(0.0, round(site.processors - sum(used), 3))
-        made.append(Point(by_target=by_target, idle=idle))
+        idle = max(0.0, round(site.own_processors - sum(used) + there, 3))
+        reserve = max(0.0, round(site.processors - site.own_processors - there, 3))
+        made.append(Point(by_target=by_target, idle=idle, reserve=reserve))
     return Timeline(since=0.0, step_seconds=site.seconds / points, points=tuple(made))
 
 

@@ -222,8 +222,19 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
         """Return the processors of all factories."""
         return sum(kind.count * kind.processors for kind in self.hosts)
 
+    @property
+    def reserve(self) -> list[Hosts]:
+        """Return the kinds of hosts that are in reserve, the first tier first."""
+        kinds = (kind for kind in self.hosts if kind.overflow_after_seconds)
+        return sorted(kinds, key=lambda kind: kind.overflow_after_seconds)
+
+    @property
+    def own_processors(self) -> int:
+        """Return the processors of the factories that are not in reserve."""
+        return self.processors - sum(kind.count * kind.processors for kind in self.reserve)
+
     def with_more(self, count: int) -> Site:
-        """Return the site with `count` more factories of its most common kind."""
-        most = max(self.hosts, key=lambda kind: kind.count)
+        """Return the site with `count` more factories of its most common kind that is not in reserve."""
+        most = max(self.hosts, key=lambda kind: (not kind.overflow_after_seconds, kind.count))
         grown = replace(most, count=most.count + count)
         return replace(self, hosts=tuple(grown if kind is most else kind for kind in self.hosts))

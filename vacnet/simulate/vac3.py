@@ -20,7 +20,7 @@ The simulation differs from the rule in these points:
   answered after six rounds are counted nevertheless.
 - Creating a machine takes no time.
 
-Vac 3 has no `work_command` and no `yield_seconds`, so these options have no effect.
+Vac 3 has no `work_command`, `yield_seconds` or `overflow_after_seconds`, so these options have no effect.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from vacnet.config.model import Target
 from vacnet.simulate.clock import Clock, OnProgress, pass_time
 from vacnet.simulate.node import outcome_of
 from vacnet.simulate.payloads import START_SECONDS, Worker, workloads
-from vacnet.simulate.result import NO_WINDOW, RunLog, Span
+from vacnet.simulate.result import NO_WINDOW, RunLog, Span, without_reserve
 from vacnet.simulate.site import Hosts, Site, factory_name
 
 ABORTS_FROM = 300
@@ -206,9 +206,11 @@ class Vac3Space:
         """
         self.site, self.silent = site, one_is_silent
         self.clock, self.rng = Clock(), Random(seed)
-        self.log = RunLog(workloads(site, self.clock, seed))
+        self.log = RunLog(workloads(site, self.clock, seed), assumed=without_reserve(site, "vac3"))
         if any(kind.cut_off_hours.hours for kind in site.hosts):
-            self.log.assumed = ("no factory is cut off, because the rule vac3 cannot simulate cut_off_hours",)
+            self.log.assumed += (
+                "no factory is cut off, because the rule vac3 cannot simulate cut_off_hours",
+            )
         self.reports = {target.name: TargetReports() for target in site.targets}
         self.races = {target.name: Race() for target in site.targets}
         least = max(target.min_processors for target in site.targets)
@@ -285,6 +287,7 @@ class Vac3Space:
             factory=factory.name,
             processors=placed.processors,
             deadline_at=placed.deadline_at,
+            extra_boot_seconds=factory.kind.extra_boot_seconds,
             on_end=lambda code: self._end(machine, code),
         )
         machine = Vac3Machine(

@@ -22,8 +22,8 @@ from vacnet.simulate.site import Site
 
 PERCENTILE = 0.95
 
-Change = tuple[float, int, int]
-"""A time, and by how much the machines of a target and their processors change then."""
+Change = tuple[float, int, int, bool]
+"""A time, by how much the machines of a target and their processors change then, and whether in reserve."""
 
 
 class Waits(NamedTuple):
@@ -55,6 +55,7 @@ def idle_while_jobs_wait(
     """Return how many free processors the waiting jobs could have used, on average over a run.
 
     What is free on all hosts counts as if it were on one, because it is the rule that has scattered it.
+    Hosts in reserve are meant to be empty, and do not count.
     """
     targets = sorted(site.targets, key=lambda target: target.min_processors)
     demands = {target.name: _Demand(site, workloads[target.name]) for target in targets}
@@ -66,24 +67,24 @@ def idle_while_jobs_wait(
     }
     moments = heapq.merge(*(_moments(workloads[name], changes[name], edges) for name in demands))
     used, total, before = Resources(0, 0, 0, 0), 0.0, 0.0
-    for at, name, machines, processors in takewhile(lambda moment: moment[0] <= site.seconds, moments):
+    for at, name, machines, processors, in_reserve in takewhile(lambda one: one[0] <= site.seconds, moments):
         if at > before and any(demand.wanted for demand in demands.values()):
             total += (at - before) * _usable(site, used, demands.values(), before)
         demand, before = demands[name], at
         demand.update(at, machines, processors)
-        if machines:
+        if machines and not in_reserve:
             used = without(used, (Allocation(demand.workload.target, processors, machines=machines),))
     return total / site.seconds
 
 
 def _moments(
     workload: Workload, changes: Iterable[Change], edges: Iterable[float]
-) -> list[tuple[float, str, int, int]]:
+) -> list[tuple[float, str, int, int, bool]]:
     """Return each time at which a target's demand can change, its name, and the change of its machines."""
     queue, name = workload.queue, workload.target.name
     times = {*edges, *queue.changes(), *queue.taken_at, *(at for at, _ in workload.booting_slots)}
-    changes = (*changes, *((at, 0, 0) for at in times))
-    return sorted((at, name, machines, processors) for at, machines, processors in changes)
+    changes = (*changes, *((at, 0, 0, False) for at in times))
+    return sorted((change[0], name, *change[1:]) for change in changes)
 
 
 class _Demand(msgspec.Struct):
@@ -118,7 +119,7 @@ class _Demand(msgspec.Struct):
 
 def _usable(site: Site, used: Resources, demands: Iterable[_Demand], at: float) -> int:
     """Return how many processors the wanted machines would get; `used` is below zero."""
-    hosts = [(kind.count, kind.resources) for kind in site.up(at)]
+    hosts = [(kind.count, kind.resources) for kind in site.up(at) if not kind.overflow_after_seconds]
     free = there = Resources(
         used.processors + sum(count * one.processors for count, one in hosts),
         used.memory_bytes + sum(count * one.memory_bytes for count, one in hosts),

@@ -17,7 +17,7 @@ from tests.support.canned_factory import answering, answers
 from tests.unit.console.test_console_why import IDLE
 from vacnet.api.answers import WhyState
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.simulate import LIVE_SPACE, SimulationProgress, live_scenario
+from vacnet.cli.simulate import LIVE_SPACE, SimulationProgress, build_site, live_scenario
 from vacnet.console.simulate import LEGEND
 from vacnet.quantities import duration
 
@@ -187,6 +187,16 @@ def test_the_live_space_is_what_the_factory_says_and_the_rest_is_told_as_assumed
     for target in space.targets:
         assert any(text.startswith(f"{target.name}: ") for text in result["assumed"])
     assert result["assumed"][0] in shown.stdout
+
+
+def test_a_live_factory_in_reserve_is_simulated_as_that(short_path, tmp_path):
+    space = scenes.SPACES["healthy"]
+    rented = msgspec.structs.replace(space.factories[1], name="cloud", overflow_after_seconds=120)
+    space = msgspec.structs.replace(space, factories=(*space.factories, rented))
+    with answering(short_path / "control.sock", live_answers(space)) as socket:
+        file, _ = live_scenario(FactoryOptions(socket=socket, config=tmp_path))
+    (kind,) = build_site([file]).reserve
+    assert (kind.name, kind.count, kind.overflow_after_seconds) == ("reserve-1", 1, 120)
 
 
 def test_what_the_settings_of_the_host_say_is_not_guessed(short_path, tmp_path):

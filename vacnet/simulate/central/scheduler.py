@@ -3,7 +3,7 @@
 Whenever anything changes, it starts a machine for each job that has none, for the target furthest below its
 share first. It takes the fullest host that fits, and hosts that other targets depend on last, such as those
 with GPUs or much memory. Kept room is lent to machines that should end before it is needed (backfill). It
-needs no back-off, proofs or superslots, and ignores their options.
+needs no back-off, proofs or superslots, and ignores their options. It keeps no host in reserve.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from vacnet.simulate.clock import Clock, OnProgress, pass_time
 from vacnet.simulate.jobs import LONGEST
 from vacnet.simulate.node import outcome_of
 from vacnet.simulate.payloads import Worker
-from vacnet.simulate.result import RunLog, Span
+from vacnet.simulate.result import RunLog, Span, without_reserve
 from vacnet.simulate.site import Hosts, Site
 
 
@@ -32,6 +32,7 @@ class CentralSpace:
         self.site, self.clock = site, Clock()
         self.ledger = Ledger(site, self.clock, seed)
         self.log, self._is_due = self.ledger.log, False
+        self.log.assumed = without_reserve(site, "central")
         for workload in self.log.workloads.values():
             workload.on_change = self._decide_soon
         outages = (at for kind in site.hosts for at in kind.down_hours.edges())
@@ -121,6 +122,7 @@ class CentralSpace:
             factory=host.name,
             processors=processors,
             deadline_at=now + target.max_wallclock_seconds,
+            extra_boot_seconds=host.kind.extra_boot_seconds,
             on_end=lambda code: self._end(host, host.machines[uuid], code),
         )
         host.machines[uuid] = Machine(uuid, Allocation(target, processors), worker, now)

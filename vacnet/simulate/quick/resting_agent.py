@@ -42,6 +42,8 @@ class RestingAgent(Agent):
 
     def _needed_at(self, target: ScheduledTarget, now: float) -> float:
         """Return when a target next needs a decision of this factory."""
+        if target.space.overflow:  # its row says that it is full, and it has to see when jobs begin to wait
+            return now
         table, status = self.gossip.table, target.space.status
         row = table.announced[target.name]
         is_full = not (table.me.row.processors_free or row.can_start)
