@@ -72,6 +72,13 @@ def test_the_simulations_run(site: PageSite) -> None:
     assert [_column(replayed, target, "jobs") for target in ("single", "multi")] == ["1", "2"]
 
 
+@pytest.mark.timeout(600)
+def test_a_factory_is_put_in_reserve_and_its_delay_is_simulated(site: PageSite) -> None:
+    *_, simulated = (site.do(block) for block in blocks_of(DOCS / "overflow.md"))
+    before, after = re.findall(r"^cloud +\S+ +(\S+) +(\S+)", simulated, re.MULTILINE)[0]
+    assert float(before) > float(after)
+
+
 def _column(printed: str, target: str, title: str) -> str:
     """Return a cell of the first table, whose numbers are aligned to the right."""
     head, row, *_ = re.findall(rf"^(?:TARGET|{target}) .*", printed, re.MULTILINE)
