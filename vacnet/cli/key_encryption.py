@@ -8,7 +8,6 @@ from vacnet.api.answers import Peers
 from vacnet.api.client import ClientError
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.errors import CommandError
-from vacnet.cli.hosts.package import is_older
 from vacnet.cli.output import client_for
 from vacnet.config.key_file import ENCRYPTED_SINCE, Key, is_encrypting
 from vacnet.console.model import summarize_names
@@ -30,6 +29,8 @@ def check_switch(keys: Sequence[Key], new: Key, options: FactoryOptions) -> None
         text = f"{refused}, because it is not encrypted, and the present one is"
         remedy = "make another with `vacnet key new --encrypt`; or, to end encryption, use --force"
         raise CommandError("keys.ends-encryption", text, remedy)
+    from vacnet.cli.hosts.package import is_older  # late: it imports the readers of archives
+
     anyway = f"if all members have vacnet {ENCRYPTED_SINCE} or newer, use --force"
     try:
         peers = client_for(options).peers()
