@@ -228,7 +228,7 @@ METRICS: tuple[MetricSpec, ...] = (
     _attribute_metric("vacnet_processors_free", "This factory's free processors.", "itself.processors_free"),
     _attribute_metric(
         "vacnet_overflow_after_seconds",
-        "How long jobs wait before this factory takes them; 0 unless it is in reserve.",
+        "How long jobs wait before this factory takes them; 0: not in reserve.",
         "itself.overflow_after_seconds",
     ),
     MetricSpec(
