@@ -151,6 +151,16 @@ def test_room_in_reserve_is_no_part_of_any_share():
     assert run.processors() == {"ci": 8, "pilots": 8}
 
 
+@pytest.mark.parametrize("memory", ["", "share_half_life_days = 0.02"])
+def test_a_target_that_overflows_keeps_its_share_of_the_own_hosts(memory):
+    pilots = {"pilots": (f"target_share = 1\nfizzle_seconds = 60\n{memory}", "work_seconds = 300")}
+    options, jobs = WORKERS["says when it has a job"] + memory, "work_seconds = 300\njobs_per_hour = 300"
+    run = site(options, jobs, cloud(64, 60), hosts=1, processors=16, others=pilots)
+    pilots_at_home = [run.until(at).processors()["pilots"] for at in range(1800, 2700, 100)]
+    assert max(pilots_at_home) <= 10
+    assert len(rented(run, now_running(run))) > 8
+
+
 def test_a_target_that_fits_only_in_reserve_recovers_from_a_back_off():
     options = WORKERS["says when it has a job"] + "min_processors = 16\nbackoff_seconds = 60\n"
     run = site(options, "stuck_jobs = 1\n" + burst(3, at=HOUR), cloud(64), hosts=1).until(HOUR)

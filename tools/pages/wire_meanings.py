@@ -156,7 +156,7 @@ MEANINGS: Final[dict[str, dict[str, tuple[str, str]]]] = {
         "instance": ("random", _INSTANCE),
         "processors_total": ("processors", "processors that machines may use"),
         "processors_free": ("processors", "those of them that are free"),
-        "weight_thousandths": ("1e-3", "worth of one processor, by a benchmark; 1000 if not given"),
+        "weight_thousandths": ("1e-3", "worth of one processor in shares; 1000 by default, 0 in reserve"),
         "flags": ("bit set", "see the table of flags"),
         "deadline_in": (_AGO, "time until all machines must have ended; null if there is no deadline"),
         "rule_version": ("version", "version of the decision rules that the factory follows"),

@@ -71,14 +71,14 @@ class _Booting(msgspec.Struct):
 
     jobs: int = 0
     until: float = -math.inf
-    _launched: int | None = None
+    _launched: int = 0
     _waiting: int = 0
 
     def note(self, status: TargetStatus, rows: Collection[TargetRow], now: float) -> None:
         """Follow the count, and the rows of all factories in reserve."""
         target, waiting, each = status.target, status.demand.waiting, slots_each(status.target)
         launched = sum(row.starts + row.machines_starting for row in rows)
-        started = max(0, launched - self._launched) if self._launched is not None and self._waiting else 0
+        started = max(0, launched - self._launched) if self._waiting else 0
         left = max(0, self.jobs - max(0, self._waiting - waiting)) if now < self.until else 0
         machines = sum(row.machines_running + row.machines_starting for row in rows)
         if target.proof is Proof.JOB_STARTED and not has_found_work(status, status.answer.asked_at):

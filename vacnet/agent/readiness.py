@@ -137,7 +137,7 @@ class Host(msgspec.Struct):
             instance=instance,
             processors_total=settings.processors - in_reserve,
             processors_free=free - in_reserve,
-            weight=settings.weight,
+            weight=0.0 if settings.overflow_after_seconds else settings.weight,
             flags=self.flags() | (Flags.SUSPECT if suspect else Flags.NONE),
             deadline_at=facts.deadline_at,
             rule_version=RULE_VERSION,

@@ -45,7 +45,8 @@ class ShareMemory(msgspec.Struct):
 
     def use_of(self, target: str) -> PastUse | None:
         """Return what this factory's row says. Older factories would pass the row on without it."""
-        return self._uses.get(target) if self.balances else None
+        counts = self.balances and not self.capacity.host.settings.overflow_after_seconds
+        return self._uses.get(target) if counts else None
 
     def settings_changed(self, now: float) -> None:
         """Go on by the shares and the half-life of the settings."""

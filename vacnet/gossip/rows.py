@@ -201,7 +201,7 @@ class FactoryRow(msgspec.Struct, frozen=True, kw_only=True):
     processors_total: int = 0
     processors_free: int = 0
     weight: float = 1.0
-    """What one processor is worth, by the benchmark."""
+    """What one processor is worth in shares, by the benchmark; 0 in reserve."""
     flags: Flags = Flags.NONE
     deadline_at: float | None = None
     """When all its machines must have ended; None if there is no deadline."""
