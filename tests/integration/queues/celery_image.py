@@ -20,23 +20,29 @@ IMAGE = "shop:1.4"
 _UNUSED = re.compile(r"/(buildbot\w*|dask|distributed|twisted|sqlalchemy|pip|tests?|config-3[^/]*)$")
 
 
-def start_engine(site: Site) -> str:
-    """Start the engine with the image, and stay in its network until the site ends; return its address."""
+def start_empty_engine(site: Site) -> str:
+    """Start the engine, and stay in its network until the site ends; return its address."""
     home = site.directory / "docker"
     home.mkdir()
     daemon = Daemon(home, [f"--bip={HOST_ADDRESS}/24"])
     site.cleanup.callback(daemon.close)
     daemon.start()
     site.cleanup.enter_context(network_of(daemon.pid))
+    return daemon.address
+
+
+def start_engine(site: Site) -> str:
+    """Like `start_empty_engine`, but with the image."""
+    address = start_empty_engine(site)
     dockerfile = [
         f"ENV PATH={WORKERS}/bin:/bin",
         "WORKDIR /app",
         "USER 65534",
         "CMD celery -A celery_app worker --concurrency 1",
     ]
-    with APIClient(daemon.address) as api:
+    with APIClient(address) as api:
         api.import_image_from_data(_files(), *IMAGE.split(":"), changes=dockerfile)
-    return daemon.address
+    return address
 
 
 def _files() -> bytes:
