@@ -1,6 +1,6 @@
 """Reads a target's variables, and fills them into its command.
 
-The file is read each time that it is needed, so its values are in nothing that is stored or sent.
+The file is read each time that it is needed, so its values are in no record and no datagram.
 """
 
 from __future__ import annotations
