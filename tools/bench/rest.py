@@ -14,6 +14,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
+from itertools import chain
 from pathlib import Path
 from statistics import fmean
 
@@ -70,8 +71,11 @@ def _cpu_and_traffic(directory: Path, settings: str, seconds: float) -> Iterator
         Space.make(directory / "secret", FACTORIES, fragment=settings, encrypts=True) as secret,
     ):
         spaces = (plain, secret)
+        # By turns, because a space that is younger has not come to rest as far, and sends more.
+        for member in chain(*zip(plain.members, secret.members, strict=True)):
+            member.start()
         for space in spaces:
-            space.start()
+            space.wait_whole()
         with Agents(FACTORIES, "lan") as agents:
             time.sleep(seconds / 2)
             sides = (*([member.pid for member in space.members] for space in spaces), agents.pids)
