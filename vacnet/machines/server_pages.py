@@ -45,6 +45,11 @@ def ask(home: Path, what: Asked) -> None:
     _file_of(home, what).touch()
 
 
+def withdraw(home: Path, what: Asked) -> None:
+    """Take a request back; raises `OSError`."""
+    _file_of(home, what).unlink(missing_ok=True)
+
+
 def _file_of(home: Path, what: Asked) -> Path:
     return home / f"asked-to-{what}"
 

@@ -41,7 +41,8 @@ class Worker:
 
     def __init__(self, root, cloud):
         self.root, self.cloud, address = root, cloud, free_address()
-        self.service = MetadataServer(settings=MetadataSettings(listen=address, url=f"http://{address}"))
+        self.metadata = MetadataSettings(listen=address, url=f"http://{address}")
+        self.service = MetadataServer(settings=self.metadata)
         settings = OpenStackSettings(
             cloud="toy", clouds_file=cloud.clouds_file, network="vm-net", container_image="image:blank"
         )
@@ -172,6 +173,17 @@ async def test_a_stop_after_the_request_to_leave_sends_no_second_signal_and_kill
     assert (await worker.end(), worker.said) == (137, ["ready", "TERM"])
 
 
+async def test_a_worker_that_has_found_a_job_while_it_was_stopped_is_not_killed(worker):
+    await worker.start(grace_seconds=4)
+    await worker.until(lambda: "ready" in worker.said)
+    stop = asyncio.create_task(worker.driver.stop(worker.spec.id, 4))
+    await worker.until(lambda: "TERM" in worker.said)
+    stop.cancel()
+    await worker.driver.cancel_stop(worker.spec.id)
+    await asyncio.sleep(12)  # for a kill that must not come
+    assert (await worker.finish(), worker.said) == (0, ONCE)
+
+
 async def test_a_server_that_somebody_shuts_down_asks_its_worker_first(worker):
     await worker.start()
     await worker.until(lambda: worker.said)
@@ -234,6 +246,19 @@ async def test_only_the_age_of_the_container_proves_a_worker(worker, command, is
         await worker.until(lambda: not directory.is_silent(worker.spec.directory))
     else:
         assert (await worker.end(), directory.is_silent(worker.spec.directory)) == (1, True)
+
+
+async def test_a_worker_that_came_of_age_and_ended_while_the_factory_was_away_is_proved(worker):
+    await worker.start(proof=Proof.FIZZLE, fizzle_seconds=5)
+    await worker.until(lambda: "ready" in worker.said)
+    await worker.service.close()
+    await asyncio.sleep(10)  # its age
+    (worker.outputs / "finish").touch()
+    await worker.until((worker.server / "home" / "exit").exists)
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback((restarted := MetadataServer(settings=worker.metadata)).close)
+        await restarted.listen_remote(worker.root / "machines")
+        assert (await worker.end(), directory.is_silent(worker.spec.directory)) == (0, False)
 
 
 async def test_at_the_end_of_its_life_a_worker_is_asked_and_not_killed(worker, monkeypatch):

@@ -6,7 +6,8 @@ log=$home/log private=$home/private
 small=65 # KiB; smaller files are sent every round, others in the background
 round_seconds=2 feature_seconds=6 slow_seconds=60 patience_seconds=900
 log_bytes=4194304
-stopping='' killed_at='' engine='' sender='' has_amd='' hides_errors='' pid='' leaving='' signalled=''
+stopping='' killed_at='' engine='' sender='' has_amd='' hides_errors='' pid=''
+leaving='' signalled='' grace_ends_at='' is_of_age='' features_at=0 slow_at=0
 
 say() { printf 'vacnet: %s\n' "$*" | tee -a "$log"; }
 has() { command -v "$1" >/dev/null; }
@@ -76,7 +77,7 @@ get_changes() {
         get jobfeatures/shutdowntime_job jobfeatures/shutdowntime_job 644 && get_token
 }
 
-# See server_pages.py for the next four.
+# See server_pages.py for the pages launch, request and booting.
 get_launch() {
     status=$(http --header "@$private/claim" --output "$private/launch" --write-out '%{http_code}' "$base/launch") ||
         return 1
@@ -86,16 +87,26 @@ get_launch() {
 
 confirm_launch() { http --fail --header "@$private/claim" --request DELETE "$base/launch"; }
 
+# The factory withdraws a stop if the worker has found a job after all, so only a repeated one kills.
 get_request() {
-    case $(http --fail "$base/request") in
-    stop) stopping=yes ;;
-    leave) leaving=yes ;;
-    esac
+    request=$(http --fail "$base/request") || return
+    [ -z "$request" ] || leaving=yes
+    if [ "$request" != stop ]; then
+        grace_ends_at=''
+    elif [ -z "$grace_ends_at" ]; then
+        tick
+        grace_ends_at=$((now + grace_seconds))
+    elif [ "$now" -ge "$grace_ends_at" ]; then
+        say "killing the container"
+        "$engine" kill "$name" >/dev/null 2>&1
+    fi
+    [ "${grace_ends_at:-$features_at}" -ge "$features_at" ] || features_at=$grace_ends_at # to ask again in time
 }
 
-report_age() {
-    [ -n "$fizzle_seconds" ] && [ "$now" -ge $((began_at + fizzle_seconds)) ] &&
-        http --fail --request DELETE "$base/booting" && fizzle_seconds=''
+report_age() { [ -z "$is_of_age" ] || { http --fail --request DELETE "$base/booting" && is_of_age=''; }; }
+
+note_age() {
+    [ -n "$fizzle_seconds" ] && [ "$now" -ge $((began_at + fizzle_seconds)) ] && fizzle_seconds='' is_of_age=yes
 }
 
 # put FILE NAME: fails only if another try may work.
@@ -142,7 +153,7 @@ send_large() {
 report() {
     { [ ! -s "$home/exit" ] || put "$home/exit" "$exit_name"; } && send_small &&
         { [ ! -s "$home/failure" ] || put "$home/failure" shutdown_message; } &&
-        { [ -z "$sender" ] || wait "$sender" || :; } && send_large
+        { [ -z "$sender" ] || wait "$sender" || :; } && send_large && report_age
 }
 
 finish() {
@@ -347,7 +358,6 @@ UNIT
 }
 
 watch() {
-    features_at=0 slow_at=0
     while kill -0 "$container" 2>/dev/null; do
         tick
         if [ "$now" -ge "$ends_at" ]; then # even if the factory is gone
@@ -369,8 +379,9 @@ watch() {
             features_at=$((now + feature_seconds))
             get_changes
             [ -z "$one_signal" ] || get_request
-            [ -z "$stopping" ] && { [ -z "$leaving" ] || [ -n "$signalled" ]; } || continue
+            [ -z "$leaving" ] || [ -n "$signalled" ] || ! find_process || continue
         fi
+        note_age
         report_age
         if [ "$now" -ge "$slow_at" ] && ! kill -0 "$sender" 2>/dev/null &&
             { [ -z "$hides_errors" ] || find_process; }; then
@@ -411,6 +422,6 @@ container=$!
 watch
 wait "$container"
 code=$?
+note_age
 "end_$model"
-report_age
 printf '%s\n' "$code" >"$home/exit"

@@ -63,6 +63,7 @@ BUILD_POLL_SECONDS_MAX = 10.0
 PROBE_SECONDS = 6.0
 """The factory waits little longer for a probe."""
 CANCELLED = "the factory was drained before the cloud had started it"
+UNWANTED = "it was asked to leave before its server had started the container"
 
 log = structlog.get_logger(__name__)
 
@@ -125,6 +126,8 @@ class OpenStackDriver(EngineDriver[Server]):
         self._since: Mapping[tuple[str, str], float] = {}
         """When each server was first seen with its status."""
         self._cancelled: set[str] = set()
+        self._unwanted: set[str] = set()
+        """The machines that were asked to leave before they had a container."""
         self._warnings = Throttle()
 
     def use(self, settings: Settings) -> None:
@@ -194,7 +197,7 @@ class OpenStackDriver(EngineDriver[Server]):
         return {key: self._judge(one) for key, one in servers.items() if not self._ledger.is_discarded(key)}
 
     def _judge(self, server: Server) -> Server:
-        """Mark a server that has been building or paused for too long, or whose start was cancelled."""
+        """Mark a server that has been building or paused for too long, or that is no longer wanted."""
         seconds, build_seconds = (
             self._listed_at - self._since[server.id, server.status],
             self.project.settings.build_seconds,
@@ -206,6 +209,8 @@ class OpenStackDriver(EngineDriver[Server]):
             return dataclasses.replace(server, overdue=f"the cloud did not start it within {build_seconds} s")
         if server.status in PAUSED_STATES and seconds > self.pause_seconds:
             return dataclasses.replace(server, overdue=PAUSED)
+        if server.running and server.machine_id in self._unwanted:
+            return dataclasses.replace(server, overdue=UNWANTED)
         return server
 
     async def _describe(self, objects: Sequence[Server]) -> Mapping[str, MachineStatus]:
@@ -370,13 +375,20 @@ class OpenStackDriver(EngineDriver[Server]):
     # --- ending -------------------------------------------------------------------------------
 
     async def ask_to_leave(self, machine_id: str) -> None:
-        server_pages.ask(self._machines / machine_id, Asked.LEAVE)
+        server_pages.ask(home := self._machines / machine_id, Asked.LEAVE)
+        # It will now start no container, and if it never boots it would never hear the request.
+        if server_pages.is_launch_waiting(home):
+            self._unwanted.add(machine_id)
+            self._poll_soon(machine_id)
+
+    async def cancel_stop(self, machine_id: str) -> None:
+        server_pages.withdraw(self._machines / machine_id, Asked.STOP)
 
     async def _ask_to_end(self, obj: Server, grace_seconds: float) -> bool:
         with suppress(RefusalError, UnavailableError, OSError):
             await save_console(self.cloud, obj, self._machines / obj.machine_id / CONSOLE)
         # Nova cuts the power a minute after its request, so that is only for a server that does not hear us.
-        was_asked = await asyncio.to_thread(_ask_to_stop, self._machines / obj.machine_id)
+        was_asked = await _ask_to_stop(self._machines / obj.machine_id)
         if was_asked and await self._has_ended(obj, grace_seconds + self.report_seconds):
             return True
         try:
@@ -409,6 +421,7 @@ class OpenStackDriver(EngineDriver[Server]):
     async def _clean_up(self, machine_id: str) -> None:
         await self._ledger.discard(machine_id)
         self._cancelled.discard(machine_id)
+        self._unwanted.discard(machine_id)
         self.project.release(machine_id)
         self._poll_soon(machine_id)
         await self._metadata.remove_client(machine_id)
@@ -420,12 +433,12 @@ class OpenStackDriver(EngineDriver[Server]):
             self._changed.put_nowait(machine_id)
 
 
-def _ask_to_stop(home: Path) -> bool:
-    """Ask a server to stop its container; return False if it would not look for that request. Blocks."""
-    spec = directory.read_spec(home)
+async def _ask_to_stop(home: Path) -> bool:
+    """Ask a server to stop its container; return False if it would not look for that request."""
+    spec = await asyncio.to_thread(directory.read_spec, home)
     if spec and spec.target.gets_one_signal and not server_pages.is_launch_waiting(home):
         with suppress(OSError):
-            server_pages.ask(home, Asked.STOP)
+            server_pages.ask(home, Asked.STOP)  # in a thread, it could come after `cancel_stop`
             return True
     return False
 

@@ -61,6 +61,16 @@ async def test_a_server_that_has_no_container_yet_is_stopped_by_the_cloud(cloud,
     assert STOP in actions(cloud)
 
 
+@pytest.mark.parametrize("has_launch", [False, True], ids=["never boots", "has its launch"])
+async def test_a_request_to_leave_ends_only_a_server_that_has_no_container_yet(driver, has_launch):
+    await driver.start(spec := machine(driver, target=WORKER))
+    if has_launch:
+        (spec.directory / LAUNCH).unlink()
+    await driver.ask_to_leave(spec.id)
+    status = (await driver.list_machines())[spec.id]
+    assert (status.running, bool(status.lost)) == (has_launch, not has_launch)
+
+
 async def test_a_worker_is_stopped_without_the_cloud_which_would_cut_its_grace_short(cloud, driver):
     server_id = await driver.start(spec := machine(driver, target=WORKER))
     (spec.directory / LAUNCH).unlink()
