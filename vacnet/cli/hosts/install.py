@@ -25,7 +25,7 @@ from vacnet.cli.hosts.root_steps import Facts, run_step, send_package, survey, u
 from vacnet.cli.hosts.side_by_side import Failure, side_by_side
 from vacnet.cli.hosts.site import Host, Site
 from vacnet.cli.load_config import join_problems, load_config
-from vacnet.config.key_file import format_key
+from vacnet.config.key_file import ENCRYPTED_SINCE, format_key, is_encrypting
 from vacnet.config.text import is_named, parse_ip
 from vacnet.console.host_names import as_ranges
 from vacnet.exits import Exit
@@ -133,7 +133,17 @@ def _why_not_new(site: Site, plan: Plan, host: Host) -> Failure | None:
     if not facts.has_systemd:
         text = f"{host.name} has no systemd to start a factory"
         return ClientError("host.no-systemd", text, "set it up by hand, with `vacnet config init --key FILE`")
-    return None if facts.has_vacnet or plan.gets_package(host) else _why_no_vacnet(plan, host)
+    if plan.package and plan.gets_package(host):
+        return _why_too_old(site, host, plan.package.release)
+    return _why_too_old(site, host, facts.release) if facts.has_vacnet else _why_no_vacnet(plan, host)
+
+
+def _why_too_old(site: Site, host: Host, release: str) -> Failure | None:
+    if release and is_older(release, ENCRYPTED_SINCE) and is_encrypting(load_config(site.config).keys):
+        text = f"{host.name} would run vacnet {release}, which cannot use this space's encrypted key"
+        remedy = f"install {ENCRYPTED_SINCE} or newer there, or give such a deb or rpm with --package"
+        return ClientError("host.too-old", text, remedy)
+    return None
 
 
 def _why_no_vacnet(plan: Plan, host: Host) -> Failure:

@@ -40,6 +40,7 @@ survey() {  # UNIT
     echo "processors=$(nproc)"
     echo "installed=$(installed)"
     if has vacnet; then echo has_vacnet=true; fi
+    vacnet --version </dev/null 2>/dev/null | sed -n '1s/^vacnet /release=/p'
     if has apt-get; then echo takes_deb=true; fi
     if has dnf; then echo takes_rpm=true; fi
     if has systemctl; then echo has_systemd=true; fi
@@ -138,6 +139,8 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     installed: str
     """The version of the package; empty: none."""
     has_vacnet: bool = False
+    release: str = ""
+    """What its `vacnet` says, however that was installed; empty: not known."""
     takes_deb: bool = False
     takes_rpm: bool = False
     has_systemd: bool = False
