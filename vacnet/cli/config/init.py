@@ -105,8 +105,10 @@ def _write_files(directory: Path, key: Path | None, space: str, *, encrypt: bool
         raise UsageError("init.bad-space", text, "choose another name") from error
     new_key = f"# made by vacnet config init\n{new_key_line(encrypts=encrypt)}\n"
     key_text = _given_key(key, directory / KEY_NAME) if key else new_key
-    if encrypt:
-        _check_encrypts(key or directory / KEY_NAME)
+    if encrypt and key:
+        _check_encrypts(key, key_text.encode())  # it may be a pipe, which can be read only once
+    elif encrypt and exists(kept := directory / KEY_NAME):
+        _check_encrypts(kept, kept.read_bytes())
     host = host_defaults(find(RunOptions(config=directory / MAIN_FILE)))
     settings_text = example_settings(host, name)
     if not os.access(nearest := nearest_existing(directory), os.W_OK):
@@ -125,9 +127,9 @@ def _write_files(directory: Path, key: Path | None, space: str, *, encrypt: bool
     return done
 
 
-def _check_encrypts(path: Path) -> None:
-    """Raise CommandError if there is a key already, and it does not encrypt."""
-    if exists(path) and not is_encrypting(read_keys(SourceFile(str(path), path.read_bytes()))[0]):
+def _check_encrypts(path: Path, data: bytes) -> None:
+    """Raise CommandError unless a factory with this key file encrypts."""
+    if not is_encrypting(read_keys(SourceFile(str(path), data))[0]):
         raise CommandError(
             "init.not-encrypted",
             f"the key in {path} is not encrypted, and --encrypt cannot change that",
