@@ -10,7 +10,6 @@ from __future__ import annotations
 import secrets
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -134,8 +133,19 @@ def new_key_line(role: Literal["member", "observe"] = "member", *, encrypts: boo
 
 
 def _host_encrypts(config: Path | None) -> bool:
-    with suppress(CommandError, OSError):  # a key can be made anywhere, also without settings
+    """Return whether this host encrypts; warn if that is not known, because the key may then be useless."""
+    try:
         return is_encrypting(_load(None, config).keys)
+    except CommandError as error:
+        if config is None and error.exit_code == Exit.NO_INPUT:  # a key can be made without settings
+            return False
+        why = error.problem.text
+    except OSError as error:
+        why = f"{error.filename}: {error.strerror}"
+    print_message(
+        f"vacnet: the new key does not encrypt, because the present one cannot be read ({why}); "
+        "choose with --encrypt or --no-encrypt"
+    )
     return False
 
 
@@ -222,7 +232,8 @@ def list_(*, file: Path | None = None, options: FactoryOptions = LOCAL) -> int:
         read_key_file(file)  # a file that the user names must exist
     ring = _load(file, options.config)
     if ring.keys or options.json or not ring.problems:  # an empty table would tell the user to make a key
-        print_table(KeyList(file=str(ring.path), keys=_with_users(ring, options)), keys_view, options)
+        keys, encrypts = _with_users(ring, options), is_encrypting(ring.keys)
+        print_table(KeyList(file=str(ring.path), keys=keys, encrypts=encrypts), keys_view, options)
     for problem in ring.problems:
         print_message(f"vacnet: {problem}")
     return Exit.BAD_SETTINGS if ring.problems else Exit.OK

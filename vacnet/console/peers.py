@@ -45,8 +45,7 @@ class ListedKey(msgspec.Struct, frozen=True, kw_only=True):
     """Live factories that use it; None: no factory answers."""
     loaded: bool | None
     """Whether the running factory has it; None: no factory answers."""
-    encrypts: bool | None = None
-    """Missing in releases that cannot encrypt."""
+    encrypts: bool = False
 
 
 class KeyList(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,6 +54,8 @@ class KeyList(msgspec.Struct, frozen=True, kw_only=True):
     schema: int = 1
     file: str
     keys: tuple[ListedKey, ...]
+    encrypts: bool | None = None
+    """Whether the key that sends encrypts; missing in releases that cannot encrypt."""
 
 
 def keys_view(listed: KeyList) -> View:
@@ -182,6 +183,10 @@ LIKELY_CAUSES = (
             "see whether `vacnet health` reports wrong-key; run `vacnet key list` and `vacnet config "
             "check` on both hosts, and compare the output"
         ),
+    ),
+    (
+        "the peer encrypts, but this key does not",
+        "for an observer, make a key with `vacnet key new --role observe`, and add it",
     ),
     ("the peer excludes this factory", "check space.exclude in `vacnet config show`"),
 )

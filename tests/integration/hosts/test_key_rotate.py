@@ -202,3 +202,31 @@ def test_encryption_waits_for_each_old_member_is_kept_and_can_be_ended(site):
         assert rotate(first, *flags)[0]["encrypts"] == encrypts
         assert_one_new_key(site, old)
     assert "encrypted" not in keys(first)[0]
+
+
+def test_ending_encryption_brings_back_a_host_that_was_rolled_back_too_early(site):
+    first, second, _ = site.hosts
+    site.start_factories()
+    assert rotate(first, "--encrypt")[1] == 0
+    second.stop_factory()
+    second.install("ac75c9c5")
+    second.start_factory()
+    old = keys(first)
+
+    assert codes(rotate(first)[0]) == {second.name: "rotate.too-old"}
+    assert keys(first) == old
+    assert codes(rotate(first, "--no-encrypt")[0]) == {}
+    site.wait_whole(len(site.hosts))
+
+
+def test_a_new_host_whose_release_cannot_encrypt_is_not_added_to_a_space_that_does(site):
+    first, second, third = site.hosts
+    for host in (second, third):
+        host.shell("rm -r /etc/vacnet")
+    third.install("45ed7499")
+    first.shell(f"rm {KEYS}; vacnet key new --encrypt {KEYS}")
+    first.start_factory()
+
+    planned = first.json("config", "push", "--dry-run")["hosts"]
+
+    assert [(one["problem"] or {}).get("code") for one in planned] == [None, None, "host.too-old"]

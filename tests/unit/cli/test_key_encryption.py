@@ -1,6 +1,7 @@
 """Encrypted keys in `vacnet key`, `vacnet config init` and `vacnet doctor`."""
 
 import json
+import os
 import sys
 
 import pytest
@@ -67,6 +68,27 @@ def test_init_refuses_to_encrypt_with_a_key_that_does_not(vacnet, site, ring, tm
     wording.check(kept.stderr)
 
 
+def test_init_takes_an_encrypted_key_from_a_pipe(vacnet, tmp_path):
+    reading, writing = os.pipe()
+    with os.fdopen(writing, "w") as pipe:
+        pipe.write(NEW)
+    with os.fdopen(reading):
+        done = vacnet(
+            "config", "init", "--config", tmp_path / "s", "--key", f"/dev/fd/{reading}", "--encrypt"
+        )
+    assert (done.returncode, (tmp_path / "s/space.key").read_text()) == (0, NEW)
+
+
+@pytest.mark.parametrize("config", ["site", "misspelt"])
+def test_a_new_key_comes_with_a_warning_if_the_present_one_is_not_known(vacnet, site, ring, config):
+    ring.write_text(NEW)
+    (site / "conf.d/broken.toml").write_text("[targets\n")
+    made = vacnet("key", "new", "--config", site.with_name(config))
+    assert (made.returncode, encrypt(made.stdout), bool(made.stderr)) == (0, [False], True)
+    wording.check(made.stderr)
+    assert not vacnet("key", "new", "--config", site.with_name(config), "--encrypt").stderr
+
+
 @pytest.mark.parametrize(
     ("present", "flags", "encrypts"),
     [
@@ -92,7 +114,8 @@ def test_three_edits_change_to_encryption_if_all_members_can(vacnet, ring, short
         for step in (("add", new), ("use", NEW_ID), ("drop", OLD_ID)):
             assert vacnet("key", *step, "--file", ring, socket=socket).returncode == 0
     assert ring.read_text() == NEW
-    assert json.loads(vacnet("key", "list", "--file", ring, "--json").stdout)["keys"][0]["encrypts"]
+    listed = json.loads(vacnet("key", "list", "--file", ring, "--json").stdout)
+    assert (listed["encrypts"], listed["keys"][0]["encrypts"]) == (True, True)
 
 
 @pytest.mark.parametrize(

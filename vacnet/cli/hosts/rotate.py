@@ -96,7 +96,7 @@ class _KeyRing:
 
     @property
     def encrypts(self) -> bool:
-        return any(key.seals and key.encrypts for key in self._listed.keys)
+        return bool(self._listed.encrypts)
 
     @property
     def unencrypted_observe_keys(self) -> list[str]:
@@ -108,7 +108,7 @@ class _KeyRing:
 
     @property
     def _knows_encryption(self) -> bool:
-        return all(key.encrypts is not None for key in self._listed.keys)
+        return self._listed.encrypts is not None
 
     def check_release(self) -> None:
         """Raise ClientError unless both the installed release and the running one can encrypt."""
