@@ -106,6 +106,13 @@ def test_workers_move_home_when_room_comes_free_there(cap, jobs):
     assert len(now_running(run)) == 6
 
 
+@pytest.mark.parametrize("limit", ["max_machines_per_factory = 4", 'memory_per_processor = "4 GiB"'])
+def test_workers_at_their_cap_stay_if_home_has_free_processors_that_they_cannot_use(limit):
+    options = WORKERS["stays"] + f"max_machines_running = 6\n{limit}\n"
+    run = site(options, burst(10_000, seconds=60) + "counts_running = true", hosts=1).until(600)
+    assert (len(rented(run)), run.asked_to_leave) == (2, [])
+
+
 @pytest.mark.parametrize("worker", ["says when it has a job", "stays"])
 def test_no_spare_machine_waits_in_reserve(worker):
     options = WORKERS[worker] + "spare_machines = 6\n"

@@ -173,5 +173,9 @@ def _room_at_home(status: TargetStatus, fit: Collection[TargetReport], members: 
     if tickets.machines_left(status):
         return sum(one.row.can_start for one in fit)
     # At its cap no host offers room for a target, so one worker tries.
-    free = (members.by_name[one.factory].member.row.processors_free for one in fit)
-    return int(max(free, default=0) >= status.target.min_processors)
+    for one in fit:
+        free = members.by_name[one.factory].member.row.processors_free
+        possible = one.row.processors_possible - one.row.processors_running - one.row.processors_starting
+        if min(free, possible) >= status.target.min_processors:
+            return 1
+    return 0
