@@ -161,8 +161,8 @@ def new(
 ) -> None:
     """Make a new key, and write it to a new FILE or to stdout.
 
-    Whoever has a member key can join the space and run work there; an observe key
-    only allows watching.
+    Whoever has a member key can join the space and influence what hosts start,
+    but cannot send them programs. An observe key only allows watching.
 
     Example: vacnet key new /etc/vacnet/space.key
 
@@ -300,7 +300,9 @@ def add(
     print_result(KeyFileChanged(file=str(ring.path), key=ids, changed=changed), text, options)
     for key, problem in unencrypted_keys(_load(ring.path, None).keys):
         if key in keys and is_encrypting(ring.keys):
-            print_message(f"vacnet: {problem}")
+            # A new member key is meant to be used, so the advice to drop it would mislead.
+            said = f"{problem.text}, and using it ends encryption" if key.role == MEMBER else problem
+            print_message(f"vacnet: {said}")
     if changed and not options.json:
         _print_next(_after_add(keys, ring))
 
@@ -317,15 +319,21 @@ def _keys_in(name: str, data: bytes) -> tuple[Key, ...]:
 
 
 def _after_add(added: Sequence[Key], before: KeyFile) -> str:
-    new_members = [_id(key) for key in added if key.role == MEMBER and _id(key) not in before.members()]
+    new_members = [key for key in added if key.role == MEMBER and _id(key) not in before.members()]
     if not new_members:
         return "add the same key on every other host that observers will connect to"
     if not before.members():
         return "add the same key on every other host in the space that does not have it yet"
     return (
         "add the same key on every other host (do not make a new key there); when all hosts have the key, "
-        f"run `vacnet key use {new_members[0]}` on each"
+        f"run {_use_command(new_members[0], before)} on each"
     )
+
+
+def _use_command(key: Key, before: KeyFile) -> str:
+    """Return the command with which a host that has the keys in `before` switches to `key`."""
+    ends_encryption = is_encrypting(before.keys) and not key.encrypts
+    return f"`vacnet key use {_id(key)}{' --force' if ends_encryption else ''}`"
 
 
 @app.command
@@ -362,7 +370,7 @@ def use(
     old = [member for member in ring.members() if member != _id(found)]
     if old and not options.json:
         _print_next(
-            f"run `vacnet key use {_id(found)}` on every other host; once all hosts use the new key, run "
+            f"run {_use_command(found, ring)} on every other host; once all hosts use the new key, run "
             f"`vacnet key drop {old[0]}` on each"
         )
 

@@ -48,6 +48,18 @@ def check_switch(keys: Sequence[Key], new: Key, options: FactoryOptions) -> None
         raise CommandError("keys.member-too-old", text, remedy)
 
 
+def clear_senders(peers: Peers) -> Problem | None:
+    """Return a warning about live factories that send in the clear, if the one that answered encrypts."""
+    if not any(key.seals and key.encrypts for key in peers.keys):
+        return None
+    names = sorted(name for key in peers.keys if not key.encrypts for name in key.peers)
+    if not names:
+        return None
+    text = f"gossip from {summarize_names(names)} is not encrypted"
+    remedy = "run `vacnet key rotate --encrypt`, or `vacnet key use` with the encrypted key on each of them"
+    return Problem("key.peers-send-clear", text, remedy)
+
+
 def unencrypted_keys(keys: Sequence[Key]) -> Iterator[tuple[Key, Problem]]:
     """Yield what is wrong with each unencrypted key of a file that has an encrypted member key."""
     encrypted = next((key for key in keys if key.encrypts and key.role == "member"), None)
@@ -62,7 +74,7 @@ def unencrypted_keys(keys: Sequence[Key]) -> Iterator[tuple[Key, Problem]]:
             use = f"`vacnet key use {key_id(encrypted.secret).hex()}`"
             yield key, Problem("key.sends-clear", text, f"once all hosts have the encrypted key, run {use}")
         elif key.role == "member":
-            text = f"member key {name} is not encrypted, so whoever has it is still answered in the clear"
+            text = f"member key {name} is not encrypted, so whoever has it is answered in the clear"
             yield key, Problem("key.answers-clear", text, f"once no host sends with it, run {drop}")
         elif sending.encrypts:
             text = f"observe key {name} is not encrypted, so it gets no answers"

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import tomllib
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from statistics import fmean
 from typing import Annotated, Literal
@@ -86,12 +86,13 @@ def simulate(
     if (scenario is None) is not from_live:
         raise UsageError("simulation.no-scenario", "use either a scenario or --from-live")
     picture = SvgFile.from_options(svg, dark=dark)
+    lines = [_toml_line(change) for change in changes]
     assumed: tuple[str, ...] = ()
     if scenario is not None:
-        file = read_scenario_file(scenario)
+        file = unchanged = read_scenario_file(scenario)
     else:
-        file, assumed = live_scenario(options)
-    changed = SourceFile("--set", "".join(f"{_toml_line(change)}\n" for change in changes).encode())
+        file, unchanged, assumed = live_scenario(options, _given_queues(lines))
+    changed = SourceFile("--set", "".join(f"{line}\n" for line in lines).encode())
     site = build_site([file, changed] if changes else [file], add_factories)
     described = (*changes, *([f"{add_factories} more factories"] if add_factories else []))
     runs = [(site, described)]
@@ -99,7 +100,7 @@ def simulate(
         assumed += ("both runs are the same: --compare needs --set or --add-factories",)
     if compare:  # both run for the same time, because a different length is not a change to the site
         hours = SourceFile("--set", f"hours = {site.seconds / HOUR_SECONDS}".encode())
-        runs.append((build_site([file, hours]), ()))
+        runs.append((build_site([unchanged, hours]), ()))
     if quick:
         runs = [(replace(one, is_quick=True), made) for one, made in runs]
     with SimulationProgress(len(runs)) as progress:
@@ -195,9 +196,28 @@ DOUBLINGS_MAX = 3
 
 Tables = dict[str, dict[str, object]]
 
+QUEUE_KEYS = frozenset({"jobs", "jobs_per_hour", "trace", "empty_hours"})
+"""The keys of a payload that say when it has work."""
 
-def live_scenario(options: FactoryOptions) -> tuple[SourceFile, tuple[str, ...]]:
-    """Return the space of the running factory as a scenario in TOML, and the assumptions made for it.
+
+def _given_queues(lines: Sequence[str]) -> set[str]:
+    """Return the targets for which these lines of TOML say when there is work."""
+    given: set[str] = set()
+    for line in lines:
+        payloads = tomllib.loads(line).get("payloads")
+        if isinstance(payloads, dict):  # anything else is reported when the site is built
+            given.update(
+                name for name, keys in payloads.items() if isinstance(keys, dict) and QUEUE_KEYS & set(keys)
+            )
+    return given
+
+
+def live_scenario(
+    options: FactoryOptions, given: Collection[str] = ()
+) -> tuple[SourceFile, SourceFile, tuple[str, ...]]:
+    """Return the space of the running factory as two scenarios in TOML, and the assumptions made for them.
+
+    The first assumes nothing about the queues of the targets in `given`. The second is the space as it is.
 
     Raises:
         CommandError: the space has nothing to simulate.
@@ -216,10 +236,17 @@ def live_scenario(options: FactoryOptions) -> tuple[SourceFile, tuple[str, ...]]
     for target in space.targets:
         own = [machine for machine in machines if machine.target == target.name]
         targets[target.name], about_options = _target(client, target, defined.get(target.name), own)
-        payloads[target.name], about_payload = _payload(target, own)
+        payloads[target.name], about_payload = _payload(target, own, is_given=target.name in given)
         assumed += [*about_options, *about_payload]
-    tables = {"factories": factories, "targets": targets, "payloads": payloads}
-    return SourceFile(LIVE_SPACE, tomlkit.dumps(tables).encode()), tuple(assumed)
+
+    def as_file() -> SourceFile:
+        tables = {"factories": factories, "targets": targets, "payloads": payloads}
+        return SourceFile(LIVE_SPACE, tomlkit.dumps(tables).encode())
+
+    unchanged = as_file()
+    for name in payloads.keys() & given:
+        payloads[name].pop("empty_hours", None)
+    return as_file(), unchanged, tuple(assumed)
 
 
 def _local_settings(space: SpaceState, options: FactoryOptions) -> Settings | None:
@@ -299,18 +326,21 @@ def _target(
     return options | estimated, [assumed]
 
 
-def _payload(target: TargetState, machines: Sequence[MachineState]) -> tuple[dict[str, object], list[str]]:
+def _payload(
+    target: TargetState, machines: Sequence[MachineState], *, is_given: bool
+) -> tuple[dict[str, object], list[str]]:
     """Return how machines of a target behave, judging by those that have ended here, and the assumptions."""
     worked = _lifetimes(machines, lambda machine: machine.outcome == Kind.OK or machine.proven)
     empty = _lifetimes(machines, lambda machine: machine.outcome == Kind.NOWORK)
     found_none = bool(target.window_number) and target.state in {WindowState.BACK_OFF, WindowState.PROBING}
     is_empty = found_none or target.waiting == 0
     payload: dict[str, object] = {"empty_hours": [[0, HOURS_MAX]]} if is_empty else {}
-    assumed = ["its queue stays empty" if is_empty else "it always has work"]
+    queue = "its queue stays empty" if is_empty else "it always has work"
+    assumed = ["it has the work that --set gives it" if is_given else queue]
     if worked:
         payload["work_seconds"] = max(1, round(fmean(worked)))
         assumed.append(f"machines with work run for {_mean(worked)}")
-    elif not is_empty:
+    elif is_given or not is_empty:
         assumed.append("machines with work run for 1h (a guess, because none has ended on this host)")
     if empty:
         payload["empty_seconds"] = round(fmean(empty))

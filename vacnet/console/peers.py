@@ -85,8 +85,12 @@ def missing_key_warning(key: str, state: Peers) -> Problem | None:
     live = sorted(peer.factory or peer.name for peer in others)
     if not live:
         return None
-    text = f"{model.summarize_names(live)} may lack key {key} and be unable to hear this factory"
-    return Problem("key.maybe-missing", text, "run `vacnet key list` there to check")
+    text = (
+        f"key {key} is not yet used by {model.summarize_names(live)}, which is normal on the first host and "
+        "until the last one has switched"
+    )
+    remedy = "a host that lacks the key cannot hear this factory, so if in doubt run `vacnet key list` there"
+    return Problem("key.maybe-missing", text, remedy)
 
 
 # --- `vacnet peers list` -----------------------------------------------------------------------------------

@@ -36,7 +36,7 @@ COLUMNS = (
 )
 RESERVE_COLUMNS = (
     Column(key="name", title="IN RESERVE"),
-    Column(key="delay", title="after", right=True),
+    Column(key="delay", title="delay", right=True),
     Column(key="hours_before", title="before", right=True, drop=1),
     Column(key="hours", title="processor-hours", right=True),
     Column(key="most", title="most at once", right=True, drop=2),

@@ -15,6 +15,8 @@ import pytest
 from tests.releases import start_from
 from tools.space import settings
 from tools.space.space import CHECKOUT, Space, until
+from vacnet.cli.app import FactoryOptions
+from vacnet.cli.checks.doctor import check_factory
 from vacnet.config.key_file import format_key
 from vacnet.exits import Exit
 from vacnet.gossip.security import key_id
@@ -67,6 +69,52 @@ def test_asking_observing_recording_and_support_work_with_encryption(directory, 
         secret = settings.read_key(second.config)
         assert key_id(secret).hex().encode() in kept
         assert not any(one in kept + recording.read_bytes() for one in (secret, secret.hex().encode()))
+
+
+def test_the_doctor_names_a_host_until_it_encrypts_and_the_steps_by_hand_lead_back(make_space, directory):
+    space = make_space(2)
+    space.start()
+    first, second = space.members
+
+    def on(member, *words):
+        return vacnet("key", *words, "--config", member.config)
+
+    def users(member):
+        return {key.id: key.peers for key in member.client().peers().keys}
+
+    def spread(flag):
+        made = directory / f"new{flag}.key"
+        on(first, "new", flag, made)
+        for member in space.members:
+            added = json.loads(on(member, "add", made, "--json").partition("}")[0] + "}")["key"]
+        until(lambda: all(added in users(one) for one in space.members), SECONDS, "both have the key")
+        return added
+
+    def finish(new, old):
+        until(lambda: all(users(one)[new] for one in space.members), SECONDS, "both use the key")
+        for member in space.members:
+            on(member, "drop", old)
+        return [
+            [key["encrypts"] for key in json.loads(on(one, "list", "--json"))["keys"]]
+            for one in space.members
+        ]
+
+    def named():
+        found = check_factory(None, FactoryOptions(config=first.config))
+        return [one.problem.text for one in found if one.problem.code == "key.peers-send-clear"]
+
+    until(lambda: all(any(users(one).values()) for one in space.members), SECONDS, "they hear each other")
+    (old,), new = users(first), spread("--encrypt")
+    on(first, "use", new)
+    until(lambda: second.name in "".join(named()), SECONDS, "the doctor names the second")
+    on(second, "use", new)
+    until(lambda: not named(), SECONDS, "the doctor names nobody")
+    assert finish(new, old) == [[True], [True]]
+
+    clear = spread("--no-encrypt")
+    for member in space.members:
+        on(member, "use", clear, "--force")
+    assert finish(clear, new) == [[False], [False]]
 
 
 def test_a_factory_loads_the_library_only_with_its_first_encrypted_key(make_space):

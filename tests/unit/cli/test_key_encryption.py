@@ -2,16 +2,17 @@
 
 import json
 import os
+import re
 import sys
 
 import pytest
 
 from tests import wording
-from tests.support.canned_factory import answering
+from tests.support.canned_factory import answering, answers
 from vacnet.api.answers import KeyState, Peers, PeerState
 from vacnet.cli import key as commands
 from vacnet.cli.app import FactoryOptions
-from vacnet.cli.checks.doctor import _check_key
+from vacnet.cli.checks.doctor import _check_key, check_factory
 from vacnet.cli.checks.settings import host_problems
 from vacnet.cli.errors import CommandError
 from vacnet.cli.load_config import load_config
@@ -119,13 +120,13 @@ def test_three_edits_change_to_encryption_if_all_members_can(vacnet, ring, short
 
 
 @pytest.mark.parametrize(
-    "answers",
+    "said",
     [peers("0.30.0"), peers("0.9.0", "silent"), peers("", "unknown"), peers("1.0.0", own_encrypts=None)],
     ids=["live", "silent", "never heard", "this factory"],
 )
-def test_the_first_encrypted_key_is_not_used_while_a_member_may_be_too_old(ring, short_path, answers):
+def test_the_first_encrypted_key_is_not_used_while_a_member_may_be_too_old(ring, short_path, said):
     ring.write_text(OLD + NEW)
-    with answering(short_path / "s", answers) as socket, wording.raises(CommandError, "keys.member-too-old"):
+    with answering(short_path / "s", said) as socket, wording.raises(CommandError, "keys.member-too-old"):
         commands.use(NEW_ID, file=ring, options=FactoryOptions(socket=socket))
     assert ring.read_text() == OLD + NEW
 
@@ -140,6 +141,27 @@ def test_a_switch_that_cannot_be_checked_or_ends_encryption_needs_force(vacnet, 
     wording.check(refused.stderr)
     assert vacnet("key", "use", key, "--file", ring, "--force").returncode == 0
     assert ring.read_text().splitlines() == text.splitlines()[::-1]
+
+
+@pytest.mark.parametrize(("old", "new"), [(OLD, NEW), (NEW, OLD)], ids=["begin", "end"])
+def test_the_hinted_commands_begin_or_end_encryption_on_every_host(vacnet, ring, short_path, old, new):
+    (file := short_path / "new.key").write_text(new)
+    (other := short_path / "other.key").write_text(old)
+    ring.write_text(old)
+    with answering(short_path / "s", peers("0.31.0")) as socket:
+
+        def hints(words, host):
+            done = vacnet("key", *words.split(), "--file", host, socket=socket)
+            assert done.returncode == 0
+            wording.check(done.stderr)
+            return re.findall(r"`vacnet key ((?:use|drop) [^`]+)`", done.stderr)
+
+        (use,), _ = (hints(f"add {file}", host) for host in (ring, other))
+        use_there, drop = hints(use, ring)
+        hints(use_there, other)
+        for host in (ring, other):
+            hints(drop, host)
+    assert (ring.read_text(), other.read_text()) == (new, new)
 
 
 def test_a_key_cannot_be_added_again_as_an_encrypted_one(ring, tmp_path):
@@ -177,6 +199,23 @@ def test_the_doctor_names_each_key_that_is_left_unencrypted(site, ring, text, co
     problems = [finding.problem for finding in _check_key(load_config(site))]
     assert [problem.code for problem in problems] == ["key.loaded", *codes]
     wording.check(list(map(str, problems)))
+
+
+@pytest.mark.parametrize(
+    ("sending", "in_clear", "count"), [(NEW_ID, ("vac02",), 1), (NEW_ID, (), 0), (OLD_ID, ("vac02",), 0)]
+)
+def test_the_doctor_of_an_encrypting_host_names_those_that_do_not(short_path, sending, in_clear, count):
+    keys = tuple(
+        KeyState(id=name, role="member", seals=name == sending, peers=users, encrypts=name == NEW_ID)
+        for name, users in ((NEW_ID, ("vac03",)), (OLD_ID, in_clear))
+    )
+    said = {**answers(), "/v1/peers": Peers(factory="vac01", time=0.0, peers=(), keys=keys)}
+    with answering(short_path / "s", said) as socket:
+        problems = [finding.problem for finding in check_factory(None, FactoryOptions(socket=socket))]
+    found = [problem for problem in problems if problem.code == "key.peers-send-clear"]
+    assert len(found) == count
+    for problem in found:
+        wording.check(problem)
 
 
 def test_the_doctor_warns_that_vacs_queries_are_answered_in_the_clear(site, ring):

@@ -189,12 +189,29 @@ def test_the_live_space_is_what_the_factory_says_and_the_rest_is_told_as_assumed
     assert result["assumed"][0] in shown.stdout
 
 
+@pytest.mark.parametrize("jobs", ["jobs_per_hour=60", "jobs=[[0, 5]]"])
+def test_given_jobs_run_although_the_live_queue_is_empty_and_the_comparison_has_none(
+    vacnet, short_path, jobs
+):
+    space = scenes.SPACES["healthy"]
+    empty = tuple(msgspec.structs.replace(target, waiting=0) for target in space.targets[:2])
+    space = msgspec.structs.replace(space, targets=empty)
+    changes = ("--set", "hours=0.2", "--set", f"payloads.{empty[0].name}.{jobs}")
+    with answering(short_path / "control.sock", live_answers(space)) as socket:
+        done = vacnet("simulate", "--from-live", "--quick", "--compare", "--json", *changes, socket=socket)
+    result = json.loads(done.stdout)
+
+    assert [one["name"] for one in result["targets"] if one["jobs_started"]] == [empty[0].name]
+    assert all(one["machines_useless"] for one in result["before"]["targets"])
+    wording.check(result["assumed"])
+
+
 def test_a_live_factory_in_reserve_is_simulated_as_that(short_path, tmp_path):
     space = scenes.SPACES["healthy"]
     rented = msgspec.structs.replace(space.factories[1], name="cloud", overflow_after_seconds=120)
     space = msgspec.structs.replace(space, factories=(*space.factories, rented))
     with answering(short_path / "control.sock", live_answers(space)) as socket:
-        file, _ = live_scenario(FactoryOptions(socket=socket, config=tmp_path))
+        file, _, _ = live_scenario(FactoryOptions(socket=socket, config=tmp_path))
     (kind,) = build_site([file]).reserve
     assert (kind.name, kind.count, kind.overflow_after_seconds) == ("reserve-1", 1, 120)
 
@@ -217,7 +234,7 @@ def test_what_the_settings_of_the_host_say_is_not_guessed(short_path, tmp_path):
         """
     )
     with answering(short_path / "control.sock", live_answers(space)) as socket:
-        file, assumed = live_scenario(FactoryOptions(socket=socket, config=tmp_path))
+        file, _, assumed = live_scenario(FactoryOptions(socket=socket, config=tmp_path))
     scenario = tomllib.loads(file.data.decode())
     options = {"target_share": 1.0, "gain": IDLE.window.gain, "group": IDLE.group}
     said = {"min_processors": 2, "max_processors": 2, "proof": "job_started"}

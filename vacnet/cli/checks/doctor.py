@@ -18,7 +18,7 @@ from vacnet.cli.app import FACTORY, LOCAL, FactoryOptions, RemoteOptions
 from vacnet.cli.errors import CommandError
 from vacnet.cli.hosts.messages import DOCTOR
 from vacnet.cli.hosts.reach import connected, route_to
-from vacnet.cli.key_encryption import unencrypted_keys
+from vacnet.cli.key_encryption import clear_senders, unencrypted_keys
 from vacnet.cli.load_config import LoadedConfig, default_settings, load_config
 from vacnet.cli.output import WaitingLine, client_for, print_table
 from vacnet.config.file_problems import FileProblem
@@ -142,7 +142,7 @@ def _check_key(loaded: LoadedConfig) -> Iterator[Finding]:
         yield Finding(status, "key", problem.about(str(path)))
     ids = ", ".join(key_id(key.secret).hex() for key in loaded.keys)
     encrypts = is_encrypting(loaded.keys)
-    gossip = f"gossip is {'encrypted' if encrypts else 'not encrypted'}"
+    gossip = f"this host {'encrypts' if encrypts else 'does not encrypt'} its gossip"
     yield good("key.loaded", f"{path} has {plural(len(loaded.keys), 'key')}: {ids}; {gossip}")
     yield from (Finding(Status.WARNING, "key", problem) for _, problem in unencrypted_keys(loaded.keys))
     if encrypts and loaded.settings.vacquery.listen:
@@ -187,6 +187,8 @@ def check_factory(settings: Settings, options: FactoryOptions) -> Iterator[Findi
             "if vacnet was upgraded, restart the factory (machines keep running); otherwise use the `vacnet` "
             "command that was installed with the factory",
         )
+    if in_clear := clear_senders(client.peers()):
+        yield Finding(Status.WARNING, "key", in_clear)
     space = client.space()
     shown = {space.drain, *(str(finding.problem) for finding in findings)}
     yield from (warning("factory.warning", line, "") for line in space.warnings if line not in shown)
