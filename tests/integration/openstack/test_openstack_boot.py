@@ -46,7 +46,7 @@ container_image = "image:debian"
 target_share = 1
 machine_model = "{model}"
 root_image = "{image}"
-user_data = "{user_data}"
+{program}
 max_machines_per_factory = 1
 memory_per_processor = "400 MiB"
 disk_gb_per_processor = 1
@@ -60,6 +60,12 @@ IN_CONTAINER = """#!/bin/sh
 cat ##user_data_jobfeatures_url##/job_id >##user_data_joboutputs_url##/result
 echo 200 all done >##user_data_joboutputs_url##/shutdown_message
 """
+FROM_FILE = 'user_data = "{file}"'
+UNCHANGED = """environment_file = "{file}"
+command = ["/bin/sh", "-c", '''
+cat "$JOBFEATURES/$SECRET" >"$JOBOUTPUTS/result"
+echo 200 all done >"$JOBOUTPUTS/shutdown_message"
+''']"""
 
 
 @pytest.fixture
@@ -75,15 +81,21 @@ def listen():
 
 @pytest.mark.usefixtures("image")
 @pytest.mark.parametrize(
-    ("model", "root_image", "user_data"),
-    [("vm", "image:debian", VIRTUAL_MACHINE), ("docker", CONTAINER, IN_CONTAINER)],
-    ids=["vm", "docker"],
+    ("model", "program", "text"),
+    [
+        ("vm", FROM_FILE, VIRTUAL_MACHINE),
+        ("docker", FROM_FILE, IN_CONTAINER),
+        ("docker", UNCHANGED, "SECRET=job_id\n"),
+    ],
+    ids=["vm", "docker", "command-and-variables"],
 )
-def test_a_factory_gets_the_message_and_files_of_a_server(project, listen, model, root_image, user_data):
+def test_a_factory_gets_the_message_and_files_of_a_server(project, listen, model, program, text):
+    root_image = "image:debian" if model == "vm" else CONTAINER
     with short_directory() as home:
-        (home / "user_data").write_text(user_data)
+        (home / "file").write_text(text)
+        (home / "file").chmod(0o600)
         values = {"listen": listen, "project": project, "network": NETWORK, "zone": QEMU, "model": model}
-        fragment = SETTINGS.format(image=root_image, user_data=home / "user_data", **values)
+        fragment = SETTINGS.format(image=root_image, program=program.format(file=home / "file"), **values)
         space = Space.make(home / "s", 1, name=f"t{project.id[:8]}", fragment=fragment)
         (member,) = space.members
         space.start()
