@@ -648,6 +648,7 @@ HELD_EDITS = {
     "metrics.listen": '"off"',
     "metadata.listen": '"192.0.2.10:8995"',
     "metadata.url": '"https://example.org/"',
+    "metadata.variables_over_tls": "false",
     "vacquery.listen": '"0.0.0.0:995"',
     "runtimes.docker.socket": '"unix:///x"',
     "runtimes.openstack.cloud": '"other"',

@@ -165,7 +165,7 @@ def test_the_keys_come_in_the_order_of_the_file(tmp_path):
     _write_key(tmp_path, f"{KEY}\nobserve {bytes(range(1, 33)).hex()}\n")
     keys, problems = usable_keys(_settings(tmp_path))
     assert keys is not None
-    assert [role for role, _ in keys.keys] == ["member", "observe"]
+    assert [role for role, *_ in keys.keys] == ["member", "observe"]
     assert problems == ()
 
 
