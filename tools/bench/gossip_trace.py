@@ -52,9 +52,9 @@ class TracingAgent(Agent):
 
     _file = -1
 
-    def __init__(self, *arguments: Any) -> None:
+    def __init__(self, *arguments: Any, **options: Any) -> None:
         """Read the events of gossip before the agent does."""
-        super().__init__(*arguments)
+        super().__init__(*arguments, **options)
         take_events = self.gossip.events
 
         def traced() -> list[GossipEvent]:
