@@ -88,6 +88,8 @@ def _wait(site, name, jobs, hangs, most):
     _await_leaving(site)
     if hangs and not site.targets[name].has_count:
         _await_back_off(site, name)
+    elif hangs:
+        _await_boots(site, name)
     workload, began = site.workloads[name], site.clock.now
     site.trace(began, name, f"{jobs} new jobs")
     workload.queue.job_seconds, workload.next_one_hangs = math.inf, hangs
@@ -118,6 +120,13 @@ def _await_back_off(site, name):
     known = [node.agent.scheduler.targets.get(name) for node in site.nodes.values()]
     target, until = next(filter(None, known)), site.clock.now + HOUR
     while (site.workloads[name].is_booting or not target.status.needs_probe) and site.clock.run_next(until):
+        pass
+
+
+def _await_boots(site, name):
+    """Wait until no machine boots. On one site, a spare machine might hang, and be ready on the other."""
+    until = site.clock.now + HOUR
+    while site.workloads[name].is_booting and site.clock.run_next(until):
         pass
 
 
