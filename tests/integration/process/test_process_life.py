@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from tests import codes
 from tests.integration.process.process_site import MIB, PROCESSES_ALONE, token, until, with_argument
 from vacnet.drivers.process.by_hand import equivalent_command
+from vacnet.drivers.process.processes import find_process
 from vacnet.drivers.process.status import read_folder
 from vacnet.machines.driver import StartFailedError, UnavailableError
 
@@ -157,6 +158,15 @@ async def test_forget_leaves_what_the_factory_keeps_and_nothing_of_the_engine(si
     assert await driver.list_machines() == {}
     left = {path.name for path in spec.directory.iterdir()}
     assert left == {"machinefeatures", "jobfeatures", "joboutputs", "user_data", "console.log"}
+
+
+async def test_a_machine_that_has_ended_is_not_listed_for_a_supervisor_that_lingers(site):
+    spec, driver = site.spec("exit 0"), site.driver()
+    await site.run(spec, driver)
+    lingering = {"pid": os.getpid(), "start": find_process(os.getpid()).start}
+    assert driver._exits.watch(replace(read_folder(spec.directory), supervisor=lingering)).is_set()
+    await driver.remove(spec.id)
+    assert await driver.list_machines() == {}
 
 
 async def test_the_command_that_repeats_a_machine_works_after_its_end(site):

@@ -400,7 +400,10 @@ class Exits:
         if machine in self._watched:
             return self._watched[machine].ended
         event = asyncio.Event()
-        handle = processes.open_process(folder.number("pid"), folder.number("start"))
+        # A supervisor that has recorded the end may linger, and its machine would be listed after a removal.
+        handle = (
+            None if folder.finished else processes.open_process(folder.number("pid"), folder.number("start"))
+        )
         if handle is None:
             event.set()
             self._ended.put_nowait(machine)
