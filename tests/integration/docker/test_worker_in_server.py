@@ -66,7 +66,7 @@ class Worker:
     async def until(self, condition):
         async with asyncio.timeout(120):
             while not condition():  # noqa: ASYNC110 (the condition is in files)
-                await asyncio.sleep(0.05)  # between two looks
+                await asyncio.sleep(0.05)  # polls: the server only writes files, and announces nothing
 
     async def end(self):
         """Wait until the server is off; return the code of its message, or else its exit code."""
@@ -252,7 +252,7 @@ async def test_a_worker_that_came_of_age_and_ended_while_the_factory_was_away_is
     await worker.start(proof=Proof.FIZZLE, fizzle_seconds=5)
     await worker.until(lambda: "ready" in worker.said)
     await worker.service.close()
-    await asyncio.sleep(10)  # its age
+    await asyncio.sleep(10)  # to outlive fizzle_seconds, which the server cannot report meanwhile
     (worker.outputs / "finish").touch()
     await worker.until((worker.server / "home" / "exit").exists)
     async with AsyncExitStack() as stack:
