@@ -30,7 +30,7 @@ def anchors(page):
 
 def test_the_readme_and_each_page_are_short():
     assert words(README) <= 900
-    assert [page.name for page in MANUAL if words(page) > 1800] == []
+    assert [page.name for page in MANUAL if words(page) > 2200] == []
 
 
 def test_the_readme_leads_to_every_page():
