@@ -39,10 +39,13 @@ def _edit(file: Path, changes: dict[str, str]) -> None:
 
 
 @pytest.mark.slow
-def test_a_site_runs_the_payload_of_the_pipe(site) -> None:
+def test_a_site_runs_the_first_payload_and_that_of_the_pipe(make_site) -> None:
+    site = make_site()
+    site.do(Block("vacnet config init --space vac.example.org"))
     site.do(START)
-    *_, ended = map(site.do, blocks_of(DOCS / "payloads-and-pipes.md"))
-    assert "300 nothing in north" in ended
+    printed = "".join(map(site.do, blocks_of(DOCS / "payloads-and-pipes.md")))
+    assert "200 said hello" in printed
+    assert "300 nothing in north" in printed
 
 
 @pytest.mark.slow

@@ -30,7 +30,7 @@ def section(title):
 
 def test_features_are_those_of_the_page():
     host = replace(HOST, benchmark_per_processor=10.0, machinefeatures_options={})
-    keys = features(spec(disk_bytes=1), host)
+    keys = features(spec(disk_bytes=1, target=Target(name="a", spare_machines=1)), host)
     assert section("Machine features") == set(keys["machinefeatures"])
     assert section("Job features") - {"hs06"} == set(keys["jobfeatures"])
 
