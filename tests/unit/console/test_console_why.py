@@ -1,23 +1,25 @@
-"""`vacnet why` as text, in every state of a window; the page in docs/ shows one of them."""
+"""`vacnet why` as text, in every state of a window; the page in docs/ shows some of them."""
 
 import re
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from tests import wording
-from tests.support.answer_builders import make_machine
-from tests.support.scenes import HEALTHY, NOW
+from tests.support.answer_builders import make_factory, make_machine, make_target
+from tests.support.scenes import HEALTHY, NOW, space
 from vacnet.api.answers import DecisionState, Machines
 from vacnet.api.client import ClientError
-from vacnet.api.rules import ADVICE, NO_START, Decision, Reason
+from vacnet.api.rules import ADVICE, NO_START, Decision, Reason, Rule
 from vacnet.api.space import OutcomeState
 from vacnet.api.why import (
     Candidate,
     FactoryCounts,
     GrowthFacts,
     HoldFacts,
+    QueueFacts,
     RoomFacts,
     RoomHolder,
     Why,
@@ -27,6 +29,7 @@ from vacnet.console.why import past, proof
 from vacnet.console.why_answer import answer, last_bad_machine
 from vacnet.decide.shares import Choice, Contender, Deficit, Quota
 from vacnet.decide.tickets import NO_CAP
+from vacnet.view.reasons import VETOES
 
 PAGE = Path(__file__).parents[3] / "docs" / "why.md"
 NAMES = ("vac01.example.org", "vac02.example.org", "vac03.example.org")
@@ -304,10 +307,35 @@ def test_a_past_decision():
     wording.check(past(unknown, "", 100))
 
 
+def answer_on_an_overloaded_host():
+    """Return the answer for a target with a queue, whose workers fill the other two hosts."""
+    settings = SimpleNamespace(overload_per_processor=1.25)
+    host = SimpleNamespace(facts=SimpleNamespace(load=7.2), load_limit=5.0, settings=settings)
+    queue = QueueFacts(
+        is_used=True, is_expected=False, waiting=3, asked_by=NAMES[1], asked_ago=2.0, claimed=0, fails_on=()
+    )
+    here = replace(HAS, can=0)
+    why = replace(
+        IDLE,
+        target="shop",
+        window=replace(WINDOW, state="open"),
+        has=(here, *(replace(here, factory=name, machines_running=4, processors=4) for name in NAMES[1:])),
+        queue=replace(queue, is_command=False, running=8, slots=8, idle_seconds=120),
+        reason=Reason("shop", Rule.HOST_VETO),
+        vetoes=(Reason("", Rule.HOST_OVERLOAD, VETOES[Rule.HOST_OVERLOAD](host)),),
+    )
+    factories = tuple(
+        make_factory(one.factory, itself=one is here, processors_total=4, processors_free=4 - one.processors)
+        for one in why.has
+    )
+    return answer(why, 100, space(factories, (make_target("shop", share=1.0, processors=8),)))
+
+
 def test_the_page_shows_what_is_printed():
     blocks = PAGE.read_text(encoding="utf-8").split("```")[1::2]
-    assert blocks[0].strip("\n") == f"text\n$ vacnet why idle\n{answer(IDLE, 100)}"
-    assert blocks[1].strip("\n") == f"text\n$ vacnet why idle --full\n{proof(IDLE, 100)}"
+    assert blocks[0].strip("\n") == f"text\n$ vacnet why shop\n{answer_on_an_overloaded_host()}"
+    assert blocks[1].strip("\n") == f"text\n$ vacnet why idle\n{answer(IDLE, 100)}"
+    assert blocks[2].strip("\n") == f"text\n$ vacnet why idle --full\n{proof(IDLE, 100)}"
 
 
 @pytest.mark.parametrize(("processors", "is_well"), [(6, True), (5, False)])
