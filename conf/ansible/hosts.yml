@@ -1,4 +1,4 @@
-# The hosts of the space.
+# The hosts that run vacnet. Put settings for a single host under vacnet_host_settings.
 vacnet:
   hosts:
     vac01.example.org:

@@ -1,10 +1,10 @@
-# Makes all hosts of the space as group_vars/vacnet says.
+# Installs and configures vacnet on all hosts, as described in group_vars/vacnet.
 
 - name: Find out which hosts are up
   hosts: vacnet
   gather_facts: false
   tasks:
-    - name: Reach the host   # one that is down is named, and left out of what follows
+    - name: Reach the host   # a host that is down is reported, and skipped in the following plays
       ansible.builtin.ping:
 
 - name: Change one host after the other, and stop at the first that is not well

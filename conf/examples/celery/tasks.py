@@ -1,5 +1,5 @@
 # ruff: noqa: INP001, S603
-"""An application to try the example with: `tasks.run.delay("sleep 5")`."""
+"""A sample application. To submit a task, call `tasks.run.delay("sleep 5")`."""
 
 import subprocess
 
@@ -10,5 +10,5 @@ app = Celery("tasks", broker="redis://redis.example.org")
 
 @app.task
 def run(command: str) -> None:
-    """Run a line of shell."""
+    """Run a shell command."""
     subprocess.run(["/bin/sh", "-c", command], check=True)

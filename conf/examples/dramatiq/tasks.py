@@ -1,5 +1,5 @@
 # ruff: noqa: INP001, S603
-"""An application to try the example with: `tasks.run.send("sleep 5")`, with BROKER_URL set."""
+"""A sample application. To submit a job, set BROKER_URL and call `tasks.run.send("sleep 5")`."""
 
 import os
 import subprocess
@@ -12,5 +12,5 @@ dramatiq.set_broker(RedisBroker(url=os.environ["BROKER_URL"]))
 
 @dramatiq.actor
 def run(command: str) -> None:
-    """Run a line of shell."""
+    """Run a shell command."""
     subprocess.run(["/bin/sh", "-c", command], check=True)

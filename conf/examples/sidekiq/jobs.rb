@@ -1,7 +1,7 @@
-# An application to try the example with: `Run.perform_async("sleep 5")`, with REDIS_URL set.
+# A sample application. To submit a job, set REDIS_URL and call `Run.perform_async("sleep 5")`.
 require "sidekiq"
 
-# Runs a line of shell.
+# Runs a shell command.
 class Run
   include Sidekiq::Worker
 

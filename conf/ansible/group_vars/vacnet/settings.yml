@@ -1,11 +1,11 @@
-# What the hosts of the space have in common. roles/vacnet/defaults/main.yml explains all variables.
+# Variables for all hosts. The file roles/vacnet/defaults/main.yml explains all variables.
 
-# Another package here is an upgrade. `make deb` makes one.
+# The Debian package to install. Build it with `make deb`. To upgrade vacnet, enter a newer package here.
 # vacnet_package: vacnet_0.5.0+1_amd64.deb
 
-# The programs of targets, each in a folder with the target's name.
+# The directory with the targets' programs. Put each target's files into a subdirectory with the target's name.
 vacnet_files: "{{ playbook_dir }}/files"
-# More settings, such as those that `vacnet config example NAME --to .` writes.
+# The directory with further settings files, such as the ones that `vacnet config example NAME --to .` writes.
 vacnet_conf_d: "{{ playbook_dir }}/conf.d"
 
 vacnet_settings:

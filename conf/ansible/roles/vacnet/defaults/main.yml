@@ -1,34 +1,38 @@
-# The Debian package to run, a file on the machine with the playbook; an older one is a downgrade.
-# Empty: what is installed stays.
+# The Debian package to install, as a path on the computer that runs the playbook. An older package downgrades vacnet.
+# If this is empty, the installed version is kept.
 vacnet_package: ""
 
-# Settings by section and key, as in the documents, for all hosts and for one: the host's take precedence.
-# They become /etc/vacnet/conf.d/site.toml; other files there, and vacnet.toml, are left alone.
+# vacnet's settings, by section and key as in the manual. vacnet_settings is for all hosts. vacnet_host_settings is for a
+# single host, and takes precedence. The playbook writes both to /etc/vacnet/conf.d/site.toml. It does not change
+# vacnet.toml, or files that you have put into conf.d on a host.
 vacnet_settings: {}
 vacnet_host_settings: {}
 
-# A directory on the machine with the playbook; what is in it goes to /etc/vacnet/files. Empty: nothing does.
+# A directory on the computer that runs the playbook. Its contents are copied to /etc/vacnet/files.
+# If this is empty, nothing is copied.
 vacnet_files: ""
 
-# The same for /etc/vacnet/conf.d: its *.toml files are checked and copied. Name none of them site.toml.
+# A directory whose *.toml files are checked and then copied to /etc/vacnet/conf.d. Do not call any of them site.toml.
 vacnet_conf_d: ""
 
-# Hosts that each factory greets: a few are enough, for they tell it the others.
+# The hosts that vacnet contacts when it starts. A few are enough, because it learns about the other hosts from them.
 vacnet_peers: "{{ groups['vacnet'][:3] }}"
 
-# Lines of the key file, such as "member 6b1f...". The first is used to send; keys that are not listed are
-# dropped. Keep them in a file of ansible-vault. Empty: keys are left alone.
+# The lines of the key file, such as "member 6b1f...". Hosts send their messages with the first key. Keys that are not
+# listed here are removed. Store this variable in a file that is encrypted with ansible-vault.
+# If the list is empty, the playbook does not change the keys.
 vacnet_keys: []
 
-# Starts the factory, or starts it again: a line of shell. Its machines go on.
+# The shell command that starts or restarts the vacnet service. Workers keep running during a restart.
 vacnet_restart: systemctl enable --quiet vacnet && systemctl restart vacnet
 
-# Tells by its exit code how a host is: 0 is well, and so is 1 (a warning) if it was 1 before the change.
-# A high load has other causes than the change. A factory that settles starts no machines yet: the next host waits.
+# The health check after a change. Exit code 0 means healthy. Exit code 1 (a warning) is accepted if the host was not
+# healthy before the change either. A high load is ignored, because the change has not caused it. A host that is still
+# settling after its start runs no new workers yet, so the playbook waits before it changes the next host.
 vacnet_health: vacnet health --level overload=ok --level settling=critical
 
-# After an edit, a host is first judged after so long: its factory reads it within two seconds.
+# How long to wait after a change of the settings before the first health check. vacnet reads an edit within two seconds.
 vacnet_pause_seconds: 5
 
-# A host that is not well after so long stops the playbook.
+# The playbook stops if a host is still unhealthy after this many seconds.
 vacnet_patience_seconds: 120

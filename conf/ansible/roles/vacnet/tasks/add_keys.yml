@@ -1,4 +1,4 @@
-# Keys go through stdin and are in no output; what the command says has their ids alone.
+# The keys are passed through stdin, and never appear in the output. The command prints only their IDs.
 
 - name: Add the keys to the key file
   ansible.builtin.command:

@@ -1,4 +1,4 @@
-# Changes the key as the guide does: each step on all hosts before the next, so that any two share a key.
+# Changes the key. Each step finishes on all hosts before the next step begins, so any two hosts always share a key.
 
 - name: Change the key
   when: vacnet_keys | length > 0 and not ansible_check_mode
@@ -39,7 +39,7 @@
       loop: "{{ vacnet_had | difference(vacnet_wanted) }}"
       register: vacnet_dropped
       changed_when: true
-      until: vacnet_dropped.rc == 0   # it is refused until all are heard with another
+      until: vacnet_dropped.rc == 0   # vacnet refuses to drop a key until all hosts send with another key
       retries: 20
       delay: 3
       when: vacnet_away | length == 0

@@ -1,4 +1,4 @@
-# What is done on one host, in its turn. `key.yml` comes after it, on all hosts at once.
+# These tasks run on one host at a time. Afterwards, `key.yml` runs on all hosts at once.
 
 - name: Ask how the host is
   ansible.builtin.command: "{{ vacnet_health }}"
@@ -13,7 +13,7 @@
 
 - name: Write the settings
   ansible.builtin.include_tasks: settings.yml
-  # Without vacnet there is nothing yet to compare with.
+  # With --check, skip a host that has no vacnet yet, because there is nothing to compare with.
   when: not ansible_check_mode or vacnet_before.stdout | default('') | length > 0
 
 - name: Have them used

@@ -15,7 +15,7 @@
         mode: "0644"
 
     - name: Install it
-      # Not by the module `apt`: it leaves out what the package recommends, the sandbox of processes.
+      # The module `apt` would omit the recommended packages, which provide the sandbox for processes.
       ansible.builtin.command: >-
         apt-get install --yes --allow-downgrades --option DPkg::Lock::Timeout=300 /var/cache/vacnet.deb
       environment:

@@ -5,10 +5,10 @@
   failed_when: false
   when: vacnet_before.rc >= 2
 
-# Asked of the host rather than concluded from this run: the package may have restarted the factory, and an earlier
-# run may have ended before it could.
+# Check on the host whether a restart is needed, because the changes of this run do not show that. The package may
+# have restarted the factory already, or an earlier run may have been interrupted before the restart.
 
-- name: Ask whether the factory is older than the package   # its socket is made when it starts
+- name: Ask whether the factory is older than the package   # the factory creates its socket when it starts
   ansible.builtin.shell: test /usr/lib/vacnet/environment -nt "${VACNET_SOCKET:-/run/vacnet/control.sock}"
   register: vacnet_is_older
   changed_when: false
