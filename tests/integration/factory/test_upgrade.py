@@ -24,6 +24,7 @@ FIRST_RULES_WITH_QUEUES = 3
 PROCESSORS = 2
 BACKLOG = 3
 """Jobs that wait while the space is full."""
+DELAY_SECONDS = 10
 ALL_ENDED = 1000
 """More machines than one factory ends in this test."""
 ERROR = re.compile(r"Traceback|internal error|\[(error|critical) *\]")
@@ -158,6 +159,29 @@ def test_all_releases_share_a_queue_and_are_upgraded_while_their_machines_run(sp
     for member in space.members:
         assert member.exit_code == 0
         assert list(filter(ERROR.search, member.log.read_text().splitlines())) == []
+
+
+def test_a_reserve_takes_only_the_jobs_that_hosts_of_the_last_release_have_no_room_for(
+    directory, queue, tmp_path
+):
+    target = TARGET.format(queue=queue.path)
+    with Space.make(directory / "s", 2, processors=PROCESSORS, fragment=target) as space:
+        home, reserve = space.members
+        for member in space.members:
+            add_work_command(member, queue)
+        settings.add(reserve, "reserve.local", f"[factory]\noverflow_after_seconds = {DELAY_SECONDS}")
+        start_from(RELEASES[-1].commit, home, tmp_path)
+        space.start()
+        wait_for_versions(space, [RELEASES[-1], TODAY])
+        wait_for_count(space, 0)
+
+        submitted_at = time.time()
+        queue.submit(PROCESSORS + 1)
+        until(lambda: len(queue.started()) == len(queue.submitted), PATIENCE_SECONDS, "all jobs run")
+        assert len(queue.jobs_on(home)) == PROCESSORS
+        finish_all(space, queue)
+        (rented,) = reserve.client().machines(ALL_ENDED).machines
+        assert rented.created >= submitted_at + DELAY_SECONDS
 
 
 def add_work_command(member, queue):

@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import subprocess
 import time
+from pathlib import Path
 
+from tests.engines.workers import WORKERS
 from tests.integration.examples.site import Site
 from tests.integration.queues.brokers import Redis
 from tests.integration.queues.celery_image import HOST_ADDRESS
 from tests.support.toy_servers import cloud_with_servers
 from tools.space import settings
 from tools.space.space import COMMAND, Space, free_ports
+
+
+def submit(redis: Redis, *jobs: str) -> None:
+    command = [WORKERS / "bin/python", "-B", Path(__file__).with_name("apps") / "celery_in_cloud.py"]
+    subprocess.run([*command, *jobs], env={"BROKER_URL": redis.url}, check=True)
 
 
 class BothSides:

@@ -2,15 +2,13 @@
 
 import base64
 import json
-import subprocess
 from pathlib import Path
 
 import pytest
 from docker import APIClient
 
-from tests.engines.workers import WORKERS
 from tests.integration.queues import celery_image
-from tests.integration.queues.both_sides import BothSides
+from tests.integration.queues.both_sides import BothSides, submit
 from tests.integration.queues.brokers import PASSWORD
 from tests.releases import RELEASES, start_from
 from tools.engine import import_tiny_image
@@ -26,13 +24,6 @@ queue = {{ kind = "celery", url = "${{BROKER_URL}}", name = "celery" }}
 idle_seconds = 10
 fizzle_seconds = 10
 """
-
-
-def submit(sides, *jobs):
-    program = Path(__file__).with_name("apps") / "celery_in_cloud.py"
-    subprocess.run(
-        [WORKERS / "bin/python", "-B", program, *jobs], env={"BROKER_URL": sides.redis.url}, check=True
-    )
 
 
 def wait_for(sides, what, jobs):
@@ -59,7 +50,7 @@ def test_a_rollout_a_restart_and_a_drain_lose_no_job_on_either_side(site):
     sides = BothSides(site, celery_image.start_engine(site))
     sides.variables.write_text(f"BROKER_URL={sides.redis.url}\n")
     sides.start(TARGET, own=1, rented=1)
-    submit(sides, "a", "b")
+    submit(sides.redis, "a", "b")
     wait_for(sides, "start", "ab")
     (first,) = sides.cloud.servers
 
@@ -74,7 +65,7 @@ def test_a_rollout_a_restart_and_a_drain_lose_no_job_on_either_side(site):
     wait_for(sides, "end", "ab")
     site.wait(lambda: first not in sides.cloud.servers, "the old server is gone")
     site.wait(lambda: sum(bool(one.outcome) for one in site.machines()) >= 2, "both old workers have left")
-    submit(sides, "c", "d")
+    submit(sides.redis, "c", "d")
     wait_for(sides, "start", "cd")
     assert sides.redis.run("hmget", "version", *"abcd").split() == ["1", "1", "2", "2"]
 
@@ -84,7 +75,7 @@ def test_a_rollout_a_restart_and_a_drain_lose_no_job_on_either_side(site):
     sides.rented.kill()
     sides.rented.start()
     site.wait(lambda: sides.rented.live() == 2, "the factory is back")
-    submit(sides, "e")
+    submit(sides.redis, "e")
     sides.finish(*"cde")
     wait_for(sides, "end", "cde")
     sides.wait_until_idle()

@@ -1,65 +1,39 @@
-"""A real factory for the toy cloud, kept in reserve, gets only the jobs that do not fit at home."""
+"""A real factory for the toy cloud, kept in reserve, gets only the Celery jobs that do not fit at home."""
 
 import time
 
 import pytest
-from docker import APIClient
 
 from tests.integration.queues import celery_image
-from tests.integration.queues.both_sides import BothSides
-from tests.integration.queues.brokers import PASSWORD
-from tools.engine import import_tiny_image
+from tests.integration.queues.both_sides import BothSides, submit
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.timeout(900),
-    *map(pytest.mark.engine, ("redis", "docker", "curl")),
+    *map(pytest.mark.engine, ("redis", "workers", "docker", "curl")),
 ]
 
 DELAY_SECONDS = 20
-WORKER = r"""
-trap "leaving=yes woken=yes" TERM
-hear() {
-    until read -r line; do [ -n "$woken" ] || exit 1; woken=; done
-    line=${line%?}
-}
-ask() { printf "%s\r\n" "$*" && hear; }
-has_value() { [ "${line#?}" != -1 ] && hear; }
-ask auth "$PASSWORD"
-while [ -z "$leaving" ]; do
-    ask brpoplpush bull:shop:wait bull:shop:active 1 && has_value || continue
-    job=$line
-    ask rpush start "$job"
-    [ -z "${VACNET_MACHINE_NAME##factory1*}" ] || ask rpush rented "$job"
-    ask brpoplpush "go:$job" gone 0 && has_value
-    ask rpush end "$job"
-    ask lrem bull:shop:active 1 "$job"
-done
+TARGET = f"""
+root_image = "docker://{celery_image.IMAGE}"
+command = "celery -A celery_in_cloud worker --concurrency 1 --without-mingle --without-gossip"
+environment = {{ VERSION = "1" }}
+queue = {{ kind = "celery", url = "${{BROKER_URL}}", name = "celery" }}
+memory_per_processor = "256 MiB"
+idle_seconds = 10
 """
-"""Speaks to Redis on its input and output, with BullMQ's lists. Forty of these cost no processor time."""
 
 
 def start(site, own, rented):
-    sides = BothSides(site, celery_image.start_empty_engine(site))
-    with APIClient(sides.engine) as api:
-        image = import_tiny_image(api)
-    sides.variables.write_text(f"PASSWORD={PASSWORD}\nBROKER_URL={sides.redis.url}\nWORKER='{WORKER}'\n")
-    connect = f"exec nc {celery_image.HOST_ADDRESS} {sides.redis.port}"
-    target = f"""
-        root_image = "docker://{image}"
-        command = ["sh", "-c", '{connect} -e sh -c "$$WORKER"']
-        queue = {{ kind = "bullmq", url = "${{BROKER_URL}}", name = "shop" }}
-        memory_per_processor = "64 MiB"
-        idle_seconds = 10
-        fizzle_seconds = 5
-    """
-    sides.start(target, own, rented, f"[factory]\noverflow_after_seconds = {DELAY_SECONDS}")
+    sides = BothSides(site, celery_image.start_engine(site))
+    sides.variables.write_text(f"BROKER_URL={sides.redis.url}\n")
+    sides.start(TARGET, own, rented, f"[factory]\noverflow_after_seconds = {DELAY_SECONDS}")
     return sides
 
 
-def submit(sides, count):
+def add_jobs(sides, count):
     jobs = [f"job{number:02d}" for number in range(count)]
-    sides.redis.run("lpush", "bull:shop:wait", *jobs)
+    submit(sides.redis, *jobs)
     return jobs
 
 
@@ -70,20 +44,21 @@ def run(sides, jobs):
     sides.finish(*jobs)
     sides.wait_until_idle()
     assert sides.jobs("start") == sides.jobs("end") == jobs
-    return sides.jobs("rented")
+    machines = sides.redis.run("hmget", "machine", *jobs).split()
+    return [name for name in machines if name.startswith(sides.rented.name.partition(".")[0])]
 
 
 @pytest.mark.parametrize(("own", "rented", "count"), [(16, 8, 1), (32, 200, 24), (32, 200, 32)])
 def test_jobs_that_fit_at_home_never_go_to_the_cloud(site, own, rented, count):
     sides = start(site, own, rented)
-    assert run(sides, submit(sides, count)) == sides.cloud.created == []
+    assert run(sides, add_jobs(sides, count)) == sides.cloud.created == []
 
 
 def test_of_40_long_jobs_on_32_own_processors_8_go_to_the_cloud_after_the_delay(site, record_property):
     sides = start(site, 32, 200)
     submitted_at = time.monotonic()
     sides.cloud.may_boot.clear()
-    jobs = submit(sides, 40)
+    jobs = add_jobs(sides, 40)
     site.wait(lambda: sides.cloud.created, "a server is ordered")
     time.sleep(2 * DELAY_SECONDS)  # the servers' boot, during which no further one may be ordered
     sides.cloud.may_boot.set()

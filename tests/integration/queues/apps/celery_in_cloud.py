@@ -15,6 +15,7 @@ app.conf.worker_disable_prefetch = True
 def work(name):
     broker = Redis.from_url(URL)
     broker.hset("version", name, os.environ["VERSION"])
+    broker.hset("machine", name, os.environ["VACNET_MACHINE_NAME"])
     broker.rpush("start", name)
     while not broker.blpop([f"go:{name}"], 1):
         pass
