@@ -10,8 +10,8 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import psutil
@@ -43,7 +43,7 @@ class DebianHost:
     def __init__(self, site: DebianHosts, number: int) -> None:
         self.name, self.address = f"vac{number:02}", f"{SUBNET}.{number}"
         self.root, self.pid, self.boots = site.directory / self.name, 0, 0
-        self._site, self._number = site, number
+        self._site, self._number, self._user = site, number, "root"
 
     def boot(self) -> None:
         """Start the host, also after it has shut down. It does not come back by itself from a reboot."""
@@ -86,13 +86,26 @@ class DebianHost:
         self._process.terminate()
         self._process.wait()
 
+    @contextmanager
+    def as_new_user(self, name: str) -> Iterator[None]:
+        """Run all commands within the `with` as an ordinary user."""
+        self.shell(f"useradd --create-home {name}; install -o {name} -m 644 /dev/null ~{name}/.exported")
+        self.shell(f"git config --system safe.directory {REPOSITORY}")
+        self._user = name
+        try:
+            yield
+        finally:
+            self._user = "root"
+
     def run(self, script: str) -> subprocess.CompletedProcess[str]:
         is_online = "\n" not in script and _INSTALLS.search(script)
         spaces = ["--mount", "--uts", "--ipc", "--pid", *([] if is_online else ["--net"])]
         network = {name: value for name, value in os.environ.items() if NETWORK_VARIABLES.fullmatch(name)}
+        user = ("setpriv", f"--reuid={self._user}", f"--regid={self._user}", "--init-groups")
+        home = "/root" if self._user == "root" else f"/home/{self._user}"
         return subprocess.run(
-            ["nsenter", f"--target={self.pid}", *spaces, "bash", "-c", _SHELL + script],
-            env=network | {"PATH": _PATH, "HOME": "/root", "LANG": "C.UTF-8"},
+            ["nsenter", f"--target={self.pid}", *spaces, *user, "bash", "-c", _SHELL + script],
+            env=network | {"PATH": _PATH, "HOME": home, "LANG": "C.UTF-8"},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

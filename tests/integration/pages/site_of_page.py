@@ -61,7 +61,7 @@ overload_per_processor = 1000
 memory_free_min = "0 MiB"
 disk_free_min = "0 MiB"
 [runtimes.docker]
-socket = "unix:///nonexistent/docker.sock"
+socket = "{docker}"
 """
 
 
@@ -69,7 +69,12 @@ class PageSite:
     """A host for one page; `user` runs everything (empty: whoever runs the tests)."""
 
     def __init__(
-        self, home: Path, address: str, user: tuple[str, ...] = (), python: str = sys.executable
+        self,
+        home: Path,
+        address: str,
+        user: tuple[str, ...] = (),
+        python: str = sys.executable,
+        docker: str = "unix:///nonexistent/docker.sock",
     ) -> None:
         self.home, self.address, self.user, self.name = home, address, user, NAME
         self.port = free_ports(1)[0]
@@ -78,7 +83,8 @@ class PageSite:
         self.etc, self.state, self.run_directory = home / "etc", home / "state", home / "run"
         for made in (self.etc, self.state, self.run_directory, home / "bin", home / "root", self.etc / "www"):
             made.mkdir(parents=True)
-        (self.run_directory / "override.toml").write_text(_OVERRIDE.format(port=self.port, name=NAME))
+        override = _OVERRIDE.format(port=self.port, name=NAME, docker=docker)
+        (self.run_directory / "override.toml").write_text(override)
         values = {"python": python, "program": PROGRAM, "etc": self.etc, "home": home}
         values |= {"run": self.run_directory}
         self._write(home / "bin" / "vacnet", _VACNET.format(**values))

@@ -1,4 +1,4 @@
-"""The guide's first host runs its target, for root and for an ordinary user."""
+"""A first host is set up as the pages say and runs the first payload, for root and for an ordinary user."""
 
 from __future__ import annotations
 
@@ -22,12 +22,13 @@ MakeSite = Callable[..., PageSite]
 
 
 def _set_up(site: PageSite) -> str:
-    blocks = [block for block in blocks_of(DOCS / "guide.md") if block.section == "First host"]
-    return [site.do(block) for block in blocks][-1]
+    start = next(one for one in blocks_of(DOCS / "install.md") if one.section == "Start the first host")
+    payload = (one for one in blocks_of(DOCS / "payloads-and-pipes.md") if one.section == "A first payload")
+    return "".join(map(site.do, (start, *payload)))
 
 
 @pytest.mark.medium
-def test_a_first_host_is_set_up_as_the_guide_says(make_site: MakeSite) -> None:
+def test_a_first_host_is_set_up_as_the_pages_say(make_site: MakeSite) -> None:
     assert "200 said hello" in _set_up(make_site())
 
 

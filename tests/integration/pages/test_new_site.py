@@ -8,11 +8,13 @@ import pytest
 
 from tests.integration.pages.blocks import MANUAL, Block, blocks_of, prose_of
 from tests.integration.pages.debian_hosts import DebianHosts
-from tools.space.space import CHECKOUT
+from tools.space.space import CHECKOUT, until
 
 pytestmark = [pytest.mark.slow, pytest.mark.engine("nspawn"), pytest.mark.timeout(1200)]
 
 DOCS = CHECKOUT / "docs"
+BROKER = "redis://:PASSWORD@vac01.example.org"
+CELERY = "/opt/shop/venv/bin/celery"
 IN_TERMINAL = """
 timeout 120 sh -c 'until grep -qs SIMULATED screen; do sleep 0.2; done; printf q' |
     TERM=xterm timeout 180 script --quiet --return --flush --command 'stty cols 100 rows 30; {}' screen
@@ -39,12 +41,17 @@ def follow(hosts, page, *sections):
     return "".join(hosts.do(replace(block, text=answered(block.text))) for block in blocks)
 
 
-def start_long_job(hosts):
-    """Start a job on the second host, and return the id of its machine."""
-    hosts.first.shell("vacnet space --until idle --timeout 170; vacnet drain --reason test")
-    hosts.first.shell("/opt/workers/bin/rq enqueue --timeout 9999 os.system 'echo long job; sleep 9999'")
-    hosts.second.wait_for("vacnet logs vac02-00.example.org", "\nlong job")
-    return running(hosts.second)[0]
+def first_job(part):
+    return [one for one in blocks_of(DOCS / "first-job.md") if one.section.startswith(f"Part {part}")]
+
+
+def copy_application(hosts):
+    (application,) = (one for one in first_job(1) if one.file)
+    hosts.do(replace(application, file="/opt/shop/tasks.py", host="every"))
+
+
+def submit(host, count=1):
+    host.shell(f"for _ in $(seq {count}); do BROKER_URL={BROKER} {CELERY} call tasks.hello; done")
 
 
 def running(host):
@@ -52,47 +59,90 @@ def running(host):
     return [one["id"] for one in machines if one["ended"] is None]
 
 
-def test_the_first_jobs_run_on_both_hosts_and_a_later_one_outlives_an_upgrade(hosts):
-    follow(hosts, "first-job.md")
-    jobs = 2 * int(hosts.first.shell("nproc"))
-    hosts.first.wait_for("redis-cli -u $RQ_REDIS_URL zcard rq:finished:default", f"(?m)^{jobs}$")
+def set_up_from_a_clone(hosts):
+    """Give both hosts the target of `own-worker.md`, and return the id of a worker on the second host."""
+    for block in first_job(2)[:3]:  # the application and its broker
+        hosts.do(block)
+    copy_application(hosts)
+    follow(hosts, "install.md", "Install from a clone", "Start the first host")
+    submit(hosts.first)
+    follow(hosts, "own-worker.md")
+    hosts.first.shell(answered("vacnet peers add vac02.example.org\nvacnet config push"))
+    hosts.first.shell("vacnet drain --reason test --wait")
+    keep = "echo 'spare_machines = 1' >>/etc/vacnet/conf.d/shop.toml; vacnet config push --yes"
+    hosts.first.shell(keep)
+    hosts.second.wait_for("vacnet logs vac02-00.example.org", r"\[queues\]")
+    return running(hosts.second)[0]
 
+
+def test_the_first_job_runs_for_an_ordinary_user_on_one_computer(hosts):
+    host = hosts.first
+    host.shell("apt-get update && apt-get install --yes git python3-venv redis-server bubblewrap")
+    with host.as_new_user("reader"):
+        for block in first_job(1):
+            if "vacnet run" in block.text:  # in place of a second terminal
+                overload = "sed -i 's/^\\[factory]/&\\noverload_per_processor = 1000/' site/vacnet.toml"
+                host.shell(f"{overload}\nsetsid --fork {block.text.strip()} >log 2>&1")
+            else:
+                host.do(block)
+        assert running(host) == []
+
+
+def test_a_worker_outlives_an_upgrade_from_a_clone(hosts):
     process = "systemctl show --property MainPID vacnet"
-    machine, factory = start_long_job(hosts), hosts.second.shell(process)
+    machine, factory = set_up_from_a_clone(hosts), hosts.second.shell(process)
     follow(hosts, "upgrade.md", "From a clone")
     assert hosts.second.shell(process) != factory
     assert machine in running(hosts.second)
 
 
-def test_a_site_is_set_up_and_maintained_as_the_guide_says(hosts):
-    # What comes through ssh cannot reach this machine's network.
-    hosts.second.shell("apt-get update && apt-get install --yes --download-only python3-venv bubblewrap")
-    follow(hosts, "guide.md")
-    assert "greetings" in hosts.second.shell("cat /etc/vacnet/files/hello/hello.sh")
+def test_a_package_is_installed_and_a_host_is_added_and_removed(hosts):
+    download_for_push(hosts.second)
+    follow(hosts, "install.md", "Install the package", "Start the first host")
+    assert "`vacnet undrain`" in follow(hosts, "add-a-host.md"), "the drain was waited for"
+    assert "vac02" not in hosts.first.shell("vacnet factories")
+    assert not (hosts.second.root / "etc/vacnet").exists()
+
+
+def download_for_push(host):
+    """What comes through ssh cannot reach this machine's network."""
+    host.shell("apt-get update && apt-get install --yes --download-only python3-venv bubblewrap")
+
+
+@pytest.mark.timeout(2400)  # it follows six pages, with two rollouts
+def test_the_site_of_the_first_job_is_deployed_to_and_maintained_as_the_pages_say(hosts):
+    download_for_push(hosts.second)
+    copy_application(hosts)
+    for block in first_job(2):
+        hosts.do(replace(block, text=answered(block.text)))
+
+    target = hosts.second.root / "etc/vacnet/conf.d/shop.toml"
+    before = target.read_text()
+    follow(hosts, "deploy.md", "Deploy a change")
+    assert target.read_text() != before
+    follow(hosts, "deploy.md", "Roll back")
+    assert target.read_text() == before
+    jobs = 4 * int(hosts.first.shell("nproc"))
+    count = "cat /var/lib/vacnet/machines/*/console.log | grep -c 'hello from a job' || true"
+    until(lambda: sum(int(host.shell(count)) for host in hosts.all) == jobs, 600, "each job has run once")
+
     follow(hosts, "upgrade.md", "With the package")
     assert hosts.second.shell("vacnet peers check").count("● yes") == 1
     explained = follow(hosts, "troubleshooting.md")
-    assert "`vacnet why hello --full`" in explained
-    assert "\nSpace " in explained
+    assert "`vacnet why shop --full`" in explained
     follow(hosts, "accounting.md")
-    assert "hello" in hosts.first.shell("cat machines.csv")
+    assert "shop" in hosts.first.shell("cat machines.csv")
 
     def keys():
         listed = json.loads(hosts.first.shell("vacnet key list --json"))["keys"]
         return {key["id"] for key in listed if key["role"] == "member"}
 
-    (old,) = keys()
-    printed = {}
     for block in blocks_of(DOCS / "maintenance.md"):
-        if block.section == "Reboot all hosts":  # needs three hosts: see deploy/test_recipes.py
-            continue
-        text = answered(block.text)
-        printed[block.section] = printed.get(block.section, "") + hosts.do(replace(block, text=text))
-    assert len(re.findall(r"vac0\d +live", printed["A read-only key"])) == 2
-    assert "`vacnet undrain`" in printed["Remove a host"], "the drain was waited for"
+        if block.section != "Reboot all hosts":  # needs three hosts: see deploy/test_recipes.py
+            hosts.do(block)
+    (old,) = keys()
+    assert len(re.findall(r"vac0\d +live", follow(hosts, "keys.md"))) == 2
     assert old not in keys()
-    assert "vac02" not in hosts.first.shell("vacnet factories")
-    assert not (hosts.second.root / "etc/vacnet").exists()
 
 
 def commands_in_sentences():
@@ -105,18 +155,16 @@ def commands_in_sentences():
 
 @pytest.mark.timeout(2400)  # two months are simulated, and libvirt is installed
 def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
-    follow(hosts, "first-job.md")
-    host = hosts.second
+    machine, host = set_up_from_a_clone(hosts), hosts.second
     for block in blocks_of(DOCS / "virtual-machines.md"):
         host.do(block)
     host.shell("/opt/vacnet/bin/pip install ~/vacnet'[web]'; /opt/vacnet/bin/python -c 'import libvirt'")
     words = {
-        "TARGET": "rq",
-        "NAME": "rq",
-        "shop": "rq",
+        "TARGET": "shop",
+        "NAME": "shop",
         "HOST": "vac01.example.org",
         "FILE": "file.tar.gz",
-        "MACHINE": start_long_job(hosts),
+        "MACHINE": machine,
     }
     around = {
         "vacnet space --web": "{} & curl --fail --retry 8 --retry-connrefused 127.0.0.1:8884; kill $!",
@@ -124,7 +172,7 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
         "vacnet health": "{} || [ $? = 1 ]",
         "vacnet health --space": "{} || [ $? = 1 ]",
         "vacnet drain --reason TEXT": "{}; vacnet undrain",  # a later command waits for all drains
-        "vacnet config push --undo": "echo >>/etc/vacnet/conf.d/rq.toml; vacnet config push --yes\n{}",
+        "vacnet config push --undo": "echo >>/etc/vacnet/conf.d/shop.toml; vacnet config push --yes\n{}",
         "vacnet stop": "{} --help",  # the pages only name these two
         "vacnet target restart": "{} --help",
     }

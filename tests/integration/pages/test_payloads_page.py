@@ -23,7 +23,7 @@ echo "$@" >>asked
 
 @pytest.fixture
 def site(make_site) -> PageSite:
-    """A host that may run processes, as the guide leaves it."""
+    """A host that may run processes, as the pages leave it."""
     made = make_site()
     made.do(Block("vacnet config init --space vac.example.org"))
     made.do(Block('[runtimes.process]\nprocess_user = "vacpayload"\n', file="/etc/vacnet/conf.d/user.toml"))

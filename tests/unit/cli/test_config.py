@@ -79,7 +79,7 @@ def test_init_prints_the_commands_with_which_the_first_job_adds_a_host(vacnet, m
     output = vacnet("config", "init", "--config", made).stdout.replace(f" --config {made}", "")
     printed = [line.partition("#")[0].strip() for line in output.strip().splitlines()[-2:]]
     (block,) = (one for one in blocks_of(ROOT / "docs/first-job.md") if "push" in one.text)
-    assert printed == block.text.replace("vac02.example.org", "HOST").splitlines()
+    assert printed == block.text.replace("vac02.example.org", "HOST").partition(" --package")[0].splitlines()
 
 
 def test_a_given_key_is_taken_and_a_bad_one_refused(vacnet, made, tmp_path):
