@@ -154,7 +154,7 @@ def _explain_os_error(error: OSError) -> Problem:
 _NUMBERS: dict[object, str] = {int: "a whole number", float: "a number"}
 _OPTION_HINTS = {
     "--peer": (
-        "only `space`, `machines`, `factories`, `targets` and `peers check` can ask another host, so run "
+        "only `space`, `machines`, `factories`, `targets` and `peers check` can query another host, so run "
         "your command on that host"
     ),
     "--factory": (
@@ -166,8 +166,8 @@ _OPTION_HINTS = {
 _HINTS = {
     "config": "; to use other settings, pass their path with --config",
     "config show": "; to use other settings, pass their path with --config; to find a value, use grep",
-    "stop": "; put a multi-word reason in quotes, and name only one machine",
-    "target": "; put a multi-word reason in quotes, and name only one target",
+    "stop": "; put a multi-word reason in quotes, and give only one machine",
+    "target": "; put a multi-word reason in quotes, and give only one target",
     "health": "; to check all hosts, use --space",
     "doctor": "; to check another host, use --factory",
 }

@@ -44,17 +44,17 @@ LISTED_MAX = 500_000
 
 
 class Accounted(msgspec.Struct, frozen=True, kw_only=True):
-    """Usage by machines that ran and ended between two times."""
+    """The resources used by the machines that ended in a given period."""
 
     schema: int = SCHEMA
     owner: AccountingOwner
     since: float
-    """Unix time, like `until`."""
+    """The start of the period in Unix time. `until` is its end."""
     until: float
     sums: tuple[Sum, ...]
-    """Per target, group, month or machine, depending on `--by`."""
+    """One sum for each target, group, month or machine, depending on `--by`."""
     machines: tuple[AccountedMachine, ...] = ()
-    """With `--by machine`: each of them."""
+    """The individual machines. The list is filled only with `--by machine`."""
 
 
 def accounting(
@@ -67,16 +67,17 @@ def accounting(
     space: bool = False,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Show machine resource usage, or export it for spreadsheets, APEL and AUDITOR.
+    """Show resource usage, or export it for spreadsheets, APEL and AUDITOR.
 
-    It counts machines that ended between --since and --until, each with everything
-    that it used. A factory with a `spool` in [accounting] writes files for APEL or
-    AUDITOR by itself every hour; this command can write them again.
+    The report includes the whole usage of each machine (worker) that ended between
+    --since and --until. If `spool` is set in [accounting], the factory writes files
+    for APEL or AUDITOR every hour. You can use this command to write those files
+    again.
 
-    With --space it adds up all factories as APEL does, and shows each target's part
-    beside what its share promises. Dates are then in UTC, and --since defaults to the
-    start of the month that --until ends. Factories that are not counted are named; the
-    exit code stays 0.
+    With --space, the command adds up the usage of all factories in the same way as
+    APEL, and compares each target's usage with its share. Dates are then in UTC,
+    and --since defaults to the start of the last month of the period. The report
+    lists any factories that could not be counted, but the exit code is still 0.
 
     Example: vacnet accounting --space
 
@@ -88,8 +89,8 @@ def accounting(
         target: Count only these targets.
         since: Count from this time: yesterday, 2026-11-01, or 30d for thirty days ago [default: 30d].
         until: Count up to this time; default: now.
-        by: What each row stands for. `group` is the VOMS group of the target, months are in UTC.
-        format: `csv` for spreadsheets; `apel` (job records 0.3), `apel-0.4` and `auditor` list each machine.
+        by: How to group the rows. `group` is the target's VOMS group. Months are in UTC.
+        format: Use `csv` for spreadsheets. `apel` (0.3), `apel-0.4` and `auditor` give a record per machine.
         spool: Write the records for APEL or AUDITOR into this directory, instead of printing them.
         space: Count the machines of all factories.
         options: Whom to ask and how to print.
@@ -188,7 +189,7 @@ def _of_space(
 ) -> None:
     client = output.client_for(options, ANSWER_SECONDS)
     machines: MachinesByOwner = {}
-    with output.WaitingLine("asking all factories") as waiting:
+    with output.WaitingLine("querying all factories") as waiting:
         answer = client.space_accounting(*period, months=by == "month")
         known = {one.target for one in answer.usage} | {one.target for one in answer.promises}
         check_targets(targets, known, client)
@@ -242,4 +243,6 @@ def _space_machines(
 def _check_room(machines: int) -> None:
     if machines > LISTED_MAX:
         text = f"more than {LISTED_MAX:,} machines ended in this period, which is too many to list"
-        raise CommandError("accounting.too-many", text, "ask for a shorter time, or for sums --by target")
+        raise CommandError(
+            "accounting.too-many", text, "choose a shorter period, or show only sums with --by target"
+        )

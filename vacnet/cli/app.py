@@ -52,9 +52,9 @@ class OutputOptions:
     """How to print."""
 
     json: bool = False
-    """Print the result as JSON with its `schema` number, for programs."""
+    """Print the result as JSON, with a `schema` version number."""
     ascii: bool = False
-    """Use ASCII only; this is the default if the terminal is not UTF-8."""
+    """Use only ASCII characters. This is the default if the terminal does not use UTF-8."""
 
 
 @Parameter(name="*")
@@ -63,13 +63,13 @@ class FactoryOptions:
     """Which factory to ask, and how to print its answer."""
 
     json: bool = False
-    """Print the answer as JSON with its `schema` number, for programs."""
+    """Print the result as JSON, with a `schema` version number."""
     socket: Path | None = None
-    """Control socket of the factory; default: VACNET_SOCKET, else the one in --config, else this host's."""
+    """Control socket of the factory; default: VACNET_SOCKET, the socket in --config, or this host's."""
     config: Path | None = None
-    """Settings of the factory, as for `vacnet run`; default: /etc/vacnet."""
+    """Directory or file with the factory's settings; default: /etc/vacnet."""
     ascii: bool = False
-    """Use ASCII only; this is the default if the terminal is not UTF-8."""
+    """Use only ASCII characters. This is the default if the terminal does not use UTF-8."""
 
 
 @Parameter(name="*")
@@ -78,11 +78,11 @@ class RemoteOptions:
     """Which factory to ask over the network, in place of this host's."""
 
     peer: Annotated[tuple[str, ...], PEER] = ()
-    """Factory to ask over the network: host, host:port or [IPv6]:port; may be repeated."""
+    """Factory to query over the network: host, host:port or [IPv6]:port; may be repeated."""
     key: Path | None = None
-    """File with a member or observe key of the space; default: the one in the settings."""
+    """File with a member key or an observe key of the space; default: the file given in the settings."""
     name: str = ""
-    """Name of the space; default: the one in the settings."""
+    """Name of the space; default: the name in the settings."""
 
 
 DEFAULT_OUTPUT = OutputOptions()
@@ -90,90 +90,93 @@ LOCAL = FactoryOptions()
 NO_PEERS = RemoteOptions()
 
 
-HELP = "vacnet runs virtual machines, containers and processes on a pool of hosts, without a head node."
+HELP = "vacnet starts workers on your hosts when jobs are waiting, and stops them when the queue is empty."
 
 EPILOGUE = """\
-First steps: `vacnet config init`, `vacnet config example`, `vacnet run`; then `vacnet space`.
+A target is a kind of worker, and a machine is one running worker.
+A factory is vacnet's daemon on a host, and the space is all factories together.
+
+To get started, use `vacnet config init`, `vacnet config example`, `vacnet run`
+and then `vacnet space`.
+To deploy a change to all hosts, run `vacnet config push`.
+To roll back, run `vacnet config push --undo`.
 
 Exit codes (`vacnet health` has its own):
 
 """ + "".join(f"{code.value:>4}  {code.meaning}\n" for code in Exit)
 
-COMMAND_EPILOGUE = "Exit codes: 0 done; `vacnet --help` lists the others."
-HEALTH_EPILOGUE = "Exit codes: 0 OK, 1 WARNING, 2 CRITICAL (also if no factory answers), 3 UNKNOWN."
+COMMAND_EPILOGUE = "The exit code is 0 on success. `vacnet --help` lists the other exit codes."
+HEALTH_EPILOGUE = "Exit codes: 0 OK, 1 WARNING, 2 CRITICAL (also if the factory does not respond), 3 UNKNOWN."
 
 SECTIONS = {
-    "Every day": {
+    "Everyday commands": {
         "space": (
             "space:space",
-            "Show the whole space: how full it is, what needs you, its targets and its hosts.",
+            "Show the dashboard, with the load, problems, targets and hosts of the whole space.",
         ),
-        "why": ("why:why", "Explain why a factory is or is not starting machines, and what would help."),
+        "why": ("why:why", "Explain why workers are or are not starting, and what you can do about it."),
         "targets": (
             "lists:targets",
-            "List the targets, their shares, and why their machines are or are not starting.",
+            "List the targets, their shares, and why their workers are or are not starting.",
         ),
         "machines": (
             "lists:machines",
-            "List the machines of this host, of another (--factory) or of all (--space).",
+            "List the workers on this host, on another host (--factory) or on all hosts (--space).",
         ),
-        "factories": (
-            "lists:factories",
-            "List the factories in the space, with their load and what needs attention.",
-        ),
-        "logs": (
-            "logs:logs",
-            "Show a machine's console output or, if no machine is given, the factory's events.",
-        ),
+        "factories": ("lists:factories", "List the hosts in the space, with their load and any problems."),
+        "logs": ("logs:logs", "Show a worker's output or, if no worker is given, the factory's events."),
     },
-    "Step in": {
+    "Maintenance": {
         "drain": (
             "hosts.drain:drain",
-            "Start no new machines on a host; let running ones finish, or stop them now or at a deadline.",
+            "Drain a host: start no new workers, and let running workers finish or stop them.",
         ),
         "undrain": (
             "hosts.drain:undrain",
-            "End a drain: start machines again, and give running ones their original deadlines back.",
+            "End a drain, so that workers start again and running workers get their original deadlines back.",
         ),
-        "target": ("orders:app", "Hold or release a target, end its back-off, or restart its workers."),
-        "stop": ("orders:stop", "Stop one machine; this does not count as a failure."),
+        "target": ("orders:app", "Hold, release or wake a target, or restart its workers."),
+        "stop": ("orders:stop", "Stop one worker. This does not count as a failure of its target."),
     },
-    "Set up": {
-        "config": ("config:app", "Create, check and show the settings, and push them to all hosts."),
-        "run": ("app:run", "Run the factory on this host; machines keep running when the factory stops."),
-        "peers": ("peers:app", "List, check, add and remove peers."),
-        "key": ("key:app", "Create and change a space's secret keys."),
+    "Set-up and deployment": {
+        "config": ("config:app", "Create and check the settings, deploy them to all hosts, or roll back."),
+        "run": (
+            "app:run",
+            "Run the factory (vacnet's daemon) on this host. Workers keep running when it stops.",
+        ),
+        "peers": ("peers:app", "List, check, add and remove peers (the other hosts)."),
+        "key": ("key:app", "Create and change the secret keys of the space."),
         "files": (
             "files:files",
-            "List, print or copy the files that come with vacnet: systemd unit, alert rules, examples.",
+            "List, print or copy the files that come with vacnet, such as the systemd unit.",
         ),
     },
-    "Check and plan": {
+    "Monitoring and planning": {
         "health": (
             "health:health",
-            "Print the health of this host, or of all, on one line for Nagios and others.",
+            "Report the health of this host or all hosts in one line, for monitoring systems like Nagios.",
         ),
         "doctor": (
             "checks.doctor:doctor",
-            "Check this host, its factory and its peers, and say how to fix each problem.",
+            "Check this host, its factory and its peers, and explain how to fix each problem.",
         ),
         "events": (
             "logs:events",
-            "Show a factory's events: machines, peers, settings, drains, holds, warnings.",
+            "Show the events of a factory, such as started workers, changed settings and warnings.",
         ),
-        "history": ("history:history", "Summarise how this factory's machines ended, and how long they ran."),
+        "history": ("history:history", "Summarise how this host's workers ended, and how long they ran."),
         "accounting": (
             "accounting:accounting",
-            "Show machine resource usage, or export it for spreadsheets, APEL and AUDITOR.",
+            "Show resource usage, or export it for spreadsheets, APEL and AUDITOR.",
         ),
         "simulate": (
             "simulate:simulate",
-            "Simulate a site: target shares, how long jobs wait, and idle processors.",
+            "Simulate a site to predict each target's share, how long jobs wait, and idle processors.",
         ),
     },
-    "Now and then": {
-        "support": ("checks.support:support", "Write an archive for a bug report."),
-        "pipe": ("pipe:app", "Check a pipe you publish, or print the JSON Schema for pipes."),
+    "Other commands": {
+        "support": ("checks.support:support", "Write an archive to attach to a bug report."),
+        "pipe": ("pipe:app", "Check a pipe that you publish, or print the JSON Schema for pipes."),
         "gossip": ("gossip:app", "Record and replay gossip, the datagrams that factories exchange."),
         "completion": (
             "completion:completion",
@@ -224,15 +227,15 @@ def run(
     log: Literal["people", "json"] = "people",
     check: Annotated[bool, Parameter(negative="")] = False,
 ) -> int:
-    """Run the factory on this host; machines keep running when the factory stops.
+    """Run the factory (vacnet's daemon) on this host. Workers keep running when it stops.
 
     Example: vacnet run --config /etc/vacnet
 
     Args:
-        config: Directory with vacnet.toml and conf.d/*.toml, or one settings file; default: /etc/vacnet.
-        state_directory: Directory for the factory's state and its machines, if the settings name none.
-        log: Format of the log on stderr: for people, or JSON for programs.
-        check: Only check settings, keys and peers; exit code 78 if something is wrong.
+        config: Directory that contains vacnet.toml and conf.d/, or a single file; default: /etc/vacnet.
+        state_directory: Directory for the factory's state and workers, unless the settings give one.
+        log: Format of the log on stderr: `people` is plain text, and `json` is for programs.
+        check: Only check the settings, keys and peers. The exit code is 78 if they have errors.
     """
     with _without_unused_imports():
         from vacnet.factory.daemon import serve  # late: no other command needs the daemon

@@ -43,8 +43,8 @@ def ask_cloud(settings: OpenStackSettings, question: Callable[[Cloud], Awaitable
 def problem_of(error: RefusalError | UnavailableError) -> Problem:
     if isinstance(error, UnavailableError):
         return error.problem
-    remedy = "ask the cloud's admins for the role member in the project"
-    return Problem("openstack.refused", f"the cloud refuses to answer: {error.message}", remedy)
+    remedy = "ask the cloud's admins to give you the role `member` in the project"
+    return Problem("openstack.refused", f"the cloud refused the request: {error.message}", remedy)
 
 
 def ask_flavor_sizes(name: str) -> dict[str, FlavorSize] | Problem:
@@ -55,7 +55,7 @@ def ask_flavor_sizes(name: str) -> dict[str, FlavorSize] | Problem:
     except UnavailableError as error:
         problem = error.problem
         if problem.code == "openstack.no-such-cloud":  # its remedy names settings that do not exist yet
-            remedy = f"put the credentials in /etc/openstack/clouds.yaml, as the cloud {name}"
+            remedy = f"add the credentials to /etc/openstack/clouds.yaml, under the cloud name {name}"
             return Problem(problem.code, problem.text, remedy)
         return problem
     return {

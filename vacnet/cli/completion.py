@@ -36,8 +36,8 @@ def completion(
 ) -> None:
     """Print a shell script that completes commands, options and names.
 
-    Names of targets, machines, factories and peers come from the running factory
-    when you press Tab.
+    When you press Tab, the script gets the names of targets, machines, factories
+    and peers from the running factory.
 
     To install it for all users, write the bash script to
     /usr/share/bash-completion/completions/vacnet, the zsh script to
@@ -50,9 +50,9 @@ def completion(
 
     Args:
         shell: Shell that will use the script.
-        names: Print names of this kind, one per line; the scripts use this.
-        socket: Control socket, as for other commands.
-        config: Settings, as for other commands.
+        names: Print the names of this kind, one per line. The completion scripts use this option.
+        socket: Control socket of the factory that provides the names.
+        config: Directory or file with the settings of that factory.
     """
     if names:
         for name in live_names(names, socket, config):

@@ -19,14 +19,14 @@ FOLDER = (_PACKAGE if is_dir(_PACKAGE / "conf") else _PACKAGE.parent) / "conf"
 PARTS = {
     "vacnet.service": "the systemd unit",
     "vacnet-cloud.service": "the systemd unit of a factory for an OpenStack project",
-    "vacnet.toml": "example settings, with each line explained",
+    "vacnet.toml": "example settings, with an explanation of each line",
     "peers.toml": "an example peer list",
     "pipe.schema.json": "a JSON Schema for pipes",
-    "machines.nft": "nftables rules that keep machines off the host and the site's network",
+    "machines.nft": "nftables rules that block workers' access to the host and the site's network",
     "bwrap.apparmor": "an AppArmor profile that allows the sandbox of processes on Ubuntu 24.04",
     "ansible": "an Ansible playbook that sets up and upgrades all hosts",
     "alerts": "Prometheus alert rules and a Grafana dashboard",
-    "examples": "example targets with their payloads; `vacnet config example` installs one",
+    "examples": "example targets with their programs; `vacnet config example` installs an example",
     "scenarios": "example sites for `vacnet simulate`",
 }
 """The files and directories that come with vacnet, with a description of each."""
@@ -37,7 +37,7 @@ _WRAPPERS = {"/usr/lib/vacnet/environment/bin/vacnet": "/usr/bin/vacnet"}
 
 
 def files(name: str = "", /, *, directory: Path | None = None) -> None:
-    """List, print or copy the files that come with vacnet: systemd unit, alert rules, examples.
+    """List, print or copy the files that come with vacnet, such as the systemd unit.
 
     Example: vacnet files vacnet.service >/etc/systemd/system/vacnet.service
 
@@ -45,7 +45,7 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
 
     Args:
         name: Print this file, such as `vacnet.service` or `examples/batch/worker`.
-        directory: Write the file or folder, or without NAME all, into this directory; those there are kept.
+        directory: Copy NAME, or else all files, into this directory. Existing files are not overwritten.
     """
     known = _list_files()
     folder = [each for each in known if each.startswith(f"{name.rstrip('/')}/")] if directory else []
@@ -73,7 +73,7 @@ def _find(name: str, known: list[str]) -> str:
     if name in known or len(found) == 1:
         return name if name in known else found[0]
     if inside := [each for each in known if each.startswith(f"{name.rstrip('/')}/")]:
-        remedy = f"name one of its files, such as {inside[0]}, or copy it with --directory"
+        remedy = f"give one of its files, such as {inside[0]}, or copy it with --directory"
         problem = Problem("bundled.directory", f"{name} is a directory", remedy)
     elif found:
         remedy = f"choose one of {', '.join(found)}"

@@ -27,7 +27,7 @@ from vacnet.view.space import view_of
 
 
 class Recorded(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet gossip record` wrote."""
+    """The file that `vacnet gossip record` wrote."""
 
     schema: int = 1
     file: str
@@ -35,7 +35,7 @@ class Recorded(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ReplayFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """A recording's contents and the replay's result."""
+    """The contents of a recording, and the result of replaying it."""
 
     factory: str
     space: str
@@ -46,7 +46,7 @@ class ReplayFacts(msgspec.Struct, frozen=True, kw_only=True):
     events: int
     sent: int
     checks: int
-    """Comparisons of the factory's view of the space with the recorded one."""
+    """How many times the factory's view of the space was compared with the recorded view."""
     broken: int
 
 
@@ -72,7 +72,7 @@ def record(
     seconds: Annotated[int, Parameter(validator=Number(gte=0, lte=SECONDS_MAX))] = 0,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Write all gossip of this host's factory into a new FILE, until Ctrl-C.
+    """Record all gossip of this host's factory in a new FILE, until you press Ctrl-C.
 
     The file contains datagrams and the names of factories and targets, but no keys
     and no user_data.
@@ -80,8 +80,8 @@ def record(
     Example: vacnet gossip record /tmp/at-three.vacnet --seconds 300
 
     Args:
-        file: New file; an existing one is never overwritten.
-        seconds: Stop after this many seconds; 0: no limit.
+        file: File to create, which must not exist yet.
+        seconds: Stop after this many seconds. 0 means no limit.
         options: Whom to ask and how to print.
     """
     pieces = output.client_for(options).recording(seconds)
@@ -116,15 +116,15 @@ def replay(
 ) -> None:
     """Replay a recording, check that the factory would send the same datagrams, and show the space.
 
-    Nothing is sent or started. Exit code 1 if the factory would send anything
-    different.
+    The replay does not send any datagrams or start any workers. The exit code is 1
+    if the factory would send different datagrams.
 
     Example: vacnet gossip replay /tmp/at-three.vacnet --until 120
 
     Args:
-        file: Recording, written by `vacnet gossip record`.
-        key: File with keys of the recorded space that are not in this host's key file.
-        until: Stop this many seconds into the recording; 0: at its end.
+        file: Recording that was made with `vacnet gossip record`.
+        key: File with the keys of the recorded space, if they are not in this host's key file.
+        until: Stop this many seconds into the recording. 0 replays the whole recording.
         options: How to print.
     """
     run = _replay(file, key, until)

@@ -38,18 +38,18 @@ DROPPED, DISK_FREE = "1,", f"{DISK_FREE_PERCENT_WARNING},{DISK_FREE_PERCENT_CRIT
 
 
 class HealthFinding(msgspec.Struct, frozen=True, kw_only=True):
-    """One thing that is wrong."""
+    """One problem that the health check found."""
 
     status: str
     """`OK`, `WARNING`, `CRITICAL` or `UNKNOWN`."""
     name: str
-    """A condition, `silent`, `dropped` or `disk-free`; empty if the factory did not answer."""
+    """The name of a condition, `silent`, `dropped` or `disk-free`. Empty if the factory did not respond."""
     words: str
     """What is wrong, and what to do."""
     code: str = ""
-    """What is wrong, for programs, such as `peers.silent`."""
+    """The code of the problem, such as `peers.silent`, for use by programs."""
     factories: tuple[str, ...] = ()
-    """With `--space`: all factories that have it."""
+    """With `--space`, all factories that have this problem."""
 
 
 class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -59,7 +59,7 @@ class HealthReport(msgspec.Struct, frozen=True, kw_only=True):
     status: str
     """The worst status of all findings."""
     findings: tuple[HealthFinding, ...]
-    """The worst first."""
+    """The findings, with the most severe first."""
     summary: str
     performance: str
     """The performance data, as printed after the `|`."""
@@ -75,29 +75,33 @@ def health(
     timeout: Annotated[float, Parameter(validator=Number(gt=0))] = 10.0,
     options: FactoryOptions = LOCAL,
 ) -> int:
-    """Print the health of this host, or of all, on one line for Nagios and others.
+    """Report the health of this host or all hosts in one line, for monitoring systems like Nagios.
 
-    With `--silent 2,5`, two unheard peers are a WARNING, and five are CRITICAL.
-    Either number may be left out.
+    A threshold option takes two numbers, WARNING,CRITICAL, and you may omit either
+    number. For example, with `--silent 2,5`, the status is WARNING if two peers are
+    unreachable, and CRITICAL if five are.
 
-    With --space it checks all hosts, with the same exit codes. Each host then
-    applies the built-in limits of --dropped and --disk-free.
+    With --space, the command checks all hosts. You cannot change the thresholds of
+    --dropped and --disk-free in that case.
 
     Example: vacnet health --space
 
     Example: vacnet health --level draining=ok --silent 2,5
 
     Args:
-        space: Check the whole space, not only this host.
-        silent: Limits WARNING,CRITICAL for the number of peers that are not heard [default: 1,].
-        dropped: Limits WARNING,CRITICAL for datagrams that the kernel dropped in the last hour [default: 1,].
-        disk_free: Limits WARNING,CRITICAL for free space on the state directory's disk, in % [default: 10,5].
-        level: Set how bad a condition is: CONDITION=ok, =warning or =critical; may be repeated.
-        timeout: Seconds that the factory may take to answer [default: 10].
+        space: Check all hosts, not only this host.
+        silent: Thresholds for the number of unreachable peers [default: 1,].
+        dropped: Thresholds for datagrams that the kernel dropped in the last hour [default: 1,].
+        disk_free: Thresholds for the free space on the state directory's disk, in percent [default: 10,5].
+        level: Set the severity of a condition: CONDITION=ok, =warning or =critical; may be repeated.
+        timeout: How many seconds to wait for the factory to respond [default: 10].
         options: Whom to ask and how to print.
     """
     if space and (dropped, disk_free) != (DROPPED, DISK_FREE):
-        remedy = "use --level dropped=ok or --level disk-free=ok, and check each host with its own limits"
+        remedy = (
+            "use --level dropped=ok or --level disk-free=ok, and check each host separately with its own "
+            "thresholds"
+        )
         raise UsageError("usage.conflict", "--space cannot be used with --dropped or --disk-free", remedy)
     try:
         thresholds = Thresholds(
@@ -122,8 +126,10 @@ def _judge_space(client: Client, thresholds: Thresholds) -> Assessment:
 
     state = client.space()
     if state.troubles is None:
-        text = f"{state.factory} runs vacnet {state.version}, which knows nothing of other hosts' conditions"
-        return unanswered(Status.UNKNOWN, Problem("health.too-old", text, "restart it, if it was upgraded"))
+        text = f"{state.factory} runs vacnet {state.version}, which cannot report the health of other hosts"
+        return unanswered(
+            Status.UNKNOWN, Problem("health.too-old", text, "if vacnet was upgraded, restart the factory")
+        )
     return judge_space(state, thresholds)
 
 
@@ -174,8 +180,8 @@ def _limits(option: str, text: str, *, below: bool = False) -> console_health.Li
     if not all(part.isascii() and part.isdecimal() for part in parts if part):
         raise UsageError(
             "health.bad-limits",
-            f"{option} {text!r}: expected whole numbers WARNING,CRITICAL, such as `1,5`; either may be left "
-            "out, as in `1,` or `,5`",
+            f"{option} {text!r}: expected whole numbers WARNING,CRITICAL, such as `1,5`; either may be "
+            "omitted, as in `1,` or `,5`",
             _SEE_HELP,
         )
     first, second = (float(part) if part else None for part in parts)

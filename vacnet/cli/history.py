@@ -36,17 +36,22 @@ def history(
     dark: bool = False,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Summarise how this factory's machines ended, and how long they ran.
+    """Summarise how this host's workers ended, and how long they ran.
 
-    The kinds are VM, DC (docker), SC (apptainer) and PR (process). `--by code` uses
-    the codes of shutdown messages. With --space or `--by factory`, all live
-    factories are asked for up to 20 s, and those that are not counted are named.
+    `--by kind` groups workers into VM (virtual machine), DC (Docker), SC
+    (Apptainer) and PR (process). `--by code` groups them by the code in their
+    shutdown message.
 
-    With --json the counts are always by target, hour and code and, across the
-    space, by factory. Exit code 66 if there is no such target.
+    With --space or `--by factory`, the command queries all live factories for up to
+    20 seconds, and lists any factories that could not be counted.
 
-    With --plot or --svg it draws the processors of the whole space over time instead,
-    by target or by kind; --json then gives the numbers of the plot.
+    With --json, the counts are always grouped by target, hour and code, and also by
+    factory if they cover the whole space. The exit code is 66 if a target does not
+    exist.
+
+    With --plot or --svg, the command instead plots how many processors were in use
+    in the whole space, by target or by kind. --json then prints the data of the
+    plot.
 
     Example: vacnet history --since 7d --by day
 
@@ -56,11 +61,11 @@ def history(
 
     Args:
         target: Count only these targets.
-        since: Count from this time: 2026-11-24, or 7d for seven days ago; at most 92d [default: 24h].
+        since: Count from this time: 2026-11-24, or 7d for seven days ago. The limit is 92d [default: 24h].
         until: Count up to this time, rounded up to a full hour; default: now.
-        by: What each row stands for.
-        space: Count the machines of all live factories.
-        plot: Draw the processors of the space over time.
+        by: How to group the rows.
+        space: Count the workers of all live factories.
+        plot: Plot the processors that were in use in the space over time.
         svg: Save the plot in this file, as SVG.
         dark: Give the SVG a dark background.
         options: Whom to ask and how to print.
@@ -143,7 +148,9 @@ def _plot(
             "usage.conflict", f"a plot cannot be drawn --by {by}", "use --by target or --by kind"
         )
     if targets and by == "kind":
-        raise UsageError("usage.conflict", "a plot --by kind always shows all targets", "name no target")
+        raise UsageError(
+            "usage.conflict", "a plot --by kind always shows all targets", "omit the target names"
+        )
     if period[1] < period[0] + 1:
         raise UsageError("time.empty-period", "--until must be later than --since")
     client, console = output.client_for(options, ANSWER_SECONDS), table.console_for()
@@ -174,8 +181,8 @@ def _timeline(client: Client, period: tuple[float, float], points: int) -> Timel
     except ClientError as error:
         if error.exit_code is not Exit.NO_INPUT:
             raise
-        text = "the running factory is of an older release, which keeps no timeline"
-        raise CommandError("history.no-timeline", text, "restart it with this release") from error
+        text = "the running factory is an older release, which does not record the data for plots"
+        raise CommandError("history.no-timeline", text, "restart the factory with this release") from error
 
 
 def _with_only(targets: tuple[str, ...], point: Point) -> Point:

@@ -47,9 +47,9 @@ class KeyMade(msgspec.Struct, frozen=True, kw_only=True):
     role: str
     """`member` or `observe`."""
     file: str | None
-    """Where it was written; `null`: nowhere."""
+    """The file to which the key was written, or `null` if no file was written."""
     line: str | None
-    """The secret itself, as in a key file; `null`: it is only in the file."""
+    """The secret key in the format of a key file, or `null` if the key was written to a file."""
     encrypts: bool = False
 
 
@@ -59,9 +59,9 @@ class KeyFileChanged(msgspec.Struct, frozen=True, kw_only=True):
     schema: int = 1
     file: str
     key: str
-    """Ids of the keys concerned, separated by a comma and a space."""
+    """The ids of the affected keys, separated by a comma and a space."""
     changed: bool
-    """False: no change was needed."""
+    """False if no change was needed."""
 
 
 # --- the key file -----------------------------------------------------------------------------------
@@ -92,7 +92,7 @@ class KeyFile(msgspec.Struct, frozen=True):
             raise CommandError(
                 "keys.ambiguous-id" if found else "keys.unknown-id",
                 f"{self.path} has {count} whose id begins with {prefix!r}",
-                f"the ids in this file: {', '.join(map(_id, self.keys)) or 'none'}",
+                f"the ids in this file are: {', '.join(map(_id, self.keys)) or 'none'}",
                 exit_code=Exit.NO_INPUT,
             )
         return found[0]
@@ -143,8 +143,8 @@ def _host_encrypts(config: Path | None) -> bool:
     except OSError as error:
         why = f"{error.filename}: {error.strerror}"
     print_message(
-        f"vacnet: the new key does not encrypt, because the present one cannot be read ({why}); "
-        "choose with --encrypt or --no-encrypt"
+        f"vacnet: the new key does not encrypt, because the current key cannot be read ({why}); choose with "
+        "--encrypt or --no-encrypt"
     )
     return False
 
@@ -159,21 +159,22 @@ def new(
     config: Path | None = None,
     as_json: Annotated[bool, Parameter(name="--json")] = False,
 ) -> None:
-    """Make a new key, and write it to a new FILE or to stdout.
+    """Create a new key, and write it to a new FILE or to stdout.
 
-    Whoever has a member key can join the space and influence what hosts start,
-    but cannot send them programs. An observe key only allows watching.
+    Anyone who has a member key can join the space and influence which workers the
+    hosts start, but cannot send programs to the hosts. An observe key gives only
+    read access.
 
     Example: vacnet key new /etc/vacnet/space.key
 
     Example: vacnet key new --role observe > observe.key
 
     Args:
-        file: New file; an existing one is never overwritten.
-        role: What the key allows.
-        encrypt: Whether the key encrypts gossip; default: as this host's present key, if you can read it.
-        config: Settings that name the present key; default: /etc/vacnet.
-        as_json: Print the result as JSON with its `schema` number.
+        file: File to create, which must not exist yet.
+        role: Whether to create a member key or an observe key.
+        encrypt: Whether the key encrypts gossip; default: like this host's current key, if you can read it.
+        config: Settings that give the path of the current key file; default: /etc/vacnet.
+        as_json: Print the result as JSON, with a `schema` version number.
     """
     encrypts = _host_encrypts(config) if encrypt is None else encrypt
     line = new_key_line(role, encrypts=encrypts)
@@ -186,7 +187,7 @@ def new(
         raise CommandError(
             "file.no-directory",
             f"{file}: {file.parent} does not exist",
-            "create it first",
+            "create the directory first",
             exit_code=Exit.NO_INPUT,
         )
     try:
@@ -217,15 +218,16 @@ def new(
 
 @app.command(name="list")
 def list_(*, file: Path | None = None, options: FactoryOptions = LOCAL) -> int:
-    """List the keys of the key file: id, role, encryption, which one sends, and who uses each.
+    """List the keys in the key file, with their ids, roles and encryption.
 
-    Who uses them is shown if the factory runs. Exit code 78 if a line of the file
-    is not a key.
+    The list also shows which key this host sends with. If the factory is running,
+    it shows which hosts use each key. The exit code is 78 if a line of the file is
+    not a valid key.
 
     Example: vacnet key list
 
     Args:
-        file: Key file to read; default: the one in the settings.
+        file: Key file to read; default: the file given in the settings.
         options: Whom to ask and how to print.
     """
     if file is not None:
@@ -266,19 +268,19 @@ def add(
     config: Path | None = None,
     options: OutputOptions = DEFAULT_OUTPUT,
 ) -> None:
-    """Add the keys of another file to the key file. The first step of a key change.
+    """Add the keys from another file to the key file. This is the first step of a key change.
 
-    This factory can then read what others send with the key; it still sends with
-    the first key of the file.
+    The factory can then read messages that other hosts send with the new key. It
+    continues to send with the first key in the file.
 
     Example: vacnet key add new.key
 
     Example: ssh vac01.example.org sudo cat new.key | vacnet key add -
 
     Args:
-        source: File with one or more keys, made by `vacnet key new`; - is stdin.
-        file: Key file to change; default: the one in the settings.
-        config: Settings that name the key file; default: /etc/vacnet.
+        source: File with one or more keys from `vacnet key new`, or - for stdin.
+        file: Key file to change; default: the file given in the settings.
+        config: Settings that give the path of the key file; default: /etc/vacnet.
         options: How to print.
     """
     from_stdin = source == Path("-")
@@ -301,7 +303,7 @@ def add(
     for key, problem in unencrypted_keys(_load(ring.path, None).keys):
         if key in keys and is_encrypting(ring.keys):
             # A new member key is meant to be used, so the advice to drop it would mislead.
-            said = f"{problem.text}, and using it ends encryption" if key.role == MEMBER else problem
+            said = f"{problem.text}, and using it turns encryption off" if key.role == MEMBER else problem
             print_message(f"vacnet: {said}")
     if changed and not options.json:
         _print_next(_after_add(keys, ring))
@@ -313,8 +315,8 @@ def _keys_in(name: str, data: bytes) -> tuple[Key, ...]:
     if problems:
         raise CommandError(join_problems(problems), exit_code=Exit.NO_INPUT)
     if not keys:
-        remedy = "expected one made by `vacnet key new`"
-        raise CommandError("keys.empty", f"no key in {name}", remedy, exit_code=Exit.NO_INPUT)
+        remedy = "create a key with `vacnet key new`"
+        raise CommandError("keys.empty", f"{name} contains no key", remedy, exit_code=Exit.NO_INPUT)
     return keys
 
 
@@ -340,17 +342,18 @@ def _use_command(key: Key, before: KeyFile) -> str:
 def use(
     key: str, /, *, force: bool = False, file: Path | None = None, options: FactoryOptions = LOCAL
 ) -> None:
-    """Send with another key of the key file. The second step of a key change.
+    """Start sending with another key from the key file. This is the second step of a key change.
 
-    Do this only when all factories have the key: without it, they cannot read what
-    this one sends. The first encrypted key is refused while a member is too old.
+    Do this only when all factories have the key, because a factory without the key
+    cannot read this host's messages. The command refuses to turn encryption on
+    while any host runs a release that is too old for encryption.
 
     Example: vacnet key use 3f00ab12
 
     Args:
-        key: Id of the key, or its beginning, as `vacnet key list` shows it.
-        force: Use the key even if it ends encryption, or a member may be too old for it.
-        file: Key file to change; default: the one in the settings.
+        key: Id of the key, as shown by `vacnet key list`. The first characters are enough.
+        force: Use the key even if that turns encryption off, or if a host may be too old for the key.
+        file: Key file to change; default: the file given in the settings.
         options: Which factory to ask about the key, and how to print.
     """
     ring = _load(file, options.config)
@@ -379,17 +382,17 @@ def use(
 def drop(
     key: str, /, *, force: bool = False, file: Path | None = None, options: FactoryOptions = LOCAL
 ) -> None:
-    """Remove a key from the key file. The last step of a key change.
+    """Remove a key from the key file. This is the last step of a key change.
 
-    A key that live factories still use, or that this one sends with, is kept unless
-    --force is given.
+    The command refuses to remove a key that this factory or another live factory
+    still sends with, unless you use --force.
 
     Example: vacnet key drop 90c21177
 
     Args:
-        key: Id of the key, or its beginning, as `vacnet key list` shows it.
-        force: Remove the key even if others still use it; this factory can then no longer hear them.
-        file: Key file to change; default: the one in the settings.
+        key: Id of the key, as shown by `vacnet key list`. The first characters are enough.
+        force: Remove the key even if other factories use it, so that this host cannot read their messages.
+        file: Key file to change; default: the file given in the settings.
         options: Which factory to ask about the key, and how to print.
     """
     ring = _load(file, options.config)
@@ -403,18 +406,22 @@ def drop(
 
 @app.command
 def rotate(*, encrypt: Encrypt = None, options: FactoryOptions = LOCAL) -> int:
-    """Change the key on all hosts, through your own ssh: add a new one, use it, drop the old ones.
+    """Change the key on all hosts, using your own ssh login.
 
-    Nothing changes unless every member and every peer is reached. After an
-    interruption the space stays whole; run the command again. Observe keys are
-    kept, but those that do not encrypt get no answers while the space does.
+    The command adds a new key on all hosts, switches to it, and then removes the
+    old member keys. It changes nothing unless it can reach every host in the space
+    and in the peer list. If the command is interrupted, the hosts stay connected,
+    and you should run it again.
+
+    Observe keys are kept. However, while the space is encrypted, factories do not
+    respond to observe keys that are not encrypted.
 
     Example: vacnet key rotate
 
     Example: vacnet key rotate --encrypt
 
     Args:
-        encrypt: Begin or end encrypting gossip; default: as before. Refused while a member is too old.
+        encrypt: Turn encryption on or off; default: no change. It needs vacnet 0.31 or newer on all hosts.
         options: Which factory of this host knows the members, and how to print.
     """
     from vacnet.cli.hosts.rotate import rotate_key  # late: the other commands stay on this host
@@ -429,8 +436,8 @@ def _check_unused(key: ListedKey) -> None:
     raise CommandError(
         "keys.in-use",
         f"key {key.id} was not dropped, because it is still in use by {users}",
-        "on each host that uses this key, run `vacnet key use` with a different one; then wait a few seconds "
-        "and try again. To drop the key at once, use --force",
+        "on each host that uses this key, run `vacnet key use` with a different key; then wait a few "
+        "seconds and try again. To drop the key at once, use --force",
     )
 
 

@@ -24,27 +24,34 @@ def check_switch(keys: Sequence[Key], new: Key, options: FactoryOptions) -> None
     """Raise CommandError if sending with `new` would end encryption, or begin it too early for a member."""
     if new.role != "member" or new.encrypts == is_encrypting(keys):
         return
-    refused = f"key {key_id(new.secret).hex()} is not used"
+    refused = f"refusing to use key {key_id(new.secret).hex()}"
     if not new.encrypts:
-        text = f"{refused}, because it is not encrypted, and the present one is"
-        remedy = "make another with `vacnet key new --encrypt`; or, to end encryption, use --force"
+        text = f"{refused}, because that would turn encryption off"
+        remedy = (
+            "create an encrypted key with `vacnet key new --encrypt`, or use --force to turn encryption off"
+        )
         raise CommandError("keys.ends-encryption", text, remedy)
     from vacnet.cli.hosts.package import is_older  # late: it imports the readers of archives
 
-    anyway = f"if all members have vacnet {ENCRYPTED_SINCE} or newer, use --force"
+    anyway = f"if all hosts have vacnet {ENCRYPTED_SINCE} or newer, use --force"
     try:
         peers = client_for(options).peers()
     except ClientError as error:
-        text = f"{refused}, because the members' releases are not known: {error.problem.text}"
-        raise CommandError("keys.members-unknown", text, f"start the factory; or, {anyway}") from error
+        text = f"{refused}, because the other hosts' releases are unknown: {error.problem.text}"
+        raise CommandError(
+            "keys.members-unknown", text, f"start the factory. Alternatively, {anyway}"
+        ) from error
     old = [
         f"{one.factory or one.name} ({one.version or 'release unknown'})"
         for one in peers.peers
         if is_older(one.version, ENCRYPTED_SINCE)
     ]
     if names := [*([peers.factory] if runs_old_release(peers) else []), *sorted(old)]:
-        text = f"{refused}, because it is encrypted, which may cut off {summarize_names(names)}"
-        remedy = f"upgrade and restart each, or remove one that is gone with `vacnet peers remove`; {anyway}"
+        text = f"{refused}, because encryption may disconnect {summarize_names(names)}"
+        remedy = (
+            "upgrade and restart vacnet on those hosts, or run `vacnet peers remove` for a host that no "
+            f"longer exists; {anyway}"
+        )
         raise CommandError("keys.member-too-old", text, remedy)
 
 
@@ -56,7 +63,9 @@ def clear_senders(peers: Peers) -> Problem | None:
     if not names:
         return None
     text = f"gossip from {summarize_names(names)} is not encrypted"
-    remedy = "run `vacnet key rotate --encrypt`, or `vacnet key use` with the encrypted key on each of them"
+    remedy = (
+        "run `vacnet key rotate --encrypt`, or `vacnet key use` with the encrypted key on each of those hosts"
+    )
     return Problem("key.peers-send-clear", text, remedy)
 
 
@@ -70,13 +79,15 @@ def unencrypted_keys(keys: Sequence[Key]) -> Iterator[tuple[Key, Problem]]:
         name = key_id(key.secret).hex()
         drop = f"`vacnet key drop {name}`"
         if key is sending:
-            text = f"this host still sends in the clear, with key {name}"
+            text = f"this host still sends unencrypted gossip, with key {name}"
             use = f"`vacnet key use {key_id(encrypted.secret).hex()}`"
             yield key, Problem("key.sends-clear", text, f"once all hosts have the encrypted key, run {use}")
         elif key.role == "member":
-            text = f"member key {name} is not encrypted, so whoever has it is answered in the clear"
-            yield key, Problem("key.answers-clear", text, f"once no host sends with it, run {drop}")
+            text = f"member key {name} is not encrypted, so anyone who uses it gets unencrypted replies"
+            yield key, Problem("key.answers-clear", text, f"once no host sends with this key, run {drop}")
         elif sending.encrypts:
-            text = f"observe key {name} is not encrypted, so it gets no answers"
-            remedy = f"give its holders one from `vacnet key new --role observe --encrypt`, and run {drop}"
+            text = f"observe key {name} is not encrypted, so factories do not respond to it"
+            remedy = (
+                f"give its users a new key from `vacnet key new --role observe --encrypt`, and run {drop}"
+            )
             yield key, Problem("key.observe-ignored", text, remedy)

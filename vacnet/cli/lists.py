@@ -51,16 +51,17 @@ def targets(
     remote: RemoteOptions = NO_PEERS,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """List the targets, their shares, and why their machines are or are not starting.
+    """List the targets, their shares, and why their workers are or are not starting.
 
-    With --peer, another host answers over the network: this one needs no factory,
-    only a key (observe is enough). The column `here` is then empty.
+    With --peer, the command queries another host over the network. This host then
+    needs only a key, which can be an observe key, and no running factory. The
+    column `here` is empty in that case.
 
     Example: vacnet targets --json | jq '.targets[] | {name, state, here}'
 
     Args:
         target: Show only these targets.
-        full: Show the numbers behind each state: window, tickets and proofs.
+        full: Also show the internal numbers behind each state (window, tickets and proofs).
         remote: Whom to ask over the network, in place of this host's factory.
         options: Whom to ask and how to print.
     """
@@ -123,15 +124,15 @@ def factories(
     remote: RemoteOptions = NO_PEERS,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """List the factories in the space, with their load and what needs attention.
+    """List the hosts in the space, with their load and any problems.
 
-    With --peer, another host answers over the network: this one needs no factory,
-    only a key (observe is enough).
+    With --peer, the command queries another host over the network. This host then
+    needs only a key, which can be an observe key, and no running factory.
 
-    `--format prometheus-sd` prints JSON for file_sd_configs of Prometheus, with the
+    `--format prometheus-sd` prints JSON for Prometheus's file_sd_configs, with the
     labels __meta_vacnet_state and __meta_vacnet_version for relabelling. `--format
-    squid` prints an access list named `vacnet`, to include in squid.conf. Both
-    leave out factories that were stopped.
+    squid` prints an access list named `vacnet`, which you can include in
+    squid.conf. Both formats omit factories that were stopped.
 
     Example: vacnet factories --json | jq -r '.factories[] | select(.state != "live") | .name'
 
@@ -141,7 +142,7 @@ def factories(
 
     Args:
         form: Output format.
-        port: Port of the metrics, for prometheus-sd; default: the same as gossip's.
+        port: Port of the metrics, for prometheus-sd; default: the same port number as for gossip.
         remote: Whom to ask over the network, in place of this host's factory.
         options: Whom to ask and how to print.
     """
@@ -159,7 +160,9 @@ def factories(
     else:
         output.print_json(prometheus_targets(state, port or 0))
     if left_out := without_address(state):
-        output.print_message(f"factories left out because their address is unknown: {', '.join(left_out)}")
+        output.print_message(
+            f"these factories were omitted because their address is unknown: {', '.join(left_out)}"
+        )
 
 
 REMOTE_ANSWER_SECONDS = 60.0
@@ -178,14 +181,15 @@ def machines(
     remote: RemoteOptions = NO_PEERS,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """List the machines of this host, of another (--factory) or of all (--space).
+    """List the workers on this host, on another host (--factory) or on all hosts (--space).
 
-    With --factory and --space, this host's factory asks the others. With --peer,
-    this host needs no factory, only a key (observe is enough).
+    vacnet calls each worker a machine. With --factory or --space, this host's
+    factory queries the other hosts. With --peer, this host needs only a key, which
+    can be an observe key, and no running factory.
 
-    The kinds are VM, DC (docker), SC (apptainer) and PR (process). `cpu` shows how
-    much of its processors a machine has used since its start, and `recent` in the
-    last few minutes.
+    The kind of a worker is VM (virtual machine), DC (Docker), SC (Apptainer) or PR
+    (process). The column `cpu` shows how busy the worker's processors have been
+    since it started, and `recent` shows the same for the last few minutes.
 
     Example: vacnet machines --ended 20
 
@@ -196,10 +200,10 @@ def machines(
     Example: vacnet machines --peer vac02.example.org --key observe.key
 
     Args:
-        every: Also show ended machines, up to the last 10000.
-        ended: Also show this many ended machines; with --space, of each host.
-        space: Show the machines of all live hosts.
-        factory: Name of another factory, or the first part of it.
+        every: Also show workers that have ended, up to the last 10000.
+        ended: Also show this many workers that have ended. With --space, the number applies to each host.
+        space: Show the workers of all live hosts.
+        factory: Show the workers of this factory. Give its full name, or the first part of the name.
         remote: Whom to ask over the network, in place of this host's factory.
         options: Whom to ask and how to print.
     """
@@ -208,7 +212,7 @@ def machines(
     check_factory_name(factory)
     output.check_remote(remote)
     ended = ENDED_MAX if every else ended
-    with output.WaitingLine(f"asking {factory or 'the factory'}"):
+    with output.WaitingLine(f"querying {factory or 'the factory'}"):
         answer = _ask_for_machines(ended, factory, remote, options, space=space)
     if not space:
         _warn_if_truncated(answer, ended, is_remote=bool(factory or remote.peer))

@@ -124,7 +124,7 @@ def key_file(config: Path | None) -> Path:
         raise CommandError(
             "keys.location-unknown",
             f"the settings at {loaded.places.config} have errors, so the location of the key file is unknown",
-            f"run `vacnet config check --config {shell_path(loaded.places.config)}`, or name the key file "
+            f"run `vacnet config check --config {shell_path(loaded.places.config)}`, or specify the key file "
             "with --file",
             exit_code=Exit.BAD_SETTINGS,
         )

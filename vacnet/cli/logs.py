@@ -44,20 +44,20 @@ _Item = TypeVar("_Item")
 
 
 class EventLine(msgspec.Struct, frozen=True, kw_only=True):
-    """A line of `vacnet events` and `vacnet logs`."""
+    """One line of the output of `vacnet events` or `vacnet logs`."""
 
     schema: int = 1
     event: EventState
 
 
 class LogLine(msgspec.Struct, frozen=True, kw_only=True):
-    """A line of `vacnet logs MACHINE`."""
+    """One line of the output of `vacnet logs MACHINE`."""
 
     schema: int = 1
     machine: str
     """The machine's name, as given in the command."""
     line: str
-    """Bytes that are not UTF-8 are escaped."""
+    """The text of the line. Bytes that are not valid UTF-8 are escaped."""
 
 
 def logs(
@@ -70,19 +70,20 @@ def logs(
     factory: Annotated[str | None, FACTORY] = None,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Show a machine's console output or, if no machine is given, the factory's events.
+    """Show a worker's output or, if no worker is given, the factory's events.
 
-    On a terminal, a machine of another host is found by itself, and its output
-    comes by your own ssh. `vacnet events` has filters for events.
+    If you run the command in a terminal and the worker is on another host, vacnet
+    finds that host and fetches the output using your own ssh login. In a script,
+    select the host with --factory. To filter events, use `vacnet events`.
 
     Example: vacnet logs vac01-03.example.org --tail 50 -f
 
     Args:
-        machine: Name or id, as shown by `vacnet machines`; a name means the latest machine with that name.
-        follow: Show new lines as they come, until the machine ends or Ctrl-C.
+        machine: Name or id, as listed by `vacnet machines`; a name selects the latest worker with that name.
+        follow: Keep showing new lines until the worker ends or you press Ctrl-C.
         tail: Show only this many of the last lines or events.
-        full: Show long events in full.
-        factory: Another factory, which is reached by your own ssh.
+        full: Do not shorten long events.
+        factory: Use the factory of another host, through your own ssh login.
         options: Whom to ask and how to print.
     """
     if tail == 0 and not follow:
@@ -95,7 +96,7 @@ def logs(
             _print_events(_explain_if_empty(found, lambda: NO_EVENTS), options, full=full)
         return
     check_machine_name(machine)
-    message = f"{machine} has written {'nothing more' if tail == 0 else 'nothing'} to its console"
+    message = f"{machine} has written {'no new output' if tail == 0 else 'no output'}"
 
     def show(factory: str | None) -> None:
         with client_of(factory, options, ("logs", machine)) as client:
@@ -114,7 +115,7 @@ def logs(
 def _factory_with(machine: str, not_here: ClientError, options: FactoryOptions) -> str:
     """Return the one other factory that has a machine; raise an error if there is none, or several."""
     try:
-        with output.WaitingLine(f"asking the other hosts for {clean(machine)}"):
+        with output.WaitingLine(f"searching the other hosts for {clean(machine)}"):
             found = output.client_for(options, REMOTE_ANSWER_SECONDS).factories_with(machine).factories
     except ClientError:  # this host's factory is an older release
         found = ()
@@ -122,7 +123,7 @@ def _factory_with(machine: str, not_here: ClientError, options: FactoryOptions) 
         raise not_here
     if len(found) > 1:
         text = f"several hosts have a machine {machine!r}: {summarize_names(found)}"
-        raise CommandError("machine.ambiguous", text, "choose one with --factory", exit_code=Exit.NO_INPUT)
+        raise CommandError("machine.ambiguous", text, "choose a host with --factory", exit_code=Exit.NO_INPUT)
     output.print_message(f"vacnet: {clean(machine)} is on {clean(found[0])}")
     return found[0]
 
@@ -198,25 +199,25 @@ def events(
     factory: Annotated[str | None, FACTORY] = None,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Show a factory's events: machines, peers, settings, drains, holds, warnings.
+    """Show the events of a factory, such as started workers, changed settings and warnings.
 
-    `!` marks a warning. The last 20,000 events are kept, for 30 days at most. Exit
-    code 66 if there is no such target or machine.
+    Warnings are marked with `!`. The factory keeps the last 20,000 events, for at
+    most 30 days. The exit code is 66 if the target or machine does not exist.
 
     Example: vacnet events --level warning --since 24h
 
     Example: vacnet events 'machine.*' --target lhcb-prod -f
 
     Args:
-        names: Only events with these names; * matches anything.
-        target: Only events of this target.
-        machine: Only events of this machine, by name or id.
+        names: Show only events with these names. A * matches any text.
+        target: Show only the events of this target.
+        machine: Show only the events of the worker with this name or id.
         level: `warning` shows only warnings.
-        since: Only events after this time: 18:00, 2026-11-24T18:00, or 2h for two hours ago.
-        follow: Show new events as they come, until Ctrl-C.
+        since: Show only events after this time: 18:00, 2026-11-24T18:00, or 2h for two hours ago.
+        follow: Keep showing new events until you press Ctrl-C.
         tail: Show only this many of the last events [default: 100; all with --since].
-        full: Show long events in full.
-        factory: Another factory, which is reached by your own ssh.
+        full: Do not shorten long events.
+        factory: Use the factory of another host, through your own ssh login.
         options: Whom to ask and how to print.
     """
     if tail == 0 and not follow:

@@ -25,19 +25,21 @@ def stop(
     factory: Annotated[str | None, FACTORY] = None,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Stop one machine; this does not count as a failure.
+    """Stop one worker. This does not count as a failure of its target.
 
-    The machine is asked to end, and killed after its grace period. Its message is
-    `100` and the reason, unless it writes one with a code from 100 to 299 itself.
-    Another machine may start in its place, unless you run `vacnet drain` or `vacnet
-    target hold` first.
+    vacnet asks the worker to exit, and kills it if it is still running after its
+    grace period. Another worker may start in its place, unless you first run
+    `vacnet drain` or `vacnet target hold`.
+
+    The worker's outcome is recorded as `100` followed by your reason, unless the
+    worker writes its own shutdown message with a code from 100 to 299.
 
     Example: vacnet stop vac01-03.example.org --reason "never stops writing"
 
     Args:
-        machine: Name or id, as shown by `vacnet machines`; a name means the latest machine with that name.
-        reason: Why the machine is stopped; shown in tables and logs.
-        factory: The machine's factory, if it is another; it is reached by your own ssh.
+        machine: Name or id, as listed by `vacnet machines`; a name selects the latest worker with that name.
+        reason: Why you are stopping the worker, to be shown in tables and logs.
+        factory: The worker's factory, if it is on another host. vacnet connects with your own ssh login.
         options: Whom to ask and how to print.
     """
     check_machine_name(machine)
@@ -64,17 +66,17 @@ app = group("target")
 def hold(
     target: Annotated[str, TARGET], /, *, reason: str, space: bool = False, options: FactoryOptions = LOCAL
 ) -> None:
-    """Start no more machines of a target; running machines continue.
+    """Stop starting new workers of a target. Running workers continue.
 
-    The hold is for this host, or with --space for all. It survives restarts and
-    reboots until `vacnet target release`.
+    The hold applies to this host, or to all hosts if you use --space. It stays in
+    effect across restarts and reboots, until you run `vacnet target release`.
 
     Example: vacnet target hold atlas --reason "bad image, ticket 4711" --space
 
     Args:
         target: Name of the target.
-        reason: Why the target is held; shown in tables and logs.
-        space: Hold the target on all hosts of the space, not only on this one.
+        reason: Why you are holding the target, to be shown in tables and logs.
+        space: Hold the target on all hosts, not only on this host.
         options: Whom to ask and how to print.
     """
     _hold(target, HoldOrder(held=True, space=space, reason=reason, who=author()), options)
@@ -89,14 +91,14 @@ def release(
     space: bool = False,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Release a held target: on this host, or with --space on all hosts.
+    """Release a held target, so that its workers can start again.
 
     Example: vacnet target release atlas --reason "new image" --space
 
     Args:
         target: Name of the target.
-        reason: Why the target is released; shown in logs.
-        space: Release the target on all hosts of the space, not only on this one.
+        reason: Why you are releasing the target, to be shown in logs.
+        space: Release the target on all hosts, not only on this host.
         options: Whom to ask and how to print.
     """
     _hold(target, HoldOrder(held=False, space=space, reason=reason, who=author()), options)
@@ -104,11 +106,12 @@ def release(
 
 @app.command
 def wake(target: Annotated[str, TARGET], /, *, options: FactoryOptions = LOCAL) -> None:
-    """Try a target again now, on all hosts: it has work, or it has been mended.
+    """Tell all hosts to try a target now, because it has new jobs or you have fixed a problem.
 
-    This ends a back-off, and one machine looks for work; a target with a
-    work_command has its queue asked at once. Holds stay in force. A hook of a queue
-    may call this for every job.
+    This ends the target's back-off, which is the pause after workers have failed or
+    found no jobs. If vacnet can count the target's jobs, it polls the queue
+    immediately. Otherwise it starts one worker to look for jobs. A target that is
+    held stays held. It is safe to run this command for every job that you submit.
 
     Example: vacnet target wake atlas
 
@@ -131,19 +134,22 @@ def restart(
     timeout: Annotated[float | None, Parameter(validator=Number(gte=0))] = None,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Replace a target's workers on all hosts, with the newest image of its tag.
+    """Replace a target's workers on all hosts, using the newest image with the configured tag.
 
-    Each host fetches the image again. Then workers that stay and spare machines are
-    replaced a few at a time, and each finishes its job first. If their successors
-    fail, the others carry on. Other machines end in their own time. With --wait the
-    exit code is 0 when all are replaced, 1 if that stops, and 75 after --timeout.
+    Each host fetches the image again. vacnet then replaces long-running workers and
+    spare workers a few at a time, and lets each worker finish its job first. If the
+    new workers fail, the rollout stops, and the remaining old workers keep running.
+    Workers that exit by themselves are allowed to finish.
+
+    With --wait, the exit code is 0 when all workers have been replaced, 1 if the
+    rollout stops, and 75 if --timeout is reached.
 
     Example: vacnet target restart shop --wait
 
     Args:
         target: Name of the target.
-        wait: Wait until all are replaced.
-        timeout: Wait no longer than this many seconds.
+        wait: Wait until all workers have been replaced.
+        timeout: Stop waiting after this many seconds.
         options: Whom to ask and how to print.
     """
     if timeout is not None and not wait:

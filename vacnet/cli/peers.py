@@ -63,9 +63,9 @@ class PeersFileChanged(msgspec.Struct, frozen=True, kw_only=True):
     file: str
     peer: str
     changed: bool
-    """False: no change was needed."""
+    """False if no change was needed."""
     removed_factory: str = ""
-    """The stopped or silent factory that was removed from the whole space; empty: none."""
+    """The stopped or unreachable factory that was removed from the whole space. Empty if there was none."""
 
 
 app = group("peers")
@@ -73,9 +73,9 @@ app = group("peers")
 
 @app.command(name="list")
 def list_(*, options: FactoryOptions = LOCAL) -> None:
-    """List the peers of the peers file and other known factories, with their state.
+    """List the peers in the peers file and all other known factories, with their states.
 
-    Without a running factory it lists only the file.
+    If the factory is not running, the command lists only the contents of the file.
 
     Example: vacnet peers list
 
@@ -120,15 +120,16 @@ def _list_file(no_factory: ClientError, options: FactoryOptions) -> None:
 
 @app.command
 def add(peer: str, /, *, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT) -> None:
-    """Add a peer to the peers file, which the running factory reads at once.
+    """Add a host to the peers file. A running factory applies the change immediately.
 
-    To connect two hosts, do this on one of them; the other then learns of it.
+    To connect two hosts, run this command on either of them. The other host learns
+    about the first host automatically.
 
     Example: vacnet peers add vac02.example.org
 
     Args:
-        peer: host, host:port or [IPv6]:port.
-        config: Settings that name the peers file; default: /etc/vacnet.
+        peer: Address of the other host: host, host:port or [IPv6]:port.
+        config: Settings that give the path of the peers file; default: /etc/vacnet.
         options: How to print.
     """
     from vacnet.config.peers_file import add_peer  # late: it imports an editor of TOML
@@ -168,16 +169,19 @@ def _edit(config: Path | None, change: Callable[[str], str]) -> tuple[Path, bool
 
 @app.command
 def remove(peer: Annotated[str, PEER], /, *, options: FactoryOptions = LOCAL) -> None:
-    """Remove a host from the peers file and, if it is stopped or dead, from the space.
+    """Remove a host from the peers file and, if it is stopped or unreachable, from the space.
 
-    All hosts then stop expecting it and counting its machines. If its factory is
-    started again, it is back. A running peer stays in the space; to shut it out,
-    add the name of its factory to `exclude` in [space] on all hosts.
+    After a host has been removed from the space, the other hosts no longer report
+    it as missing or count its workers. The host rejoins if its factory is started
+    again.
+
+    A host whose factory is running stays in the space. To block such a host, add
+    the name of its factory to `exclude` in [space] on all hosts.
 
     Example: vacnet peers remove vac02.example.org
 
     Args:
-        peer: The name of its factory, or host, host:port or [IPv6]:port as in the file.
+        peer: Name of the host's factory, or its address as written in the peers file.
         options: Settings that name the peers file, whom to ask who was met, and how to print.
     """
     from vacnet.config.peers_file import remove_peer  # late: it imports an editor of TOML
@@ -203,10 +207,10 @@ def _why_not_listed(peer: str, path: Path) -> str:
 
 @app.command
 def check(*, remote: RemoteOptions = NO_PEERS, options: FactoryOptions = LOCAL) -> None:
-    """Check whether all known peers answer, and say what to do about those that do not.
+    """Check that all known peers respond, and suggest a fix for each peer that does not.
 
-    This command needs permission to read the key file. Exit code 1 if a peer fails
-    the check.
+    This command needs permission to read the key file. The exit code is 1 if a peer
+    fails the check.
 
     Example: sudo vacnet peers check
 
@@ -216,7 +220,7 @@ def check(*, remote: RemoteOptions = NO_PEERS, options: FactoryOptions = LOCAL) 
         remote: Peers to ask in place of those known, and what to ask them with.
         options: Whom to ask for the factories met, and how to print.
     """
-    with output.WaitingLine("asking the peers"):
+    with output.WaitingLine("checking the peers"):
         checked = check_peers(remote, options)
     output.print_table(checked, check_view, options)
     if silent := sum(not one.answers for one in checked.peers):
@@ -232,11 +236,11 @@ SHORT_AT_SECONDS = (0.8, 1.2)
 TIMEOUT_SECONDS = 2.5
 """How long a check takes at most. It leaves more than a second for the answer to the last datagram."""
 
-SILENCE = Problem("peer.no-answer", "no answer")
+SILENCE = Problem("peer.no-answer", "no response")
 SMALL_MTU = Problem(
     "peer.small-mtu",
-    "the peer answers short datagrams but not 1,200-byte ones, because the path MTU is below 1,280 bytes, "
-    "as in some tunnels",
+    "the peer responds to short datagrams but not to datagrams of 1,200 bytes, because the path MTU is "
+    "below 1,280 bytes, as in some tunnels",
     "raise the MTU",
 )
 SOCKET_ERRORS = {
@@ -385,7 +389,7 @@ def check_peers(remote: RemoteOptions, options: FactoryOptions) -> PeerCheck:
         raise CommandError(
             "peers.none",
             "there are no peers to check",
-            "add one with `vacnet peers add HOST`, or give one with --peer",
+            "add a peer with `vacnet peers add HOST`, or specify a peer with --peer",
         )
     with ThreadPoolExecutor(LOOKUPS_AT_ONCE) as pool:
         found = dict(zip(names, pool.map(resolve_peer, names), strict=True))

@@ -54,34 +54,34 @@ class EntryChecked(msgspec.Struct, frozen=True, kw_only=True):
 
     suffix: str
     taken: bool
-    """Whether sites will use it."""
+    """Whether sites will use this entry."""
     share: float | None
-    """Its fraction of the share that a site gives the pipe, 0 to 1; `null`: it is left out."""
+    """The entry's fraction (0 to 1) of the share that a site gives the pipe. `null` if it is rejected."""
     options: dict[str, str]
-    """What sites use, in TOML syntax."""
+    """The options that sites use, in TOML syntax."""
     problems: tuple[str, ...]
-    """What is ignored, and why it is left out."""
+    """The options that sites ignore, and the reasons if they reject the entry."""
 
 
 class PipeChecked(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet pipe check` found."""
+    """The result of `vacnet pipe check`."""
 
     schema: int = 1
     good: bool
     """Whether every entry is used."""
     cache_seconds: int
-    """How long sites use a copy before they ask again."""
+    """How long sites use their copy of the pipe before they fetch it again."""
     entries: tuple[EntryChecked, ...]
     problems: tuple[str, ...]
-    """What is wrong with the document, or with entries without a valid suffix."""
+    """Problems with the whole document, or with entries that have no valid suffix."""
 
 
 @app.command
 def check(pipe: str, /, *, as_json: Annotated[bool, Parameter(name="--json")] = False) -> int:
-    """Check a pipe: what sites use of each entry, what they ignore or leave out, and why.
+    """Check a pipe, and show which entries and options sites will use, ignore or reject.
 
-    No factory and no settings are needed. Exit code 78 if an entry is left out, or
-    cache_seconds is wrong.
+    The command does not need a factory or any settings. The exit code is 78 if
+    sites would reject an entry, or if cache_seconds is invalid.
 
     Example: vacnet pipe check atlas.pipe
 
@@ -89,7 +89,7 @@ def check(pipe: str, /, *, as_json: Annotated[bool, Parameter(name="--json")] = 
 
     Args:
         pipe: File or http(s) address of the pipe.
-        as_json: Print the result as JSON with its `schema` number.
+        as_json: Print the result as JSON, with a `schema` version number.
     """
     settings = _settings_of_any_site()
     source = PipeSource(
@@ -110,9 +110,10 @@ def check(pipe: str, /, *, as_json: Annotated[bool, Parameter(name="--json")] = 
 
 @app.command
 def schema() -> None:
-    """Print the JSON Schema of pipes, for editors and other checks.
+    """Print the JSON Schema for pipes, for use in editors and validation tools.
 
-    It knows every option; `vacnet pipe check` also knows which of them go together.
+    The schema describes every option. Unlike `vacnet pipe check`, it does not check
+    which options can be used together.
 
     Example: vacnet pipe schema >pipe.schema.json
     """
@@ -222,7 +223,7 @@ def _lines(pipe: str, checked: PipeChecked) -> Iterator[str]:
     )
     yield from (f"! {problem}" for problem in checked.problems)
     for entry in checked.entries:
-        what = f"used, with {entry.share:.0%} of the pipe's share" if entry.share is not None else "left out"
+        what = f"used, with {entry.share:.0%} of the pipe's share" if entry.share is not None else "rejected"
         yield f"\n{entry.suffix}: {what}"
         yield from (f"  {key} = {value}" for key, value in entry.options.items())
         yield from (f"  ! {problem}" for problem in entry.problems)

@@ -24,7 +24,7 @@ from vacnet.cli.hosts.messages import DOCTOR, GREETING, LINE_BYTES_MAX, Reply, R
 from vacnet.exits import Exit
 
 OTHER_CONFIGS = Path("/etc"), "vacnet-*"
-"""Where the guide puts the settings of a second factory."""
+"""Where the manual puts the settings of a second factory."""
 
 
 def relay() -> int:
@@ -37,8 +37,8 @@ def relay() -> int:
         while True:
             _reply(_answer(wanted, msgspec.json.decode(lines.get(), type=Request)))
     except msgspec.MsgspecError as error:
-        text = f"this is not a request of vacnet ({error})"
-        remedy = "`vacnet relay` is only for --factory, and needs the same release on both hosts"
+        text = f"this is not a valid vacnet request ({error})"
+        remedy = "`vacnet relay` is used only by --factory, and needs the same release on both hosts"
         raise CommandError("relay.bad-request", text, remedy, exit_code=Exit.PROTOCOL) from error
 
 
@@ -101,9 +101,9 @@ def find_factory(wanted: Wanted) -> FactoryOptions:
         others.append(health.factory)
     if stopped := next((one for one in silent if wanted.matches(_name_in_settings(one))), None):
         return stopped
-    found = f", only {', '.join(sorted(set(others)))}" if others else ""
-    remedy = "if ssh has reached the wrong host, give the factory's name a HostName in ~/.ssh/config"
-    text = f"no factory {wanted.factory!r} runs there{found}"
+    found = f" (found only {', '.join(sorted(set(others)))})" if others else ""
+    remedy = "if ssh connected to the wrong host, set a HostName for the factory's name in ~/.ssh/config"
+    text = f"no factory named {wanted.factory!r} is running there{found}"
     raise refusal or ClientError("relay.no-factory", text, remedy, exit_code=Exit.NO_DAEMON)
 
 

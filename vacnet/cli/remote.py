@@ -73,7 +73,7 @@ def _missing_options(remote: RemoteOptions, loaded: LoadedConfig) -> CommandErro
     if exists(at):
         trouble = next(problem for problem in loaded.problems if problem.fatal)
         return CommandError(trouble.code, f"{trouble}. You can also pass {options}")
-    remedy = f"use --config to say where they are, or pass {options}"
+    remedy = f"use --config to give their location, or pass {options}"
     return CommandError("settings.missing", f"there are no settings at {at}", remedy)
 
 
@@ -201,7 +201,7 @@ class SpaceReader:
         wait = FIRST_READING_SECONDS if observer.synced_at is None else self._timeout_seconds
         self._run(began + wait, lambda: (observer.synced_at or 0.0) >= began)
         if (observer.synced_at or 0.0) < began:
-            text = f"{observer.responder.name} answered but did not finish sending within {wait:g} s"
+            text = f"{observer.responder.name} responded but did not finish sending within {wait:g} s"
             raise ClientError("remote.incomplete", text, "try again", exit_code=Exit.TOO_SLOW)
         now = time.monotonic()
         state = space_state(self._view.view(now), self._access.space, observer.responder.name, time.time())
@@ -227,7 +227,7 @@ class SpaceReader:
 
 def _no_answer_error(access: Access) -> ClientError:
     asked = ", ".join(f"{host} port {port}" for host, port in access.addresses)
-    text = f"no factory in space {access.space!r} answered at {asked}"
+    text = f"no factory in space {access.space!r} responded at {asked}"
     remedy = "to find out why, run `vacnet peers check` with the same --peer, --key and --name"
     return ClientError("remote.no-answer", text, remedy, exit_code=Exit.TOO_SLOW)
 

@@ -14,7 +14,7 @@ from vacnet.gossip.liveness import Liveness
 
 STILL_RUNS = (
     "its factory is running, so it stays in the space. To remove the host, stop its factory and repeat this "
-    "command. To shut it out, add the name of its factory to `exclude` in [space] on all hosts"
+    "command. To block the host, add the name of its factory to `exclude` in [space] on all hosts"
 )
 
 
@@ -32,7 +32,7 @@ def known_as(peer: str, options: FactoryOptions) -> list[PeerState]:
     names = {one.factory for one in peers if peer in {one.name, one.factory, one.address}}
     names = names or {one.factory for one in peers if one.factory.startswith(f"{peer}.")}
     if len(names) > 1:
-        text = f"{peer} may mean {' or '.join(sorted(names)[:2])}"
+        text = f"{peer} is ambiguous: it matches {' and '.join(sorted(names)[:2])}"
         raise UsageError("factory.ambiguous", text, "nothing was changed. Give the full name")
     return [one for one in peers if one.factory in names]
 

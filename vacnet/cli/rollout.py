@@ -44,6 +44,6 @@ def wait_for_rollout(client: Client, target: str = "", timeout: float | None = N
             if status != printed and time.monotonic() >= print_at:
                 output.print_message(status)
                 printed, print_at = status, time.monotonic() + LINE_SECONDS
-    text = f"machines are still being replaced after {timeout:g} s: {status}"
-    remedy = f"it goes on, and `vacnet why {target or 'TARGET'}` says what it waits for"
+    text = f"workers are still being replaced after {timeout:g} s: {status}"
+    remedy = f"the rollout continues, and `vacnet why {target or 'TARGET'}` shows what it is waiting for"
     raise CommandError("rollout.timeout", text, remedy, exit_code=Exit.TOO_SLOW)

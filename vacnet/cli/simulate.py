@@ -60,10 +60,11 @@ def simulate(
     dark: bool = False,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Simulate a site: target shares, how long jobs wait, and idle processors.
+    """Simulate a site to predict each target's share, how long jobs wait, and idle processors.
 
-    The decisions are those of real factories; time, network and machines are
-    simulated. `vacnet files shares.toml` prints a scenario to start from.
+    The simulation makes decisions with the same code as a real factory. Only time,
+    the network and the workers are simulated. To write your own scenario, start
+    from the output of `vacnet files shares.toml`.
 
     Example: vacnet simulate shares --rule vac3
 
@@ -74,11 +75,11 @@ def simulate(
             `queue-empties`, `rough`, `shares` or `workers`.
         from_live: Use the factories, targets and shares of the running space instead of a scenario.
         changes: Change a setting of the site, as in targets.lhcb.target_share=30; may be repeated.
-        add_factories: Add this many factories, of the most common kind.
+        add_factories: Add this many factories of the site's most common kind.
         compare: Also simulate the site without the changes, and show what each target got before.
-        rule: Decide by the rules of vacnet, of Vac 3, or of a central scheduler that knows everything.
-        quick: Leave out the gossip, as runs of over 14 days always do. Good for shares, less so for waits.
-        seed: Seed of the random numbers; the same seed gives the same result.
+        rule: Use the scheduling rules of vacnet, of Vac 3, or of an ideal central scheduler.
+        quick: Do not simulate gossip, which makes waiting times less accurate. Implied for over 14 days.
+        seed: Seed for the random numbers. The same seed gives the same result.
         svg: Also save the plot in this file, as SVG.
         dark: Give the SVG a dark background.
         options: Whom to ask and how to print.
@@ -290,7 +291,7 @@ def _factories(space: SpaceState, superslot: int) -> tuple[Tables, list[str]]:
     if reserve:
         assumed.append("machines in reserve boot as fast as others, unless you set extra_boot_seconds")
     if left_out := len(space.factories) - len(working):
-        assumed.append(f"{plural(left_out, 'factory')} left out (draining, or not live)")
+        assumed.append(f"{plural(left_out, 'factory')} excluded (draining, or not live)")
     return tables, assumed
 
 

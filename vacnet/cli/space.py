@@ -57,22 +57,27 @@ def space(
     remote: RemoteOptions = NO_PEERS,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Show the whole space: how full it is, what needs you, its targets and its hosts.
+    """Show the dashboard, with the load, problems, targets and hosts of the whole space.
 
-    On a terminal it fills the screen until q or Ctrl-C; ? shows the keys. Elsewhere
-    it is printed once. With --peer, another host answers over the network: this one
-    needs no factory, only a key (observe is enough).
+    In a terminal, the dashboard fills the screen. Press ? for a list of keys, and q
+    or Ctrl-C to quit. If the output is not a terminal, the command prints the
+    current state once.
 
-    With --simulate it shows a simulated site; `vacnet simulate` prints its figures.
-    A large site runs slower than --pace, and the screen says so.
+    With --peer, the command queries another host over the network. This host then
+    needs only a key, which can be an observe key, and no running factory.
 
-    With --web the same screen appears in a browser, on this host only unless
-    --listen is given. There is no password: everybody who reaches the address can
-    see the space.
+    With --simulate, the dashboard shows a simulated site. If a large site runs more
+    slowly than --pace, the dashboard shows a warning. To print the results of a
+    simulation, use `vacnet simulate`.
 
-    With --until it waits until no factory has machines (`idle`), or no draining
-    factory has any (`drained`), and then prints the space. Exit code 75 after
-    --timeout, 1 if no factory is draining.
+    With --web, you can open the dashboard in a browser. It is available only on
+    this host, unless you use --listen. There is no password, so anyone who can
+    reach the address can see the dashboard.
+
+    With `--until idle`, the command waits until no host has any workers. With
+    `--until drained`, it waits until no draining host has any workers. The exit
+    code is 75 if --timeout is reached, and 1 if you wait for `drained` while no
+    host is draining.
 
     Example: vacnet space
 
@@ -85,14 +90,14 @@ def space(
     Example: vacnet space --peer vac01.example.org --key observe.key --name example
 
     Args:
-        once: Print the space once, even on a terminal.
-        until: Wait for this state (see above), then print the space once; stderr says what is left.
-        write: Allow holding, draining and stopping from the screen; otherwise it is read-only.
+        once: Print the current state once, even in a terminal.
+        until: Wait for this state (see above), and then print the space once. Progress is reported on stderr.
+        write: Allow hold, drain and stop commands in the dashboard, which is otherwise read-only.
         simulate: Show a simulation of this scenario instead of the real space.
         pace: Simulated seconds per real second [default: 10].
-        web: Show the space in browsers, until Ctrl-C.
-        listen: Address for browsers: host:port or [IPv6]:port [default: 127.0.0.1:8884].
-        timeout: Wait no longer than this many seconds.
+        web: Serve the dashboard to browsers until you press Ctrl-C.
+        listen: Address on which --web listens: host:port or [IPv6]:port [default: 127.0.0.1:8884].
+        timeout: Stop waiting after this many seconds.
         remote: Whom to ask over the network, in place of this host's factory.
         options: Whom to ask and how to print.
     """
@@ -275,7 +280,7 @@ def _serve(listen: str, command: list[str], local: FactoryOptions | None, *, wri
     except OSError as error:  # its own text would repeat the address
         why = resolver_problem(error) if isinstance(error, gaierror) else os.strerror(error.errno or 0)
         text = f"--listen {listen}: cannot listen on this TCP address ({why})"
-        raise CommandError("web.cannot-listen", text, "choose another") from error
+        raise CommandError("web.cannot-listen", text, "choose another address") from error
 
 
 def _visitor_command(

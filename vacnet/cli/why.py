@@ -37,9 +37,10 @@ def why(
     factory: Annotated[str | None, FACTORY] = None,
     options: FactoryOptions = LOCAL,
 ) -> None:
-    """Explain why a factory is or is not starting machines, and what would help.
+    """Explain why workers are or are not starting, and what you can do about it.
 
-    It shows the deciding reason first. Without TARGET, it explains every target.
+    The main reason is shown first. If you do not give a TARGET, the command
+    explains every target.
 
     Example: vacnet why lhcb-prod
 
@@ -49,14 +50,14 @@ def why(
 
     Args:
         target: Name of the target.
-        full: Show every number, and how it was calculated.
+        full: Show all numbers behind the decision, and how they were calculated.
         at: Show the last decision before this time: 03:10, 2026-11-24T03:10, or 2h for two hours ago.
-        factory: Name of another factory, or the first part of it; default: this one.
+        factory: Explain another factory's decisions. Give its full name, or the first part of the name.
         options: Whom to ask and how to print.
     """
     check_factory_name(factory)
     if at and factory:
-        remedy = f"run `vacnet why --at {at}` on {factory}, which alone records its decisions"
+        remedy = f"run `vacnet why --at {at}` on {factory}, because past decisions are stored only there"
         raise UsageError("usage.conflict", "use --at or --factory, not both", remedy)
     client = output.client_for(options, REMOTE_ANSWER_SECONDS) if factory else output.client_for(options)
     if at:

@@ -38,18 +38,20 @@ if TYPE_CHECKING:
 
 
 def doctor(*, factory: Annotated[str | None, FACTORY] = None, options: FactoryOptions = LOCAL) -> int:
-    """Check this host, its factory and its peers, and say how to fix each problem.
+    """Check this host, its factory and its peers, and explain how to fix each problem.
 
-    That includes the settings, the key, the disk, the clock and the ports.
+    The checks include the settings, the key, the disk, the clock and the ports. The
+    factory does not have to be running. Run the command as root to check
+    everything.
 
-    It needs no running factory, and changes nothing itself, but it runs each
-    target's work_command. Run it as root to check everything. Exit code 1 if
-    something does not work; 0 if there are only warnings.
+    The command does not change anything, but it does run each target's
+    work_command. The exit code is 1 if something does not work, and 0 if there are
+    only warnings.
 
     Example: vacnet doctor || vacnet doctor --json > for-a-colleague.json
 
     Args:
-        factory: Check another host, which is reached by your own ssh.
+        factory: Check another host, using your own ssh login.
         options: Whom to ask and how to print.
     """
     if (route := _route(factory, options)) and not route.itself:
@@ -90,15 +92,15 @@ def diagnose(
     on_step("checking the host")
     yield from host.check_host(host.InspectedHost(settings))
     if settings.openstack.cloud:
-        on_step("asking the cloud")
+        on_step("checking the cloud")
         yield from project.check_project(settings, _factories_in_space(settings, options))
     else:
         yield from host.check_processes(settings)
         yield from services.diagnose_services(settings)
-    on_step("asking the factory")
+    on_step("checking the factory")
     yield from check_factory(settings, options)
     if loaded.settings is not None:
-        on_step("asking the peers")
+        on_step("checking the peers")
         yield from check_known_peers(loaded, options)
 
 
@@ -146,8 +148,13 @@ def _check_key(loaded: LoadedConfig) -> Iterator[Finding]:
     yield good("key.loaded", f"{path} has {plural(len(loaded.keys), 'key')}: {ids}; {gossip}")
     yield from (Finding(Status.WARNING, "key", problem) for _, problem in unencrypted_keys(loaded.keys))
     if encrypts and loaded.settings.vacquery.listen:
-        text = "the factory answers Vac's queries, which are not encrypted and name hosts and targets"
-        yield warning("key.vacquery-clear", text, "if nothing needs them any more, remove [vacquery]")
+        text = (
+            "the factory responds to Vac's queries, and these unencrypted replies contain the names of "
+            "hosts and targets"
+        )
+        yield warning(
+            "key.vacquery-clear", text, "if nothing sends these queries any more, remove [vacquery]"
+        )
 
 
 _CHECK_NAMES: Mapping[str, str] = {
@@ -231,7 +238,7 @@ def check_known_peers(loaded: LoadedConfig, options: FactoryOptions) -> Iterator
 
 def _peer_finding(peer: CheckedPeer) -> Finding:
     is_heard = peer.round_trip_seconds is not None
-    text = f"{peer.name} {f'answers as {peer.factory}' if is_heard else 'does not answer'}"
+    text = f"{peer.name} {f'responds as {peer.factory}' if is_heard else 'does not respond'}"
     if peer.problem is None:
         return good("peers.answers", text)
     if peer.problem.code != "peer.no-answer":

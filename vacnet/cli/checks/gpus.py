@@ -28,13 +28,12 @@ _CDI_FOLDERS = ("etc/cdi", "run/cdi")
 
 _NOT_FOR_VM = Problem(
     "gpus.not-for-vm",
-    "virtual machines on this host get no GPUs: they start without, and keep them from other machines",
+    "vacnet cannot pass GPUs to virtual machines on this host, so they would start without GPUs but still "
+    "reserve them",
     "remove gpus, or choose another machine_model (for a pipe, with allow_machine_models)",
 )
 _NO_TOOLKIT = Problem(
-    "gpus.no-toolkit",
-    "Docker cannot give NVIDIA's GPUs to containers",
-    "install the NVIDIA container toolkit",
+    "gpus.no-toolkit", "Docker cannot pass NVIDIA GPUs to containers", "install the NVIDIA container toolkit"
 )
 _NO_GROUPS = Problem(
     "gpus.no-groups",
@@ -43,7 +42,7 @@ _NO_GROUPS = Problem(
 )
 _NO_CDI = Problem(
     "gpus.no-cdi",
-    "Podman has no description of this host's GPUs",
+    "Podman has no CDI specification for this host's GPUs",
     "install the NVIDIA container toolkit, and run `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml`",
 )
 
@@ -79,8 +78,8 @@ def _check_host(settings: Settings) -> Problem | None:
     if divided := [str(number) for number, card in enumerate(offered.cards) if gpus.has_mig_instances(card)]:
         return Problem(
             "gpus.mig",
-            f"MIG divides GPU {', '.join(divided)}, but vacnet gives out only whole GPUs, so programs may "
-            "find none",
+            f"MIG partitions GPU {', '.join(divided)}, but vacnet assigns only whole GPUs, so programs may "
+            "not find a GPU",
             "turn MIG off with `nvidia-smi -mig 0`; machines_per_gpu lets machines share a GPU",
         )
     return None
@@ -109,8 +108,8 @@ def _check_process(settings: Settings, target: Target) -> Problem | None:
         return None
     return Problem(
         "gpus.not-hidden",
-        f"machines are told which GPUs are theirs, but can use all, because {found.no_sandbox_reason}",
-        "give them a sandbox, unless their programs leave CUDA_VISIBLE_DEVICES or ROCR_VISIBLE_DEVICES alone",
+        f"workers are told which GPUs to use, but can access all GPUs, because {found.no_sandbox_reason}",
+        "run the workers in a sandbox, unless they never change CUDA_VISIBLE_DEVICES or ROCR_VISIBLE_DEVICES",
     )
 
 

@@ -181,7 +181,7 @@ def _check_memory(host: InspectedHost) -> Iterator[Finding]:
     if total and promised > total * MEMORY_PROMISED_MAX:
         yield warning(
             "memory.overcommitted",
-            f"machines may use {size(promised)} of memory together, but this host has only {size(total)}, so "
+            f"machines may use {size(promised)} of memory in total, but this host has only {size(total)}, so "
             "the kernel may kill them",
             f"set memory_per_processor in [factory] to at most {size(total // factory.processors)}, or lower "
             "processors",
@@ -269,7 +269,7 @@ def _not_loaded(name: str, load_state: str) -> Finding:
             f"the {name} unit is masked, so it cannot be started",
             f"run `systemctl unmask {name}`",
         ),
-        "": warning("unit.no-answer", "systemd did not answer, so the unit was not checked", status),
+        "": warning("unit.no-answer", "systemd did not respond, so the unit was not checked", status),
     }
     unreadable = warning("unit.unreadable", f"systemd cannot load the {name} unit", f"{status} to see why")
     return findings.get(load_state, unreadable)
@@ -304,7 +304,7 @@ def _check_unit(host: InspectedHost) -> Iterator[Finding]:
             "unit.inactive",
             f"systemd is not running the factory ({status})",
             f"run `{systemctl} enable --now {name}`; if the factory stops again, `{systemctl} status {name} "
-            "-n 50` says why",
+            "-n 50` shows why",
         )
     elif unit.get("UnitFileState") == "disabled":
         text = "the factory is running, but does not start at boot"
@@ -377,7 +377,7 @@ def _check_cvmfs(host: InspectedHost) -> Iterator[Finding]:
     paths = [host.root / "cvmfs" / name for name in wanted]
     for path, problem in zip(paths, asyncio.run(find_repository_problems(paths)), strict=True):
         if problem:
-            text = f"{problem.text}, so machines that need it will not start"
+            text = f"{problem.text}, so machines that need this repository will not start"
             yield Finding(Status.CRITICAL, "cvmfs", replace(problem, text=text))
         else:
             yield good("cvmfs.available", f"{path} is available")

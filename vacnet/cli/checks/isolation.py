@@ -74,7 +74,9 @@ def _check_process(settings: Settings, target: Target) -> Iterator[FileProblem]:
             yield _at_option(settings, target, "sandbox", problem)
         return
     if found.no_sandbox_reason not in {"", TURNED_OFF}:
-        effect = "machines can read and kill each other (set sandbox to 'none' to accept that)"
+        effect = (
+            "workers can read each other's files and kill each other (set sandbox to 'none' to accept that)"
+        )
         problem = with_effect(missing_sandbox(found.no_sandbox_reason), effect)
         yield _at_option(settings, target, "sandbox", problem)
     if found.user or not is_other_users_factory(settings):
@@ -90,16 +92,18 @@ def _open_sockets(docker: DockerSettings, found: prepare.Capabilities) -> Iterat
         if not asyncio.run(prepare.try_command(trial, found.user)):
             yield Problem(
                 "process-user.engine-socket",
-                f"machines run as {found.user_name or 'a user'}, who may open the socket {path}, so they can "
-                "read and change any file that this engine can, even from a sandbox",
-                "unless you trust their jobs with this host, take the user out of the socket's group, or run "
-                "them as another user",
+                f"workers run as {found.user_name or 'a user'}, who can open the socket {path}, so they can "
+                "use that container engine to read and change the same files as the engine, even from a "
+                "sandbox",
+                "unless you trust their jobs with this host, remove the user from the socket's group, or "
+                "run the workers as another user",
             )
 
 
 _ROOT_OF_HOST = Problem(
     "containers.root-of-host",
-    "a Docker machine that is or becomes root can write to this host's /proc/sys, and so take over the host",
+    "a Docker container that runs as root or becomes root can write to this host's /proc/sys, and so take "
+    "over the host",
     'unless you trust its jobs with this host, set machine_model = "apptainer", or set root_image to an '
     "image whose USER is not root (pull it, so that it can be checked) and leave allow_new_privileges off",
 )

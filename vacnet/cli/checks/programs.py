@@ -43,7 +43,7 @@ async def check_program(
     except ProblemError as error:
         return [("", with_effect(error.problem, "this target's machines will not start here"))]
     except OSError as error:
-        text = f"its command or working_directory cannot be checked ({error.strerror})"
+        text = f"the target's command or working_directory cannot be checked ({error.strerror})"
         return [("", Problem("program.unchecked", text, "run this check as the factory's user"))]
 
 
@@ -58,7 +58,10 @@ def _check(target: Target, launch: Launch, host: Capabilities | None, state: Pat
 def _check_apptainer(target: Target, launch: Launch, state: Path) -> Iterator[Found]:
     if names := [name for name in launch.variables if not can_set(name)]:
         text = f"Apptainer cannot set {', '.join(names)}"
-        yield "machine_model", Problem("apptainer.cannot-set", text, "do without, or use Docker or Podman")
+        yield (
+            "machine_model",
+            Problem("apptainer.cannot-set", text, "remove those variables, or use Docker or Podman"),
+        )
     if not (target.runs_as_is and target.root_image):
         return
     remote = remote_image(target)
@@ -82,8 +85,8 @@ def _check_secrets(target: Target, launch: Launch) -> Iterator[Found]:
     written = " ".join(target.command)
     shown = [f"${{{name}}}" for name in sorted(secrets.keys() & references(written))]
     if not shown and _PASSWORD.search(written):
-        shown = ["the password in an address"]
+        shown = ["the password in a URL"]
     for what in shown:
-        text = f"{what} becomes an argument, which `ps` shows to every user of this host"
-        remedy = "let the program read it from a variable itself"
+        text = f"{what} becomes a command-line argument, which every user of this host can see with `ps`"
+        remedy = "have the program read the value from an environment variable instead"
         yield "command", Problem("program.secret-argument", text, remedy)

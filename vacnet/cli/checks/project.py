@@ -99,7 +99,9 @@ def _check_way_back(settings: Settings) -> Problem | None:
     if host == "localhost" or (parse_ip(host) and is_loopback(host)):
         text = f"servers would report to {url}, which is their own loopback address"
         return Problem(
-            "metadata.loopback", text, "set listen or url in [metadata] to an address that they reach"
+            "metadata.loopback",
+            text,
+            "set listen or url in [metadata] to an address that the servers can reach",
         )
     return None
 
@@ -118,8 +120,10 @@ def _check_launch(target: Target, settings: Settings) -> list[Found]:
 
 def _check_cloud(cloud: Cloud, quota: Quota) -> Iterator[Problem]:
     if len(regions := cloud.login.open_regions) > 1:
-        text = f"clouds.yaml names no region, and the cloud has several: {', '.join(regions)}"
-        yield Problem("openstack.no-region", text, "set region_name there to that of your servers")
+        text = f"clouds.yaml does not specify a region, and the cloud has several: {', '.join(regions)}"
+        yield Problem(
+            "openstack.no-region", text, "set region_name in clouds.yaml to the region of your servers"
+        )
     if not quota.limit.servers:
         text = "the project's quota shows 0 servers"
         yield Problem("openstack.no-quota", text, "if the cloud refuses servers, ask for a larger quota")
@@ -134,7 +138,7 @@ async def _check_names(
         text = f"the project has no flavor {' or '.join(unknown)}"
         yield "flavors", Problem("openstack.unknown-flavor", text, "`openstack flavor list` shows the names")
     if not given.flavors and not all(flavor.shows_gpus for flavor in flavors):
-        text = "the cloud does not show which flavors have GPUs, so any machine could get one"
+        text = "the cloud does not show which flavors have GPUs, so any machine could get a flavor with GPUs"
         yield (
             "flavors",
             Problem("openstack.flavors-hidden", text, "list the flavors that the factory may use"),
@@ -178,7 +182,10 @@ def _check_size(chooser: Chooser, needs: Needs) -> Problem | None:
         return error.problem
     if chooser.why_full(flavor) is None:
         return None
-    text = f"its smallest flavor, {flavor.name}, exceeds the project's quota or processors in {SECTION}"
+    text = (
+        f"the smallest flavor that fits this target, {flavor.name}, exceeds the project's quota or "
+        f"`processors` in {SECTION}"
+    )
     return Problem("openstack.over-quota", text, "raise that limit, or lower the target's requirements")
 
 
@@ -208,7 +215,7 @@ def check_project(settings: Settings, factories: Collection[str] | None) -> Iter
         if factories is not None and space == settings.space.name:
             why = "" if is_here or factory in factories else "is not in the space"
         else:
-            why = "has not removed those that are over" if any(map(_is_overdue, own)) else ""
+            why = "has not deleted its expired servers" if any(map(_is_overdue, own)) else ""
         if why:
             yield _describe_orphans(settings, f"factory {factory} of space {space} {why}", own)
 
@@ -247,5 +254,5 @@ def _describe_orphans(settings: Settings, why: str, servers: Sequence[Server]) -
     return warning(
         "project.orphans",
         f"{why}, and has {plural(len(servers), 'server')} with {plural(cores, 'core')} ({running} running)",
-        f"start that factory again, or if it is gone for good, run `{command}`",
+        f"start that factory again or, if it no longer exists, run `{command}`",
     )

@@ -39,7 +39,7 @@ def _require(what: str, wanted: Iterable[str], names: Collection[str], ids: Coll
     if unknown := [name for name in wanted if name not in names and name not in ids]:
         shown = sorted(set(names))
         there = ", ".join(shown[:SHOWN_MAX]) + (" ..." if len(shown) > SHOWN_MAX else "")
-        remedy = f"it has {there or 'none'}"
+        remedy = f"available: {there or 'none'}"
         raise UnavailableError(
             "openstack.unknown-name", f"the project has no {what} {' or '.join(unknown)}", remedy
         )
@@ -73,7 +73,7 @@ async def _security_groups(cloud: Cloud, settings: OpenStackSettings) -> None:
 
 async def _key_name(cloud: Cloud, settings: OpenStackSettings) -> None:
     if await cloud.find(COMPUTE, f"/os-keypairs/{quote(settings.key_name, safe='')}", object) is None:
-        text = f"the user of the credentials has no key pair {settings.key_name}"
+        text = f"the OpenStack user has no key pair {settings.key_name}"
         raise UnavailableError("openstack.unknown-name", text, "`openstack keypair list` shows the names")
 
 
@@ -89,7 +89,9 @@ async def _list_volume_types(cloud: Cloud) -> tuple[_Named, ...]:
     except UnavailableError as error:
         if error.problem.code != NO_SERVICE:
             raise
-        raise UnavailableError(NO_SERVICE, f"cloud {cloud.name} has no volumes", "remove volume_gb") from None
+        raise UnavailableError(
+            NO_SERVICE, f"cloud {cloud.name} has no volume service", "remove volume_gb"
+        ) from None
 
 
 async def _volumes(cloud: Cloud, _settings: OpenStackSettings) -> None:
@@ -98,7 +100,7 @@ async def _volumes(cloud: Cloud, _settings: OpenStackSettings) -> None:
 
 async def _volume_type(cloud: Cloud, settings: OpenStackSettings) -> None:
     if not settings.volume_gb:
-        text = "this has no effect, because servers boot from their flavor's disk"
+        text = "this setting has no effect, because servers boot from their flavor's disk"
         raise UnavailableError("openstack.no-volume", text, "set volume_gb")
     found = await _list_volume_types(cloud)
     _require("volume type", [settings.volume_type], [one.name for one in found], [one.id for one in found])

@@ -15,7 +15,7 @@ from vacnet.problems import Problem
 
 _CELERY_FLAGS = {
     r"--disable-prefetch|--prefetch-multiplier": (
-        "fetches tasks ahead that other workers could start",
+        "prefetches tasks that other workers could start",
         "--disable-prefetch (on RabbitMQ: --prefetch-multiplier 1)",
     ),
     r"--without-mingle": ("waits a second for other workers when it starts", "--without-mingle"),
@@ -37,8 +37,12 @@ async def check_queue(target: Target, ca_file: str) -> list[tuple[str, Problem]]
         else:
             await JobCounter().count(target.work_command)
     except UnavailableError as error:
-        otherwise = "workers stay, and at least one runs" if target.stays else "machines look for work"
-        effect = f"another host asks the queue, or {otherwise}"
+        otherwise = (
+            "running workers are kept, and at least one worker runs"
+            if target.stays
+            else "workers are started to look for jobs"
+        )
+        effect = f"another host polls the queue, or else {otherwise}"
         found.append(("queue" if target.queue else "work_command", with_effect(error.problem, effect)))
     finally:
         await counter.close()
@@ -64,5 +68,8 @@ def _check_celery(queue: Queue, flags: str) -> Iterator[Problem]:
         yield Problem("queue.celery-flags", text, f"to start tasks sooner, add {', '.join(additions)}")
     served = re.search(r" (?:-Q ?|--queues[= ])['\"]?([^\s'\"]+)", flags)
     if served and "$" not in f"{served[1]}{queue.name}" and set(served[1].split(",")) != set(queue.names()):
-        text = f"the worker serves {served[1]}, but queue counts the tasks in {','.join(queue.names())}"
-        yield Problem("queue.other-names", text, f'set name = "{served[1]}" in queue')
+        text = (
+            f"the worker consumes from {served[1]}, but the `queue` setting counts the tasks in "
+            f"{','.join(queue.names())}"
+        )
+        yield Problem("queue.other-names", text, f'set name = "{served[1]}" in `queue`')

@@ -21,11 +21,14 @@ def check_reserve(settings: Settings) -> Iterator[FileProblem]:
         return
     file = Path(settings.places[KEY].file)
     if file.parent.name == MORE_FILES and not is_local(file.name):
-        text = "all hosts share this file, and nothing starts if all of them are in reserve"
+        text = "all hosts share this file, and no workers start if all hosts are in reserve"
         remedy = f"move the setting to vacnet.toml, or to {MORE_FILES}/NAME.local.toml"
         yield at_setting(settings, KEY, Problem("reserve.shared", text, remedy))
     if settings.targets and not settings.pipes and not any(one.has_count for one in settings.targets):
-        text = "nothing starts here, because a factory in reserve takes only counted jobs"
+        text = (
+            "no workers will start here, because a factory in reserve runs only targets whose jobs can be "
+            "counted"
+        )
         remedy = "give a target a queue or work_command, or remove the setting"
         yield at_setting(settings, KEY, Problem("reserve.no-count", text, remedy))
 
@@ -34,9 +37,12 @@ def reserve_notes(settings: Settings) -> Iterator[Problem]:
     """Yield what a factory in reserve leaves out. None of it is a fault."""
     if not (delay := settings.factory.overflow_after_seconds):
         return
-    text = f"in reserve: it takes only counted jobs that have found no room for {duration(delay)}"
-    yield Problem("reserve.delay", f"{text}, and runs no spare machines")
+    text = (
+        f"this factory is in reserve: it takes only counted jobs that have waited {duration(delay)} for room "
+        "on other hosts"
+    )
+    yield Problem("reserve.delay", f"{text}, and it runs no spare machines")
     names = [target.name for target in settings.targets if not target.has_count]
-    if names := names + ["any such target of a pipe"] * bool(settings.pipes):
+    if names := names + ["any such target from a pipe"] * bool(settings.pipes):
         text = f"targets without a queue or work_command get no machines here: {', '.join(names)}"
         yield Problem("reserve.uncounted", text)

@@ -40,7 +40,9 @@ def diagnose_services(settings: Settings) -> Iterator[Finding]:
         found += [Finding(Status.CRITICAL, "process", problem) for problem in problems]
         if not problems:
             what = "Docker engine" if target.private_docker else "network"
-            found.append(good("process.services", f"this host has what a machine's own {what} needs"))
+            found.append(
+                good("process.services", f"this host meets the requirements for a worker's private {what}")
+            )
     found += [Finding(Status.WARNING, "process", one) for _, one in _find_unreachable_mirrors(settings)]
     yield from dict.fromkeys(found)
 
@@ -50,8 +52,10 @@ def _find_unreachable_mirrors(settings: Settings) -> Iterator[tuple[Target, Prob
     for target in (*settings.targets, *possible_targets(settings)):
         name, _ = parse_address(target.registry_mirror.partition("//")[2].rstrip("/")) or ("", 0)
         if target.private_docker and _is_loopback_name(name):
-            text = f"{HOSTS} puts {name} on the loopback, but a machine with private_docker has its own"
-            remedy = f"name the mirror by a network address, or give {name} one in {HOSTS}"
+            text = (
+                f"{HOSTS} maps {name} to a loopback address, which a worker with private_docker cannot reach"
+            )
+            remedy = f"use the mirror's network address, or map {name} to a network address in {HOSTS}"
             problem = Problem("private-docker.mirror-on-loopback", text, remedy)
             yield target, with_effect(problem, "jobs pull from Docker Hub instead")
 

@@ -132,11 +132,13 @@ def _advertised_address(settings: Settings) -> Iterator[FileProblem]:
         return
     found, problem = resolve_peer(advertised)
     if found and all(is_loopback(address) for address, _ in found):
-        remedy = "correct /etc/hosts, or write an IP address"
-        problem = Problem("advertise.loopback", f"on this host it means {found[0][0]}", remedy)
+        remedy = "correct /etc/hosts, or use an IP address"
+        problem = Problem("advertise.loopback", f"on this host it resolves to {found[0][0]}", remedy)
     if problem:
-        problem = with_effect(problem, "others send to where this factory's datagrams come from")
-        yield at_setting(settings, "space.advertise", problem.about(f"{host} is no address for other hosts"))
+        problem = with_effect(problem, "other hosts reply to the source address of this factory's datagrams")
+        yield at_setting(
+            settings, "space.advertise", problem.about(f"other hosts cannot use the address {host}")
+        )
 
 
 def _check_accounting(settings: Settings) -> Iterator[FileProblem]:
@@ -212,7 +214,7 @@ def _check_targets(settings: Settings) -> Iterator[FileProblem]:
     room = factory_resources(settings.factory)
     for target in settings.targets:
         if text := why_too_large(target, room):
-            remedy = "ignore if other hosts are larger; otherwise lower the target's requirements"
+            remedy = "ignore this if other hosts are larger; otherwise lower the target's requirements"
             yield _at_target(target, "", Problem("target.too-large", text, remedy))
 
 
@@ -221,7 +223,7 @@ def _check_pinning(settings: Settings) -> Iterator[FileProblem]:
     own = len(os.sched_getaffinity(0))
     if settings.factory.pin_processors and own < min(settings.factory.processors, os.cpu_count() or 0):
         text = f"a factory started from here would pin all machines to only {plural(own, 'CPU')}"
-        remedy = "let it use more (CPUAffinity, taskset), lower processors, or turn pin_processors off"
+        remedy = "allow more CPUs (CPUAffinity, taskset), lower processors, or turn pin_processors off"
         yield at_setting(settings, "factory.pin_processors", Problem("pinning.few-cpus", text, remedy))
 
 
@@ -272,7 +274,7 @@ def _check_commands(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
 
 
 def _check_health_command(settings: Settings) -> Iterator[FileProblem]:
-    if problem := _check_command(settings.factory.health_command, "nothing starts"):
+    if problem := _check_command(settings.factory.health_command, "no workers start"):
         yield at_setting(settings, "factory.health_command", problem)
 
 
@@ -336,7 +338,7 @@ def _check_mount_points(target: Target) -> Problem | None:
         points += ["/user_data", *machine_paths(target.machine_model, Path("/")).values()]
     if duplicate := next((point for point in points if points.count(point) > 1), ""):
         text = f"two directories would be mounted at {duplicate}"
-        return Problem("mounts.duplicate", text, "change the path of one in mounts")
+        return Problem("mounts.duplicate", text, "change one of the paths in `mounts`")
     return None
 
 

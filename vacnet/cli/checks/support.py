@@ -44,7 +44,7 @@ from vacnet.machines.environment import read_variables
 
 
 class ArchiveMade(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet support` wrote."""
+    """The archive that `vacnet support` wrote."""
 
     schema: int = 1
     file: str
@@ -52,17 +52,17 @@ class ArchiveMade(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def support(file: Path | None = None, /, *, options: FactoryOptions = LOCAL) -> None:
-    """Write an archive for a bug report.
+    """Write an archive to attach to a bug report.
 
-    It has the settings, versions, status, events and what `vacnet doctor` finds.
-
-    The archive has no keys, user_data, credentials or output of machines. Read it
-    before you send it. No running factory is needed.
+    The archive contains the settings, versions, status and events, and the results
+    of `vacnet doctor`. It does not contain keys, user_data, credentials or the
+    output of workers. Review the archive before you send it. The factory does not
+    have to be running.
 
     Example: vacnet support vacnet-support.tar.gz
 
     Args:
-        file: New archive; default: one named after host and time, in this directory.
+        file: Archive to create; default: a file in the current directory, named after the host and the time.
         options: Whom to ask and how to print.
     """
     loaded = load_config(options.config)
@@ -113,18 +113,18 @@ JOURNAL_LINES = 5000
 JOURNAL_SECONDS = 20
 
 README = f"""\
-Created by `vacnet support` for a bug report. Review this archive before sending it: it names hosts,
-factories, targets and paths, but contains no keys, user_data, machine output or credentials.
+Created by `vacnet support` for a bug report. Review this archive before sending it: it contains the names of
+hosts, factories, targets and paths, but no keys, user_data, machine output or credentials.
 
 versions.json   vacnet, Python, kernel and library versions
-settings.txt    problems in the settings, then every value in force and where it is set, without secrets
+settings.txt    problems in the settings, then every effective value and where it is set, without secrets
 doctor.json     what `vacnet doctor` found
 space.json, machines.json, peers.json, health.json    what the factory reported
 why.json        why each target's machines do or do not start
 events.json     the last {EVENTS_MAX} events, oldest first
 journal.txt     the last {JOURNAL_LINES} lines of vacnet's systemd journal
 
-If something is missing, a file named *.error.txt says why.
+If something is missing, a file named *.error.txt gives the reason.
 """
 
 

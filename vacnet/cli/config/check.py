@@ -22,30 +22,30 @@ from vacnet.quantities import plural
 
 
 class SettingsChecked(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet config check` found."""
+    """The result of `vacnet config check`."""
 
     schema: int = 1
     good: bool
     """Whether a factory would accept the settings."""
     problems: tuple[FileProblem, ...]
-    """Problems in the files, then what this host lacks."""
+    """The problems in the files, followed by anything that is missing on this host."""
     restart: tuple[str, ...] = ()
     """Edited settings that take effect only when the factory is restarted."""
     notes: tuple[Problem, ...] = ()
-    """What is no fault, but may surprise: what a factory in reserve does not run."""
+    """Notes that are not problems, such as the targets that a factory in reserve does not run."""
 
 
 def check(*, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT) -> int:
-    """Check the settings, and name each problem with its file and line.
+    """Check the settings, and report each problem with its file and line.
 
-    It also warns about anything this host lacks (a user, files, engines, images), a
-    port in use, and edits that need a restart. Exit code 78 if a factory would
-    refuse the settings.
+    The command also warns if something is missing on this host (a user, a file, a
+    container engine or an image), if a port is in use, or if a change needs a
+    restart. The exit code is 78 if a factory would reject the settings.
 
     Example: vacnet config check && systemctl reload vacnet
 
     Args:
-        config: Directory with vacnet.toml and conf.d/, or one file; default: /etc/vacnet.
+        config: Directory that contains vacnet.toml and conf.d/, or a single file; default: /etc/vacnet.
         options: How to print.
     """
     # late: they import the drivers

@@ -28,7 +28,7 @@ _PLAIN_PATH = re.compile(r"[\w/.+@-]+")
 _OWN_PATHS = re.compile(r"/etc/vacnet/(examples/)?")
 """The examples name the place to which `vacnet files --directory /etc/vacnet` copies them."""
 _PROCESS_USER = """\
-# Machines that are processes run as this user. On each host: useradd --system --uid 900 vacpayload
+# Workers that are processes run as this user. Create it on each host: useradd --system --uid 900 vacpayload
 [runtimes.process]
 process_user = "vacpayload"
 """
@@ -50,26 +50,29 @@ def example(
 ) -> None:
     """Install an example target, such as workers for RQ or Slurm, or list the examples.
 
-    Its settings go to conf.d, and its programs to files. Existing files are never
-    overwritten. A running factory takes up the target at once.
+    The command writes the example's settings to the directory conf.d, and its
+    programs to the directory files. It never overwrites existing files. A running
+    factory loads the new target immediately.
 
     Example: vacnet config example rq
 
     Example: vacnet config example rq --to ~/ansible
 
     Args:
-        name: The example; without it, all are listed.
-        config: Directory with the settings; default: /etc/vacnet.
-        to: Write conf.d and files here instead, for a tool such as Ansible that copies them to the hosts.
-        as_json: Print the result as JSON with its `schema` number.
+        name: Name of the example. If you omit the name, all examples are listed.
+        config: Directory that contains the settings; default: /etc/vacnet.
+        to: Write conf.d and files into this directory instead, to deploy with a tool such as Ansible.
+        as_json: Print the result as JSON, with a `schema` version number.
     """
     if not name and not as_json:
         print("\n".join(examples()))
         return
     source, config = _find(name), config.absolute()
     if not _PLAIN_PATH.fullmatch(str(config)):
-        remedy = "give a path without spaces or special characters, such as a link to it"
-        raise UsageError("example.bad-path", f"an example cannot name the directory {str(config)!r}", remedy)
+        remedy = "use a path without spaces or special characters, such as a symbolic link to the directory"
+        raise UsageError(
+            "example.bad-path", f"an example cannot be installed for the directory {str(config)!r}", remedy
+        )
     files = list(_programs(source.parent, config))
     # Closed to other users, because passwords get edited into it.
     target = _File(f"conf.d/{name.replace('/', '-')}.toml", _text(source, config), MODE_SECRET)
@@ -86,7 +89,7 @@ def example(
         return
     for file, what in done.items():
         print(f"{what} {directory / file}")
-    print(f"\nNext:\n  edit {directory / target.name}     # its comments say what to change and install")
+    print(f"\nNext:\n  edit {directory / target.name}     # its comments explain what to change and install")
     if not to:
         print(f"  vacnet config check{config_flag(config)}\n  vacnet config push{config_flag(config)}")
 
@@ -106,7 +109,9 @@ def _find(name: str) -> Path:
         raise UsageError("example.no-name", "--json needs the name of an example", list_them)
     if name not in known:
         remedy = suggest(name, known) or list_them
-        raise CommandError("example.unknown", f"no example {name!r}", remedy, exit_code=Exit.NO_INPUT)
+        raise CommandError(
+            "example.unknown", f"there is no example {name!r}", remedy, exit_code=Exit.NO_INPUT
+        )
     return known[name]
 
 
@@ -124,8 +129,11 @@ def _text(path: Path, config: Path) -> str:
 def _good_settings(config: Path) -> Settings:
     loaded = existing_config(config)
     if loaded.settings is None:
-        text = f"the settings at {config} have errors, so an example might override them"
-        remedy = f"first mend what `vacnet config check{config_flag(config)}` names"
+        text = (
+            f"the settings at {config} have errors, so vacnet cannot tell whether the example conflicts with "
+            "them"
+        )
+        remedy = f"first fix the errors that `vacnet config check{config_flag(config)}` reports"
         raise CommandError("example.bad-settings", text, remedy, exit_code=Exit.BAD_SETTINGS)
     return loaded.settings
 
@@ -137,7 +145,7 @@ def _check_is_new(file: _File, settings: Settings) -> None:
         for key, place in settings.places.items():
             if key.startswith(f"{table}."):
                 text = f"{place.file} already has [{table}], which the example would change"
-                raise CommandError("example.name-taken", text, "remove or rename it first")
+                raise CommandError("example.name-taken", text, "remove or rename that section first")
 
 
 def _write(directory: Path, files: Iterable[_File]) -> dict[str, str]:

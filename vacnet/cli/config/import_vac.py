@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class SettingsImported(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet config import` did."""
+    """The result of `vacnet config import`."""
 
     schema: int = 1
     good: bool
@@ -39,7 +39,7 @@ class SettingsImported(msgspec.Struct, frozen=True, kw_only=True):
     sources: tuple[str, ...]
     """The files that were read, in order of precedence, lowest first."""
     problems: tuple[FileProblem, ...]
-    """What was left out, with its place in Vac's files, then what is wrong in the files that were written."""
+    """The settings that were skipped, with their place in Vac's files, then errors in the new files."""
 
 
 def import_vac(
@@ -51,18 +51,21 @@ def import_vac(
 ) -> int:
     """Convert the configuration of Vac 3 or Vcycle to vacnet's settings and peers file.
 
-    Anything without a counterpart is listed with its file and line, and what to do
-    instead. Exit code 78 if something has to be corrected by hand. For Vcycle, the
-    cloud that has the space's name in clouds.yaml is asked for its flavors.
+    The command lists each setting that has no equivalent in vacnet, with its file
+    and line and what to do instead. The exit code is 78 if you have to correct
+    something by hand.
+
+    For Vcycle, the command fetches the list of flavors from the cloud that has the
+    same name in clouds.yaml as Vcycle's space.
 
     Example: vacnet config import /etc/vac.conf /etc/vac.d
 
     Args:
-        paths: Configuration files or directories; with X.conf, X.d is read too; default: /etc/vac.conf.
+        paths: Files or directories to convert. For X.conf, X.d is also read; default: /etc/vac.conf.
         to: Directory for vacnet.toml and peers.toml; default: /etc/vacnet.
         force: Replace vacnet.toml and peers.toml if they exist.
-        space: Which of Vcycle's spaces to import, if there are several; each needs a factory of its own.
-        as_json: Print the result as JSON with its `schema` number.
+        space: Which of Vcycle's spaces to import, if there are several. Each space needs its own factory.
+        as_json: Print the result as JSON, with a `schema` version number.
     """
     given = paths or (Path("/etc/vac.conf"),)
     sources = tuple(SourceFile(str(path), path.read_bytes()) for path in _vac_files(given))
@@ -113,9 +116,9 @@ def _convert(sources: tuple[SourceFile, ...], space: str) -> ConvertedSettings:
         name = space.lower() or spaces[0]
         sizes = ask_flavor_sizes(name) if vcycle.is_openstack(sources, name) else {}
         return vcycle.convert(sources, name, sizes)
-    wrong = f"no section [space {model.clean(space)}]" if space else f"{len(spaces)} of Vcycle's spaces"
-    choose = f"import each project to a directory of its own, with --space {model.clean(' or '.join(spaces))}"
-    raise UsageError("import.space", f"the files have {wrong}", choose if spaces else "leave out --space")
+    wrong = f"no section [space {model.clean(space)}]" if space else f"{len(spaces)} Vcycle spaces"
+    choose = f"import each project into its own directory, with --space {model.clean(' or '.join(spaces))}"
+    raise UsageError("import.space", f"the files have {wrong}", choose if spaces else "omit --space")
 
 
 def _vac_files(given: tuple[Path, ...]) -> Iterator[Path]:
@@ -152,7 +155,7 @@ def _after_import(main: Path, to_correct: int) -> str:
     edit = f"\n  edit {main}     # correct {plural(to_correct, 'problem')} listed above" if to_correct else ""
     key = directory / KEY_NAME
     make_key = f"vacnet key new {shell_path(key)}"
-    new_key = f"\n  {make_key}     # first host only; all others get a copy of this file"
+    new_key = f"\n  {make_key}     # on the first host only; copy this file to the other hosts"
     return f"""
 Next, on this host:{edit}{"" if exists(key) else new_key}
   vacnet config check{config_flag(directory)}

@@ -34,7 +34,7 @@ from vacnet.paths import exists
 
 
 class SettingsMade(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet config init` or `vacnet config example` did."""
+    """The result of `vacnet config init` or `vacnet config example`."""
 
     schema: int = 1
     directory: str
@@ -60,19 +60,19 @@ def init(
     encrypt: bool = False,
     as_json: Annotated[bool, Parameter(name="--json")] = False,
 ) -> None:
-    """Write commented settings, a peers file and a new key, and print the next steps.
+    """Create a settings file, a peers file and a new key, and print the next steps.
 
-    Existing files are never overwritten. Run this on the first host only; `vacnet config push`
-    sets up the others.
+    The command never overwrites existing files. Run it only on your first host, and
+    then use `vacnet config push` to set up the other hosts.
 
     Example: vacnet config init --space vac.example.org --encrypt
 
     Args:
         config: Directory for the files; default: /etc/vacnet.
-        key: Use the key in this file, copied from another host, instead of making a new one.
-        space: Name of the space, the same on all hosts; default: this host's domain, else its name.
-        encrypt: Make a key that encrypts gossip; all hosts then need vacnet 0.31 or newer.
-        as_json: Print the result as JSON with its `schema` number.
+        key: Use the key in this file, which you have copied from another host, instead of creating a new key.
+        space: Name of the space, the same on all hosts; default: this host's domain, or else its name.
+        encrypt: Create a key that encrypts messages between hosts. All hosts then need vacnet 0.31 or newer.
+        as_json: Print the result as JSON, with a `schema` version number.
     """
     directory = config.absolute()  # printed in commands for other hosts and shells
     done = _write_files(directory, key, space, encrypt=encrypt)
@@ -96,7 +96,7 @@ def _write_files(directory: Path, key: Path | None, space: str, *, encrypt: bool
         raise CommandError(
             "init.space-not-set",
             f"{directory / MAIN_FILE} already exists, so --space cannot set the space's name",
-            "edit `name` under [space] in that file, or leave out --space",
+            "edit `name` under [space] in that file, or omit --space",
         )
     try:
         name = str(SPACE_NAME(space)) if space else _domain()
@@ -133,7 +133,7 @@ def _check_encrypts(path: Path, data: bytes) -> None:
         raise CommandError(
             "init.not-encrypted",
             f"the key in {path} is not encrypted, and --encrypt cannot change that",
-            "leave out --encrypt; `vacnet key rotate --encrypt` changes a running space",
+            "omit --encrypt; to turn on encryption in a running space, run `vacnet key rotate --encrypt`",
         )
 
 
@@ -161,7 +161,7 @@ def _given_key(given: Path, existing: Path) -> str:
         raise CommandError(
             "init.other-keys",
             f"{existing} already exists with different keys",
-            f"to use those in {given} instead, move {existing} aside first",
+            f"to use the keys in {given} instead, move {existing} aside first",
         )
     return decode_text(data)
 
@@ -192,7 +192,7 @@ def _next_steps(directory: Path, *, joins: bool) -> str:
     start = f"{_unit_commands()}systemctl enable --now vacnet" if is_default else f"vacnet run{flag}"
     in_terminal = "     # or in a terminal: vacnet run" if is_default else ""
     add_peer = f"\n  vacnet peers add HOST{flag}     # HOST: any host already in the space"
-    add_target = f"\n  vacnet config example{flag}     # lists targets that are ready to install"
+    add_target = f"\n  vacnet config example{flag}     # lists the example targets that you can install"
     here = f"""\
 Next, on this host:
   edit {directory / MAIN_FILE} as needed{add_peer if joins else add_target}
@@ -203,7 +203,7 @@ Next, on this host:
         return here
     return f"""\
 {here}
-Keep the key secret: anyone with it can join the space. To add other hosts, which your ssh must reach:
+Keep the key secret: anyone with it can join the space. To add another host that you can log in to with ssh:
   vacnet peers add HOST{flag}
-  vacnet config push{flag}     # with --package FILE if they lack vacnet
+  vacnet config push{flag}     # with --package FILE if vacnet is not installed there
 """

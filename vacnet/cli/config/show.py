@@ -18,21 +18,22 @@ from vacnet.exits import Exit
 
 
 class SettingsShown(msgspec.Struct, frozen=True, kw_only=True):
-    """Every value in force."""
+    """The effective values of all settings."""
 
     schema: int = 1
     values: tuple[EffectiveValue, ...]
 
 
 def show(*, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT) -> None:
-    """Show every value in force, and the file and line that it comes from.
+    """Show the effective value of every setting, with the file and line that sets it.
 
-    Targets of pipes are left out; `vacnet pipe check` shows their options.
+    Targets that come from pipes are not included. To see their options, use `vacnet
+    pipe check`.
 
     Example: vacnet config show | grep backoff
 
     Args:
-        config: Directory with vacnet.toml and conf.d/, or one file; default: /etc/vacnet.
+        config: Directory that contains vacnet.toml and conf.d/, or a single file; default: /etc/vacnet.
         options: How to print.
     """
     loaded = load_config(config)

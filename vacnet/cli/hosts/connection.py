@@ -75,7 +75,7 @@ class Connection:
         except OSError as error:
             self._open.close()
             text = f"ssh cannot be run ({error.strerror})"
-            raise ClientError("ssh.missing", text, self._or_by_hand("install it")) from error
+            raise ClientError("ssh.missing", text, self._or_by_hand("install an ssh client")) from error
         self._process = self._open.enter_context(process)
         _RUNNING.add(process)
         self._open.callback(_RUNNING.discard, process)
@@ -113,7 +113,7 @@ class Connection:
             self._process.wait(END_SECONDS)
         self._errors.seek(max(0, self._errors.seek(0, 2) - 1000))
         said = self._errors.read(1000).decode(errors="replace").strip().splitlines()
-        last = clean(said[-1].rstrip(".")) if said else "it said nothing"
+        last = clean(said[-1].rstrip(".")) if said else "no error message"
         raise self.explain_end(self._process.returncode, last)
 
     def await_greeting(self, greeting: bytes, seconds: float | None) -> None:
@@ -124,13 +124,17 @@ class Connection:
     def explain_end(self, code: int | None, said: str) -> ClientError:
         host = self.host
         if code == NOT_FOUND:
-            text = f"vacnet is not in the PATH that ssh gets on {host}"
-            return ClientError("ssh.no-vacnet", text, self._or_by_hand("link it into /usr/local/bin there"))
+            text = f"vacnet is not in the PATH of ssh logins on {host}"
+            return ClientError(
+                "ssh.no-vacnet",
+                text,
+                self._or_by_hand("create a link to vacnet in /usr/local/bin on that host"),
+            )
         if code != SSH_FAILED:
             return ClientError("ssh.ended", f"vacnet on {host} ended unexpectedly ({said})", self._by_hand)
         is_refused = "Permission denied" in said or "Host key verification" in said
-        how = "" if self._may_prompt else " without asking"
-        remedy = f"`ssh {host}` must log you in{how}, as ~/.ssh/config says"
+        how = "" if self._may_prompt else " without a prompt"
+        remedy = f"check ~/.ssh/config, and make sure that `ssh {host}` logs you in{how}"
         if said.endswith(HOST_DOWN):
             remedy = "the host seems to be down, so repeat the command when it is back"
         return ClientError(
@@ -141,7 +145,7 @@ class Connection:
         )
 
     def bad_answer(self) -> ClientError:
-        text = f"what answers on {self.host} is not vacnet"
+        text = f"the response from {self.host} did not come from vacnet"
         return ClientError("ssh.bad-answer", text, self._by_hand, exit_code=Exit.PROTOCOL)
 
     def _or_by_hand(self, remedy: str, separator: str = ",") -> str:
@@ -165,5 +169,5 @@ class Connection:
         finally:
             timer.cancel()
         if is_late.is_set():
-            text = f"{self.host} did not answer through ssh within {seconds:g} s"
+            text = f"{self.host} did not respond over ssh within {seconds:g} s"
             raise ClientError("ssh.timeout", text, self._by_hand, exit_code=Exit.TOO_SLOW)

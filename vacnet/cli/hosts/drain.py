@@ -39,15 +39,15 @@ Give = Callable[[Client, Route | None], DrainState]
 
 
 class HostResult(msgspec.Struct, frozen=True, kw_only=True):
-    """How an order went on one host."""
+    """The result of a drain or undrain on one host."""
 
     factory: str
     drain: DrainState | None = None
-    """null: the factory did not answer."""
+    """`null` if the factory did not respond."""
     problem: Problem | None = None
-    """null: all went well."""
+    """`null` if the command succeeded on this host."""
     exit_code: int = 0
-    """What the command would have returned for this host alone."""
+    """The exit code that the command would have returned for this host alone."""
 
 
 class HostResults(msgspec.Struct, frozen=True, kw_only=True):
@@ -68,26 +68,31 @@ def drain(
     factory: Factories = (),
     options: FactoryOptions = LOCAL,
 ) -> int:
-    """Start no new machines on a host; let running ones finish, or stop them now or at a deadline.
+    """Drain a host: start no new workers, and let running workers finish or stop them.
 
-    A second drain replaces the first, but an order for several hosts keeps a drain
-    with another reason. A drain survives restarts and reboots until you run
-    `vacnet undrain`. With --wait the exit code is 0 when the engines show that
-    nothing runs, and 75 after --timeout. Other hosts are reached by your own ssh.
+    A drain stays in effect across restarts and reboots, until you run `vacnet
+    undrain`. vacnet connects to other hosts with your own ssh login.
+
+    If you drain a host again, the new drain replaces the old drain. However, if you
+    drain several hosts at once, a host that is already drained for another reason
+    also keeps its earlier drain.
+
+    With --wait, the exit code is 0 when vacnet has confirmed that no worker is
+    running, and 75 if --timeout is reached.
 
     Example: vacnet drain --reason "new DIMMs" --by 18:00 --wait
 
     Example: vacnet drain 'wn[01-12]' --reason "new switch"
 
     Args:
-        hosts: Factories to drain, by name or in ranges; default: this one.
-        reason: Why the host is drained; shown on all hosts, in logs and in machines' messages.
-        by: Deadline for running machines: 18:00, 2h or 2026-11-24T18:00. The machines are told at once.
-        now: Ask all machines to end now, and kill them after their grace period.
+        hosts: Hosts to drain, given as factory names or ranges; default: this host.
+        reason: Why you are draining the host, to be shown on all hosts, in logs and in workers' outcomes.
+        by: Deadline for running workers: 18:00, 2h or 2026-11-24T18:00. Workers are notified immediately.
+        now: Ask all workers to exit now, and kill any that are still running after their grace period.
         until_reboot: End the drain when the host has been rebooted.
-        wait: Wait until nothing is running.
-        timeout: Wait no longer than this many seconds.
-        factory: The same as HOSTS; may be repeated.
+        wait: Wait until no worker is running.
+        timeout: Stop waiting after this many seconds.
+        factory: Another way to give HOSTS; may be repeated.
         options: Whom to ask and how to print.
     """
     if by and now:
@@ -106,18 +111,19 @@ def drain(
 
 
 def undrain(*hosts: Annotated[str, FACTORY], factory: Factories = (), options: FactoryOptions = LOCAL) -> int:
-    """End a drain: start machines again, and give running ones their original deadlines back.
+    """End a drain, so that workers start again and running workers get their original deadlines back.
 
-    A drain that an order for several hosts has kept stays, until you undrain that
-    host alone.
+    If a host already had its own drain when you drained several hosts at once,
+    undraining those hosts together does not end that earlier drain. To end it,
+    undrain that host on its own.
 
     Example: vacnet undrain
 
     Example: vacnet undrain 'wn[01-12]'
 
     Args:
-        hosts: Factories to undrain, by name or in ranges; default: this one.
-        factory: The same as HOSTS; may be repeated.
+        hosts: Hosts to undrain, given as factory names or ranges; default: this host.
+        factory: Another way to give HOSTS; may be repeated.
         options: Whom to ask and how to print.
     """
     names = _names(hosts, factory)
@@ -156,7 +162,7 @@ def _drain_one(
 ) -> None:
     with connected(route, options, words, DRAIN_ANSWER_SECONDS) as client:
         # A status line would overwrite a question of ssh.
-        with output.WaitingLine("asking the engines what is running") if route is None else nullcontext():
+        with output.WaitingLine("checking which workers are running") if route is None else nullcontext():
             state = client.drain(replace(order, who=author(by_ssh=route is not None)))
         text = orders.drained(state)
         if wait and not orders.is_over(state):
@@ -253,8 +259,14 @@ def _drain_in_range(order: DrainOrder, client: Client, route: Route | None) -> D
             raise
     before = client.drain_state()
     if before.reason not in {"", " ".join(order.reason.split())}:
-        text = f"it is already drained for {before.reason!r}, and its release cannot keep two drains"
-        remedy = "nothing was changed there; leave it out when you undrain the others, or drain it alone"
+        text = (
+            f"the host is already drained for {before.reason!r}, and its release of vacnet cannot keep two "
+            "drains"
+        )
+        remedy = (
+            "nothing was changed there; omit this host when you undrain the other hosts, or drain it on its "
+            "own"
+        )
         raise CommandError("drain.would-replace", text, remedy)
     return client.drain(replace(order, range_id=""))
 

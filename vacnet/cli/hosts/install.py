@@ -68,10 +68,13 @@ class Plan(msgspec.Struct, kw_only=True):
         steps: dict[str, list[str]] = {}
         for host in self.new:
             install = f"install vacnet {version}, " if self.gets_package(host) else ""
-            step = f"new host: {install}give it its own settings, the key and the process users, and start it"
+            step = (
+                f"new host: {install}write its settings, copy the key, create the process users, and start "
+                "its factory"
+            )
             steps.setdefault(step, []).append(host.name)
         for host in self.older:
-            step = f"upgrade from {self.facts[host].installed} to {version}, one host after another"
+            step = f"upgrade from {self.facts[host].installed} to {version}, one host at a time"
             if self.has_package(host):
                 step = f"check whether it has recovered from its upgrade to {version}"
             steps.setdefault(step, []).append(host.name)
@@ -94,7 +97,7 @@ def plan_installs(site: Site, bare: Sequence[Host], package: Path | None) -> Pla
         return survey(host, plan.configs.get(host, str(USUAL)))
 
     hosts = (*bare, *members)
-    for host, facts in zip(hosts, side_by_side(hosts, examine, "looking at the hosts"), strict=True):
+    for host, facts in zip(hosts, side_by_side(hosts, examine, "inspecting the hosts"), strict=True):
         if not isinstance(facts, Facts):
             plan.problems[host] = facts
             continue
@@ -111,8 +114,10 @@ def plan_installs(site: Site, bare: Sequence[Host], package: Path | None) -> Pla
     )
     plan.older = tuple(sorted(due, key=lambda one: not plan.has_failed(one)))
     if (plan.new or plan.older) and site.own.state != Liveness.LIVE:
-        text = "this host's factory does not answer, so it cannot see whether another comes up"
-        raise CommandError("host.no-observer", text, "start it, and push again", exit_code=Exit.NO_DAEMON)
+        text = "this host's factory does not respond, so vacnet cannot check that other factories start"
+        raise CommandError(
+            "host.no-observer", text, "start the factory, and push again", exit_code=Exit.NO_DAEMON
+        )
     return plan
 
 
@@ -121,18 +126,21 @@ def _why_not_new(site: Site, plan: Plan, host: Host) -> Failure | None:
     if not facts.is_unfinished and (host.state == Liveness.LIVE or facts.has_settings):
         text = f"{host.name} already has a factory or settings, so it is not set up as a new host"
         remedy = (
-            f"link its `vacnet` into /usr/local/bin, and settings in another place as {USUAL}-NAME; or, to "
-            f"start afresh, stop its factory and move {USUAL} aside"
+            "on that host, link `vacnet` into /usr/local/bin, and link the settings directory as "
+            f"{USUAL}-NAME if it is elsewhere. To start afresh instead, stop its factory and move {USUAL} "
+            "aside"
         )
         return ClientError("host.not-bare", text, remedy)
     if host.peer is None or site.is_cloud:
         text = f"{host.name} has no factory yet"
-        where = "on a host whose factory is not a cloud's" if site.is_cloud else "here"
+        where = "on a host whose factory does not manage a cloud" if site.is_cloud else "here"
         remedy = f"to add it, run `vacnet peers add {host.ssh}` and `vacnet config push` {where}"
         return ClientError("host.not-listed", text, remedy, exit_code=Exit.NO_INPUT)
     if not facts.has_systemd:
-        text = f"{host.name} has no systemd to start a factory"
-        return ClientError("host.no-systemd", text, "set it up by hand, with `vacnet config init --key FILE`")
+        text = f"{host.name} does not have systemd, which is needed to start its factory"
+        return ClientError(
+            "host.no-systemd", text, "set the host up by hand, with `vacnet config init --key FILE`"
+        )
     if plan.package and plan.gets_package(host):
         return _why_too_old(site, host, plan.package.release)
     return _why_too_old(site, host, facts.release) if facts.has_vacnet else _why_no_vacnet(plan, host)
@@ -141,7 +149,7 @@ def _why_not_new(site: Site, plan: Plan, host: Host) -> Failure | None:
 def _why_too_old(site: Site, host: Host, release: str) -> Failure | None:
     if release and is_older(release, ENCRYPTED_SINCE) and is_encrypting(load_config(site.config).keys):
         text = f"{host.name} would run vacnet {release}, which cannot use this space's encrypted key"
-        remedy = f"install {ENCRYPTED_SINCE} or newer there, or give such a deb or rpm with --package"
+        remedy = f"install {ENCRYPTED_SINCE} or newer there, or pass a newer deb or rpm with --package"
         return ClientError("host.too-old", text, remedy)
     return None
 
@@ -150,7 +158,10 @@ def _why_no_vacnet(plan: Plan, host: Host) -> Failure:
     if plan.package:
         return _other_kind(host, plan.package)
     text = f"vacnet is not installed on {host.name}"
-    remedy = "give a deb or an rpm with --package, or install it there so that ssh finds it in its PATH"
+    remedy = (
+        "pass a deb or an rpm with --package, or install vacnet there in a directory that is in the PATH of "
+        "ssh logins"
+    )
     return ClientError("host.needs-package", text, remedy, exit_code=Exit.NO_INPUT)
 
 
@@ -161,14 +172,17 @@ def _why_not_upgraded(plan: Plan, host: Host) -> Failure | None:
         is_stuck = is_older(facts.installed, package.version) and not facts.takes(package)
         return _other_kind(host, package) if is_stuck else None
     if host.version and is_older(host.version, package.release):
-        text = f"{host.name} has release {host.version}, but not from a package, so it is not upgraded"
-        return ClientError("host.no-package", text, "upgrade it in the way that it was installed")
+        text = (
+            f"{host.name} has release {host.version}, which was not installed from a package, so the push "
+            "cannot upgrade it"
+        )
+        return ClientError("host.no-package", text, "upgrade it in the same way as you installed it")
     return None
 
 
 def _other_kind(host: Host, package: Package) -> ClientError:
     text = f"{host.name} has no {'apt-get' if package.kind == 'deb' else 'dnf'} to install the {package.kind}"
-    return ClientError("host.other-package", text, "push to it with the other kind of package")
+    return ClientError("host.other-package", text, "push to that host with the other kind of package")
 
 
 # --- upgrading ----------------------------------------------------------------------------------------------
@@ -186,9 +200,9 @@ def upgrade(site: Site, plan: Plan) -> dict[Host, Failure]:
     culprit = next(filter(plan.has_failed, plan.problems), None)  # the others are first in `older`
     for count, host in enumerate(plan.older, start=1):
         if culprit:
-            text = f"{host.name} was not upgraded, because {culprit.name} has not come back from its upgrade"
+            text = f"{host.name} was not upgraded, because {culprit.name} has not recovered from its upgrade"
             failed[host] = ClientError(
-                "upgrade.stopped", text, "fix that host, or push to the others by name"
+                "upgrade.stopped", text, "fix that host, or push to the other hosts by name"
             )
             continue
         try:
@@ -224,7 +238,7 @@ def _await_live(site: Site, host: Host, release: str = "") -> None:
         if ENDING.is_set():
             break
     text = f"{host.name} has started, but is not live in the space after {LIVE_SECONDS:g} s"
-    remedy = "`vacnet peers check` looks for the cause, such as a firewall; then push again"
+    remedy = "run `vacnet peers check` to find the cause, such as a firewall, and then push again"
     raise ClientError("host.not-live", text, remedy, exit_code=Exit.TOO_SLOW)
 
 

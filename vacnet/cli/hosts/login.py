@@ -72,11 +72,11 @@ class Login(Connection):
 
     def explain_end(self, code: int | None, said: str) -> ClientError:
         if "Host key verification" in said:
-            text = f"the ssh key of {self.host} is not known, or has changed"
-            remedy = f"check it, and log in once with `ssh {self.host}`"
+            text = f"the ssh host key of {self.host} is unknown or has changed"
+            remedy = f"verify the key, and log in once with `ssh {self.host}`"
             return ClientError("ssh.unknown-key", text, remedy, exit_code=Exit.NO_PERMISSION)
         if any(word in said for word in ("sudo:", "sudoers", "not allowed to execute")):
-            text = f"your user may not write the settings on {self.host}, and sudo fails ({said})"
+            text = f"your user cannot write the settings on {self.host}, and sudo failed ({said})"
             remedy = "allow sudo without a password there, or log in as root (`User root` in ~/.ssh/config)"
             return ClientError("ssh.no-sudo", text, remedy, exit_code=Exit.NO_PERMISSION)
         return super().explain_end(code, said)
@@ -85,15 +85,20 @@ class Login(Connection):
 def connect(host: Host, remote: str, first: bytes, greeting: str) -> Login:
     """Log in, send `first` to a command there, and wait until it greets."""
     if not host.ssh and not host.itself:
-        text = f"{host.name} is no host name, and the factory's address is not known"
+        text = f"{host.name} is not a valid host name, and the factory's address is unknown"
         raise ClientError("ssh.no-host", text, "add its host to the peer list", exit_code=Exit.NO_INPUT)
     if host.excluded_as:
-        text = clean(f"{host.name} is on the host {host.excluded_as}, which `exclude` in [space] shuts out")
+        text = clean(
+            f"{host.name} is on the host {host.excluded_as}, which is blocked by `exclude` in [space]"
+        )
         also = f", and add {host.name} to `exclude`" if host.factory else ""
         raise ClientError("host.excluded", text, f"remove it from the peer list{also}")
     if not host.is_trusted:
-        text = f"only gossip says that {host.name} is at {host.ssh}, so it gets no secrets"
-        remedy = f"add {host.ssh} to the peer list, or run this command on a terminal and confirm the host"
+        text = (
+            f"the address {host.ssh} of {host.name} is known only from gossip, so vacnet will not send "
+            "secrets to it"
+        )
+        remedy = f"add {host.ssh} to the peer list, or run this command in a terminal and confirm the host"
         raise ClientError("host.unconfirmed", text, remedy, exit_code=Exit.NO_PERMISSION)
     command = ("sh", "-c", remote) if host.itself else ssh_command(host.ssh, remote, *STRICT)
     hop = "" if host.itself else first_hop(host.ssh)
@@ -187,14 +192,15 @@ def _checked(answer: _Answer, site: Site, host: Host, *, is_new: bool) -> Found:
         return found
     ours = _own_factory(site)
     if found.name in ours.excluded:
-        text = clean(f"the factory on {where} is {found.name}, which `exclude` in [space] shuts out")
+        text = clean(f"the factory on {where} is {found.name}, which is blocked by `exclude` in [space]")
         raise ClientError("host.excluded", text, "remove it from the peer list")
     is_other_name = bool(found.space and ours.space) and found.space.lower() != ours.space.lower()
     if is_other_name or (found.fingerprints and set(ours.fingerprints).isdisjoint(found.fingerprints)):
-        why = f"is named {found.space}" if is_other_name else "has no key in common with this one"
+        why = f"is named {found.space}" if is_other_name else "has no key in common with this space"
         text = clean(f"{where} belongs to another space, which {why}")
         remedy = clean(
-            f"remove it from the peer list; or, to add it to this space, move {found.config} aside there"
+            f"remove the host from the peer list or, to add it to this space, move {found.config} aside on "
+            "that host"
         )
         raise ClientError("host.other-space", text, remedy)
     if found.is_unfinished and not is_new:

@@ -61,8 +61,13 @@ def host_for(route: Route) -> str:
     names = [name for name in route.hosts if HOST.fullmatch(name)]
     address = route.address if HOST.fullmatch(route.address) else ""
     if not names and not address:
-        text = f"{route.hosts[0]!r} is no host name, and the factory's address is not known"
-        raise ClientError("ssh.no-host", text, "log in to its host yourself", exit_code=Exit.NO_INPUT)
+        text = f"{route.hosts[0]!r} is not a valid host name, and the factory's address is unknown"
+        raise ClientError(
+            "ssh.no-host",
+            text,
+            "log in to the factory's host, and run the command there",
+            exit_code=Exit.NO_INPUT,
+        )
     best = best_name(names, address)
     if best and best.has_known_key:
         return best.name

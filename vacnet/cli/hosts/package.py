@@ -52,8 +52,8 @@ def read_package(path: Path) -> Package:
     kind = "rpm" if data.startswith(_RPM) else "deb"
     version = _rpm_version(data) if kind == "rpm" else _deb_version(data)
     if not version or len(data) == BYTES_MAX:
-        text = f"{path} is not a deb or an rpm of vacnet"
-        remedy = "`make deb` and `make rpm` build them in a clone of its repository"
+        text = f"{path} is not a deb or rpm package of vacnet"
+        remedy = "build a package with `make deb` or `make rpm` in a clone of vacnet's repository"
         raise CommandError("package.invalid", text, remedy, exit_code=Exit.NO_INPUT)
     return Package(kind=kind, version=version, data=data)
 

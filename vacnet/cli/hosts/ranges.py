@@ -13,7 +13,7 @@ from vacnet.gossip.constants import FACTORIES_MAX
 _NAME = re.compile(r"(?:[^\[\],\s]|\[[^\[\]]*\])+")
 _BRACKETS = re.compile(r"\[([^\]]*)\]")
 _RANGE = re.compile(r"([0-9]{1,9})(?:-([0-9]{1,9}))?")
-_EXAMPLE = "write names such as wn01,wn02 or 'wn[01-12,20]'"
+_EXAMPLE = "use a form such as wn01,wn02 or 'wn[01-12,20]'"
 
 
 def expand(lists: Iterable[str]) -> list[str]:
@@ -37,7 +37,7 @@ def _numbers(ranges: str, text: str) -> list[str]:
         first, last = (found[1], found[2] or found[1]) if found else ("1", "0")
         if int(first) > int(last):
             raise UsageError(
-                "hosts.invalid", f"{text!r}: {part!r} is not a rising range of numbers", _EXAMPLE
+                "hosts.invalid", f"{text!r}: {part!r} is not an ascending range of numbers", _EXAMPLE
             )
         _check_count(len(numbers) + int(last) - int(first) + 1, text)
         numbers += (f"{number:0{len(first)}}" for number in range(int(first), int(last) + 1))
@@ -47,5 +47,5 @@ def _numbers(ranges: str, text: str) -> list[str]:
 def _check_count(count: int, text: str) -> None:
     if count > FACTORIES_MAX:
         raise UsageError(
-            "hosts.too-many", f"{text!r} names more than {FACTORIES_MAX} hosts", "check the ranges"
+            "hosts.too-many", f"{text!r} expands to more than {FACTORIES_MAX} hosts", "check the ranges"
         )

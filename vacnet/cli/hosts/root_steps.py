@@ -159,17 +159,17 @@ def unit_of(config: str) -> str:
 
 
 def survey(host: Host, config: str) -> Facts:
-    lines = run_step(host, "looking at the host", "survey", unit_of(config))
+    lines = run_step(host, "inspecting the host", "survey", unit_of(config))
     try:
         return msgspec.convert(dict(line.partition("=")[::2] for line in lines), Facts, strict=False)
     except msgspec.ValidationError as error:
         text = f"{host.name} cannot be examined ({clean(str(error))})"
-        raise ClientError("host.step-failed", text, "it needs Linux with GNU coreutils") from error
+        raise ClientError("host.step-failed", text, "the host needs Linux with GNU coreutils") from error
 
 
 def traces_on(host: Host) -> list[str]:
     """Return the paths that suggest that a host has a factory, or has had one."""
-    return list(filter(None, run_step(host, "looking at the host", "traces")))
+    return list(filter(None, run_step(host, "inspecting the host", "traces")))
 
 
 def send_package(host: Host, package: Package, *step: str) -> None:
@@ -200,6 +200,6 @@ def run_step(host: Host, doing: str, *words: str, data: bytes = b"") -> list[str
     if line != f"{ENDED}0":
         said = " / ".join([one[:300] for one in lines if one][-3:])
         raise ClientError(
-            "host.step-failed", f"{doing} failed on {host.name} ({said})", "fix that, and push again"
+            "host.step-failed", f"{doing} failed on {host.name} ({said})", "fix the problem, and push again"
         )
     return lines

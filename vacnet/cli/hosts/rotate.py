@@ -50,22 +50,22 @@ _Answer = TypeVar("_Answer")
 
 
 class KeyRotated(msgspec.Struct, frozen=True, kw_only=True):
-    """What `vacnet key rotate` did."""
+    """The result of `vacnet key rotate`."""
 
     schema: int = 1
     key: str | None = None
-    """Id of the new key; `null`: the change is not finished."""
+    """The id of the new key, or `null` if the key change was not completed."""
     dropped: tuple[str, ...] = ()
-    """Ids of the old member keys."""
+    """The ids of the old member keys."""
     factories: tuple[str, ...]
     failed: dict[str, Problem] = {}
-    """What has stopped the change, by factory."""
+    """The problems that stopped the key change, by factory."""
     left_out: dict[str, Problem] = {}
-    """The listed hosts that are no members and have not got the key, and why."""
+    """The hosts in the peer list that are not members and did not get the key, with the reasons."""
     encrypts: bool = False
     """Whether the new key encrypts."""
     ignored: tuple[str, ...] = ()
-    """Ids of the observe keys that get no answers, because they do not encrypt."""
+    """The ids of the observe keys to which factories do not respond, because they are not encrypted."""
 
 
 class _Done(msgspec.Struct, frozen=True):
@@ -113,11 +113,14 @@ class _KeyRing:
     def check_release(self) -> None:
         """Raise ClientError unless both the installed release and the running one can encrypt."""
         if not self._knows_encryption:
-            text = f"its vacnet is older than {ENCRYPTED_SINCE}, and cannot encrypt"
-            raise ClientError("rotate.too-old", text, "upgrade it")
+            text = f"the host's vacnet is older than {ENCRYPTED_SINCE}, and does not support encryption"
+            raise ClientError("rotate.too-old", text, "upgrade vacnet there")
         if runs_old_release(self._run(Peers, "peers", "list")):
-            text = f"its factory still runs a release older than {ENCRYPTED_SINCE}, which cannot encrypt"
-            raise ClientError("rotate.too-old", text, "restart it; machines keep running")
+            text = (
+                f"the host's factory still runs a release older than {ENCRYPTED_SINCE}, which does not "
+                "support encryption"
+            )
+            raise ClientError("rotate.too-old", text, "restart the factory (workers keep running)")
 
     def add(self, line: str, new: str) -> None:
         self._key("add", "-", stdin=f"{line}\n")
@@ -167,7 +170,9 @@ class _KeyRing:
         except msgspec.MsgspecError as error:
             raise login.bad_answer() from error
         if done.code == rotate_there.BUSY:
-            raise ClientError("rotate.busy", "another `vacnet key rotate` is at work there", "let it finish")
+            raise ClientError(
+                "rotate.busy", "another `vacnet key rotate` is running there", "wait for it to finish"
+            )
         said = clean(done.stderr.strip().rpartition("\n")[2].removeprefix("vacnet: ")[:500])
         raise ClientError("rotate.step-failed", f"`vacnet {' '.join(words[:2])}` failed there: {said}")
 
@@ -177,7 +182,9 @@ def rotate_key(options: FactoryOptions, *, encrypt: bool | None) -> int:
     output.client_for(options).health()  # only a running factory knows the members
     site = confirm(find_site((), options))
     if site.own.state != Liveness.LIVE:
-        raise CommandError("rotate.no-members", "this host's factory has not named the members", "try again")
+        raise CommandError(
+            "rotate.no-members", "this host's factory did not return the list of hosts", "try again"
+        )
     names = tuple(one.name for one in (site.own, *site.others))
     try:
         with ExitStack() as logins:
@@ -188,11 +195,13 @@ def rotate_key(options: FactoryOptions, *, encrypt: bool | None) -> int:
         return _report(stop, names, options, {None: "", True: " --encrypt", False: " --no-encrypt"}[encrypt])
     dropped = f"dropped {', '.join(result.dropped)}"
     key = f"{'encrypted ' if encrypts else ''}key {result.key}"
-    text = f"all of {plural(len(result.factories), 'host')} now use the {key}; {dropped}"
-    lines = [f"{name} is left out: {problem.text}" for name, problem in left_out.items()]
+    text = f"the {key} is now in use on {plural(len(result.factories), 'host')}; {dropped}"
+    lines = [f"{name} was skipped: {problem.text}" for name, problem in left_out.items()]
     lines += [
-        f"observe key {one} is not encrypted, so it gets no answers; make another with `vacnet key new "
-        "--role observe`"
+        (
+            f"observe key {one} is not encrypted, so factories do not respond to it; create a new key with "
+            "`vacnet key new --role observe`"
+        )
         for one in result.ignored
     ]
     output.print_result(result, "\n".join((*lines, text)), options)
@@ -214,7 +223,7 @@ def _log_in_everywhere(site: Site, logins: ExitStack) -> tuple[list[_KeyRing], d
                 raise
             raise _why_no_factory(host, error) from error
 
-    left_out = dict.fromkeys(site.shut_out, Problem("host.excluded", "`exclude` in [space] shuts it out"))
+    left_out = dict.fromkeys(site.shut_out, Problem("host.excluded", "it is blocked by `exclude` in [space]"))
     hosts, rings, failed = (site.own, *site.others), [], {}
     for host, ring in zip(hosts, side_by_side(hosts, reach, "logging in"), strict=True):
         if isinstance(ring, _KeyRing):
@@ -231,11 +240,11 @@ def _log_in_everywhere(site: Site, logins: ExitStack) -> tuple[list[_KeyRing], d
 def _why_no_factory(host: Host, error: ClientError) -> ClientError:
     """Tell a bare host from one whose factory may be stopped or cut off, and installed in another place."""
     if not (traces := traces_on(host)):
-        return ClientError("rotate.bare", "it has no trace of vacnet")
+        return ClientError("rotate.bare", "vacnet was not found on it")
     text = f"{error.problem.text}, but it has {traces[0]}, so it may be a member"
     remedy = (
-        f"link its `vacnet` into /usr/local/bin, and settings in another place as {USUAL}-NAME; or, if it is "
-        "a new host, add it with `vacnet config push`"
+        f"on that host, link `vacnet` into /usr/local/bin, and link the settings directory as {USUAL}-NAME "
+        "if it is elsewhere. If it is a new host, add it with `vacnet config push`"
     )
     return ClientError("rotate.maybe-member", text, remedy)
 
@@ -275,7 +284,7 @@ def _check_no_stranger(site: Site, rings: Sequence[_KeyRing], state: str) -> Non
     failed: dict[str, Failure] = {
         clean(name): ClientError(
             "rotate.unknown-member",
-            f"{ring.host.name} hears this member, which was not known here",
+            f"{ring.host.name} is in contact with this factory, but this host did not know about it",
             "add it to the peer list",
         )
         for ring in rings
@@ -293,8 +302,9 @@ def _report(stop: _StoppedError, names: tuple[str, ...], options: FactoryOptions
     else:
         print("\n".join(f"{name}: FAILED: {problem}" for name, problem in problems.items()), flush=True)
     output.print_message(
-        f"vacnet: {stop.state}, because of {','.join(as_ranges(problems))}; fix that, or remove a host that "
-        f"is gone with `vacnet peers remove HOST`, and run `vacnet key rotate{flag}` again"
+        f"vacnet: failed on {','.join(as_ranges(problems))}, so {stop.state}; fix the problem, or run "
+        f"`vacnet peers remove HOST` if a host no longer exists, and then run `vacnet key rotate{flag}` "
+        "again"
     )
     codes = {error.exit_code for error in stop.failed.values()}
     return codes.pop() if len(codes) == 1 else Exit.FAILED

@@ -83,7 +83,7 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
 def find_site(names: Sequence[str], options: FactoryOptions) -> Site:
     """Return the members of the space and the peer list, or those of them and other hosts that are named."""
     site = _own_site(options)
-    without = "serving only the hosts in the peer list and on the command line"
+    without = "using only the hosts in the peer list and on the command line"
     answer = output.ask_if_running(lambda client: client.peers(), options, without)
     if answer:
         own = replace(site.own, name=answer.factory, factory=answer.factory, state=Liveness.LIVE.value)
@@ -123,7 +123,9 @@ def _own_site(options: FactoryOptions) -> Site:
         existing_config(config)  # it says what is missing
     if not is_dir(config):
         text = f"{config} is a file, but this command needs a directory of settings"
-        raise UsageError("hosts.no-directory", text, "give --config the directory that has vacnet.toml")
+        raise UsageError(
+            "hosts.no-directory", text, "use --config with the directory that contains vacnet.toml"
+        )
     own = Factory(config)
     peers, problems = read_peers_file(config / str(own.value("space", "peers_file") or "peers.toml"))
     for problem in problems:
@@ -214,11 +216,11 @@ def _named(name: str, known: Sequence[Host], site: Site) -> Host | None:
         or [one for one in candidates if any(f"{each}.".startswith(f"{wanted}.") for each in names_of(one))]
     )
     if len(found) > 1:
-        text = f"{name!r} can mean {', '.join(one.name for one in found[:3])}"
+        text = f"{name!r} is ambiguous: it matches {', '.join(one.name for one in found[:3])}"
         raise UsageError("hosts.ambiguous", text, "give the full name of the factory")
     if not found and not HOST.fullmatch(name):
         raise UsageError(
-            "hosts.invalid", f"{name!r} is not the name of a host", "`vacnet factories` lists them"
+            "hosts.invalid", f"{name!r} is not the name of a host", "`vacnet factories` lists the names"
         )
     host = found[0] if found else Host(name=name)
     return None if host.itself else host
@@ -254,7 +256,7 @@ def ssh_lines(site: Site) -> list[str]:
     """Return what a plan says about the hosts that ssh gets another name for."""
     hosts = [one for one in site.others if one.is_trusted and one.ssh != one.name]
     names, ssh = as_ranges(one.name for one in hosts), as_ranges({one.ssh for one in hosts})
-    return [f"{','.join(names)}: reached by `ssh {','.join(ssh)}`"] if hosts else []
+    return [f"{','.join(names)}: connecting with `ssh {','.join(ssh)}`"] if hosts else []
 
 
 # --- confirming ---------------------------------------------------------------------------------------------
@@ -272,17 +274,17 @@ def confirm(site: Site) -> Site:
     if not doubtful or not sys.stdin.isatty():
         return site
     output.print_message(
-        f"{plural(len(doubtful), 'host')} of the space, not in the peer list and so not yet trusted:"
+        f"The space has {plural(len(doubtful), 'host')} outside the peer list that you have not yet trusted:"
     )
     for one in doubtful:
         output.print_message(f"  {one.name}: ssh {one.ssh}")
-    if not ask("Trust all of these with this site's secrets, now and later?"):
+    if not ask("Trust these hosts with this site's secrets, now and in the future?"):
         return site
     lines = "".join(f"{name}\n" for name in dict.fromkeys(one.ssh for one in doubtful))
     try:
         edit(site.config / CONFIRMED, lambda text: f"{text.rstrip()}\n{lines}", lambda: HEADER)
     except OSError as error:
-        output.print_message(f"vacnet: your answer is not remembered: {error.filename}: {error.strerror}")
+        output.print_message(f"vacnet: your answer could not be saved: {error.filename}: {error.strerror}")
     return replace(site, others=tuple(replace(one, is_trusted=bool(one.ssh)) for one in site.others))
 
 

@@ -27,26 +27,31 @@ def push(
     timeout: Annotated[float | None, Parameter(validator=Number(gte=0))] = None,
     options: FactoryOptions = LOCAL,
 ) -> int:
-    """Bring this host's conf.d and files to all hosts, or take the last push back.
+    """Deploy this host's conf.d and files to all hosts, or roll back the last push.
 
-    It shows what would change where, and asks. Hosts are reached by your own ssh.
-    All check the settings before any switches, and each has the old ones or the new
-    ones, whole. Exit code 0 only if every host has them; push again for the others.
+    The command shows what would change on each host, and asks for confirmation. It
+    connects to the hosts with your own ssh login.
+
+    Every host checks the new settings before any host applies them. A host always
+    has either all of the old files or all of the new files.
+
+    The exit code is 0 only if every host has the new settings. If the push fails on
+    some hosts, fix the problem and push again.
 
     Example: vacnet config push --wait
 
     Example: vacnet config push --undo
 
     Args:
-        hosts: Factories to push to, by name or in ranges; default: all.
-        yes: Do not ask.
-        dry_run: Show the changes and let the hosts check them, but switch none.
-        undo: Go back to the settings before the last push or edit, on this host too.
-        to: With --undo, the number of an earlier push to go back to.
-        force: Overwrite edits by hand on other hosts, and pushes that this host has missed.
-        package: A deb or rpm to install on new hosts in the peer list, and on hosts with an older release.
-        wait: Wait until outdated workers are replaced; fail if their successors do.
-        timeout: Wait no longer than this many seconds.
+        hosts: Hosts to deploy to, given as factory names or ranges; default: all hosts.
+        yes: Do not ask for confirmation.
+        dry_run: Show the changes and have the hosts check them, but do not apply them.
+        undo: Roll back the last push on all hosts or, if this host was edited since, only that edit.
+        to: With --undo, the number of the earlier push to roll back to.
+        force: Overwrite manual edits on other hosts, and pushes that this host has missed.
+        package: Install this deb or rpm on new hosts in the peer list, and on hosts with an older release.
+        wait: Wait until the outdated workers have been replaced, and fail if the new workers fail.
+        timeout: Stop waiting after this many seconds.
         options: Whom to ask and how to print.
     """
     if timeout is not None and not wait:

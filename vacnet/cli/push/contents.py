@@ -98,8 +98,8 @@ class Contents:
         with suppress(OSError):
             if self._file.write(data) == len(data):
                 return len(data)
-        text = f"{tempfile.gettempdir()} on the host that pushes is full"
-        raise CommandError("push.disk-full", text, "make room, or set TMPDIR")
+        text = f"{tempfile.gettempdir()} is full on the host that you are pushing from"
+        raise CommandError("push.disk-full", text, "free some disk space, or set TMPDIR")
 
 
 def _changed(host: Destination, digest: str, path: str) -> CommandError:

@@ -77,7 +77,7 @@ class Destination:
         return survey
 
     def bad_answer(self) -> CommandError:
-        text = f"the answer of {self.name} was cut off, or is not one of vacnet"
+        text = f"the response from {self.name} was incomplete, or did not come from vacnet"
         return CommandError("push.bad-answer", text, exit_code=Exit.PROTOCOL)
 
     def close(self) -> None:

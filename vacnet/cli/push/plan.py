@@ -98,7 +98,9 @@ class Planner:
         if not undo:
             return self._plan_push(shared.tree, shared.history)
         if shared.history is None:
-            raise CommandError("push.no-undo", "this host has had no push, so there is none to undo")
+            raise CommandError(
+                "push.no-undo", "this host has not made or received a push, so there is nothing to roll back"
+            )
         return self._plan_undo(shared.tree, shared.history, to)
 
     def admit(self, plan: Plan, hosts: Sequence[Destination]) -> Plan:
@@ -118,7 +120,8 @@ class Planner:
         base, unknown, newer = self._relate(tree, present)
         if newer and not self._force:
             remedy = (
-                "run `vacnet config push` on {} to get it here, or overwrite it on all hosts with --force"
+                "run `vacnet config push` on {} to update this host, or use --force to overwrite that push "
+                "on all hosts"
             )
             raise _refusal(newer, remedy)
         pushed = _existing(tree, base, unknown) or self._new_push(tree, base, unknown)
@@ -295,7 +298,7 @@ def _earlier_version(history: History, number: int | None) -> Version:
     if found := next((one for one in history.versions if one.number == number), None):
         return found
     if len(history.versions) == 1:
-        text = "this host has no earlier settings"
+        text = "this host has no earlier settings to roll back to"
         raise CommandError("push.no-undo", text, "edit the settings, and push them")
     numbers = ", ".join(str(one.number) for one in history.versions)
     raise CommandError("push.no-undo", f"this host has no copy of push {number}", f"use one of {numbers}")
@@ -314,11 +317,13 @@ def describe(push: Push) -> str:
 
 def _refusal(newer: Sequence[Pushed], remedy: str) -> CommandError:
     hosts = ",".join(as_ranges(one.host.name for one in newer))
-    text = f"{hosts} has {describe(newer[0].push)}, which this host has not got, so nothing was changed"
+    text = f"{hosts} has {describe(newer[0].push)}, which this host has not received, so nothing was changed"
     return CommandError("push.newer", text, remedy.format(newer[0].host.name))
 
 
 def _edited(host: Destination) -> CommandError:
     what = "edited by hand since its last push" if host.survey.push else "edited by hand, or out of date"
     text = f"{what}: {summarize_names(host.survey.edited)}"
-    return CommandError("push.edited", text, "make the same edit here, or overwrite it with --force")
+    return CommandError(
+        "push.edited", text, "make the same edit on this host, or overwrite the edit with --force"
+    )

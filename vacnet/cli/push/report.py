@@ -31,28 +31,28 @@ Change = Literal["add", "change", "remove"]
 
 
 class FileChange(msgspec.Struct, frozen=True):
-    """What a push does to one file, directory or link."""
+    """The change that a push makes to one file, directory or link."""
 
     path: str
-    """Relative to the settings directory."""
+    """The path, relative to the settings directory."""
     change: Change
 
 
 class HostPushed(msgspec.Struct, frozen=True, kw_only=True):
-    """How a push went on one host."""
+    """The result of a push on one host."""
 
     factory: str
     switched: bool
-    """Whether this command has put the push in force there."""
+    """Whether this command applied the push on the host."""
     changes: tuple[FileChange, ...] = ()
-    """What differed, or with `switched` false, still differs."""
+    """The files that differed. If `switched` is false, they still differ."""
     warnings: tuple[str, ...] = ()
     kept: str = ""
-    """The directory there with replaced files that no undo brings back."""
+    """The directory on the host that holds replaced files which `--undo` cannot restore."""
     problem: Problem | None = None
-    """null: all went well there."""
+    """`null` if the push succeeded on the host."""
     exit_code: int = 0
-    """What the command would have returned for this host alone."""
+    """The exit code that the command would have returned for this host alone."""
 
 
 class PushResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -60,9 +60,9 @@ class PushResult(msgspec.Struct, frozen=True, kw_only=True):
 
     schema: int = 1
     generation: int
-    """Counts the site's pushes and undos."""
+    """The number of this push. It increases with each push and each undo at the site."""
     hosts: tuple[HostPushed, ...]
-    """This host first."""
+    """The result for each host, starting with this host."""
 
 
 def names_of(hosts: Iterable[Destination]) -> str:
@@ -90,19 +90,19 @@ def _settings_of(number: int) -> str:
 
 def _undo_lines(plan: Plan) -> Iterator[str]:
     if plan.back_to is None:
-        yield f"This host was edited since {describe(plan.push)}. Undoing that edit, on this host only."
+        yield f"This host was edited after {describe(plan.push)}. Reverting that edit on this host only."
         if not plan.push.is_undo and len(plan.history.versions) > 1:
-            yield "Another --undo would then take that push back on all hosts."
+            yield "To roll back that push on all hosts, run --undo again afterwards."
         return
     if plan.goal is Goal.FINISH_UNDO:
-        yield f"Repeating {describe(plan.push)}, which went back to {_settings_of(plan.back_to)}."
+        yield f"Repeating {describe(plan.push)}, which rolled back to {_settings_of(plan.back_to)}."
         if further := plan.history.versions[1:]:
-            yield f"To go further back, use --undo --to {further[0].number}."
+            yield f"To roll back further, use --undo --to {further[0].number}."
     else:
         last = max(filter(None, (host.survey.push for host in plan.due)), key=lambda push: push.generation)
-        yield f"Going back from {describe(last)} to {_settings_of(plan.back_to)}."
+        yield f"Rolling back from {describe(last)} to {_settings_of(plan.back_to)}."
     if plan.behind:
-        yield f"Left alone, with still older settings: {names_of(plan.behind)}"
+        yield f"Skipped, because their settings are even older: {names_of(plan.behind)}"
 
 
 def plan_lines(plan: Plan, contents: Contents) -> Iterator[str]:
@@ -116,9 +116,12 @@ def plan_lines(plan: Plan, contents: Contents) -> Iterator[str]:
         yield from (f"  {line}" for line in _file_lines(plan, group[0], contents))
     with_more = (host for host in plan.others if host.is_compared and host.survey.unshared)
     for group in _groups(with_more, lambda host: host.survey.unshared):
-        yield f"Only on {names_of(group)}, and left there: {summarize_names(group[0].survey.unshared)}"
+        yield (
+            f"Files that exist only on {names_of(group)}, and are kept: "
+            f"{summarize_names(group[0].survey.unshared)}"
+        )
     if plan.goal is Goal.PUSH and plan.due and plan.own.survey.own:
-        yield f"This host's own, and not sent: {summarize_names(plan.own.survey.own)}"
+        yield f"Files that are local to this host, and are not sent: {summarize_names(plan.own.survey.own)}"
 
 
 def _file_lines(plan: Plan, host: Destination, contents: Contents) -> Iterator[str]:
@@ -147,7 +150,7 @@ def _attributes(old: Entry | None, new: Entry | None) -> Iterator[str]:
     elif old and new and old.mode != new.mode:
         yield f"mode {old.mode:03o} -> {new.mode:03o}"
     if old and new and (old.owner, old.group) != (new.owner, new.group):
-        yield "another owner"
+        yield "different owner"
 
 
 def _setting_lines(path: str, host: Destination, new: Entry | None, contents: Contents) -> list[str]:
@@ -180,13 +183,13 @@ def result_lines(plan: Plan) -> Iterator[str]:
         where = f"{count} of {len(hosts)} hosts" if count < len(hosts) else plural(count, "host")
         changed = sum(host.has_switched and bool(host.survey.differing) for host in hosts)
         name = "Push" if plan.goal is Goal.PUSH else "Undo"
-        yield f"{name} {plan.push.generation} is in force on {where}; files changed on {changed}."
+        yield f"{name} {plan.push.generation} is active on {where}; files changed on {changed}."
 
 
 def unchanged_lines(plan: Plan, *, dry_run: bool) -> Iterator[str]:
     fine = sum(host.error is None for host in (plan.own, *plan.others)) - len(plan.behind)
     if not plan.due:
-        yield f"Nothing to change: {describe(plan.push)} is in force on {plural(fine, 'host')}."
+        yield f"Nothing to change: {describe(plan.push)} is active on {plural(fine, 'host')}."
     elif dry_run:
         changing = sum(host.error is None and bool(host.survey.differing) for host in plan.due)
         yield f"Files would change on {plural(changing, 'host')}. This was a dry run, so nothing was changed."

@@ -51,7 +51,7 @@ class Done(msgspec.Struct, frozen=True):
     def check_still_in_force(self) -> None:
         """Raise CommandError if this host has got another push or an undo since."""
         if (now := read_push(self.config)) and now.id != self.push_id:
-            text = f"these settings are no longer in force, because {describe(now)} has replaced them"
+            text = f"these settings are no longer active, because {describe(now)} has replaced them"
             raise CommandError("push.replaced", text)
 
 
@@ -82,7 +82,9 @@ def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions
     if may_go_on and not installs:
         say(report.unchanged_lines(plan, dry_run=choices.dry_run))
     if directory != _working_directory():
-        output.print_message(f"vacnet: your shell is now in the old files; run `cd {directory}`")
+        output.print_message(
+            f"vacnet: your shell's current directory was replaced by the push; run `cd {directory}`"
+        )
     if choices.json:
         output.print_json(report.result(plan))
     code = _exit_code(plan, was_stopped=not may_go_on)
@@ -116,7 +118,7 @@ def _check_here(config: Path) -> None:
         output.print_message(str(problem) if problem.fatal else f"warning: {problem}")
     if any(problem.fatal for problem in problems):
         text = "this host's settings have errors, so nothing was pushed"
-        remedy = "correct them, or go back with `vacnet config push --undo`"
+        remedy = "fix the errors, or roll back with `vacnet config push --undo`"
         raise CommandError("push.bad-settings", text, remedy, exit_code=Exit.BAD_SETTINGS)
 
 
@@ -129,7 +131,11 @@ def _author(factory: str) -> str:
 
 def _ask(*, yes: bool) -> None:
     if not yes and not sys.stdin.isatty():
-        raise UsageError("push.no-terminal", "nothing was changed, because nobody can be asked", "add --yes")
+        raise UsageError(
+            "push.no-terminal",
+            "nothing was changed, because there is no terminal to ask for confirmation",
+            "add --yes",
+        )
     if not yes and not ask("Make these changes?"):
         raise CommandError("push.declined", "nothing was changed")
 
@@ -147,7 +153,7 @@ def _exit_code(plan: Plan, *, was_stopped: bool) -> int:
     if not failed:
         return Exit.OK
     again = "push again" if plan.goal is Goal.PUSH else "repeat this command"
-    then = "no host has switched" if was_stopped else f"when that is fixed, {again}"
+    then = "no host has applied the settings" if was_stopped else f"fix the problem, and {again}"
     count = f"{len(failed)} of {plural(len(hosts), 'host')}"
     output.print_message(f"vacnet: failed on {count}: {report.names_of(failed)}; {then}")
     codes = {error.exit_code for error in failed.values()}

@@ -28,7 +28,7 @@ def check_settings(config: Path, tree: Path, folders: Sequence[str]) -> tuple[st
     remove(staged)
     if problems:
         shown = "; ".join(problems[:PROBLEMS_MAX]).replace(str(staged), str(config))
-        raise ProblemError(REFUSED, f"its factory would refuse the settings: {shown}")
+        raise ProblemError(REFUSED, f"the host's factory would reject the settings: {shown}")
     return tuple(warnings)
 
 
@@ -72,18 +72,18 @@ def _read(config: Path, staged: Path) -> tuple[list[str], list[str]]:
         return list(map(str, new.problems)), []
     had_text = {Path(file.name).name for file in old.files if file.data}
     problems = [
-        f"{file.name} is empty now, so remove it"
+        f"{file.name} is now empty, so remove the file instead"
         for file in new.files
         if not file.data and Path(file.name).name in had_text
     ]
     if (name := new.settings.factory.name) != old.settings.factory.name:
         problems.append(
-            f"it would be renamed to {name}, so set [factory] name only in each host's vacnet.toml"
+            f"the factory would be renamed to {name}, so set [factory] name only in each host's vacnet.toml"
         )
     was, will_be = (getattr(one.factory, "overflow_after_seconds", 0) for one in (old.settings, new.settings))
     if will_be and not was:
         problems.append(
-            "it would be put in reserve, so set overflow_after_seconds only in a host's vacnet.toml"
+            "the factory would be put in reserve, so set overflow_after_seconds only in a host's vacnet.toml"
         )
     return problems, list(map(str, waits_for_restart(old.settings, new.settings)))
 
@@ -95,6 +95,6 @@ def _run_command(staged: Path) -> list[str]:
             command, stdin=subprocess.DEVNULL, capture_output=True, timeout=CHECK_SECONDS, check=False
         )
     except subprocess.TimeoutExpired:
-        return [f"`vacnet run --check` did not end within {CHECK_SECONDS} s"]
+        return [f"`vacnet run --check` did not finish within {CHECK_SECONDS} s"]
     said = done.stderr.decode(errors="replace").splitlines() or ["`vacnet run --check` failed"]
     return said if done.returncode else []

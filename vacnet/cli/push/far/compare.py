@@ -143,7 +143,7 @@ class Comparison:
         for path in self.carried:
             wanted = self.wanted.get(path) or self.wanted.get(path.rpartition("/")[0])
             if wanted and (path in self.wanted or wanted.kind != "directory"):
-                text = f"{self.config / path} exists only on this host, and is in the way of the new files"
+                text = f"{self.config / path} exists only on that host, and conflicts with the new files"
                 return Problem("push.in-the-way", text, "move or remove it")
         return next(filter(None, (why_not_replaceable(self.config, one) for one in self.folders)), None)
 

@@ -62,7 +62,7 @@ from vacnet.shared_files import FOLDERS
 
 OVERTAKEN = Problem(
     "push.overtaken",
-    "another push or an edit has changed its settings meanwhile",
+    "another push or an edit changed the host's settings during this push",
     "push again to see what differs",
 )
 
@@ -240,7 +240,9 @@ class FarEnd:
     def _explain(self, error: OSError) -> Problem:
         if error.errno in {errno.ENOSPC, errno.EDQUOT}:
             return Problem(
-                "push.disk-full", f"the disk of {self.config} is full", "make room, and push again"
+                "push.disk-full",
+                f"the disk that holds {self.config} is full",
+                "free some disk space, and push again",
             )
         text = f"{error.filename or self.config}: {error.strerror}"
         if isinstance(error, PermissionError):

@@ -38,8 +38,10 @@ class Accounts:
     def _number(self, name: str) -> int:
         with suppress(KeyError, ValueError):
             return int(name) if name.isdecimal() else self._to_number(name) if name else self._usual
-        text = f"files belong to the {self._kind} {name}, which does not exist on this host"
-        raise ProblemError("push.no-owner", text, f"create the {self._kind}, or give the files to another")
+        text = f"some files belong to the {self._kind} {name}, which does not exist on this host"
+        raise ProblemError(
+            "push.no-owner", text, f"create the {self._kind}, or change the ownership of the files"
+        )
 
     def name_here(self, name: str) -> str:
         """Return the name that this host would give to what another host has named."""
@@ -110,7 +112,7 @@ def file_digest(path: Path) -> str:
 def check_tree(tree: Tree) -> None:
     """Raise ProblemError unless each path lies in a directory of the tree, so that none leads out of it."""
     if len(tree.paths) > PATHS_MAX:
-        text = f"conf.d and files have more than {PATHS_MAX} files"
+        text = f"the directories conf.d and files contain more than {PATHS_MAX} files"
         raise ProblemError("push.too-many", text, "keep large applications in an image, or elsewhere")
     for path, entry in tree.paths.items():
         above, _, name = path.rpartition("/")

@@ -43,7 +43,7 @@ def locked(config: Path) -> Iterator[None]:
     try:
         while not _try_lock(directory):
             if time.monotonic() > end:
-                raise ProblemError("push.busy", f"another push is at work in {config}", "try again")
+                raise ProblemError("push.busy", f"another push is in progress in {config}", "try again")
             time.sleep(0.02)
         yield
     finally:

@@ -83,7 +83,9 @@ def exchange(one: Path, other: Path) -> None:
     if code not in _CANNOT_EXCHANGE:
         raise OSError(code, os.strerror(code), str(other))
     text = f"the file system of {other} cannot replace a directory in one step ({os.strerror(code)})"
-    raise ProblemError("push.no-exchange", text, "keep the settings on a local one, such as ext4 or XFS")
+    raise ProblemError(
+        "push.no-exchange", text, "keep the settings on a local file system, such as ext4 or XFS"
+    )
 
 
 def why_not_replaceable(config: Path, folder: str) -> Problem | None:
