@@ -23,7 +23,7 @@ class Exit(enum.IntEnum):
     NO_INPUT = 66, "no such file, machine, target, factory, peer or key"
     NO_DAEMON = 69, "no factory on the control socket, or packages for --web are missing"
     SOFTWARE = 70, "internal error in the factory; see its log"
-    TOO_SLOW = 75, "no answer in time, or --timeout was reached"
+    TOO_SLOW = 75, "no response in time, or --timeout was reached"
     PROTOCOL = 76, "the factory and this command have incompatible versions"
     NO_PERMISSION = 77, "no permission to use a file or the control socket"
     BAD_SETTINGS = 78, "errors in the settings, the key or peers file, a pipe or a scenario"

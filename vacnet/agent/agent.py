@@ -281,7 +281,7 @@ class Agent:
         live = self.scheduler.members(now).live
         self.host.update(self.gossip.met.contact(live, self.gossip.synced_at, now), now)
         if conflicted and not self.host.is_conflicted:
-            words = "the other factory with this name has been silent for a minute"
+            words = "the other factory with this name has been unreachable for a minute"
             fields = {"factory": self.settings.factory, "words": words}
             self._effects.append(Notify("factory.conflict-over", fields))
         self.decision = self._schedule(now)

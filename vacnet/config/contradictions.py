@@ -41,8 +41,8 @@ def find_contradictions(target: Target, *, may_run_processes: bool, from_pipe: b
     yield from _check_tokens(target)
     if target.machine_model is Model.PROCESS and not (may_run_processes or target.process_user):
         text = (
-            "machine_model is process, but this factory runs as root and process_user is not set, so "
-            "payloads would run as root"
+            "machine_model is process, but this factory runs as root and process_user is not set, so its "
+            "machines would run as root"
         )
         yield (
             ("machine_model", "process_user"),
@@ -84,8 +84,8 @@ def _check_program(target: Target, *, from_pipe: bool) -> Iterator[_Found]:
     if KIND_OF_MODEL[model] == "VM":
         for option in PROGRAM_OPTIONS:
             if getattr(target, option):
-                text = f"{option} is for processes and containers, but machine_model is {model}"
-                remedy = "remove it: a virtual machine is set up by its user_data"
+                text = f"{option} applies only to processes and containers, but machine_model is {model}"
+                remedy = "remove it, and configure the virtual machine with user_data"
                 yield (option, "machine_model"), Problem("target.not-for-vm", text, remedy)
         return
     has_entry = target.container_command != "/user_data"
@@ -100,8 +100,8 @@ def _check_program(target: Target, *, from_pipe: bool) -> Iterator[_Found]:
         text = "command and container_command cannot both be set"
         yield ("command", "container_command"), Problem("target.two-commands", text, "remove one of them")
     if from_pipe and target.environment_file:
-        text = "environment_file is set, but its values are never given to a pipe's machines"
-        remedy = "remove it, and put what the pipe's publisher may know in environment"
+        text = "environment_file is set, but its values are never passed to machines of a pipe"
+        remedy = "remove it, and use environment for values that the pipe's publisher is allowed to see"
         yield ("environment_file",), Problem("target.file-for-pipe", text, remedy)
 
 
@@ -112,15 +112,21 @@ def _check_staying(target: Target) -> Iterator[_Found]:
     if not target.stays:
         return
     if not target.has_count:
-        text = "idle_seconds is set, but no queue or work_command says when workers are needed"
-        remedy = "set one of them, or idle_seconds to 0"
+        text = (
+            "idle_seconds is set, but without a queue or work_command vacnet cannot tell when workers are "
+            "needed"
+        )
+        remedy = "set queue or work_command, or set idle_seconds to 0"
         yield ("idle_seconds", "queue", "work_command"), Problem("target.idle-needs-count", text, remedy)
     if KIND_OF_MODEL[target.machine_model] == "VM" and not target.command:
-        text = "idle_seconds is set, but no signal can reach a worker in a virtual machine"
+        text = "idle_seconds is set, but vacnet cannot send a signal to a worker in a virtual machine"
         remedy = "set idle_seconds to 0, or run the worker as a process or container"
         yield ("idle_seconds", "machine_model"), Problem("target.idle-on-vm", text, remedy)
     if target.find_work_seconds:
-        text = "find_work_seconds is set, but these workers stay (idle_seconds): it would stop busy ones too"
+        text = (
+            "find_work_seconds cannot be used with long-running workers (idle_seconds), because it would "
+            "stop busy workers too"
+        )
         remedy = "set find_work_seconds or idle_seconds to 0"
         yield ("find_work_seconds", "idle_seconds"), Problem("target.idle-and-find-work", text, remedy)
 
@@ -130,8 +136,10 @@ def _check_find_work(target: Target) -> Iterator[_Found]:
     if not seconds or target.stays:
         return
     if target.proof is Proof.FIZZLE:
-        text = "find_work_seconds is set, but proof is fizzle: machines that do work would be stopped too"
-        remedy = "set proof to job_started and let the payload write that file, or set find_work_seconds to 0"
+        text = "find_work_seconds is set, but proof is fizzle, so busy machines would be stopped too"
+        remedy = (
+            "set proof to job_started and make the payload write that file, or set find_work_seconds to 0"
+        )
         yield ("find_work_seconds", "proof"), Problem("target.find-work-needs-proof", text, remedy)
     # A machine without its heartbeat file is stopped after `fizzle_seconds`.
     limits = ("max_wallclock_seconds", *(("fizzle_seconds",) if target.proof is Proof.HEARTBEAT else ()))
@@ -144,12 +152,17 @@ def _check_find_work(target: Target) -> Iterator[_Found]:
 
 def _check_spares(target: Target) -> Iterator[_Found]:
     if target.spare_machines and not target.has_count:
-        text = "spare_machines is set, but no queue or work_command: spare machines would seem useless"
-        remedy = "set queue or work_command, or spare_machines to 0"
+        text = (
+            "spare_machines is set, but without a queue or work_command vacnet cannot tell when spare "
+            "machines are needed"
+        )
+        remedy = "set queue or work_command, or set spare_machines to 0"
         yield ("spare_machines", "work_command", "queue"), Problem("target.spares-need-queue", text, remedy)
     if target.spare_machines and target.proof is not Proof.JOB_STARTED and not target.stays:
-        text = f"spare_machines is set, but proof is {target.proof}: busy machines would be stopped as spare"
-        remedy = "set proof to job_started and let the worker write that file, or set spare_machines to 0"
+        text = (
+            f"spare_machines is set, but proof is {target.proof}, so busy machines would be stopped as spare"
+        )
+        remedy = "set proof to job_started and make the worker write that file, or set spare_machines to 0"
         yield ("spare_machines", "proof"), Problem("target.spares-need-proof", text, remedy)
 
 
@@ -165,7 +178,7 @@ def _check_virtual_machine(target: Target) -> Iterator[_Found]:
             yield ("mounts", "machine_model"), Problem("target.mount-too-long", text, remedy)
     if target.metadata is Metadata.SEED and model not in _CLOUD_IMAGES:
         text = f"metadata is seed, but {model} machines boot from their own CD-ROM and get metadata over HTTP"
-        remedy = "set metadata to http, or machine_model to vm or vm-raw"
+        remedy = "set metadata to http, or set machine_model to vm or vm-raw"
         yield ("metadata", "machine_model"), Problem("target.seed-unsupported", text, remedy)
 
 
@@ -174,21 +187,21 @@ def _check_network(target: Target) -> Iterator[_Found]:
         return
     if target.machine_model not in _CLOUD_IMAGES:
         text = "network is none, but only vm and vm-raw machines can run without a network"
-        remedy = "set network to nat, or machine_model to vm or vm-raw"
+        remedy = "set network to nat, or set machine_model to vm or vm-raw"
         yield ("network", "machine_model"), Problem("target.model-needs-network", text, remedy)
     if target.heartbeat_file:
         text = (
             "heartbeat_file is set, but network is none: without a network a machine cannot update the file "
             "and would be stopped"
         )
-        remedy = 'set network to nat, or heartbeat_file to ""'
+        remedy = 'set network to nat, or set heartbeat_file to ""'
         yield ("heartbeat_file", "network"), Problem("target.heartbeat-needs-network", text, remedy)
     if target.proof is not Proof.FIZZLE:
         text = (
             f"proof is {target.proof}, but network is none: without a network a machine cannot report that "
             "it has found work"
         )
-        remedy = "set network to nat, or proof to fizzle"
+        remedy = "set network to nat, or set proof to fizzle"
         yield ("proof", "network"), Problem("target.proof-needs-network", text, remedy)
 
 
@@ -197,17 +210,19 @@ def _check_private(target: Target) -> Iterator[_Found]:
     if target.network is Network.PRIVATE and model is not Model.PROCESS:
         text = f"network is private, which is only for processes, but machine_model is {model}"
         has = "share the host's network" if model is Model.APPTAINER else "have their own ports anyway"
-        remedy = f"set machine_model to process, or network to nat: {model} machines {has}"
+        remedy = f"set machine_model to process, or set network to nat: {model} machines {has}"
         yield ("network", "machine_model"), Problem("target.private-network-model", text, remedy)
     if target.private_docker and model is not Model.PROCESS:
         text = f"private_docker is only for processes, but machine_model is {model}"
-        remedy = "set machine_model to process, or private_docker to false"
+        remedy = "set machine_model to process, or set private_docker to false"
         yield ("private_docker", "machine_model"), Problem("target.private-docker-model", text, remedy)
     address = target.registry_mirror.partition("//")[2].rstrip("/")
     host = (parse_address(address) or ("", 0))[0]
     if target.private_docker and (host == "localhost" or is_loopback(host)):
-        text = f"registry_mirror is on {host}, but a machine with private_docker has a loopback of its own"
-        remedy = "let the mirror listen on a network address of its host, and name that"
+        text = (
+            f"registry_mirror is on {host}, but a machine with private_docker has its own loopback interface"
+        )
+        remedy = "make the mirror listen on a network address of its host, and use that address"
         yield ("registry_mirror", "private_docker"), Problem("target.mirror-on-loopback", text, remedy)
 
 
@@ -217,6 +232,8 @@ def _check_tokens(target: Target) -> Iterator[_Found]:
         yield ("token_command", "token_file"), Problem("target.two-tokens", text, "remove one of them")
     if target.has_token and target.network is Network.NONE:
         option = "token_file" if target.token_file else "token_command"
-        text = f"{option} is set, but network is none: a virtual machine gets its tokens over the network"
-        remedy = f'set network to nat, or {option} to ""'
+        text = (
+            f"{option} is set, but network is none, and a virtual machine needs the network to get its tokens"
+        )
+        remedy = f'set network to nat, or set {option} to ""'
         yield (option, "network"), Problem("target.token-needs-network", text, remedy)

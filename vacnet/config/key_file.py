@@ -42,7 +42,12 @@ ENCRYPTED_SINCE = "0.31"
 """The first release that knows the word."""
 
 _HEX = re.compile(r"[0-9A-Fa-f]*", re.ASCII)
-_EXPECTED = f"`member` or `observe` followed by {2 * KEY_BYTES} hexadecimal digits, and perhaps `{ENCRYPTED}`"
+_MEANT_TO_ENCRYPT = re.compile(r"(?!\s*observe\b)[^#]*(enc|crypt)", re.IGNORECASE)
+"""An invalid line that was probably an encrypted member key."""
+_EXPECTED = (
+    f"`member` or `observe` followed by {2 * KEY_BYTES} hexadecimal digits, optionally followed by "
+    f"`{ENCRYPTED}`"
+)
 _COPY_AGAIN = "copy the line again from another host, or remove it"
 
 
@@ -94,11 +99,11 @@ def read_keys(
         return (), (FileProblem("file.too-large", text, remedy, place=Place(file.name)),)
     keys: dict[bytes, Key] = {}
     problems: list[FileProblem] = []
+    damaged: Place | None = None
     for number, line in enumerate(decode_text(file.data, "replace").split("\n"), start=1):
         key = _parse_line(line)
         if isinstance(key, Key) and key.secret in keys:
-            remedy = "remove this line, or replace the key with one from `vacnet key new`"
-            key = Problem("keys.duplicate", "this key is already listed above", remedy)
+            key = _duplicate(key, keys[key.secret])
         elif isinstance(key, Key) and len(keys) >= KEYS_MAX:
             text = f"the key is ignored, because the limit is {KEYS_MAX} per file"
             key = Problem("keys.too-many", text, "remove unused keys")
@@ -106,16 +111,35 @@ def read_keys(
             keys[key.secret] = key
         elif key:
             problems.append(FileProblem.at(Place(file.name, number), "", key, fatal=False))
+            if _MEANT_TO_ENCRYPT.match(line) and not _has_member(keys.values()):
+                damaged = damaged or problems[-1].place
+    if damaged and for_factory and _has_member(keys.values()) and not is_encrypting(keys.values()):
+        text = "the key file is not used, because skipping this line would turn encryption off"
+        remedy = "fix the line or, to stop encrypting, remove it"
+        problems.append(FileProblem("keys.damaged-encrypted", text, remedy, place=damaged))
     if not keys:
         del problems[1:]  # this is not a key file, and one problem is enough to say so
-    if for_factory and not any(key.role == "member" for key in keys.values()):
-        text = "the file has no member key, which a factory needs to communicate with others"
+    if for_factory and not _has_member(keys.values()):
+        text = "the file has no member key, which a factory needs to communicate with other factories"
         remedy = (
             "copy one from another host or, if this is the first host, make one with "
             f"`vacnet key new | vacnet key add - --file {quote(file.name)}`"
         )
         problems.append(FileProblem("keys.no-member", text, remedy, place=Place(file.name)))
     return tuple(keys.values()), tuple(problems)
+
+
+def _has_member(keys: Iterable[Key]) -> bool:
+    return any(key.role == "member" for key in keys)
+
+
+def _duplicate(key: Key, above: Key) -> Problem:
+    text = "this key is already listed above"
+    remedy = "remove this line, or replace the key with one from `vacnet key new`"
+    if key.encrypts != above.encrypts:
+        text += f", but {'with' if above.encrypts else 'without'} `{ENCRYPTED}`"
+        remedy = "keep the line that your other hosts have, and remove the other one"
+    return Problem("keys.duplicate", text, remedy)
 
 
 def _parse_line(line: str) -> Key | Problem | None:
@@ -152,7 +176,7 @@ def add_key(text: str, secret: bytes, role: str, *, encrypts: bool = False) -> s
         raise EditError(
             "keys.other-use",
             f"it already has this key {'without' if encrypts else 'with'} `{ENCRYPTED}`",
-            "a key cannot change that, so make a new one",
+            "if that line was damaged, correct it by hand; to turn encryption on or off, create a new key",
         )
     if secret in {key.secret for key in keys.values()}:
         return text
@@ -189,7 +213,8 @@ def drop_key(text: str, secret: bytes) -> str:
     if [number for number, key in keys.items() if key.role == "member"] == [at]:
         raise EditError(
             "keys.last-member",
-            "the only member key cannot be dropped, because a factory needs one to communicate with others",
+            "the only member key cannot be dropped, because a factory needs one to communicate with other "
+            "factories",
             "add another member key first",
         )
     del lines[at]

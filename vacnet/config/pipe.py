@@ -50,7 +50,7 @@ MODEL_DEFAULT = Model.CERNVM3
 _DISK = "disk_gb_per_processor"
 _WEB_HOST = re.compile(r"https?://(\[[^]]*\]|[^:/?]*)")
 
-ENTRY_LEFT_OUT = "the target is left out until the pipe's publisher corrects this"
+ENTRY_LEFT_OUT = "the target is skipped until the pipe's publisher corrects this"
 VALUE_IGNORED = "the value is ignored"
 OPTION_IGNORED = "the option is ignored"
 
@@ -134,7 +134,7 @@ def read_document(data: bytes, bytes_max: int, name: str) -> dict[str, object] |
     if len(data) > bytes_max:
         remedy = "check the address, or raise pipe_bytes_max in [fetch]"
         return Problem("pipe.too-large", f"{name} is larger than {bytes_max} bytes", remedy)
-    remedy = "check the address, or have the pipe corrected"
+    remedy = "check the address, or ask the publisher to correct the pipe"
     json = "".join(_KEPT.findall(decode_text(data, "replace")))
     if not json:
         return Problem("pipe.empty", f"{name} is empty", remedy)
@@ -265,7 +265,7 @@ class _PipeReader:
         problem = contradictions[0].problem if contradictions else self.not_allowed(target)
         if problem:
             self.left_out.append(name)
-            remedy = f"{problem.remedy}. Until then, the target is left out"
+            remedy = f"{problem.remedy}. Until then, the target is skipped"
             if contradictions:
                 override = self.shown_prefix + name.removeprefix(self.source.prefix)
                 remedy += f"; a site can override the pipe's values in [targets.{override}]"

@@ -98,7 +98,7 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
         """
         names = dict.fromkeys(one.strip() for name in self.name for one in name.split(",") if one.strip())
         if not 0 < len(names) <= NAMES_MAX or any(len(name.encode()) > NAME_BYTES_MAX for name in names):
-            raise RefusedError(f"name must give 1 to {NAMES_MAX} queues, of up to {NAME_BYTES_MAX} bytes")
+            raise RefusedError(f"name must list 1 to {NAMES_MAX} queues, of up to {NAME_BYTES_MAX} bytes")
         return tuple(names)
 
     def servers(self) -> tuple["Server", ...]:
@@ -171,7 +171,7 @@ def parse_server(key: str, url: str, services: tuple[Service, ...]) -> Server:
         *others, last = (f"{service}{tls}://" for service in services for tls in ("", "s"))
         raise RefusedError(f"{key} must begin with {', '.join(others)} or {last}")
     service, port, has_tls = _SCHEMES[scheme]
-    malformed = f"{key} has no valid host and port (in a password, write / ? # [ ] as %2F %3F %23 %5B %5D)"
+    malformed = f"{key} has no valid host and port (in a password, encode / ? # [ ] as %2F %3F %23 %5B %5D)"
     try:
         parts = urlsplit(url)
         port = parts.port or port
@@ -185,7 +185,7 @@ def parse_server(key: str, url: str, services: tuple[Service, ...]) -> Server:
     if service is Service.REDIS:
         database = options.get("db") or options.get("virtual_host") or database.strip("/") or "0"
         if not re.fullmatch(r"[0-9]{1,9}", database):
-            raise RefusedError(f"{key} must name its database by a number, such as /0")
+            raise RefusedError(f"{key} must specify the database as a number, such as /0")
     return Server(
         url=url,
         service=service,

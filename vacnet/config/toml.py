@@ -49,7 +49,7 @@ def read_toml(file: SourceFile) -> Toml | FileProblem:
     """Parse a file, or explain why it is not valid TOML."""
     if len(file.data) > FILE_BYTES_MAX:
         text = f"the file has at least {len(file.data)} bytes, but the limit is {FILE_BYTES_MAX}"
-        return FileProblem("file.too-large", text, "shorten it", place=Place(file.name))
+        return FileProblem("file.too-large", text, "shorten the file", place=Place(file.name))
     try:
         text = decode_text(file.data)
     except UnicodeDecodeError as error:

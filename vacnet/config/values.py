@@ -391,7 +391,7 @@ def table(names: str, names_expected: str, each: Check, most: int) -> Check:
         "additionalProperties": each.form,
         "maxProperties": most,
     }
-    summary = f"a table that gives each name {each.summary or 'a text'}"
+    summary = f"a table in which each value is {each.summary or 'a string'}"
     return Check(expected, convert, from_pipe, mask=each.mask, entry=each, form=form, summary=summary)
 
 

@@ -129,10 +129,10 @@ def _decode(data: bytes) -> str:
 
 def _check_value(value: str, total: int) -> None:
     if "\0" in value:
-        raise VariableError("variable.zero-byte", "the value contains a zero byte", "remove it")
+        raise VariableError("variable.zero-byte", "the value contains a zero byte", "remove that byte")
     if total > TOTAL_MAX:
-        text = f"the values are longer than {TOTAL_MAX} characters together"
-        raise VariableError("variable.too-many", text, "pass the long ones in files instead")
+        text = f"the values are longer than {TOTAL_MAX} characters in total"
+        raise VariableError("variable.too-many", text, "pass the long values in files instead")
 
 
 def _read_line(text: str, at: int, variables: Mapping[str, str]) -> tuple[str, str, int]:
@@ -141,7 +141,9 @@ def _read_line(text: str, at: int, variables: Mapping[str, str]) -> tuple[str, s
         return "", "", blank.end()
     found = _ASSIGNMENT.match(text, at)
     if found is None:
-        raise VariableError("variable.bad-line", "this is not NAME=VALUE", "correct it, or begin it with #")
+        raise VariableError(
+            "variable.bad-line", "this is not NAME=VALUE", "correct it, or comment it out with #"
+        )
     end = text.index("\n", at)
     if not found[2]:  # Compose would take the value from its shell, and a factory has none
         return "", "", end + 1
@@ -159,7 +161,7 @@ def _read_quoted(text: str, at: int, quote: str) -> tuple[str, int]:
     found = _QUOTED[quote].match(text, at)
     end = _LINE_END.match(text, found.end()) if found else None
     if found is None or end is None:
-        remedy = f"close the quote, and write \\{quote} for one inside the value"
+        remedy = f"close the quote, and write \\{quote} for a quote inside the value"
         raise VariableError("variable.open-quote", f"the value does not end with its {quote}", remedy)
     if quote == "'":
         return found[1].replace("\\'", "'").replace("$", "$$"), end.end()

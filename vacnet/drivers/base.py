@@ -247,7 +247,7 @@ class HangSafeReader:
         self._reads = Tasks[str, Any]()
 
     async def run(
-        self, place: str, job: Callable[[], T], remedy: str = "check if its file system is hung"
+        self, place: str, job: Callable[[], T], remedy: str = "check whether its file system is hung"
     ) -> T:
         """Run a job that reads files, and return its result; `place` says in messages what it reads.
 
@@ -276,7 +276,7 @@ def _read_in_thread(place: str, job: Callable[[], T]) -> asyncio.Future[T]:
         return in_own_thread(job, "files")
     except RuntimeError as error:
         text = f"{place} could not be read: {error}"
-        raise UnavailableError("files.no-thread", text, "end some processes") from error
+        raise UnavailableError("files.no-thread", text, "stop some processes") from error
 
 
 class FailureLog:

@@ -135,7 +135,7 @@ def for_container(numbers: Sequence[int], podman: str) -> tuple[Path, ...]:
         raise UnavailableError(
             "gpus.old-podman",
             f"Podman {podman} ignores GPU requests",
-            f"use Podman {'.'.join(map(str, PODMAN_MIN))} or later, use Docker, or leave GPU targets to "
+            f"use Podman {'.'.join(map(str, PODMAN_MIN))} or later, use Docker, or run GPU targets only on "
             "other hosts",
         )
     return ()

@@ -151,7 +151,7 @@ def find_tree_problem(cvmfs: Path, mountinfo: str, root: Path = Path("/")) -> Pr
         return Problem(
             "cvmfs.missing",
             f"{cvmfs} does not exist, but targets with cvmfs_repositories need it",
-            "install CernVM-FS and run `cvmfs_config setup`, or leave these targets to other hosts",
+            "install CernVM-FS and run `cvmfs_config setup`, or run these targets only on other hosts",
         )
     mount = find_mount(cvmfs, parse_mounts(mountinfo))
     if mount is not None and mount.propagates:

@@ -101,7 +101,7 @@ class AccountingExport:
             return Problem(
                 "accounting.spool-unwritable",
                 f"[accounting] spool {spool} cannot be written to ({error.strerror})",
-                "check that it is a directory, that vacnet may write to it, and that the disk is not full; "
+                "check that it is a directory, that vacnet can write to it, and that the disk is not full; "
                 "vacnet retries every minute, and nothing is lost",
             )
         except RecordError as error:

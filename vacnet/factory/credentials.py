@@ -75,6 +75,6 @@ def _problems(found: Mapping[str, CredentialStatus]) -> Iterator[Problem]:
             targets[found[name]].append(name)
     for status, names in targets.items():
         if status.error:
-            yield status.error.about(f"nothing starts here for {', '.join(names)}")
+            yield status.error.about(f"no machines can start on this host for {', '.join(names)}")
         elif status.warning:
             yield status.warning.about(", ".join(names))

@@ -38,7 +38,7 @@ CLOCK_SECONDS = 5.0
 CLOCK_STEP_SECONDS = 1.0
 """A smaller difference means that the clock is being slewed, not set."""
 
-QUOTA_UNKNOWN = "the cloud has not yet told the project's quota"
+QUOTA_UNKNOWN = "the cloud has not yet reported the project's quota"
 NO_INODES = Problem(
     "disk.no-inodes",
     "less than 1% of the inodes on the state directory's disk are free",
@@ -236,14 +236,14 @@ async def _probe(driver: Driver) -> Problem | str | None:
     except TimeoutError:
         return Problem(
             "engine.slow",
-            f"vacnet could not tell within {PROBE_TIMEOUT_SECONDS:g} s whether {driver.name} machines can "
-            "start",
-            "see if this host is overloaded",
+            f"vacnet could not determine within {PROBE_TIMEOUT_SECONDS:g} s whether {driver.name} machines "
+            "can start",
+            "check whether this host is overloaded",
         )
     except Exception as error:  # noqa: BLE001 (a bug in one driver must not stop the others)
         return Problem(
             "engine.bug",
-            f"a bug in vacnet kept it from finding out whether {driver.name} machines can start "
+            f"a bug in vacnet prevented it from checking whether {driver.name} machines can start "
             f"({type(error).__name__}: {error})",
             "please report this",
         )

@@ -58,7 +58,7 @@ def load_key(file: Path) -> TlsKey:
         context.load_cert_chain(file, password="")
         public = x509.load_pem_x509_certificate(file.read_bytes()).public_key()
     except (ssl.SSLError, ValueError):
-        remedy = "restore it, or remove it and stop the servers that run, which accept no other key"
+        remedy = "restore it, or remove it and stop the running servers, which accept no other key"
         raise UnavailableError("metadata.key-damaged", f"the TLS key {file} is damaged", remedy) from None
     except OSError as error:
         text = f"the TLS key {file} cannot be used ({error.strerror})"

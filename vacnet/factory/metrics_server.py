@@ -127,5 +127,5 @@ class MetricsServer:
                 self._bodies[content_type] = encode(self._registry)
         except Exception as error:  # noqa: BLE001 (no request may end the daemon)
             log_failure("metrics.failed", error)
-            return web.Response(status=500, text="the factory could not answer; see the factory's log\n")
+            return web.Response(status=500, text="the factory could not respond; see the factory's log\n")
         return web.Response(body=self._bodies[content_type], headers={"Content-Type": content_type})

@@ -54,12 +54,12 @@ UNLIMITED = 1 << 62
 NO_KEY = Problem(
     "keys.none",
     "this factory has no member key, so it cannot start new machines or reach other factories",
-    "`vacnet config check` says what to do",
+    "run `vacnet config check` to see how to fix this",
 )
 NO_SETTINGS = Problem(
     "settings.missing",
     "no settings were found",
-    "create them with `vacnet config init`, or use --config to say where they are",
+    "create them with `vacnet config init`, or use --config to specify where they are",
 )
 
 _STATE_LINE = re.compile(r"""^[ \t]*state_directory[ \t]*=[ \t]*["']([^"'\n]+)["']""", re.MULTILINE)
@@ -110,7 +110,7 @@ def overrides_in_force(settings: Settings) -> Iterator[Problem]:
     for name in settings.sources if settings.override_active else ():
         if name.endswith(f"/{OVERRIDE_FILE}"):
             end = "the next reboot" if name.startswith("/run/vacnet/") else "you remove the file"
-            yield Problem("settings.override", f"{name} is in force until {end}")
+            yield Problem("settings.override", f"{name} is in effect until {end}")
 
 
 def _config_files(config: Path) -> tuple[Path, ...]:

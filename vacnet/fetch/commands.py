@@ -52,7 +52,7 @@ _FROM_WINDOWS = re.compile(rb"\xef\xbb\xbf|\xff\xfe|#! *(\S+|\S*/env +\S+|\S*sh 
 """First lines with which no script runs. Others do, such as `#!/usr/bin/perl -w` with a carriage return."""
 _SHELL_OPERATORS = frozenset({"&&", "||", "|", "<", ">", ">>", "2>&1", ">/dev/null", "2>/dev/null"})
 _STDOUT = 1
-_TOO_MANY_TASKS = "end some processes, or raise the limit on those of the factory's user"
+_TOO_MANY_TASKS = "stop some processes, or raise the process limit of the factory's user"
 _RUN_REMEDIES = {
     errno.ENOEXEC: "begin the script with a line such as #!/bin/sh",
     errno.ENOENT: "correct its path or, if it is a script, the interpreter in its first line",
@@ -177,7 +177,7 @@ class CommandRunner:
             await _kill(child, run)
             self._killed = self._killed if run.exited.is_set() else run
         if limit := run.exceeded_bytes:
-            remedy = f"it must print only {self._prints}" if self._prints else "let it print less"
+            remedy = f"it must print only {self._prints}" if self._prints else "make it print less"
             raise self._error("too-large", f"printed more than {limit} bytes", remedy)
         if code := child.get_returncode():
             end = f"failed with exit code {code}" if code > 0 else f"was killed by signal {-code}"
@@ -193,8 +193,10 @@ class CommandRunner:
         self, line: str, variables: Mapping[str, str] | None, inherited: Inherited | None
     ) -> tuple[asyncio.SubprocessTransport, _Run]:
         if self._killed and not self._killed.exited.is_set():
-            remedy = "see what it waits for (`ps axo pid,stat,wchan:30,comm`), often a file server that hangs"
-            raise self._error("still-running", "has not ended although it was killed", remedy)
+            remedy = (
+                "check what it is waiting for (`ps axo pid,stat,wchan:30,comm`), often a hung file server"
+            )
+            raise self._error("still-running", "is still running although it was killed", remedy)
         try:
             await self._check_program(Path(program_of(line)))
             starting = asyncio.get_running_loop().subprocess_exec(
@@ -222,7 +224,7 @@ class CommandRunner:
         try:
             problem = await self._checks.run(path, check, CHECK_SECONDS)
         except StillRunningError:
-            text = "is on a file system that hangs"
+            text = "is on a hung file system"
             raise self._error("unreadable", text, "move it to a local disk") from None
         if problem:
             raise UnavailableError(problem)
@@ -246,7 +248,9 @@ def why_not_runnable(line: str) -> Problem | None:
         if problem := _why_refused(path):
             return problem
         if (first := first_line(path)) and not first.startswith((b"#!", b"\x7fELF")):
-            return Problem("command.cannot-run", f"{path} names no interpreter", _RUN_REMEDIES[errno.ENOEXEC])
+            return Problem(
+                "command.cannot-run", f"{path} does not specify an interpreter", _RUN_REMEDIES[errno.ENOEXEC]
+            )
     except OSError as error:
         text = f"{path} needs {error.filename or 'an interpreter'}, which cannot be used ({error.strerror})"
         return Problem("command.cannot-run", text, "install its interpreter, or correct its first line")
@@ -259,7 +263,7 @@ def why_not_runnable(line: str) -> Problem | None:
 def _why_refused(path: Path) -> Problem | None:
     """Return a problem if others can change a program, or it was saved for Windows; raises `OSError`."""
     if _FROM_WINDOWS.match(first_line(path)):
-        text = f"{path} has Windows line ends (CRLF) or a byte-order mark, so it cannot be run"
+        text = f"{path} has Windows line endings (CRLF) or a byte order mark, so it cannot be run"
         return Problem("program.from-windows", text, f"run `dos2unix {shlex.quote(str(path))}`")
     return check_program(path)
 

@@ -165,7 +165,7 @@ class Downtimes:
         except UnavailableError as error:
             problem: Problem | None = with_consequence(
                 error.problem,
-                "GOCDB's last answer is still in use"
+                "GOCDB's last response is still in use"
                 if self._document
                 else "Downtimes cannot drain this host until GOCDB returns valid data",
             )
@@ -212,5 +212,5 @@ def _check_services(document: bytes) -> None:
 
 
 def _stale(fetched: FetchedFile) -> Problem | None:
-    consequence = f"Still using the answer from {format_utc(fetched.fetched_wall)}"
+    consequence = f"Still using the response from {format_utc(fetched.fetched_wall)}"
     return fetched.stale and with_consequence(fetched.stale, consequence)

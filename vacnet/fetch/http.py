@@ -299,7 +299,7 @@ def _unpack_gzip(packed: bytes, bytes_max: int, limit: str) -> bytes:
         body = member.decompress(packed, bytes_max + 1)
     except zlib.error:
         raise UnavailableError(
-            "gzip.corrupt", "the server sent corrupt gzip data", "tell whoever runs the server"
+            "gzip.corrupt", "the server sent corrupt gzip data", "tell the server's admins"
         ) from None
     if len(body) > bytes_max:
         raise _too_large(bytes_max, limit)
@@ -307,7 +307,7 @@ def _unpack_gzip(packed: bytes, bytes_max: int, limit: str) -> bytes:
         raise UnavailableError(
             "gzip.truncated",
             "the server's gzip data is truncated or has trailing data",
-            "tell whoever runs the server",
+            "tell the server's admins",
         )
     return body
 
@@ -362,7 +362,7 @@ def status_error(response: aiohttp.ClientResponse, proxy: str) -> UnavailableErr
     status = f"{response.status} {phrase if phrase.isprintable() else ''}".rstrip()
     kind = WithdrawnError if code == "http.gone" else UnavailableError
     retry_seconds = _retry_after(response.headers) if response.status in RETRY_STATUSES else 0.0
-    return kind(code, f"{sender} answered with status {status}", retry_seconds=retry_seconds)
+    return kind(code, f"{sender} responded with status {status}", retry_seconds=retry_seconds)
 
 
 def _is_from_proxy(headers: Mapping[str, str]) -> bool:
@@ -391,7 +391,7 @@ def _http_date(text: str) -> float:
 _USE_COVERED_NAME = "use a host name that the certificate covers"
 _CERTIFICATE_REMEDIES = {
     9: "check this host's clock",
-    10: "check this host's clock, or tell whoever runs the server",
+    10: "check this host's clock, or tell the server's admins",
     62: _USE_COVERED_NAME,
     64: _USE_COVERED_NAME,
 }

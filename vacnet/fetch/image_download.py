@@ -198,7 +198,7 @@ def _too_long(bytes_max: int, *, announced: bool) -> UnavailableError:
     text = f"the server sent more than {size(bytes_max)}"
     if announced:
         return UnavailableError(
-            "download.too-long", f"{text}, the size it had announced", "tell whoever runs the server"
+            "download.too-long", f"{text}, the size it had announced", "tell the server's admins"
         )
     return UnavailableError(
         "image.too-large",

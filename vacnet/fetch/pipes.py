@@ -160,8 +160,8 @@ class PipePoller:
             )
         except WithdrawnError as error:
             text = (
-                f"{error.problem.text}. This has been the server's answer for ten minutes, so this pipe now "
-                "has no targets; running machines carry on"
+                f"{error.problem.text}. The server has returned this response for ten minutes, so this pipe "
+                "now has no targets; running machines are not affected"
             )
             remedy = "check vacuum_pipe_url, or ask the pipe's publisher"
             self._update(source, WITHDRAWN, Problem("pipe.withdrawn", text, remedy))

@@ -68,7 +68,7 @@ def check_writers(path: Path, code: str, trusted: Collection[int]) -> Problem | 
         if is_link or is_sticky or is_null:
             continue
         if who := _writer(step, status, trusted):
-            text = f"{who} can write to {step}, and so run anything as the factory's user"
+            text = f"{who} can write to {step}, and so could run anything as the factory's user"
             return Problem(code, text, f"run `chmod go-w {name}`")  # which also limits an ACL
     return None
 

@@ -233,8 +233,8 @@ def _check_name(datagram: ReceivedDatagram, name: str) -> None:
 ASKED_MAX = 4
 """Addresses of rivals that are greeted at the same time."""
 REMEDY = (
-    "stop one of the two, or restart it with another name in [factory] and another state_directory; until "
-    "then, neither will start machines"
+    "stop one of the two factories, or restart it with another name in [factory] and another "
+    "state_directory; until then, neither will start machines"
 )
 
 

@@ -278,7 +278,7 @@ def make_key(role: str, secret: bytes, space: str, *, encrypts: bool = False) ->
         from cryptography.hazmat.primitives.ciphers.aead import AESSIV
     except ImportError as error:
         text = f"an encrypted key needs the Python package cryptography ({error})"
-        raise CipherError("keys.no-cipher", text, "install vacnet again, with its dependencies") from None
+        raise CipherError("keys.no-cipher", text, "reinstall vacnet, with its dependencies") from None
     try:
         return EncryptingKey(*parts, AESSIV(parts[2]), InvalidTag)
     except UnsupportedAlgorithm:

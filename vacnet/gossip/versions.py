@@ -19,7 +19,7 @@ def mismatch_message(lowest: int, highest: int) -> str:
     older = "this host" if lowest > VERSION_MAX else "the other host"
     theirs, ours = _versions(lowest, highest), _versions(VERSION_MIN, VERSION_MAX)
     return (
-        f"the peer speaks {theirs} of the gossip protocol, but this factory speaks only {ours}; update "
+        f"the peer speaks {theirs} of the gossip protocol, but this factory speaks only {ours}; upgrade "
         f"vacnet on {older}"
     )
 

@@ -383,7 +383,7 @@ def trim_log(path: Path, bytes_max: int = LOG_BYTES_MAX) -> None:
         lost = found.st_size - LOG_HEAD_BYTES - len(tail)
         if earlier := _GAP.match(os.pread(log, _GAP_BYTES_MAX, LOG_HEAD_BYTES)):
             lost += int(earlier[1]) - len(earlier[0])
-        gap = f"\n[vacnet: {lost} bytes left out here, as logs are limited to {LOG_BYTES_MAX} bytes]\n"
+        gap = f"\n[vacnet: {lost} bytes omitted here, as logs are limited to {LOG_BYTES_MAX} bytes]\n"
         os.pwrite(log, gap.encode() + tail, LOG_HEAD_BYTES)
         os.ftruncate(log, LOG_HEAD_BYTES + len(gap) + len(tail))
     finally:

@@ -175,7 +175,7 @@ class NoDriver:
         return _unsupported("this machine_model")
 
     async def start(self, spec: Spec) -> str:
-        remedy = "choose another machine_model, or leave the target to other hosts"
+        remedy = "choose another machine_model, or run the target only on other hosts"
         raise UnavailableError(_unsupported(f"machine_model {spec.target.machine_model}", remedy))
 
     def cancel_start(self, _machine_id: str) -> None:

@@ -69,7 +69,9 @@ def read_launch(target: Target, spec: Spec | None = None) -> Launch:
     directory = _expand(target, "working_directory", target.working_directory, variables)
     if target.working_directory and not directory.startswith("/"):
         text = f"{target.name}'s working_directory {target.working_directory} is not an absolute path"
-        raise UnavailableError("variable.relative-directory", text, "correct it, or its variable")
+        raise UnavailableError(
+            "variable.relative-directory", text, "correct it, or the variable that it refers to"
+        )
     command = tuple(_expand(target, "command", word, variables) for word in target.command)
     return Launch(command, variables, directory)
 
@@ -116,7 +118,7 @@ def _in_order_of_use(target: Target) -> list[str]:
         text = (
             f"in {target.name}'s environment, {' and '.join(sorted(set(error.args[1])))} refer to each other"
         )
-        raise UnavailableError("variable.circle", text, "write one of them without the others") from None
+        raise UnavailableError("variable.circle", text, "remove the circular reference") from None
 
 
 def _expand(target: Target, option: str, text: str, variables: Mapping[str, str]) -> str:
@@ -151,7 +153,9 @@ def _read_file(target: Target, known: Mapping[str, str]) -> dict[str, str]:
             data = file.read(TOTAL_MAX + 1)
     except OSError as error:
         text = f"{subject} {error.filename or target.environment_file} cannot be read ({error.strerror})"
-        raise UnavailableError("variable.file-unreadable", text, "let the factory's user read it") from None
+        raise UnavailableError(
+            "variable.file-unreadable", text, "make it readable by the factory's user"
+        ) from None
     if len(data) > TOTAL_MAX:
         text = f"{subject} {path} is larger than {TOTAL_MAX} bytes"
         raise UnavailableError("variable.file-too-large", text, "check its name")

@@ -64,8 +64,8 @@ def own_tls_url(settings: MetadataSettings) -> str:
             "metadata.no-tls",
             f'commands and variables go to servers over TLS, but url in [metadata] is "{settings.url}", '
             "a proxy without TLS",
-            "give the proxy TLS and an https:// address, or set variables_over_tls = false there; then "
-            "restart the factory",
+            "enable TLS on the proxy and use an https:// address, or set variables_over_tls = false in "
+            "[metadata]; then restart the factory",
         )
     return f"https://{url.netloc}" if url.port else f"https://{url.netloc}:{HTTP_PORT}"
 

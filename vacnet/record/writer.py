@@ -337,7 +337,7 @@ class Writer:
         self.problem = Problem(
             cause.code,
             f"the record {self._path} (on a disk with {free} MiB free) cannot be written: {cause.text}",
-            f"{cause.remedy}. Running machines carry on and their outcomes are kept, but nothing can start "
+            f"{cause.remedy}. Running machines continue and their outcomes are kept, but nothing can start "
             "until this is fixed",
         )
         return self.problem

@@ -76,11 +76,11 @@ def with_traces(site: Site, sources: Mapping[str, TraceSource], from_hour: float
         groups = {name: other.groups for name, other in sources.items() if files[name] == file}
         arrivals, left_out = _divide(_jobs_of_run(source, from_hour, site.seconds), groups, site)
         payloads |= {name: replace(payloads[name], traced=tuple(arrivals[name])) for name in groups}
-        assumed += [f"{plural(n, 'job')} of {source.path} left out: {why}" for why, n in left_out.items()]
+        assumed += [f"{plural(n, 'job')} of {source.path} skipped: {why}" for why, n in left_out.items()]
     for target in site.targets:
         traced = payloads[target.name].traced if target.name in sources else None
         if traced == ():
-            assumed.append(f"{target.name}: no job of {sources[target.name].path} is for this target")
+            assumed.append(f"{target.name}: no job of {sources[target.name].path} belongs to this target")
         if cut := sum((one.seconds or 0) > target.max_wallclock_seconds for one in traced or ()):
             assumed.append(f"{target.name}: {plural(cut, 'job')} cut short by max_wallclock_seconds")
     return replace(site, payloads=payloads, assumed=tuple(assumed))
@@ -103,7 +103,7 @@ def _divide(
         if job.seconds < 0:
             left_out["no run time"] += 1
         elif not takers:
-            left_out["in no target's trace_groups"] += 1
+            left_out["not in the trace_groups of any target"] += 1
         elif name := next((name for name in takers if sizes[name] >= job.processors), None):
             arrivals[name].append(Arrival(job.submitted, 1, job.seconds))
         else:
@@ -139,7 +139,7 @@ def _jobs_of_run(source: TraceSource, from_hour: float, seconds: float) -> list[
 
 
 def _read(source: TraceSource) -> Iterator[TraceJob]:
-    path, remedy = source.path, "name a file of text, plain or compressed with gzip"
+    path, remedy = source.path, "specify a text file, plain or compressed with gzip"
     try:
         if exists(path) and not is_file(path):  # a pipe could not be read twice
             raise TraceError(source.place, "trace.unreadable", f"{path} is not a regular file", remedy)
@@ -168,12 +168,12 @@ def _parse(line: str, path: Path, number: int) -> TraceJob | None:
         except ValueError:
             value = math.nan
         if not math.isfinite(value):
-            remedy = "write a number, with times in seconds and -1 for what is unknown"
+            remedy = "write a number, with times in seconds and -1 for unknown values"
             raise refuse(f"field {position} is {show_value(written)}, which is not a number", remedy)
         return value
 
     if "\0" in line:
-        raise refuse("this is not text in UTF-8", "save the trace as UTF-8, and compress it only with gzip")
+        raise refuse("this is not UTF-8 text", "save the trace as UTF-8, and compress it only with gzip")
     if len(line) >= LINE_MAX and not line.endswith("\n"):
         raise refuse(f"the line is longer than {LINE_MAX} characters")
     if not fields:

@@ -162,7 +162,7 @@ def test_a_factory_that_is_not_known_or_not_there_is_one_clear_line(observed: Sp
     there.kill()
     for name, code, line in (
         ("factory9", 66, "no known factory has this name"),
-        (there.name, 75, "did not answer within 3 s"),
+        (there.name, 75, "did not respond within 3 s"),
     ):
         done = vacnet(*words, name)
         assert done.returncode == code

@@ -265,7 +265,7 @@ def test_somebody_of_later_versions_is_answered_not_asked_and_the_admin_is_told_
         net.run(1.0)
     [told] = net.told("f0", VersionMismatch)
     assert isinstance(told, VersionMismatch)
-    assert told.message.endswith("update vacnet on this host")
+    assert told.message.endswith("upgrade vacnet on this host")
     assert "versions 2 to 3" in told.message
     net.run(constants.SENDER_WARNING_SECONDS)
     _hello(net, "f0", 2, 3)

@@ -89,12 +89,12 @@ _DROPPED_IN_TARGET = {
     **dict.fromkeys(("remote_joboutputs_cert", "remote_joboutputs_key"), _SECRET_URL),
     **dict.fromkeys(("log_joboutputs", "joboutputs_days"), _DAYS),
     "hs06_per_processor": unsupported(
-        "all machines of a factory have one score", "set benchmark in [factory]"
+        "all machines of a factory have the same score", "set benchmark in [factory]"
     ),
-    "max_starting_processors": unsupported("machines start as fast as earlier ones find work"),
+    "max_starting_processors": unsupported("the start rate depends on how fast earlier machines find work"),
     "root_public_key": unsupported("vacnet does not create key pairs", f"set key_name in [{_PROJECT}]"),
     "cvmfs_proxy_machinetype": unsupported(
-        "vacnet does not list machines as proxies", "name the proxies in user_data_option_cvmfs_proxy"
+        "vacnet does not list machines as proxies", "list the proxies in user_data_option_cvmfs_proxy"
     ),
 }
 
@@ -158,7 +158,7 @@ class _VcycleConverter(Converter):
             self.remove_secrets(title)
         if not _has_openstack_api(space_section := self.vac.sections[self.title]):
             problem = unsupported(
-                "vacnet supports only spaces with api = openstack", "keep Vcycle for this one"
+                "vacnet supports only spaces with api = openstack", "keep Vcycle for this space"
             )
             self.report(self.title, "api" if "api" in space_section else "", problem, fatal=True)
             return ConvertedSettings("", "", is_empty=True, problems=tuple(self.problems))
@@ -181,7 +181,7 @@ class _VcycleConverter(Converter):
                     pass
                 case ["space", _]:
                     remedy = "import it to another directory with --space"
-                    self.report(title, "", Problem("vcycle.other-space", "this space was left out", remedy))
+                    self.report(title, "", Problem("vcycle.other-space", "this space was skipped", remedy))
                 case _:
                     self.report(title, "", self.unknown_section())
         return ConvertedSettings(self.text(parts), "", is_empty=False, problems=tuple(self.problems))
@@ -206,7 +206,7 @@ class _VcycleConverter(Converter):
         credentials = {
             name: Problem(
                 "vcycle.credentials",
-                "how to log in is not part of vacnet's settings",
+                "cloud credentials are not stored in vacnet's settings",
                 f"put it in clouds.yaml, in the cloud {self.space}, as {key}",
             )
             for name, key in _IN_CLOUDS_FILE.items()
@@ -269,7 +269,7 @@ class _VcycleConverter(Converter):
             options.pop("disk_gb_per_processor", None)  # each volume would be as large as the flavor's disk
         for name, value in options.items():
             if name not in RANGE_OPTIONS and name in section and section[name].text != str(value):
-                text = f"a machine has all of its flavor, so {value} was imported instead"
+                text = f"a machine always gets the full size of its flavor, so {value} was imported instead"
                 self.report(title, name, Problem("vcycle.size-of-flavor", text))
             section[name] = VacOption(str(value), self.vac.places[title])
         if len(flavors) == 1:
@@ -280,7 +280,7 @@ class _VcycleConverter(Converter):
             "machines get the processors that the pipe asks for, 1 by default, and no longer all of their "
             f"flavor's {counts}"
         )
-        remedy = "where that leaves some unused, set min_processors in [targets.PREFIX-SUFFIX]"
+        remedy = "if that leaves processors unused, set min_processors in [targets.PREFIX-SUFFIX]"
         self.report(title, "", Problem("vcycle.size-of-pipe", text, remedy))
 
     def without_size(self, title: str, flavors: Sequence[str]) -> str:

@@ -162,7 +162,7 @@ async def find_program(user: User | None) -> str:
     """
     program = next(filter(None, map(shutil.which, PROGRAMS)), None)
     if program is None:
-        remedy = "install it, or leave Apptainer targets to other hosts"
+        remedy = "install it, or run Apptainer targets only on other hosts"
         raise UnavailableError("apptainer.not-installed", "Apptainer is not installed on this host", remedy)
     if why := await _why_no_namespaces(program, user):
         text = f"Apptainer needs user namespaces, but this host does not allow them ({why})"
@@ -190,7 +190,7 @@ async def _why_no_namespaces(program: str, user: User | None) -> str:
 _HAS_NAMESPACES = "container creation failed"
 """Apptainer's error for an unusable image. It means that creating the namespaces has worked."""
 _ADD_PROFILE = (
-    "install `apptainer_*.deb` from Apptainer's GitHub releases, which contains one, or add "
+    "install `apptainer_*.deb` from Apptainer's GitHub releases, which contains an AppArmor profile, or add "
     "/etc/apparmor.d/apptainer (see Apptainer's INSTALL.md)"
 )
 

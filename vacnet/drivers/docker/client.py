@@ -100,7 +100,7 @@ class DockerClient:
             async with asyncio.timeout(seconds):
                 return await threads.run(lambda: self._send(request))
         except TimeoutError:
-            text = f"the engine at {self.path} did not answer within {seconds:g} s"
+            text = f"the engine at {self.path} did not respond within {seconds:g} s"
             raise AwayError("docker.timeout", text, _see_log(self.path)) from None
 
     async def probe(self, request: Callable[[Api], T]) -> T:
@@ -143,7 +143,7 @@ class DockerClient:
         if isinstance(error, APIError) and error.status_code is not None:
             return RefusalError(error.status_code, str(error.explanation or error))
         if any(isinstance(cause, ReadTimeout | ReadTimeoutError) for cause in _causes(error)):
-            text = f"the engine at {self.path} stopped answering"
+            text = f"the engine at {self.path} stopped responding"
             return AwayError(silent or Problem("docker.silent", text, _see_log(self.path)))
         if isinstance(error, DockerException | RequestException | HTTPError | OSError):
             numbers = (cause.errno for cause in _causes(error) if isinstance(cause, OSError) and cause.errno)
@@ -174,7 +174,7 @@ def _explain_error(number: int, path: str, message: str) -> Problem:
                 "docker.not-installed",
                 f"the engine's socket {path} does not exist, and neither Docker nor Podman was found on "
                 "this host",
-                "install one of them, or leave container targets to other hosts",
+                "install one of them, or run container targets only on other hosts",
             )
         if not _is_podman(path):
             text = f"Docker's socket {path} does not exist, because this host has Podman instead"
@@ -186,7 +186,7 @@ def _explain_error(number: int, path: str, message: str) -> Problem:
         return Problem("docker.no-socket", f"the engine's socket {path} does not exist", remedy)
     if number == errno.ECONNREFUSED:
         return Problem("docker.not-listening", f"no engine is listening on {path}", start)
-    text = f"the engine at {path} gave no valid answer ({message})"
+    text = f"the engine at {path} gave no valid response ({message})"
     return Problem("docker.invalid-answer", text, _see_log(path))
 
 
@@ -287,11 +287,11 @@ START_REMEDIES = {
         'run `mount --make-rshared PATH`, where PATH is what follows "mounted on" in this message'
     ),
     "could not select device driver": (
-        f"install the NVIDIA container toolkit on this host and {RESTART}, or leave GPU targets to "
-        "other hosts"
+        f"install the NVIDIA container toolkit on this host and {RESTART}, or run GPU targets only on other "
+        "hosts"
     ),
     "nvidia-container-cli": (
-        "check this host's NVIDIA driver with `nvidia-smi`, or leave GPU targets to other hosts"
+        "check this host's NVIDIA driver with `nvidia-smi`, or run GPU targets only on other hosts"
     ),
     "unresolvable cdi devices": (
         "run `nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml` (part of the NVIDIA container toolkit) "
@@ -303,8 +303,8 @@ START_REMEDIES = {
     ),
     "no such container|marked for removal": (
         "the container was removed before it could start; if cron or a timer runs `docker system prune` or "
-        "`podman system prune` on this host, add `--filter label!=vacnet.factory` to spare "
-        "vacnet's containers"
+        "`podman system prune` on this host, add `--filter label!=vacnet.factory` to exclude vacnet's "
+        "containers"
     ),
     RATE_LIMITED: rate_limit_remedy("[runtimes.docker]"),
 }

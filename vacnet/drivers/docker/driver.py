@@ -161,7 +161,7 @@ class DockerDriver(EngineDriver[Container]):
 
     def _begin_leaving(self, container: Container) -> None:
         self._signalled.add(container.id)
-        self._run(f"ask {container.machine_id} to leave", partial(self._follow_leaving, container))
+        self._run(f"ask {container.machine_id} to exit", partial(self._follow_leaving, container))
 
     async def _follow_leaving(self, container: Container) -> None:
         leaving = await asyncio.to_thread(ContainerLeaving, self._machines / container.machine_id)
@@ -211,7 +211,7 @@ class DockerDriver(EngineDriver[Container]):
             UnavailableError: it does not.
         """
         if container.id in self._containers.unresponsive:
-            text = f"the engine is not answering requests for {container}, so {UNRESPONSIVE.text}"
+            text = f"the engine is not responding to requests for {container}, so {UNRESPONSIVE.text}"
             raise UnavailableError(UNRESPONSIVE.code, text, UNRESPONSIVE.remedy)
         self._containers.invalidate(container.id)  # if it hangs now, the next listing finds that out
 

@@ -115,8 +115,8 @@ def pull_remedies(section: str, own_file: str, puller: str) -> dict[str, str]:
         **START_REMEDIES,
         RATE_LIMITED: rate_limit_remedy(section),
         "no matching manifest|does not match the specified platform": (
-            "the image was built for another processor architecture; set a different root_image, or leave "
-            "the target to other hosts"
+            "the image was built for another processor architecture; set a different root_image, or run the "
+            "target only on other hosts"
         ),
         _WRONG_LOGIN: (
             f"correct the credentials for this registry in the auth_file set in {section} or, if none is "
@@ -226,7 +226,7 @@ class ImagePulls:
         except UnavailableError as error:
             if image_registry(image) not in {DEFAULT_REGISTRY, "localhost"}:
                 raise
-            problem, built = error.problem, 'if each host builds it, set pull_policy to "never"'
+            problem, built = error.problem, 'if each host builds the image itself, set pull_policy to "never"'
             raise UnavailableError(problem.code, problem.text, f"{problem.remedy}; {built}") from None
 
     async def identify(self, image: str) -> bytes:
@@ -444,7 +444,9 @@ def _from_helper(helper: str, key: str, source: str) -> Credentials:
             [program, "get"], input=key.encode(), capture_output=True, timeout=HELPER_SECONDS, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        why = str(error.strerror) if isinstance(error, OSError) else f"no answer within {HELPER_SECONDS:g} s"
+        why = (
+            str(error.strerror) if isinstance(error, OSError) else f"no response within {HELPER_SECONDS:g} s"
+        )
         raise _no_credentials(program, key, why) from None
     output = ran.stdout.decode(errors="replace")
     if ran.returncode and _NONE_FOUND in output:

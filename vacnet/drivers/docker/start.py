@@ -183,8 +183,8 @@ class ContainerStarter:
         except AwayError as error:
             raise NameTakenError(
                 "name.unresponsive",
-                f"the name {spec.name} is in use by a container, but the engine is not answering requests "
-                "about it",
+                f"the name {spec.name} is in use by a container, but the engine is not responding to "
+                "requests about it",
                 RESTART_IF_PERSISTS,
             ) from error
         if data is None:

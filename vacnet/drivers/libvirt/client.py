@@ -206,16 +206,16 @@ class LibvirtClient:
             async with asyncio.timeout(seconds):
                 return await pool.ask(request)
         except TimeoutError:
-            text = f"libvirt at {self.uri} did not answer within {seconds:g} s"
+            text = f"libvirt at {self.uri} did not respond within {seconds:g} s"
             raise AwayError("libvirt.timeout", text, _SEE_LOG) from None
         except RefusalError as error:
             if not is_away(error.message):
                 raise
             not_installed = "No such file" in error.message and not is_installed(*DAEMONS)
-            remedy = "install libvirt and QEMU, or leave virtual machines to other hosts"
+            remedy = "install libvirt and QEMU, or run virtual machines only on other hosts"
             if not not_installed:
                 remedy = find_remedy(error.message, _AWAY_REMEDIES) or _SEE_LOG
-            text = f"no answer from libvirt at {self.uri} ({error.message})"
+            text = f"no response from libvirt at {self.uri} ({error.message})"
             away = AwayError("libvirt.no-answer", text, remedy)
             away.not_installed = not_installed
             raise away from error
@@ -375,8 +375,8 @@ START_REMEDIES = {
     "could not access kvm kernel module|failed to initialize kvm|could not open '?/dev/kvm"
     "|unable to find domain type kvm|does not support.*virt ?type.*kvm|no domain type kvm|invalid virttype"
     "|failed to set msr|emulator does not support virt type 'kvm'": (
-        "fix KVM (`vacnet doctor` says what is wrong), or set "
-        'domain_type = "qemu" in [runtimes.libvirt] (virtual machines will then be much slower)'
+        'fix KVM (`vacnet doctor` reports what is wrong), or set domain_type = "qemu" in [runtimes.libvirt] '
+        "(virtual machines will then be much slower)"
     ),
     "permission denied": (
         "QEMU's user cannot reach the file named in this message; run `chmod o+x` on each directory above "

@@ -292,7 +292,7 @@ def _check_cd(start: bytes, name: str) -> None:
         )
     if not start.startswith(_BOOT_RECORD, _BOOT_RECORD_AT):
         text = f"{name} is not a bootable CD-ROM image, because it has no El Torito boot record"
-        raise UnavailableError("image.no-boot-record", text, "use a bootable one")
+        raise UnavailableError("image.no-boot-record", text, "use a bootable image")
 
 
 def qcow2_bytes(header: bytes, name: str = "the image") -> int:

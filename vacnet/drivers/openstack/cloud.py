@@ -172,7 +172,7 @@ class Cloud:
             async with asyncio.timeout(2 * self.seconds):  # for the login and the request
                 return await self._pool.run(job)
         except TimeoutError:
-            raise LostAnswerError(away(self.name, f"no answer within {2 * self.seconds:g} s")) from None
+            raise LostAnswerError(away(self.name, f"no response within {2 * self.seconds:g} s")) from None
 
     def _decode(self, answer: bytes, kind: type[T]) -> T:
         try:
@@ -181,8 +181,8 @@ class Cloud:
             raise self._unreadable(error) from None
 
     def _unreadable(self, why: object) -> LostAnswerError:
-        text = f"cloud {self.name} sent an answer that vacnet cannot read ({why})"
-        return LostAnswerError("openstack.unreadable", text, "ask the cloud's admins if this goes on")
+        text = f"cloud {self.name} sent a response that vacnet cannot read ({why})"
+        return LostAnswerError("openstack.unreadable", text, "ask the cloud's admins if this persists")
 
     # --- in a thread --------------------------------------------------------------------------
 
@@ -219,7 +219,7 @@ class Cloud:
         if status == HTTPStatus.UNAUTHORIZED:
             return _TokenError(self.login.refused(said))
         if status == HTTPStatus.TOO_MANY_REQUESTS or (wait_seconds and status in _NOT_CARRIED_OUT):
-            problem = Problem("openstack.busy", f"cloud {self.name} asks vacnet to wait ({said})")
+            problem = Problem("openstack.busy", f"cloud {self.name} told vacnet to wait ({said})")
             return _WaitError(problem, retry_seconds=wait_seconds)
         if HTTPStatus.BAD_REQUEST <= status < HTTPStatus.INTERNAL_SERVER_ERROR:
             return RefusalError(status, message or f"HTTP {status}")

@@ -356,7 +356,10 @@ class OpenStackDriver(EngineDriver[Server]):
         if entry is None or entry.discarded or (server and server.deleting):
             raise UnavailableError("openstack.deleted", "the server was deleted before it had started")
         if server is None and not entry.server and waited_seconds > self.lost_seconds:
-            text = f"cloud {self.cloud.name} gave no clear answer to the request for a server, and made none"
+            text = (
+                f"cloud {self.cloud.name} gave no clear response to the request for a server, and did not "
+                "create one"
+            )
             raise UnavailableError("openstack.answer-lost", text)
         if server and server.status == ERROR:
             with suppress(RefusalError, UnavailableError):
@@ -364,13 +367,15 @@ class OpenStackDriver(EngineDriver[Server]):
             if server.fault:
                 raise RefusalError(0, server.fault)
             self.project.doubt()
-            text = f"cloud {self.cloud.name} could not build {server}, and gives no reason"
-            raise UnavailableError("openstack.build-failed", text, "if this goes on, ask the cloud's admins")
+            text = f"cloud {self.cloud.name} could not build {server}, and gave no reason"
+            raise UnavailableError("openstack.build-failed", text, "if this persists, ask the cloud's admins")
         if server and spec.id in self._cancelled:
-            raise UnavailableError("openstack.build-cancelled", f"{server} is deleted: {CANCELLED}")
+            raise UnavailableError("openstack.build-cancelled", f"{server} is being deleted: {CANCELLED}")
         if server and server.overdue:
             remedy = f"ask the cloud's admins, or raise build_seconds in {SECTION}"
-            raise UnavailableError("openstack.build-slow", f"{server} is deleted: {server.overdue}", remedy)
+            raise UnavailableError(
+                "openstack.build-slow", f"{server} is being deleted: {server.overdue}", remedy
+            )
 
     # --- ending -------------------------------------------------------------------------------
 
@@ -446,7 +451,7 @@ async def _ask_to_stop(home: Path) -> bool:
 def why_unfit(target: Target, settings: OpenStackSettings) -> Problem | None:
     """Return why a target's machines cannot be servers, or None if they can."""
     if target.machine_model is Model.PROCESS:
-        return Problem("openstack.no-processes", "this factory starts only servers of a cloud, no processes")
+        return Problem("openstack.no-processes", "this factory starts only cloud servers, not processes")
     if is_container(target) and not settings.container_image:
         text = f"containers run inside a server, but container_image is not set in {SECTION}"
         remedy = f"set it to a cloud image with cloud-init: {PROJECT_IMAGE}NAME or a URL"
@@ -454,14 +459,14 @@ def why_unfit(target: Target, settings: OpenStackSettings) -> Problem | None:
     if is_container(target) and target.network is Network.NONE:
         text = "the target has no network, but a container's server gets its files from the factory"
         return Problem(
-            "openstack.no-way-back", text, "remove network, or leave the target to other factories"
+            "openstack.no-way-back", text, "remove network, or run the target only on other factories"
         )
     if target.machine_model is not Model.DOCKER and (needs_launch(target) or target.stop_signal):
         used = (option for option in (*PROGRAM_OPTIONS, "idle_seconds") if getattr(target, option))
         what = ", ".join(used) or "an image's own command"
-        remedy = "set machine_model to docker, or leave the target to other factories"
+        remedy = "set machine_model to docker, or run the target only on other factories"
         return Problem("openstack.not-as-is", f"in a cloud, only Docker containers support {what}", remedy)
     if target.mounts:
         text = "the target has mounts, but a server cannot see directories of this host"
-        return Problem("openstack.mounts", text, "remove mounts, or leave the target to other factories")
+        return Problem("openstack.mounts", text, "remove mounts, or run the target only on other factories")
     return None

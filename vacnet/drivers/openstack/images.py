@@ -72,7 +72,9 @@ async def find_named(cloud: Cloud, name: str) -> list[Image]:
             raise UnavailableError(_not_sure(name, "several projects have published one"))
     if not images:
         text = f"cloud {cloud.name} has no active image {name}"
-        raise UnavailableError("openstack.no-image", text, "choose one that `openstack image list` shows")
+        raise UnavailableError(
+            "openstack.no-image", text, "choose an image that `openstack image list` shows"
+        )
     return sorted(images, key=lambda one: (one.owner == project, one.created_at.timestamp()), reverse=True)
 
 
@@ -91,10 +93,12 @@ def choose_image(target: Target, images: Sequence[Image], project: str, pipes: S
             return image
     name = target.root_image.removeprefix(PROJECT_IMAGE)
     text = (
-        f"the pipe of {target.name} may not have {target.root_image} as its root_image, as it is not public"
+        f"the pipe of {target.name} is not allowed to use {target.root_image} as its root_image, because "
+        "the image is not public"
     )
     remedy = (
-        f'if its authors may read all that is in it, add "{name}" to allow_private_images in [pipes.{prefix}]'
+        f'if the pipe\'s authors are allowed to read everything in the image, add "{name}" to '
+        f"allow_private_images in [pipes.{prefix}]"
     )
     raise UnavailableError("pipe.image-private", text, remedy)
 
@@ -105,7 +109,9 @@ def _active(images: Sequence[Image]) -> list[Image]:
 
 def _not_sure(name: str, why: str) -> Problem:
     text = f"anybody can publish a community image with the name {name}, and {why}"
-    remedy = f"find the right one with `openstack image list --community`, and write {PROJECT_IMAGE}ID"
+    remedy = (
+        f"find the right image with `openstack image list --community`, and specify it as {PROJECT_IMAGE}ID"
+    )
     return Problem("openstack.community-image", text, remedy)
 
 
@@ -113,13 +119,16 @@ def why_unsafe(name: str, image: Image, project: str) -> Problem | None:
     """Return a warning if an image was found by its name among those of strangers."""
     if image.visibility != COMMUNITY or image.owner == project or image.id == name:
         return None
-    return _not_sure(name, f"this one, {image.id}, is of project {image.owner}")
+    return _not_sure(name, f"the image found, {image.id}, belongs to project {image.owner}")
 
 
 def check_unpinned(target: Target) -> None:
     """Raise `UnavailableError` if a target wants its image checked, which is impossible for a project's."""
     if target.image_sha256 or target.image_sha512 or target.image_signing_dn:
-        text = f"the digest or signature of {target.root_image} cannot be checked, as only the cloud has it"
+        text = (
+            f"the digest or signature of {target.root_image} cannot be checked, because the image exists "
+            "only in the cloud"
+        )
         remedy = "set root_image to a URL, or remove image_sha256, image_sha512 and image_signing_dn"
         raise UnavailableError("openstack.image-unchecked", text, remedy)
 
@@ -170,7 +179,9 @@ class NamedImages:
         if self._owners.get(name, owner) != owner and why_unsafe(
             name, images[0], self._cloud.login.scope.project
         ):
-            raise UnavailableError(_not_sure(name, f"this one is of project {owner}, unlike the last"))
+            raise UnavailableError(
+                _not_sure(name, f"the image found belongs to project {owner}, unlike the previous one")
+            )
         if self._owners.get(name) != owner:
             self._owners[name] = owner
             with suppress(OSError):  # a full disk

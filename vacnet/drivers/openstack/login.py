@@ -112,7 +112,7 @@ class Login:
                 self._config = None
 
     def refused(self, why: str) -> Problem:
-        text = f"cloud {self._name} refuses the credentials ({why})"
+        text = f"cloud {self._name} rejected the credentials ({why})"
         remedy = f"correct them in {self._file or 'clouds.yaml'}; an application credential may have expired"
         return Problem(REFUSED, text, remedy)
 
@@ -140,8 +140,8 @@ class Login:
         if "password" not in config.config.get("auth", {}) or status > HTTPStatus.UNAUTHORIZED:
             return self._refuse(config, why, RETRY_SECONDS)
         remedy = (
-            f"correct them in {self._file or 'clouds.yaml'}. The same password is tried again only rarely, "
-            "so that its account is not locked; if it is right, restart the factory"
+            f"correct them in {self._file or 'clouds.yaml'}. The same password is retried only rarely, so "
+            "that its account is not locked; if it is right, restart the factory"
         )
         return self._refuse(config, Problem(why.code, why.text, remedy), PASSWORD_RETRY_SECONDS)
 
@@ -154,11 +154,11 @@ class Login:
         return UnavailableError(why)
 
     def _elsewhere(self, scope: Scope, wanted: Scope) -> Problem:
-        text = f"cloud {self._name} now leads to {scope}, but this factory has servers in {wanted}"
+        text = f"cloud {self._name} now points to {scope}, but this factory has servers in {wanted}"
         remedy = (
             f"restore the credentials and region_name in {self._file or 'clouds.yaml'}, and drain the "
-            "factory before it moves; if those servers are gone for good, stop the factory and remove "
-            "the folder openstack of its state directory"
+            "factory before it moves; if those servers are permanently gone, stop the factory and remove "
+            "the subdirectory openstack from its state directory"
         )
         return Problem("openstack.other-project", text, remedy)
 
@@ -216,7 +216,9 @@ def _read_cloud(name: str, file: str, seconds: float) -> Any:
 
 def away(cloud: str, why: str) -> Problem:
     text = f"cloud {cloud} is not available ({why})"
-    return Problem("openstack.away", text, "if this goes on, check auth_url in clouds.yaml and the cloud")
+    return Problem(
+        "openstack.away", text, "if this persists, check auth_url in clouds.yaml and the status of the cloud"
+    )
 
 
 def describe_failure(error: Exception) -> str:

@@ -104,8 +104,8 @@ class Chooser:
             return None
         flavor, needs = sizes[processors], Needs.of(target, processors)
         text = (
-            f"a machine of {target.name} has {plural(processors, 'processor')}, but takes "
-            f"{flavor.vcpus} cores of the quota (flavor {flavor.name})"
+            f"a machine of {target.name} has {plural(processors, 'processor')}, but uses {flavor.vcpus} "
+            f"cores of the quota (flavor {flavor.name})"
         )
         smaller = self.choose(replace(needs, memory_bytes=int(needs.memory_bytes * NEAR_MISS))).flavor
         if smaller.vcpus < flavor.vcpus:

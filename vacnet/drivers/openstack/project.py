@@ -78,11 +78,11 @@ class Project:
         try:
             await self._reads.run(None, self._read, seconds)
         except RefusalError as refusal:
-            text = f"cloud {self._cloud.name} does not show the project's resources: {refusal.message}"
+            text = f"cloud {self._cloud.name} did not list the project's resources: {refusal.message}"
             raise UnavailableError("openstack.refused", text, "ask the cloud's admins") from None
         except StillRunningError:
             if time.monotonic() > self._quota_at + self._cloud.seconds:
-                text = f"cloud {self._cloud.name} has not answered yet"
+                text = f"cloud {self._cloud.name} has not responded yet"
                 raise UnavailableError("openstack.slow", text) from None
 
     async def close(self) -> None:
@@ -125,7 +125,7 @@ class Project:
         """Learn from a refused server, and return why its machine is not made; None if it has failed."""
         self.doubt()
         self._exceeded_at |= dict.fromkeys(exceeded_parts(refusal), time.monotonic())
-        text = f"cloud {self._cloud.name} refuses a server of {choice}: {refusal.message}"
+        text = f"cloud {self._cloud.name} rejected a server of {choice}: {refusal.message}"
         if (cause := about(refusal)) is About.NAME:
             return NameTakenError("name.refused", text, "the next machine gets another name")
         if cause is not None:

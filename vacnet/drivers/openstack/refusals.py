@@ -21,13 +21,14 @@ class About(enum.Enum):
 
 REMEDIES = {
     r"quota|limit ?exceeded|over (a )?limit|maximum number of (?!retries)": (
-        "if this goes on, ask for a larger quota"
+        "if this persists, ask for a larger quota"
     ),
     f"{About.HOSTS.value}|no more ip addresses": (
-        "the cloud is full, and the factory tries again; if this goes on, ask the cloud's admins"
+        "the cloud is full, and the factory will retry; if this persists, ask the cloud's admins"
     ),
     r"did not finish being created": (
-        f"if this goes on, use a smaller image or another volume_type in {SECTION}, or ask the cloud's admins"
+        f"if this persists, use a smaller image or another volume_type in {SECTION}, or ask the cloud's "
+        "admins"
     ),
     r"volume.?type|API version|version [0-9.]+ is not supported": f"check volume_type in {SECTION}",
     r"security.?group": f"check security_groups in {SECTION}",

@@ -39,7 +39,7 @@ async def find_networks(cloud: Cloud, settings: OpenStackSettings) -> Networks:
         extra = [await find_network(cloud, name, "extra_networks") for name in settings.extra_networks]
         return [{"uuid": network} for network in (first, *extra)]
     if settings.extra_networks:
-        text = "there are extra_networks, but network does not name the first"
+        text = "extra_networks is set, but network does not specify the first network"
         raise UnavailableError("openstack.no-network", text, f"set network in {SECTION}")
     return settings.network or "auto"
 
@@ -72,7 +72,7 @@ def make_user_data(spec: Spec, way_back: WayBack, docker: DockerSettings) -> str
         user_data = f"#include\n{base_url}/user-data\n".encode()  # cloud-init gets it from the factory
     if len(user_data) > USER_DATA_BYTES_MAX:
         text = (
-            f"the server's user_data has {len(user_data)} bytes, but OpenStack takes at most "
+            f"the server's user_data has {len(user_data)} bytes, but OpenStack accepts at most "
             f"{USER_DATA_BYTES_MAX} (64 KiB in base64)"
         )
         remedy = "shorten the target's user_data, for example by letting it download the rest"

@@ -59,7 +59,9 @@ class Sweeper:
         """Delete a server, unless its volume would be lost; then `run` does. Raises like `Cloud.send`."""
         entry = self._ledger.entries.get(server.machine_id)
         if server.waits_for_volume and entry and time.time() < entry.asked_wall + COPY_SECONDS:
-            self._warn(server.machine_id, f"{server} is deleted when the cloud has finished its volume")
+            self._warn(
+                server.machine_id, f"{server} will be deleted when the cloud has finished creating its volume"
+            )
             return
         self._note_attempt(server.machine_id, is_server=True)
         if server.has_unnamed_volume and server.status == ERROR:
@@ -108,7 +110,7 @@ class Sweeper:
             log.info("openstack.port-removed", id=machine_id, port=port)
         if not any([await self._delete_volume(volume) for volume in entry.volumes]):
             if server.has_unnamed_volume and server.status == BUILD and not entry.volumes:
-                remedy = "look for one without a name in `openstack volume list --status available`"
+                remedy = "look for a volume without a name in `openstack volume list --status available`"
                 log.warning("openstack.volume-unknown", id=machine_id, server=server.id, remedy=remedy)
             await self._ledger.forget(machine_id)
             self._poll_soon(machine_id)

@@ -118,8 +118,8 @@ class Uploads:
             active = (image for image in await self._list(wanted) if image.status == ACTIVE)
             image = next(active, None) or await self._add(wanted, file)
         except RefusalError as refusal:
-            text = f"cloud {self._cloud.name} refuses the image: {refusal.message}"
-            remedy = f"ask its admins, or use an image that it has: {PROJECT_IMAGE}NAME"
+            text = f"cloud {self._cloud.name} rejected the image: {refusal.message}"
+            remedy = f"ask its admins, or use an image that is already in the cloud: {PROJECT_IMAGE}NAME"
             raise UnavailableError("openstack.image-refused", text, remedy) from None
         self._found[key] = time.monotonic(), image
         return image
@@ -143,7 +143,7 @@ class Uploads:
             if found.status == ACTIVE:
                 return found
             await asyncio.sleep(1.0)
-        text = f"image {image.id} is not ready; factory {image.vacnet_factory} uploads it"
+        text = f"image {image.id} is not ready; factory {image.vacnet_factory} is uploading it"
         raise UnavailableError(UPLOADING, text, "if that factory is gone, delete the image")
 
     async def _take_over(self, wanted: _Wanted) -> tuple[Image, bool] | None:

@@ -25,8 +25,9 @@ def usable_gpus(numbers: Sequence[int], user: User | None) -> Gpus:
         if not may_use(user, file, os.R_OK | os.W_OK):
             raise UnavailableError(
                 "gpus.no-permission",
-                f"the machines' user may not open {file}",
-                f"add it to the group that `ls -l {shlex.quote(str(file))}` shows, and restart the factory",
+                f"the machines' user has no permission to open {file}",
+                f"add that user to the group that `ls -l {shlex.quote(str(file))}` shows, and restart the "
+                "factory",
             )
     return own
 

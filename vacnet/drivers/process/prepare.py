@@ -148,8 +148,8 @@ async def _check_listable(found: Capabilities, point: Path, folders: list[Path])
         if await try_command(trial, found.user):
             raise UnavailableError(
                 "sandbox.cannot-list",
-                f"the sandbox cannot be set up, because the machines' user may not list {folder}, which is "
-                f"above {point}",
+                "the sandbox cannot be set up, because the machines' user has no permission to list "
+                f"{folder}, which is above {point}",
                 f"run `chmod a+r {shlex.quote(str(folder))}`, or use a directory elsewhere",
             )
 
@@ -186,7 +186,7 @@ def check_own_user(process_user: str) -> None:
     if process_user and os.geteuid() not in {0, find_user(process_user)["uid"]}:
         raise UnavailableError(
             "process-user.needs-root",
-            f"process_user is {process_user!r}, but only a factory that is root can change the user",
+            f"process_user is {process_user!r}, but only a factory that runs as root can change the user",
             "run the factory as root, or remove process_user from the target",
         )
 
@@ -225,7 +225,8 @@ def check_reach(user: User | None, directory: Path) -> None:
             name = look_up(user).name
             raise UnavailableError(
                 "process-user.cannot-enter",
-                f"the user {name} (process_user) cannot enter {folder}, which is on the path to {directory}",
+                f"the user {name} (process_user) cannot enter {folder}, which is a parent directory of "
+                f"{directory}",
                 f"run `chmod a+x {shlex.quote(str(folder))}`",
             )
 

@@ -56,7 +56,8 @@ def find_program(container_command: str, user_data: Path) -> Path:
         if not os.access(interpreter, os.X_OK) or not is_file(Path(interpreter)):
             raise StartFailedError(
                 "program.interpreter-missing",
-                f"{shown} names the interpreter {interpreter}, which is not an executable file on this host",
+                f"{shown} specifies the interpreter {interpreter}, which is not an executable file on this "
+                "host",
                 "install it or use another in the #! line",
             )
     if option == "container_command" and not os.access(path, os.X_OK):
@@ -93,13 +94,11 @@ class MachineView(msgspec.Struct, frozen=True, dict=True):
         path = next((one for one in paths if one.is_absolute() and is_file(self._on_host(one))), None)
         if path is None and name.startswith("/"):
             raise StartFailedError(
-                "program.missing", f"{what} is not on this host", "install it, or correct command"
+                "program.missing", f"{what} is not on this host", "install it, or correct the command setting"
             )
         if path is None:
             where = "working_directory" if "/" in name else "the machine's PATH"
-            raise StartFailedError(
-                "program.not-found", f"{what} is not in {where}", "write its absolute path"
-            )
+            raise StartFailedError("program.not-found", f"{what} is not in {where}", "use its absolute path")
         self._check_reach(path, what, is_public=name == written)
         self._check_interpreter(path, what, is_public=name == written)
         return [str(path), *launch.command[1:]]
@@ -114,7 +113,7 @@ class MachineView(msgspec.Struct, frozen=True, dict=True):
         written = self.target.working_directory
         if not is_dir(self._on_host(Path(directory))):
             text = f"working_directory {written} is not a directory on this host"
-            raise StartFailedError("program.no-directory", text, "create it, or correct the name")
+            raise StartFailedError("program.no-directory", text, "create it, or correct the path")
         self._check_reach(Path(directory), f"working_directory {written}", is_public=directory == written)
 
     def _check_interpreter(self, program: Path, what: str, *, is_public: bool) -> None:

@@ -75,7 +75,7 @@ def check_own_token(spec: Spec, no_sandbox_reason: str) -> None:
         raise UnavailableError(
             "token.needs-sandbox",
             f"the token from prolog_command needs a sandbox, but {no_sandbox_reason}",
-            "fix this, or set sandbox to 'none' if machines may read each other's tokens",
+            "fix this, or set sandbox to 'none' if machines are allowed to read each other's tokens",
         )
 
 

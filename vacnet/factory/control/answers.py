@@ -14,6 +14,7 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from contextlib import aclosing
 from http import HTTPStatus
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
@@ -83,6 +84,7 @@ ACCOUNTED_MAX = 5000
 """How many machines one answer may have, which is about 2 MB."""
 TIMELINE_SECONDS = 86_400
 TIMELINE_POINTS = 100
+_Machines = TypeVar("_Machines", bound=Machines)
 
 
 def numbers(
@@ -183,17 +185,23 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
         )
         ended_ids = {one.id for one in last}  # one may have ended while the record was read
         live = (one for one in with_marks(self.manager.live(), self.agent) if one.id not in ended_ids)
-        return Machines(factory=name, time=time.time(), machines=(*live, *last))
+        return self._with_stays(Machines(factory=name, time=time.time(), machines=(*live, *last)))
+
+    def _with_stays(self, found: _Machines) -> _Machines:
+        """Mark long-running workers. Neither the record nor other factories say which they are."""
+        names = {name for name, target in self.agent.scheduler.targets.items() if target.definition.stays}
+        marked = (msgspec.structs.replace(one, stays=one.target in names) for one in found.machines)
+        return msgspec.structs.replace(found, machines=tuple(marked))
 
     async def machines_of(self, factory: str, ended: int) -> Machines:
         member = self.remote.find(factory)
         if member.itself:
             return await self.machines(ended)
-        found = await self.remote.machines(member, ended)
+        found = self._with_stays(await self.remote.machines(member, ended))
         return msgspec.structs.replace(found, asked_by=self.settings().factory.name)
 
     async def space_machines(self, ended: int) -> SpaceMachines:
-        return await self.remote.space_machines(await self.machines(ended), ended)
+        return self._with_stays(await self.remote.space_machines(await self.machines(ended), ended))
 
     async def factories_with(self, machine: str) -> FactoriesWith:
         own = Machines(factory=self.settings().factory.name, time=time.time(), machines=())
@@ -311,8 +319,8 @@ class FactoryAnswers(msgspec.Struct, frozen=True, kw_only=True):
             raise RefusedError(
                 HTTPStatus.NOT_FOUND,
                 "log.deleted",
-                f"{row.id}'s log is gone: a machine's files are deleted some days after it ends (see "
-                "machines_dir_days), or sooner if the disk is nearly full",
+                f"{row.id}'s log has been deleted: a machine's files are deleted some days after it ends "
+                "(see machines_dir_days), or sooner if the disk is nearly full",
             )
         yield b""
         pieces = console_pieces(log, tail, follow=follow, ended=ended)

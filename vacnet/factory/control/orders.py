@@ -130,7 +130,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         drains = with_drain(self.drains, drain)
         if len(drains) > DRAINS_MAX:
             text = f"this host already has {DRAINS_MAX} drains with other reasons"
-            remedy = "drain this host alone, which replaces them"
+            remedy = "drain only this host, which replaces those drains"
             raise RefusedError(HTTPStatus.CONFLICT, "drain.too-many", text, remedy)
         kept = {one.reason for one in drains[:-1]}
         replaced = [one for one in self.drains if one.reason not in kept]
@@ -325,14 +325,14 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
     def _refuse_if_ending(self, machine: MachineState) -> None:
         if machine.state == State.STOPPING and machine.message not in IDLE_REASONS:  # else it might run on
-            text = f"{machine.name} is already being ended: {machine.message}"
+            text = f"{machine.name} is already being stopped: {machine.message}"
             raise RefusedError(HTTPStatus.CONFLICT, "machine.is-stopping", text)
         if self.manager.start_unconfirmed(machine.uuid):
             text = (
-                f"vacnet cannot tell whether {machine.name} is running: the factory was restarted while this "
-                "machine was starting, and the machine's engine (such as Docker) is not answering"
+                f"vacnet cannot tell whether {machine.name} is running: the factory was restarted while "
+                "this machine was starting, and the machine's engine (such as Docker) is not responding"
             )
-            remedy = "see `vacnet health`, and try again when the engine answers"
+            remedy = "see `vacnet health`, and try again when the engine responds"
             raise RefusedError(HTTPStatus.CONFLICT, "machine.unconfirmed", text, remedy)
 
 
@@ -342,7 +342,10 @@ def unknown_machine(machine: str, agent: Agent, settings: Settings, command: str
     if owner := owning_factory(machine, agent, settings):
         remedy = f"judging by its name, it belongs to {owner}, so run `vacnet {command} --factory {owner}`"
         return RefusedError(HTTPStatus.NOT_FOUND, "machine.elsewhere", text, remedy)
-    remedy = "`vacnet machines --space --ended 20` lists those of all hosts; for another host, add --factory"
+    remedy = (
+        "`vacnet machines --space --ended 20` lists the machines of all hosts; for another host, add "
+        "--factory"
+    )
     return RefusedError(HTTPStatus.NOT_FOUND, "machine.unknown", text, remedy)
 
 

@@ -344,7 +344,7 @@ class ControlServer:
     @web.middleware
     async def _admit(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         if not self.port.admit(request):
-            text, remedy = "this factory is already answering too many requests", "try again in a minute"
+            text, remedy = "this factory is already handling too many requests", "try again in a minute"
             raise RefusedError(HTTPStatus.SERVICE_UNAVAILABLE, "control.too-many", text, remedy)
         return await handler(request)
 
@@ -383,7 +383,7 @@ async def _errors_as_json(request: web.Request, handler: Handler) -> web.StreamR
 def _explain_failure(error: Exception) -> Problem:
     if isinstance(error, RecordError):  # already written for people
         return error.problem
-    text = f"the factory could not answer because of an internal error ({error!r})"
+    text = f"the factory could not respond because of an internal error ({error!r})"
     return Problem("request.failed", text, "see the factory's log")
 
 

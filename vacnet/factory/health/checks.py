@@ -88,7 +88,7 @@ def check_secret(path: Path) -> Problem | None:
     if user not in {0, status.st_uid}:  # with chmod alone, the factory could no longer read the file
         remedy = f"run `chown {user} {file} && chmod 600 {file}` as root"
     if reachable and mode & stat.S_IROTH:
-        readers = "every user on this host, and any machine that is a process,"
+        readers = "every user on this host, and any machine that runs as a process,"
         return Problem("secret.open", f"{readers} can read this secret (mode {mode:04o})", remedy)
     if mode & (stat.S_IRWXG | stat.S_IRWXO):
         return Problem("secret.shared", f"other users have access to this secret (mode {mode:04o})", remedy)

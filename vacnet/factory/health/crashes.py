@@ -93,10 +93,10 @@ class CrashWatch:
         )
         problems = [crashed] if self._run.crashes >= CRASHES_MIN else []
         if self._run.failures >= FAILURES_MIN:
-            text = f"the factory itself has ended unexpectedly {self._run.failures} times in a row"
+            text = f"the factory itself has exited unexpectedly {self._run.failures} times in a row"
             remedy = (
-                "`journalctl -u vacnet` says whether it was killed, such as for lack of memory, or met a "
-                "bug; please report a bug"
+                "run `journalctl -u vacnet` to see whether it was killed (for example for lack of memory) "
+                "or hit a bug, which you should report"
             )
             problems.append(Problem("factory.crashes", text, remedy))
         self._warnings.replace(Topic.CRASHES, problems)

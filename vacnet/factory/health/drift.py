@@ -124,8 +124,8 @@ def items_of(
     name = target.name
     if name in files:
         remedy = (
-            "run `vacnet config push` on the host that has the right ones; give files that belong to one "
-            "host the suffix .local"
+            "run `vacnet config push` on the host that has the correct files; add the suffix .local to "
+            "files that are specific to one host"
         )
         problem = TargetProblem("drift.files", f"{name}'s files differ from those", remedy, target=name)
         paths = _paths(in_force(target, settings), settings.files_directory)

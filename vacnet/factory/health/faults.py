@@ -12,7 +12,7 @@ from vacnet.factory.host import boot_seconds
 from vacnet.problems import Problem
 
 FAULTS_MAX = 20
-FAULT_REMEDY = "if this goes on, look for the cause in `journalctl -u vacnet`"
+FAULT_REMEDY = "if this persists, look for the cause in `journalctl -u vacnet`"
 
 
 class FaultKind(msgspec.Struct, frozen=True):
@@ -30,19 +30,19 @@ FAULTS: Mapping[str, FaultKind] = {
     "engine.round-failed": FaultKind("{engine} machines: vacnet could not {doing}: {error}"),
     "keeper.round-failed": FaultKind("this host's machines could not be checked: {error}"),
     "loop.stalled": FaultKind(
-        "the factory stands still for seconds at a time, and starts nothing for a while after that: the "
-        "host is overloaded, or its disk hangs",
+        "the factory stalls for seconds at a time, and starts no machines for a while after each stall, "
+        "because the host is overloaded or its disk hangs",
         delay_seconds=300.0,
     ),
-    "machine.broken": FaultKind("machine {id} meets a bug in vacnet: {error}"),
-    "machine.step-failed": FaultKind("machine {id}: the step {step} fails: {error}", delay_seconds=300.0),
-    "machine.unread": FaultKind("{engine} shows machine {id}, but it cannot be read: {why}"),
+    "machine.broken": FaultKind("machine {id} hit a bug in vacnet: {error}"),
+    "machine.step-failed": FaultKind("machine {id}: the step {step} failed: {error}", delay_seconds=300.0),
+    "machine.unread": FaultKind("{engine} lists machine {id}, but its details cannot be read: {why}"),
     "metadata.failed": FaultKind(
         "virtual machines may get no user_data, because of a bug in vacnet: {error}"
     ),
     "metadata.site-unreadable": FaultKind("{file}: {why}"),
     "record.not-replayed": FaultKind(
-        "part of {target}'s past was skipped at the start, because of a bug in vacnet: {error}"
+        "part of {target}'s history was skipped at start-up, because of a bug in vacnet: {error}"
     ),
 }
 """The fault for each log event. Other warnings in the log have their own conditions, or need no action."""

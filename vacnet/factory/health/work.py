@@ -51,11 +51,12 @@ COPYING_SECONDS = 600.0
 SETTINGS_DIFFER = Problem(
     "settings.differ",
     f"the hosts have had different settings for over {duration_in_words(COPYING_SECONDS)}",
-    "`vacnet factories` shows where and how; copy the right ones to all",
+    "run `vacnet factories` to see the differences, then `vacnet config push` on the host with the correct "
+    "settings",
 )
-USELESS = Problem("target.useless", "machines have done nothing useful here for hours")
-FAILING = Problem("target.failing", "machines fail everywhere")
-FAILING_HERE = Problem("target.failing-here", "machines fail here, one after another")
+USELESS = Problem("target.useless", "machines have done nothing useful on this host for hours")
+FAILING = Problem("target.failing", "machines are failing on all hosts that tried them")
+FAILING_HERE = Problem("target.failing-here", "machines keep failing on this host")
 
 
 class WorkWatch:
@@ -140,22 +141,22 @@ class WorkWatch:
 
     async def _describe(self, target: str, cause: Problem) -> Problem:
         """Return a warning for a target, with the message of its last machine here, and what to do."""
-        text = f"{target} {cause.text}"
+        text, agent = f"{target} {cause.text}", self._agent()
+        stays = target in agent.scheduler.targets and agent.scheduler.targets[target].definition.stays
         with suppress(RecordError):  # reported by the record itself
             ended = await self._record.recent(MACHINES_READ)
             if last := next((one for one in ended if one.target == target), None):
-                text += f": {describe_end(last, self._agent().settings.factory)}"
-        remedy = (
-            f"if the fault is not this site's, tell those who run {target}; `vacnet target hold {target} "
-            "--space --reason ...` stops the attempts"
-        )
+                text += f": {describe_end(last, agent.settings.factory, stays=stays)}"
+        fix = "fix the cause" if stays else f"fix the cause, or tell whoever maintains {target}"
+        remedy = f"{fix}; `vacnet target hold {target} --space --reason ...` stops the retries"
         return TargetProblem(cause.code, text, remedy, target=target)
 
 
-def describe_end(machine: MachineRecord, factory: str) -> str:
-    """Return how a machine ended, and how to see its output."""
-    message = f"{machine.message_code} {machine.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
-    return f"`{message}` (`vacnet logs {machine.id} --factory {factory}` shows one's output)"
+def describe_end(machine: MachineRecord, factory: str, *, stays: bool) -> str:
+    """Return how a machine ended, and how to see its output. vacnet's code is omitted if it `stays`."""
+    code = "" if stays and machine.by_vacnet else f"{machine.message_code} "
+    message = f"{code}{machine.message_text}"[:MESSAGE_CHARACTERS_MAX].rstrip()
+    return f"`{message}` (`vacnet logs {machine.id} --factory {factory}` shows its output)"
 
 
 def _has_recovered(target: ScheduledTarget, failed_at: float, now: float) -> bool:
@@ -177,22 +178,22 @@ def _stuck_warning(machine: MachineState, state: str, seconds: float) -> Problem
     if state == State.STOPPING and seconds > machine.grace_seconds + KILLED_SECONDS:
         return Problem(
             "machine.stuck-stopping",
-            f"machine {machine.id} does not end ({machine.message}) although it was killed, {blocked}",
-            "see what its processes wait for (`ps axo pid,stat,wchan:30,args`), often a file server or disk "
-            "that hangs; if that cannot be mended, reboot this host",
+            f"machine {machine.id} is still running ({machine.message}) although it was killed, {blocked}",
+            "check what its processes are waiting for (`ps axo pid,stat,wchan:30,args`), often a hung file "
+            "server or disk; if you cannot fix that, reboot this host",
         )
     if state == DONE and seconds > DONE_SECONDS:
         return Problem(
             "machine.stuck-running",
             f"machine {machine.id} wrote its shutdown_message over {duration_in_words(DONE_SECONDS)} ago "
-            f"but still runs, {blocked}",
-            f"`vacnet logs {machine.id}` shows what it did last, and {stop} ends it",
+            f"but is still running, {blocked}",
+            f"`vacnet logs {machine.id}` shows what it did last, and {stop} stops it",
         )
     if state in {State.CREATED, State.STARTING} and seconds > STARTING_SECONDS:
         return Problem(
             "machine.stuck-starting",
             f"machine {machine.id} has been starting for over {duration_in_words(STARTING_SECONDS)}, "
             f"{blocked}",
-            f"see `vacnet events --target {machine.target}`, and {stop} to give up",
+            f"see `vacnet events --target {machine.target}`, or run {stop} to cancel the start",
         )
     return None

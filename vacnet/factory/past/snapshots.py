@@ -153,7 +153,7 @@ class Snapshots:
             await asyncio.sleep(interval_seconds(size_bytes))
 
     def _report(self, error: Exception) -> None:
-        self._warn([_explain_error(error).about(f"the past is not kept in {FILE}")])
+        self._warn([_explain_error(error).about(f"the dashboard's history cannot be saved in {FILE}")])
         if str(error) != self._last_error:
             self._last_error = str(error)
             log_event("record.no-pictures", {"why": f"{FILE}: {error}"}, warning=True)

@@ -74,11 +74,12 @@ ANSWERS_AT_ONCE_MAX = 16
 _Answer = TypeVar("_Answer")
 _ADVICE = {
     Liveness.LIVE: (
-        "its last message came {ago} ago, so it may be overloaded or have just stopped; try again in a minute"
+        "its last message arrived {ago} ago, so it may be overloaded or have just stopped; try again in a "
+        "minute"
     ),
-    Liveness.SILENT: "it has been silent for {ago}; check its log, and the network between the two hosts",
-    Liveness.DEPARTED: "it was stopped {ago} ago, and must be restarted before it can answer",
-    Liveness.FORGOTTEN: "it has not been heard from for {ago}; check whether its host still exists",
+    Liveness.SILENT: "it has been unreachable for {ago}; check its log and the network between the hosts",
+    Liveness.DEPARTED: "it was stopped {ago} ago, and must be restarted before it can respond",
+    Liveness.FORGOTTEN: "it has been unreachable for {ago}; check whether its host still exists",
 }
 
 # --- machines on the wire -------------------------------------------------------------------------------
@@ -271,7 +272,7 @@ class RemoteFactories(QuerySender):
             why = await self.document(member, Topic.WHY, target, Why | None)
         if why is None:
             text = f"{member.name} has no target {target!r}"
-            remedy = "`vacnet targets` on its host lists its targets, and those that cannot be used"
+            remedy = "`vacnet targets` on its host lists its targets, including those that cannot be used"
             raise RefusedError(HTTPStatus.NOT_FOUND, "target.unknown", text, remedy)
         return WhyState(factory=member.name, time=time.time(), why=why)
 
@@ -354,13 +355,16 @@ class RemoteFactories(QuerySender):
             patience_seconds,
         )
         if not pieces:
-            text = f"{member.name} is too old to say: it runs vacnet {member.row.software_version}"
-            remedy = f"run `vacnet {topic.name.lower()}` on its host, or update it"
+            text = (
+                f"{member.name} cannot provide this information, because it runs vacnet "
+                f"{member.row.software_version}"
+            )
+            remedy = f"run `vacnet {topic.name.lower()}` on its host, or upgrade vacnet there"
             raise RefusedError(HTTPStatus.CONFLICT, "remote.too-old", text, remedy)
         try:
             return unpack(pieces, kind)
         except ValueError:
-            text = f"the answer of {member.name} is incomplete or cannot be read"
+            text = f"the response from {member.name} is incomplete or cannot be read"
             raise RefusedError(HTTPStatus.GATEWAY_TIMEOUT, "remote.incomplete", text, "try again") from None
 
     async def _ask(
@@ -377,7 +381,7 @@ class RemoteFactories(QuerySender):
             return await read(key, member.address)
         except TimeoutError:
             now = boot_seconds()
-            text = f"{member.name} did not answer within {patience_seconds:g} s"
+            text = f"{member.name} did not respond within {patience_seconds:g} s"
             advice = _ADVICE[member.liveness(now)].format(ago=duration(member.silence(now)))
             raise RefusedError(HTTPStatus.GATEWAY_TIMEOUT, NO_ANSWER, text, advice) from None
 

@@ -75,9 +75,11 @@ class ContentsReader:
             files = self._read_files()
         except OSError as error:
             text = f"{clean(str(error.filename or 'a file'))} cannot be read ({error.strerror})"
-            raise UnreadableError("files.unreadable", text, "let the factory's user read it") from None
+            raise UnreadableError(
+                "files.unreadable", text, "make it readable by the factory's user"
+            ) from None
         except ValueError:
-            text = "the name of a file has a zero byte"
+            text = "a file name contains a zero byte"
             raise UnreadableError("file.bad-name", text, "correct it") from None
         self._check_complete(files)
         if files != self._last.files or not self._last.digest:
@@ -102,7 +104,7 @@ class ContentsReader:
                     files[path] = self._read_file(path, status, source)
                 if len(files) > FILES_MAX:
                     text = f"{source.path} has more than {FILES_MAX:,} files"
-                    raise UnreadableError("files.too-many", text, "move some out of it")
+                    raise UnreadableError("files.too-many", text, "move some files out of that directory")
 
     def _walk(self, source: Source, visited: set[tuple[int, int]]) -> Iterator[tuple[str, os.stat_result]]:
         ahead = [source.path]

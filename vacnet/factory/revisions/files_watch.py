@@ -65,7 +65,7 @@ class FilesWatch:
         if self.looked_at < self._quiet_at + RESTLESS_SECONDS:
             return None
         text = f"{clean(next(iter(self.changed), self._place))} keeps changing"
-        return self._error or Problem("files.restless", text, "let programs write their files elsewhere")
+        return self._error or Problem("files.restless", text, "make programs write their files elsewhere")
 
     def hurry(self) -> None:
         """Read the files at once, because they may have changed together with the settings."""

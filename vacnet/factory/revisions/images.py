@@ -64,8 +64,8 @@ class Images(msgspec.Struct):
         failure = self._failures.get(target)
         if failure is None or failure.attempt != self._attempt(target):
             return None
-        text = f"{target} is not restarted, and its workers carry on: {failure.problem.text}"
-        remedy = "; ".join(filter(None, (failure.problem.remedy, "it is tried again every minute")))
+        text = f"{target} has not been restarted, and its workers keep running: {failure.problem.text}"
+        remedy = "; ".join(filter(None, (failure.problem.remedy, "vacnet retries every minute")))
         return TargetProblem("restart.not-fetched", text, remedy, target=target)
 
     def _attempt(self, target: str) -> _Attempt:

@@ -102,11 +102,11 @@ class Rollouts(msgspec.Struct):
         name, local = target.name, target.local
         error = f": {local.not_made}" if local.not_made_seconds else ""
         if not error and (last := await self._last_failure(target)):
-            error = f": {describe_end(last, self.agent().settings.factory)}"
+            error = f": {describe_end(last, self.agent().settings.factory, stays=target.definition.stays)}"
         remedy = (
             f"roll back with `vacnet config push --undo`, or try again with `vacnet target restart {name}`"
         )
-        text = f"{name}'s outdated machines are no longer replaced, because their successors fail{error}"
+        text = f"the rollout of {name} has stopped, because its new machines keep failing{error}"
         return TargetProblem("rollout.stopped", text, remedy, target=name)
 
     async def _last_failure(self, target: ScheduledTarget) -> MachineRecord | None:

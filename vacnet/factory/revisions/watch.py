@@ -102,7 +102,7 @@ class Revisions(msgspec.Struct):
         """Return why edits go unnoticed, if the target's machines would be replaced after one."""
         if not (self._definitions[target].is_replaced and (problem := self.targets[target].files.problem)):
             return None
-        text = f"edits of {target}'s files are not noticed: {problem.text}"
+        text = f"changes to {target}'s files cannot be detected: {problem.text}"
         return TargetProblem(problem.code, text, problem.remedy, target=target)
 
     # --- restarts ---------------------------------------------------------------------------------------

@@ -162,7 +162,7 @@ class Epilogs(msgspec.Struct):
         except OSError as error:
             text = f"{self.pending.folder / machine_id} cannot be used ({error.strerror})"
             problem = Problem(
-                "epilog.file-unusable", text, "see to that machine by hand, and remove the file"
+                "epilog.file-unusable", text, "clean up after that machine by hand, and remove the file"
             )
         if problem is None:
             await self._remove(machine_id)
@@ -223,7 +223,7 @@ class Epilogs(msgspec.Struct):
         for name, backlog in self._backlogs.items():
             backlog.problem = problem = backlog.problem if backlog.failed else None
             if problem:
-                text = f"{name} machines are not cleaned up after: {problem.text}"
-                remedy = f"{problem.remedy}; it is tried again for {duration_in_words(EPILOG_SECONDS)}"
+                text = f"the clean-up after {name} machines has failed: {problem.text}"
+                remedy = f"{problem.remedy}; vacnet retries for {duration_in_words(EPILOG_SECONDS)}"
                 problems.append(TargetProblem(problem.code, text, remedy, target=name))
         self.warnings.replace(Topic.EPILOGS, problems)

@@ -25,7 +25,7 @@ from vacnet.problems import Problem
 
 QUIET_SECONDS = 600.0
 """How long a warning keeps its words, and how long a check that failed again soon must pass to end it."""
-UNCHECKED = Problem("health.unchecked", "health_command has not given its first result yet")
+UNCHECKED = Problem("health.unchecked", "health_command has not returned its first result yet")
 
 
 class Pace(msgspec.Struct, frozen=True):
@@ -125,7 +125,7 @@ class HealthCommands(msgspec.Struct):
                 check.note_pass(None, boot_seconds())
             except UnavailableError as error:
                 if isinstance(error, CommandFailedError) and error.exit_code == NOT_HERE_EXIT:
-                    text = f"{subject} says: not here, not now"
+                    text = f"{subject} declines new machines on this host for now"
                     check.note_pass(Problem("health.not-here", text), boot_seconds())
                 else:
                     check.note_failure(error.problem.about(subject), boot_seconds())
@@ -150,6 +150,6 @@ class HealthCommands(msgspec.Struct):
 
 
 def _warning(name: str, problem: Problem, check: _Check) -> Problem:
-    what = f"no {name} machines start" if name else "nothing starts"
+    what = f"no {name} machines will start" if name else "no machines will start"
     text = f"{what} here{' every now and then' if check.is_flapping else ''}: {problem.text}"
     return TargetProblem(problem.code, text, problem.remedy, target=name)

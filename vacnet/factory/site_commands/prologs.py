@@ -65,7 +65,9 @@ class Prologs(msgspec.Struct):
         except UnavailableError as error:
             cause = error.problem.about(f"prolog_command {program_of(command)}")
             text = f"{name} machines cannot start here: {cause.text}"
-            remedy = f"{cause.remedy}; it is tried again by itself, or after `vacnet target wake {name}`"
+            remedy = (
+                f"{cause.remedy}; vacnet retries automatically, or when you run `vacnet target wake {name}`"
+            )
             problem = TargetProblem(cause.code, text, remedy, target=name)
             self._failures[name] = _Failure(command, problem, boot_seconds())
             raise UnavailableError(cause) from None

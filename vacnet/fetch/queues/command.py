@@ -32,7 +32,7 @@ class JobCounter:
             async with self._lock:
                 return self._parse((await self._runner.run(line, TIMEOUT_SECONDS)).strip(), line)
         except UnavailableError as error:
-            subject = f"no answer from work_command {program_of(line)}"
+            subject = f"no job count from work_command {program_of(line)}"
             raise UnavailableError(error.problem.about(subject)) from None
 
     def _parse(self, output: bytes, line: str) -> Count:

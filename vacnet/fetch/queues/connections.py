@@ -24,7 +24,7 @@ BYTES_MAX = 8 << 20
 """What a server may send for one question."""
 
 WRONG_PASSWORD = Problem(
-    "queue.wrong-password", "the user name or password is wrong or missing", "correct it in url"
+    "queue.wrong-password", "the user name or password is wrong or missing", "correct it in the queue's url"
 )
 _CHECK_PORT = "check the port, and whether the server expects TLS (rediss://, amqps://)"
 
@@ -33,7 +33,9 @@ class TooLargeError(UnavailableError):
     """A server has sent more than `BYTES_MAX`."""
 
     def __init__(self) -> None:
-        super().__init__("queue.too-large", f"the server sent more than {BYTES_MAX} bytes", "check url")
+        super().__init__(
+            "queue.too-large", f"the server sent more than {BYTES_MAX} bytes", "check the queue's url"
+        )
 
 
 class _LimitedReader(asyncio.StreamReader):
@@ -71,13 +73,15 @@ class Link:
                 else loop.create_connection(lambda: protocol, server.host, server.port, ssl=self._tls)
             )
         except (socket.gaierror, UnicodeError) as error:
-            raise UnavailableError(resolver_problem(error).about("the host in url is unknown")) from None
+            raise UnavailableError(
+                resolver_problem(error).about("the host name in url cannot be resolved")
+            ) from None
         except (ssl.SSLError, ConnectionResetError):
             raise
         except OSError as error:
             why = f" ({os.strerror(error.errno)})" if error.errno else ""
             text = f"no server can be reached at the address in url{why}"
-            remedy = "check its host and port, that the server runs, and the firewalls"
+            remedy = "check its host and port, that the server is running, and the firewalls"
             raise UnavailableError("queue.unreachable", text, remedy) from None
         self._streams = reader, asyncio.StreamWriter(transport, protocol, reader, loop)
         return self._streams
@@ -110,8 +114,8 @@ def _make_tls(server: Server, ca_file: str) -> ssl.SSLContext:
         if "ssl_certfile" in options:  # without a password, OpenSSL would ask for one on the terminal
             context.load_cert_chain(options["ssl_certfile"], options.get("ssl_keyfile"), password="")
     except (OSError, ValueError) as error:
-        why = "not a fitting PEM file" if isinstance(error, ssl.SSLError | ValueError) else error.strerror
-        remedy = "put the certificate there on every host, for the factory's user to read"
+        why = "not a suitable PEM file" if isinstance(error, ssl.SSLError | ValueError) else error.strerror
+        remedy = "put the certificate there on every host, and make it readable by the factory's user"
         raise UnavailableError("queue.bad-file", f"{option} in url cannot be used ({why})", remedy) from None
     return context
 
@@ -132,13 +136,13 @@ def explain(error: BaseException) -> Problem:
             case ProblemError():
                 return cause.problem
             case TimeoutError():
-                text = "the server at the address in url did not answer in time"
+                text = "the server at the address in url did not respond in time"
                 return Problem("queue.timeout", text, "check the address and its scheme, and the firewalls")
             case ssl.SSLCertVerificationError():
                 return certificate_problem(cause)
             case ssl.SSLError():
                 why = (getattr(cause, "reason", "") or "closed").replace("_", " ").lower()
-                remedy = "check that this port has TLS, and whether it needs ssl_certfile in url"
+                remedy = "check that this port uses TLS, and whether it needs ssl_certfile in url"
                 return Problem("queue.tls-failed", f"the TLS connection failed ({why})", remedy)
-    text = "the server closed the connection, or its answer was not understood"
+    text = "the server closed the connection, or its response was not understood"
     return Problem("queue.not-understood", text, f"{_CHECK_PORT} or a client certificate")

@@ -43,13 +43,13 @@ class QueueCounter:
             try:
                 count = await self._count(await self._expanded(target, queue), ca_file)
             except RefusedError as error:
-                problem = Problem("queue.invalid", error.why, "correct it, or the variable that it names")
+                problem = Problem("queue.invalid", error.why, "correct it, or the variable that it refers to")
             except ProblemError as error:
                 problem = error.problem
             else:
                 running = count.running and _in_range(count.running)
                 return Count(_in_range(count.waiting), running, count.has_moved)
-        raise UnavailableError(problem.about(f"no answer from the {queue.kind} queue"))
+        raise UnavailableError(problem.about(f"no job count from the {queue.kind} queue"))
 
     async def close(self) -> None:
         """Drop the connection, and forget what it has seen."""

@@ -107,8 +107,10 @@ class RabbitClient:
         try:
             return await self._declare(self._connection or await self._connect())
         except aiormq.ChannelAccessRefused:
-            text = "the user in url may not look at the queue"
-            raise UnavailableError("queue.forbidden", text, "give it the workers' permissions") from None
+            text = "the user in url has no permission to inspect the queue"
+            raise UnavailableError(
+                "queue.forbidden", text, "give that user the same permissions as the workers"
+            ) from None
         except asyncio.CancelledError:
             if (task := asyncio.current_task()) and task.cancelling():
                 raise
@@ -138,8 +140,10 @@ class RabbitClient:
             library_text = str(error)
             if "Connection.OpenOk" not in library_text:
                 raise
-            text = "the virtual host does not exist, or the user may not use it"
-            raise UnavailableError("queue.no-virtual-host", text, "check the end of url") from None
+            text = "the virtual host does not exist, or the user has no permission to use it"
+            raise UnavailableError(
+                "queue.no-virtual-host", text, "check the virtual host at the end of url"
+            ) from None
         self._connection = connection
         return connection
 

@@ -18,29 +18,35 @@ Command = tuple[str | bytes | float, ...]
 
 _REFUSALS = {
     "without any password|no password is set": Problem(
-        "queue.no-password-needed", "url has a password, but the server has none", "remove it"
+        "queue.no-password-needed",
+        "url has a password, but the server does not require one",
+        "remove the password from url",
     ),
     "WRONGPASS|NOAUTH|AuthenticationError": WRONG_PASSWORD,
     "NoPermissionError": Problem(
         "queue.forbidden",
-        "the user in url may not read the queue",
-        "allow it +@read +@connection +@transaction on the queue's keys",
+        "the user in url has no permission to read the queue",
+        "grant that user +@read +@connection +@transaction on the queue's keys",
     ),
     "WRONGTYPE": Problem(
-        "queue.wrong-type", "a key holds something other than this queue", "check kind and name"
+        "queue.wrong-type",
+        "a Redis key contains data that is not a queue of this kind",
+        "check the queue's kind and name",
     ),
     "DB index": Problem("queue.no-database", "the server has no such database", "correct its number in url"),
     "MovedError|Cluster|cluster mode": Problem(
-        "queue.cluster", "the server is part of a Redis Cluster", "count with a work_command instead"
+        "queue.cluster", "the server is part of a Redis Cluster", "count the jobs with a work_command instead"
     ),
     "BusyLoadingError|BUSY |MasterDownError|max number of clients": Problem(
-        "queue.busy", "the server is starting or overloaded", "see its log if this lasts"
+        "queue.busy", "the server is starting or overloaded", "see its log if this persists"
     ),
     "protected mode": Problem(
-        "queue.protected", "the server is in protected mode and refuses other hosts", "give it a password"
+        "queue.protected",
+        "the server is in protected mode and refuses connections from other hosts",
+        "set a password on the server",
     ),
     "ResponseError": Problem(
-        "queue.refused", "the server refused a command", "check that url names Redis itself"
+        "queue.refused", "the server refused a command", "check that url points directly to Redis"
     ),
 }
 """By words in the error or its class; the first that fits counts."""

@@ -45,7 +45,9 @@ class Endpoint:
         try:
             return msgspec.json.decode(body.decode("utf-8-sig"))
         except (msgspec.DecodeError, UnicodeError, RecursionError):
-            raise UnavailableError("queue.not-json", "the answer is not JSON", "check the address") from None
+            raise UnavailableError(
+                "queue.not-json", "the response is not JSON", "check the address"
+            ) from None
 
     async def close(self) -> None:
         if self._session:
@@ -54,11 +56,11 @@ class Endpoint:
 
 def _check_status(status: int) -> None:
     if status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
-        text = f"the password or token is wrong or missing, or gives no access (status {status})"
+        text = f"the password or token is wrong or missing, or does not grant access (status {status})"
         raise UnavailableError(WRONG_PASSWORD.code, text, "correct it")
     if status != HTTPStatus.OK:
         remedy = "use the address that it redirects to" if status in http.REDIRECTS else "check the address"
-        raise UnavailableError("queue.status", f"the server answered with status {status}", remedy)
+        raise UnavailableError("queue.status", f"the server responded with status {status}", remedy)
 
 
 class _Path:
@@ -69,7 +71,7 @@ class _Path:
         try:
             self._parsed = jmespath.compile(expression)
         except (JMESPathError, RecursionError):
-            raise RefusedError(f"{key} is not JMESPath, such as queues[0].size") from None
+            raise RefusedError(f"{key} is not a valid JMESPath expression, such as queues[0].size") from None
 
     def find(self, answer: object) -> int:
         try:
@@ -81,7 +83,7 @@ class _Path:
             return number
         what = "nothing" if found in (None, []) else "something other than a count"
         remedy = f"set {self._key} to the path of one number, such as data.result[0].value[1] for Prometheus"
-        raise UnavailableError("queue.no-number", f"{self._key} finds {what} in the answer", remedy)
+        raise UnavailableError("queue.no-number", f"{self._key} finds {what} in the response", remedy)
 
 
 class WebClient:

@@ -51,7 +51,7 @@ def _assumptions(site: Site, simulated: Site) -> Iterator[str]:
     yield f"a quick run: factories read each other's rows without gossip{ignored}"
     for target in simulated.targets:
         if target not in site.targets:
-            yield f"{target.name}: its queue is asked only every {target.work_seconds} s, so jobs wait longer"
+            yield f"{target.name}: its queue is polled every {target.work_seconds} s, so jobs wait longer"
 
 
 def run_quick(site: Site, seed: int, progress: OnProgress) -> RunLog:

@@ -89,8 +89,8 @@ def _find_docker_problems(user: User | None) -> Iterator[Problem]:
     if user is None:
         yield Problem(
             "private-docker.needs-root",
-            "private_docker needs a factory that is root, because no other can measure and remove the files "
-            "of containers",
+            "private_docker needs a factory that runs as root, because only root can measure and remove the "
+            "files of containers",
             "run the factory as root, with a process_user; the engine itself never runs as root",
         )
         return

@@ -47,7 +47,7 @@ def first_id(uid: int, kind: Kind) -> int:
                 raise UnavailableError("private-docker.ids-taken", text, remedy)
     mapped = (map(int, line.split()) for line in processes.text(f"{OWN_PROCESS}/{kind}_map").splitlines())
     if not first or not any(start <= first and first + IDS <= start + count for start, _, count in mapped):
-        text = f"{what}, which the factory cannot give away, as in a container with few ids"
+        text = f"{what}, which the factory cannot assign, perhaps because it runs in a container with few ids"
         raise UnavailableError("private-docker.ids-missing", text, remedy)
     return first
 
@@ -56,7 +56,7 @@ def _name_of(uid: int) -> str:
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
-        text = f"process_user has the uid {uid}, which this host no longer knows"
+        text = f"process_user has the uid {uid}, which no longer exists on this host"
         remedy = "check the user database, such as LDAP; if the user has a new uid, restart the factory"
         raise UnavailableError("private-docker.user-gone", text, remedy) from None
 
