@@ -1,16 +1,15 @@
-# Alert rules for Prometheus; docs/monitoring.md tells how to use them.
-# They assume that the factories are scraped as job "vacnet".
+# Alert rules for Prometheus. docs/monitoring.md explains how to use them.
+# The rules assume that Prometheus scrapes the factories as the job "vacnet".
 #
-# An alert is something to be done: its runbook is read by somebody who was asleep a minute ago, so it begins with
-# a command and says where to type it. The summary says what goes on meanwhile, so that one knows whether it can
-# wait. What a factory or the space fixes by itself is no alert. `critical` wants somebody now, `warning` today,
-# `info` when there is time.
+# Every alert needs somebody to act. Problems that vacnet fixes by itself raise no alert. The summary says what
+# still works, so that you can tell whether the alert can wait. The runbook begins with a command and the host to
+# run it on. Handle `critical` alerts now, `warning` alerts today, and `info` alerts when you have time.
 #
-# `* on (job, instance) group_left (space) vacnet_build_info` adds the label `space`, which only that metric has: one
-# Prometheus may scrape several spaces.
+# `* on (job, instance) group_left (space) vacnet_build_info` adds the label `space`, which only that metric has.
+# The label is needed because one Prometheus may scrape several spaces.
 #
-# After an edit: `python -m tools.pages` takes the texts over into docs/metrics.md. It reads plain and folded
-# text (`>-`) alone.
+# For developers: after an edit, run `python -m tools.pages` to copy the texts into docs/metrics.md. That tool
+# reads only plain and folded (`>-`) text.
 
 groups:
   - name: vacnet
@@ -22,14 +21,15 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            the factory on {{ $labels.instance }} does not answer: if it is down, running machines
-            carry on, but nothing new starts
+            the factory on {{ $labels.instance }} is not responding; if it is down, its machines keep
+            running but no new ones start
           runbook: >-
-            `systemctl status vacnet` on {{ $labels.instance }}. If it failed with status 78:
-            `vacnet config check` names the file and line. If it died for another reason: `journalctl
-            -u vacnet -n 50`, then `systemctl restart vacnet`, which adopts every machine. If it
-            is running, only its metrics are out of reach: `vacnet doctor`. If the host does not
-            answer: fix the host; the others carry on without it
+            `systemctl status vacnet` on {{ $labels.instance }} shows whether the factory is running. If it
+            failed with status 78, run `vacnet config check` to find the error in the settings. If it failed
+            for another reason, read `journalctl -u vacnet -n 50`, and then run `systemctl restart vacnet`.
+            The factory takes over its running machines. If the factory is running, only its metrics are
+            unreachable, so run `vacnet doctor`. If the whole host is down, the other hosts carry on while
+            you fix it.
       - alert: VacnetRecordTrouble
         expr: vacnet_record_trouble == 1
         for: 2m
@@ -37,13 +37,13 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            {{ $labels.instance }} cannot write its record: running machines carry on, but nothing
-            new starts
+            {{ $labels.instance }} cannot write to its database; its machines keep running, but no new ones
+            start
           runbook: >-
-            `vacnet space` on {{ $labels.instance }} says why; usually the disk is full: `df -h
-            /var/lib/vacnet`, make room, and it recovers by itself within seconds. Do not delete
-            vacnet.db. If the disk is failing (`dmesg | tail`), repair or replace it; until then,
-            outcomes of machines are kept in memory
+            `vacnet space` on {{ $labels.instance }} shows the cause, which is usually a full disk. Check
+            with `df -h /var/lib/vacnet` and free some space, but do not delete vacnet.db. The factory then
+            recovers within seconds. If `dmesg | tail` shows that the disk is failing, repair or replace it.
+            Until then, the factory keeps the outcomes of its machines in memory.
       - alert: VacnetConflict
         expr: vacnet_flag{flag="conflict"} == 1
         for: 1m
@@ -51,13 +51,13 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            two running factories have the name of {{ $labels.instance }}: running machines carry
-            on, but neither factory starts new ones
+            another factory has the same name as {{ $labels.instance }}; machines keep running, but neither
+            factory starts new ones
           runbook: >-
-            `vacnet space` on {{ $labels.instance }} shows the address of the other factory. The usual
-            cause is a copied disk image: `systemctl stop vacnet` on the copy. Before you
-            start it again, move its /var/lib/vacnet away and give it a name of its own in
-            [factory]. The other factory starts machines again a minute later
+            `vacnet space` on {{ $labels.instance }} shows the address of the other factory. The usual cause
+            is a cloned disk image. Run `systemctl stop vacnet` on the clone, and the original factory
+            starts machines again a minute later. Before you start vacnet on the clone again, move its
+            /var/lib/vacnet away and give it a different name in [factory].
       - alert: VacnetRestricted
         expr: vacnet_restricted == 1
         for: 5m
@@ -65,11 +65,11 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            {{ $labels.instance }} starts nothing new: its settings or its keys are bad
+            {{ $labels.instance }} starts no new machines, because its settings or keys are invalid
           runbook: >-
-            `vacnet config check` on {{ $labels.instance }} names the file and line of each problem.
-            Fix the file, or restore the previous one: an edit takes effect within seconds,
-            without a restart
+            `vacnet config check` on {{ $labels.instance }} reports the file and line of each problem. Fix
+            the file, or restore its previous version. The edit takes effect within seconds, without a
+            restart.
       - alert: VacnetIsolated
         expr: vacnet_flag{flag="isolated"} == 1
         for: 5m
@@ -77,12 +77,12 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} has peers but hears none of them; it carries on alone
+            {{ $labels.instance }} cannot reach any of its peers, and is working alone
           runbook: >-
-            `vacnet peers check` on {{ $labels.instance }}, as root, says why for each peer:
-            firewall (UDP), key, name or route. No working time is lost meanwhile, and it recovers
-            by itself once they are heard. If a peer is gone for good, run
-            `vacnet peers remove NAME` on {{ $labels.instance }}
+            `vacnet peers check` on {{ $labels.instance }}, run as root, shows for each peer whether the
+            cause is the firewall (UDP), the key, the name or the route. The host keeps running jobs, and
+            recovers automatically when its peers are reachable again. If a peer is permanently gone, run
+            `vacnet peers remove NAME` on {{ $labels.instance }}.
       - alert: VacnetFactorySilent
         expr: >-
             max by (space) (vacnet_space_factories{state="silent"} * on (job, instance) group_left
@@ -92,11 +92,12 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            silent factories in the space: {{ $value }}
+            unreachable (silent) factories in the space: {{ $value }}
           runbook: >-
-            `vacnet factories` on any host names them. On each of them: `systemctl status vacnet`;
-            if it is running, `vacnet peers check` there and on another host. If a host is gone for good,
-            run `vacnet peers remove NAME` on any host, and on each whose peers file lists it
+            `vacnet factories` on any host lists the silent factories. Run `systemctl status vacnet` on each
+            of their hosts. If the factory is running, run `vacnet peers check` on that host and on another
+            host. If a host is permanently gone, run `vacnet peers remove NAME` on any host, and also on
+            every host whose peers file lists it.
       - alert: VacnetBadFiles
         expr: vacnet_problems{about=~"settings|keys|peers|pipes|targets|metrics"} > 0
         for: 15m
@@ -104,12 +105,12 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} has a problem with its {{ $labels.about }}, and carries on
-            with what is good
+            {{ $labels.instance }} has a problem with its {{ $labels.about }}, and continues with the
+            configuration that is valid
           runbook: >-
-            `vacnet space` on {{ $labels.instance }} names each problem, its line and what to do;
-            `vacnet config check` lists all those in files. No restart is needed after an edit,
-            unless it says so
+            `vacnet space` on {{ $labels.instance }} shows each problem, its line and how to fix it. `vacnet
+            config check` lists all problems in the files. After an edit, you need to restart the factory
+            only if that command tells you to.
       - alert: VacnetJobsDoNotStart
         expr: >-
             max by (space, about) (vacnet_problems{about=~"untaken|waiting"} * on (job, instance) group_left
@@ -119,9 +120,9 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            jobs wait and do not start: {{ $labels.about }}
+            jobs are waiting but do not start (condition: {{ $labels.about }})
           runbook: >-
-            `vacnet health --space` on any host names the target, and says what to do
+            `vacnet health --space` on any host shows which target is affected, and what to do.
       - alert: VacnetMachinesFail
         expr: >-
             sum by (instance, target) (increase(vacnet_machines_ended_total{outcome="error"}[1h]))
@@ -133,12 +134,13 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            most machines of {{ $labels.target }} fail on {{ $labels.instance }}
+            most machines of {{ $labels.target }} are failing on {{ $labels.instance }}
           runbook: >-
-            `vacnet machines --ended 20` on {{ $labels.instance }} shows their messages, `vacnet
-            logs MACHINE` what one wrote last. If they fail only on this host: fix it, or run `vacnet target
-            hold {{ $labels.target }} --reason ...` there. If they fail on all hosts, the fault is the
-            target's: tell those who run it. vacnet backs off by itself meanwhile
+            `vacnet machines --ended 20` on {{ $labels.instance }} shows how the machines ended, and `vacnet
+            logs MACHINE` shows the output of one machine. If they fail only on this host, fix the host, or
+            run `vacnet target hold {{ $labels.target }} --reason ...` there. If they fail on all hosts, the
+            fault is in the target, so tell whoever maintains it. In the meantime, vacnet pauses the target
+            between retries.
       - alert: VacnetNothingDone
         expr: >-
             max by (space, target) (max_over_time(vacnet_space_failing[10m]) * on (job, instance)
@@ -148,14 +150,14 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            nothing gets done for {{ $labels.target }}: its machines go on failing wherever they are
-            tried
+            {{ $labels.target }} gets no work done, because its machines keep failing on every host that
+            tries them
           runbook: >-
-            `vacnet why {{ $labels.target }}` on any host says where the last one failed; on that host
-            `vacnet machines --ended 20` shows what it wrote. The usual cause is what all hosts of a
-            site need: a proxy, a certificate, a file server. If the fault is not the site's, tell
-            those who run the target, and stop trying it: `vacnet target hold
-            {{ $labels.target }} --space --reason ...`
+            `vacnet why {{ $labels.target }}` on any host shows where the last machine failed. On that host,
+            `vacnet machines --ended 20` shows how it ended. The usual cause is something that all hosts
+            need, such as a proxy, a certificate or a file server. If the fault is in the target itself,
+            tell whoever maintains it. To stop the retries, run `vacnet target hold {{ $labels.target }}
+            --space --reason ...`.
       - alert: VacnetNothingStarts
         expr: >-
             sum by (instance, about)
@@ -165,10 +167,10 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            some or all machines cannot start on {{ $labels.instance }}: {{ $labels.about }}
+            some or all machines cannot start on {{ $labels.instance }} (condition: {{ $labels.about }})
           runbook: >-
-            `vacnet health --json` on {{ $labels.instance }} says what is wrong and what to do;
-            `vacnet doctor` there checks the whole host
+            `vacnet health --json` on {{ $labels.instance }} shows what is wrong and how to fix it. To check
+            the whole host, run `vacnet doctor` there.
       - alert: VacnetHostCrashes
         expr: vacnet_problems{about="crashes"} > 0
         for: 0m
@@ -176,12 +178,13 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} crashes or loses power again and again, or only its factory does
+            {{ $labels.instance }} keeps crashing or losing power, or its factory keeps crashing
           runbook: >-
-            `vacnet health` on {{ $labels.instance }} says which. If it is the host, its machines are lost,
-            and after each boot it waits for hours before it starts new ones: `journalctl -b -1 -e` shows
-            the last lines before the crash; look at the hardware's event log, too. Once the cause is found,
-            `systemctl restart vacnet` there ends that
+            `vacnet health` on {{ $labels.instance }} shows whether the host or only the factory crashes. If
+            the host crashes, its machines are lost, and after each boot the factory waits for an hour or
+            more before it starts new ones. Read the last lines before the crash with `journalctl -b -1 -e`,
+            and check the hardware's event log. When you have fixed the cause, run `systemctl restart
+            vacnet` to end the wait.
       - alert: VacnetSuspect
         expr: vacnet_flag{flag="suspect"} == 1
         for: 30m
@@ -189,13 +192,13 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            machines fail or find no work on {{ $labels.instance }}, but succeed on other hosts, so it
-            rarely tries them
+            machines fail or find no work only on {{ $labels.instance }}, so that host now rarely starts
+            them
           runbook: >-
-            `vacnet space` on {{ $labels.instance }} names the target; `vacnet machines --ended
-            20` there shows their messages. Look for what this host lacks: `vacnet doctor`, disk,
-            network, engine, /cvmfs. It tries again by itself, and drops the suspicion after the
-            first machine that works
+            `vacnet space` on {{ $labels.instance }} shows which target is affected, and `vacnet machines
+            --ended 20` shows how its machines ended. Run `vacnet doctor`, and check whether the host has a
+            problem with its disk, network, container engine or /cvmfs. The host retries automatically, and
+            returns to normal as soon as one machine succeeds.
       - alert: VacnetMachinesNotMade
         expr: increase(vacnet_machines_not_made_total[30m]) > 3
         for: 10m
@@ -203,12 +206,12 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} cannot make machines of {{ $labels.target }}: something they
-            need is missing
+            {{ $labels.instance }} cannot create machines of {{ $labels.target }}, because something that
+            they need is unavailable
           runbook: >-
-            `vacnet events machine.not-made --tail 5` on {{ $labels.instance }} says what: an
-            image, user_data or the engine. vacnet tries again by itself, at least every 10
-            minutes
+            `vacnet events machine.not-made --tail 5` on {{ $labels.instance }} shows what is unavailable,
+            such as an image, the user_data or Docker. vacnet retries automatically, at least every 10
+            minutes.
       - alert: VacnetForeignDatagrams
         expr: >-
             sum by (instance)
@@ -218,11 +221,11 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            somebody sends {{ $labels.instance }} gossip that none of its keys can open; it is dropped
+            {{ $labels.instance }} is dropping gossip that it cannot authenticate with any of its keys
           runbook: >-
-            `vacnet space` on {{ $labels.instance }} names the address. If the host is yours, its
-            key is old (`vacnet key list` on both) or it belongs to another space. If not, block
-            it in the firewall
+            `vacnet space` on {{ $labels.instance }} shows the sender's address. If the sender is one of
+            your hosts, it has an old key or belongs to another space. Compare the output of `vacnet key
+            list` on both hosts. If the sender is not your host, block it in the firewall.
       - alert: VacnetGossipLost
         expr: increase(vacnet_gossip_kernel_dropped_datagrams_total[10m]) > 0
         for: 10m
@@ -230,11 +233,11 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            {{ $labels.instance }} loses datagrams before it can read them; their data
-            arrives later
+            {{ $labels.instance }} loses gossip datagrams before it can read them, so their data arrives
+            late
           runbook: >-
-            `vacnet doctor` on {{ $labels.instance }}: either net.core.rmem_max is too small, and
-            it says how to raise it, or the host is overloaded
+            `vacnet doctor` on {{ $labels.instance }} shows whether net.core.rmem_max is too small, and how
+            to raise it. If that value is large enough, the host is overloaded.
       - alert: VacnetStalls
         expr: increase(vacnet_loop_stalls_total[1h]) > 3
         for: 0m
@@ -242,12 +245,12 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            the daemon on {{ $labels.instance }} stalls: it gets too little processor time, or its
+            the factory on {{ $labels.instance }} stalls, because it gets too little processor time or its
             disk hangs
           runbook: >-
-            `vacnet events loop.stalled --since 1h` on {{ $labels.instance }} says when and for
-            how long, `vacnet doctor` what is known; then look at the load (`uptime`), the memory
-            (`free -h`) and the disk (`dmesg | tail`)
+            `vacnet events loop.stalled --since 1h` on {{ $labels.instance }} shows when the factory
+            stalled, and for how long. Run `vacnet doctor` to look for a cause. Then check the load with
+            `uptime`, the memory with `free -h`, and the disk with `dmesg | tail`.
       - alert: VacnetDecisionsSlow
         expr: >-
             histogram_quantile(0.99, sum by (instance, le)
@@ -257,10 +260,11 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            decisions on {{ $labels.instance }} take over half a second
+            scheduling decisions on {{ $labels.instance }} take more than half a second
           runbook: >-
-            `vacnet doctor` on {{ $labels.instance }}. If the host is overloaded, that is why; if
-            it is idle, file a bug report with the archive that `vacnet support` makes
+            `vacnet doctor` on {{ $labels.instance }} checks the host. The usual cause is that the host is
+            overloaded. If the host is idle, report a bug, and attach the archive that `vacnet support`
+            creates.
       - alert: VacnetFault
         expr: increase(vacnet_gossip_broken_datagrams_total[1h]) > 0
         for: 0m
@@ -268,11 +272,11 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            a datagram hit a bug in vacnet on {{ $labels.instance }}; it was dropped and work goes
-            on
+            a gossip datagram triggered a bug in vacnet on {{ $labels.instance }}; it was dropped, and the
+            factory keeps working
           runbook: >-
-            `vacnet support` on {{ $labels.instance }} makes an archive for a bug report; add what
-            `journalctl -u vacnet | grep -A 30 datagram.broke` shows
+            `vacnet support` on {{ $labels.instance }} creates an archive for a bug report. Also include the
+            output of `journalctl -u vacnet | grep -A 30 datagram.broke` in your report.
       - alert: VacnetNoWork
         expr: >-
             min by (space, target) (vacnet_space_window_streak * on (job, instance) group_left
@@ -282,11 +286,11 @@ groups:
           severity: info
         annotations:
           summary: >-
-            {{ $labels.target }} has had no work for hours; its processors go to the other targets
+            {{ $labels.target }} has had no work for hours, so the other targets use its processors
           runbook: >-
-            `vacnet why {{ $labels.target }}` says what its machines wrote. Ask those who run its
-            queue. If it will stay empty, stop trying it: `vacnet target hold {{ $labels.target }}
-            --space --reason ...`
+            `vacnet why {{ $labels.target }}` shows what the target's machines reported. Ask whoever manages
+            its queue whether jobs are expected. If the queue will stay empty, stop the retries with `vacnet
+            target hold {{ $labels.target }} --space --reason ...`.
       - alert: VacnetDrainedForLong
         expr: vacnet_flag{flag="draining"} == 1
         for: 3d
@@ -296,5 +300,6 @@ groups:
           summary: >-
             {{ $labels.instance }} has been draining for three days
           runbook: >-
-            `vacnet space` on {{ $labels.instance }} says who drained it and why; `vacnet undrain`
-            there ends it, unless the settings or a downtime in GOCDB drain the host
+            `vacnet space` on {{ $labels.instance }} shows who drained the host, and why. Run `vacnet
+            undrain` there to end the drain. That command does not end a drain that comes from the settings
+            or from a downtime in GOCDB.

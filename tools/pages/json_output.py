@@ -160,13 +160,13 @@ def json_page() -> str:
     known = answers()
     names = dict.fromkeys(name for _, answer in COMMANDS for name in parts_of(answer, known))
     commands = [(f"`vacnet {command}`", f"[{name}](#{name.lower()})") for command, name in COMMANDS]
-    text = with_blocks("docs/json.md", table("command | answer", commands))
+    text = with_blocks("docs/json.md", table("command | output", commands))
     return with_sections(text, (_section(known[name]) for name in names))
 
 
 def _section(answer: JsonObject) -> str:
     rows = [(f"`{field.name}`", f"`{field.kind}`", field.description) for field in answer.fields]
-    return f"{answer.name}\n\n{answer.description}\n\n{table('field | type |', rows)}"
+    return f"{answer.name}\n\n{answer.description}\n\n{table('field | type | description', rows)}"
 
 
 def _answer(node: ast.ClassDef, nodes: dict[str, ast.ClassDef]) -> JsonObject:

@@ -20,7 +20,7 @@ def pipe_schema() -> str:
 
 
 def _document() -> Mapping[str, Any]:
-    suffix = {"description": "Of the name of the target: sites put the prefix of the pipe before it."}
+    suffix = {"description": "The end of the target's name. Each site puts its own prefix before it."}
     entry = {
         "type": "object",
         "required": ["suffix"],
@@ -32,13 +32,13 @@ def _document() -> Mapping[str, Any]:
         "additionalProperties": False,
     }
     cache_seconds = {
-        "description": "Seconds that sites use a copy before they ask again.",
+        "description": "How many seconds sites use their copy of the pipe before they fetch it again.",
         **CACHE_SECONDS.form,
     }
     return {
         "$schema": "https://json-schema.org/draft/2020-12/schema",
         "title": "Vacuum Pipe",
-        "description": "What vacnet takes from a pipe. `vacnet pipe check` also knows what goes together.",
+        "description": "The options that vacnet accepts. `vacnet pipe check` also finds conflicting ones.",
         "type": "object",
         "required": ["machinetypes"],
         "properties": {

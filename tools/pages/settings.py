@@ -9,9 +9,9 @@ from __future__ import annotations
 import ast
 import functools
 import inspect
-import itertools
 import textwrap
 from collections.abc import Mapping
+from typing import NamedTuple
 
 import msgspec
 
@@ -26,76 +26,148 @@ from vacnet.config.text import format_size
 from vacnet.config.values import Check, Setting
 
 _MAIN_SETTINGS = {
+    "targets.NAME.command": "The command that starts your worker. In an image, it replaces the `CMD`.",
+    "targets.NAME.root_image": "The image that contains your worker. Omit it for a program on the host.",
+    "targets.NAME.environment_file": "A `.env` file with the worker's environment variables.",
+    "targets.NAME.queue": "The queue whose waiting jobs vacnet counts to decide how many workers to start.",
+    "targets.NAME.target_share": "The target's weight when targets compete. Without it, no workers start.",
+    "targets.NAME.process_user": "The user that a program on the host runs as. It cannot be root.",
+    "targets.NAME.mounts": "Directories of the host that the worker can use.",
+    "targets.NAME.min_processors": "The number of processors for each worker.",
+    "targets.NAME.memory_per_processor": "The memory that a worker gets for each of its processors.",
+    "targets.NAME.stop_signal": "The signal that makes the worker finish its job and exit.",
+    "targets.NAME.idle_seconds": "How long the last idle worker keeps running.",
+    "targets.NAME.max_machines_running": "The maximum number of workers on all hosts together.",
     "space.name": "Hosts with the same space name and key work together.",
-    "factory.processors": "This host offers this many processors; by default, all that it has.",
-    "factory.memory_per_processor": "Each of those processors comes with this much memory.",
-    "runtimes.process.process_user": "Plain processes run as this user, so that they are not root.",
-    "targets.NAME.target_share": "A busy target with 2 gets twice the processors of one with 1. Without a "
-    "share, nothing starts.",
-    "targets.NAME.machine_model": "Machines are Docker containers unless you choose another kind.",
-    "targets.NAME.root_image": "A container or virtual machine starts from this image.",
-    "targets.NAME.user_data": "Each machine runs this program, usually a script that starts your worker.",
-    "targets.NAME.work_command": "It prints how many jobs wait, so that machines start only when needed.",
-    "targets.NAME.min_processors": "Each machine gets at least this many processors.",
-    "targets.NAME.mounts": "Machines get these directories of the host.",
-    "targets.NAME.max_wallclock_seconds": "A machine is ended after this long, even in the middle of a job.",
+    "factory.processors": "The number of processors that this host offers. The default is all of them.",
 }
 
-_OPTION_GROUPS = {
-    "target_share": "Shares",
-    "machine_model": "What a machine runs",
-    "min_processors": "The size of a machine",
-    "allow_new_privileges": "Privileges",
-    "grace_seconds": "How long a machine runs",
-    "backoff_seconds": "Finding out whether there is work",
-    "queue": "Asking a queue",
-    "yield_seconds": "How machines end",
-    "max_machines_running": "Limits",
-    "machines_dir_days": "After a machine has ended",
-    "image_sha256": "Checks of images",
-    "user_data_proxy": "Credentials",
-    "prolog_command": "The site's own commands",
-    "user_data_options": "Values and files for user_data",
-}
-"""The heading that begins at an option. Options are in the order of the fields of `Target`."""
+
+class _Group(NamedTuple):
+    """Options of targets that share a table."""
+
+    title: str
+    introduction: str
+    keys: str
+    """Separated by spaces. Each option must be in exactly one group."""
+
+
+_OPTION_GROUPS = (
+    _Group(
+        "What a worker runs",
+        "See [Run your worker](own-worker.md) and [Run your image](own-image.md) for examples.",
+        "command root_image environment environment_file working_directory stop_signal mounts tmp_binds "
+        "machine_model files_directory",
+    ),
+    _Group(
+        "Queues and scaling",
+        "These options decide [when workers start and exit](scaling.md).",
+        "queue work_command work_seconds jobs_per_processor idle_seconds spare_machines fizzle_seconds "
+        "backoff_seconds backoff_max_seconds",
+    ),
+    _Group(
+        "Shares and limits",
+        "These options decide how processors are divided among the targets.",
+        "target_share share_half_life_days group max_machines_running max_processors_running "
+        "max_machines_per_factory",
+    ),
+    _Group(
+        "The size of a worker",
+        "vacnet reserves these resources for each worker.",
+        "min_processors max_processors memory_per_processor disk_gb_per_processor gpus",
+    ),
+    _Group(
+        "Users, privileges and network",
+        "These options decide what a worker is allowed to do on its host.",
+        "process_user sandbox network private_docker registry_mirror allow_new_privileges allow_containers",
+    ),
+    _Group(
+        "Time limits",
+        "These options limit how long a worker runs, and how long its files are kept.",
+        "grace_seconds max_wallclock_seconds min_wallclock_seconds machines_dir_days",
+    ),
+    _Group(
+        "Health checks, prologs and epilogs",
+        "These options run [your own programs](site-commands.md) on the host.",
+        "health_command prolog_command epilog_command",
+    ),
+    _Group(
+        "Scripts in user_data",
+        "**Only for pilots, wrapper scripts and virtual machines.** These options give a machine "
+        "[a script](payloads-and-pipes.md) instead of a `command`.",
+        "user_data container_command user_data_options user_data_files",
+    ),
+    _Group(
+        "Virtual machines",
+        "**Only for [virtual machines](virtual-machines.md).**",
+        "root_device scratch_device metadata image_sha256 image_sha512 image_signing_dn",
+    ),
+    _Group(
+        "Finding out whether there is work",
+        "**Only for pilots and wrapper scripts**, which tell vacnet whether they have found work. Other "
+        "pages explain [proofs and shutdown codes](outcomes.md), and "
+        "[`$JOBOUTPUTS` and `shutdowntime`](what-a-machine-sees.md).",
+        "proof proof_seconds find_work_seconds heartbeat_file heartbeat_seconds exit_codes yield_seconds "
+        "gain claim_wait_seconds",
+    ),
+    _Group(
+        "Credentials and grid services",
+        "**Only for [pilots](pilots.md) and wrapper scripts.**",
+        "token_file token_command user_data_proxy legacy_proxy user_data_proxy_cert user_data_proxy_key "
+        "cvmfs_repositories accounting_fqan",
+    ),
+)
 
 _OPTIONS_INTRODUCTION = """\
-Write these in `[targets.NAME]` for one target, or in `[defaults]` for all. Other pages explain
-[shutdown messages and codes](outcomes.md) and [`$JOBOUTPUTS`](what-a-machine-sees.md).
+Write these options in `[targets.NAME]` for one target, or in `[defaults]` for all targets. The groups that
+ordinary workers need come first.
 
-Targets can also come from a [pipe](payloads-and-pipes.md), a list that somebody else publishes. The column
-"from a pipe" says what a pipe may set. Such a target is named by your PREFIX and the pipe's SUFFIX, and the
-first of these that sets an option wins: `[targets.PREFIX-SUFFIX]`, `[pipes.PREFIX]`, the pipe, `[defaults]`.\
+You can ignore the column "from a pipe" unless you use [pipes](#pipesprefix). It shows whether a pipe may set
+the option.\
 """
 
 _PURPOSES = {
-    "": "These keys stand before the first section.",
-    "space": "This section says how the factories find and trust each other.",
-    "factory": "This section says what this host offers, and when it starts nothing.",
-    "runtimes.process": "This section is for machines that are plain processes.",
-    "runtimes.apptainer": "This section is for [Apptainer containers](containers.md#apptainer).",
-    "runtimes.docker": "This section is for [containers](containers.md) under Docker or Podman.",
-    "runtimes.libvirt": "This section is for [virtual machines](virtual-machines.md) on this host.",
-    "runtimes.openstack": "With `cloud`, all machines are servers in an [OpenStack project](openstack.md).",
-    "fetch": "This section is for the factory's downloads. Docker and Apptainer pull their own images.",
-    "control": "Commands talk to the factory through its control socket.",
+    "space": "This section configures how the factories find and authenticate each other.",
+    "factory": "This section configures the resources that this host offers, and when it stops starting "
+    "machines. Only grid sites need `processors_per_superslot`, `site` and `machinefeatures_options`.",
+    "": "Write these keys at the top of the file, above the first section. Only pilots and wrapper scripts "
+    "need `user_data_options` and `user_data_files`.",
+    "runtimes.process": "This section applies to workers that run as programs on the host.",
+    "runtimes.docker": "This section applies to [containers](containers.md) under Docker or Podman.",
+    "runtimes.apptainer": "This section applies to [Apptainer containers](containers.md#apptainer).",
+    "control": "The `vacnet` command talks to the factory through the control socket.",
     "metrics": "The factory serves [metrics](metrics.md) for Prometheus.",
-    "metadata": "This section says what virtual machines and a cloud's servers are told when they boot.",
-    "accounting": "The factory can write [accounting files](accounting.md) for APEL or AUDITOR.",
-    "vacquery": "The factory can answer the commands and monitors of [Vac 3](coming-from-vac.md).",
-    "downtime": "A grid site can drain its hosts for the downtimes that it declares in GOCDB.",
-    "pipes.PREFIX": "This section adds a pipe. It also takes all [options of targets](#options-of-targets); "
-    "`target_share` is then the share of the pipe's targets together.",
+    "runtimes.libvirt": "**Only for [virtual machines](virtual-machines.md)** that run on this host.",
+    "runtimes.openstack": "**Only for [OpenStack](openstack.md).** If you set `cloud`, all machines of this "
+    "factory are servers in an OpenStack project.",
+    "metadata": "**Only for virtual machines and cloud servers.** This section configures the data that they "
+    "receive when they boot.",
+    "fetch": "**Only for pipes, `user_data` and images of virtual machines**, which the factory downloads. "
+    "Docker and Apptainer pull their own images, and do not use this section.",
+    "pipes.PREFIX": "**Only for grid sites.** This section adds a [pipe](payloads-and-pipes.md), which is a "
+    "list of targets that somebody else publishes. It also accepts all "
+    "[options of targets](#options-of-targets). Here, `target_share` is the combined share of all the pipe's "
+    "targets.\n\nA target from a pipe is called `PREFIX-SUFFIX`, where you choose the prefix and the pipe "
+    "provides the suffix. vacnet looks for each of its options in this order, and uses the first value that "
+    "it finds: `[targets.PREFIX-SUFFIX]`, `[pipes.PREFIX]`, the pipe itself, `[defaults]`.",
+    "accounting": "**Only for grid sites.** The factory can write [accounting files](accounting.md) for APEL "
+    "or AUDITOR.",
+    "vacquery": "**Only for grid sites.** The factory can answer queries from the commands and monitoring "
+    "tools of [Vac 3](coming-from-vac.md).",
+    "downtime": "**Only for grid sites.** The factory can drain its host for the downtimes that the site "
+    "declares in GOCDB.",
 }
-"""The sentence above the table of each section."""
+"""The text above the table of each section, in the order of the page."""
 
 _COMPUTED_DEFAULTS = {
     "backoff_max_seconds": f"{BACKOFF_MAX_FACTOR} x `backoff_seconds`",
-    "idle_seconds": f"`0`; `{IDLE_SECONDS}` with a count and a `command` or the image's own",
-    "machine_model": '`"docker"`; `"process"` for a `command` without an image',
-    "max_processors": "as `min_processors`",
-    "min_wallclock_seconds": f"as `max_wallclock_seconds`; `{MIN_WALLCLOCK_SECONDS}` with `idle_seconds`",
-    "fizzle_seconds": f"`{Target(name='').fizzle_seconds}`; `{FIZZLE_SECONDS}` with `idle_seconds`",
+    "idle_seconds": f"`0`; `{IDLE_SECONDS}` if the target has `queue` or `work_command`, and runs `command` "
+    "or its image's own command",
+    "machine_model": '`"docker"`; `"process"` if the target has a `command` but no image',
+    "max_processors": "same as `min_processors`",
+    "min_wallclock_seconds": f"same as `max_wallclock_seconds`; `{MIN_WALLCLOCK_SECONDS}` for long-running "
+    "workers",
+    "fizzle_seconds": f"`{Target(name='').fizzle_seconds}`; `{FIZZLE_SECONDS}` for long-running workers",
     "files_directory": "",
     "overflow_after_seconds": "",
     "benchmark": "`{}`",
@@ -110,11 +182,9 @@ _PERIODS = ((DAY_SECONDS, "a day", "days"), (3600, "an hour", "hours"), (60, "a 
 def settings_page() -> str:
     """Return `docs/settings.md`. The prose above the options of targets is kept as it is."""
     text = with_blocks("docs/settings.md", main_settings(_MAIN_SETTINGS))
-    sections = [
-        _options(),
-        _section("pipes.PREFIX", PipeSource, PIPE_SETTINGS),
-        *(_section(name, section.kind, section.settings) for name, section in FILE_SECTIONS.items()),
-    ]
+    tables = {name: _section(name, one.kind, one.settings) for name, one in FILE_SECTIONS.items()}
+    tables["pipes.PREFIX"] = _section("pipes.PREFIX", PipeSource, PIPE_SETTINGS)
+    sections = [_options(), *(tables[name] for name in _PURPOSES)]
     return text.partition("\n## Options of targets")[0] + with_sections("", sections)
 
 
@@ -137,22 +207,22 @@ def main_settings(lines: Mapping[str, str]) -> str:
 def _section(name: str, kind: type[msgspec.Struct], settings: Mapping[str, Setting]) -> str:
     title = f"`[{name}]`" if name else "Top of the file"
     rows = [(*_describe(kind, setting), _default(kind, setting)) for setting in settings.values()]
-    return f"{title}\n\n{_PURPOSES[name]}\n\n{table('key | what it does | may be | built-in', rows)}"
+    return f"{title}\n\n{_PURPOSES[name]}\n\n{table('key | description | valid values | default', rows)}"
 
 
 def _options() -> str:
-    rows = [(*_describe(Target, one), _from_pipe(one), _default(Target, one)) for one in OPTIONS.values()]
-    cuts = [*map(list(OPTIONS).index, _OPTION_GROUPS), len(rows)]
-    head = "option | what it does | may be | from a pipe | built-in"
-    groups = [
-        f"### {title}\n\n{table(head, rows[start:end])}"
-        for title, (start, end) in zip(_OPTION_GROUPS.values(), itertools.pairwise(cuts), strict=True)
-    ]
-    return "\n\n".join(["Options of targets", _OPTIONS_INTRODUCTION, *groups])
+    return "\n\n".join(["Options of targets", _OPTIONS_INTRODUCTION, *map(_group, _OPTION_GROUPS)])
+
+
+def _group(group: _Group) -> str:
+    options = (OPTIONS[key] for key in group.keys.split())
+    rows = [(*_describe(Target, one), _from_pipe(one), _default(Target, one)) for one in options]
+    head = "option | description | valid values | from a pipe | default"
+    return f"### {group.title}\n\n{group.introduction}\n\n{table(head, rows)}"
 
 
 def _describe(kind: type[msgspec.Struct], setting: Setting) -> tuple[str, str, str]:
-    meaning = meaning_of(kind, setting.field) + (" Needs a restart." if setting.restart else "")
+    meaning = meaning_of(kind, setting.field) + (" A change needs a restart." if setting.restart else "")
     return f"`{setting.key}`", meaning, may_be(setting.key, setting.check)
 
 
@@ -180,13 +250,13 @@ def _amount(number: float, unit: str) -> str:
 def _from_pipe(option: Setting) -> str:
     if isinstance(option.pipe, Check):
         return may_be(option.key, option.pipe)
-    return "yes" if option.pipe else "never"
+    return "yes" if option.pipe else "no"
 
 
 def _default(kind: type[msgspec.Struct], setting: Setting) -> str:
     """Return the built-in value as TOML; empty if there is none, or if it depends on the host."""
     if setting.from_factory:
-        return "as in `[factory]`"
+        return "same as in `[factory]`"
     if setting.key in _COMPUTED_DEFAULTS:
         return _COMPUTED_DEFAULTS[setting.key]
     value = next(field.default for field in msgspec.structs.fields(kind) if field.name == setting.field)

@@ -111,11 +111,11 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     target_share: Annotated[float, Setting(number(0, 1e6), pipe=True, vital=True, in_digest=False)] = 0.0
-    """Share of the processors, as a weight relative to the other targets; 0: no machine starts."""
+    """The target's weight when several targets compete for processors. With 0, no machines start."""
     share_half_life_days: Annotated[float, Setting(number(0, 366))] = 0.0
-    """Makes up for the past: a target that has had less than its share is due more, and the other way round.
-    What it used this many days ago counts half; 0: only the present counts. If targets differ, the longest
-    holds for all that have one."""
+    """Makes vacnet compensate for past use, so that a target that got less than its share gets more later.
+    Use from this many days ago counts half. With 0, past use is ignored. If targets set different values, the
+    longest applies to all of those targets."""
     group: Annotated[
         str,
         Setting(
@@ -125,200 +125,221 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
             vac=("machinegroup",),
         ),
     ] = ""
-    """Targets of a group have one share together, divided among them; default: `accounting_fqan`, or the
-    target alone."""
+    """Targets in the same group have one combined share, which is divided among them. The default group is
+    the target's `accounting_fqan`. A target without either setting is a group of its own."""
     machine_model: Annotated[
         Model, Setting(MODEL_CHOICE, pipe=True, vital=True, vac=("vm_model", "machine_model"))
     ] = Model.DOCKER
-    """Kind of machine. `docker` and `apptainer` (or `singularity`) are containers, `process` is a plain
-    program, and the others are virtual machines."""
+    """The kind of machine. `docker` and `apptainer` (or `singularity`) are containers, and `process` is a
+    program on the host. All other values are virtual machines."""
     root_image: Annotated[
         str, Setting(or_empty(patterns.SITE_IMAGE), pipe=patterns.PIPE_IMAGE, vital=True, required=True)
     ] = ""
-    """Image of a container or virtual machine: `docker://NAME:TAG`, a path, a URL, or a cloud's
-    `image:NAME`."""
+    """The image of a container or virtual machine: `docker://NAME:TAG`, a path, a URL, or `image:NAME` for an
+    image in a cloud."""
     user_data: Annotated[
         str,
         Setting(or_empty(patterns.SITE_USER_DATA), pipe=patterns.PIPE_USER_DATA, vital=True, required=True),
     ] = ""
-    """Program or cloud-config of the machine: a URL, a path, or a file below `files_directory`."""
+    """The script that each machine runs, or the cloud-config of a virtual machine. Give a URL, a path, or the
+    name of a file in `files_directory`."""
     container_command: Annotated[str, Setting(patterns.COMMAND, pipe=True, vital=True)] = "/user_data"
-    """Program that a container or process runs; `/user_data` is the user_data itself."""
+    """The program that a container or process runs. `/user_data` means the script in `user_data`."""
     command: Annotated[tuple[str, ...], Setting(program.COMMAND)] = ()
-    """Program and arguments that a process or container runs, without a shell. It replaces an image's `CMD`,
-    which runs if neither this nor `user_data` is set."""
+    """The program and arguments that a process or container runs, without a shell. It replaces the image's
+    `CMD`, which runs if you set neither `command` nor `user_data`."""
     environment: Annotated[Mapping[str, str], Setting(program.ENVIRONMENT)] = EMPTY
-    """Variables of a process or container; they override those of `environment_file`."""
+    """Environment variables of a process or container. They override those in `environment_file`."""
     environment_file: Annotated[str, Setting(or_empty(program.ENVIRONMENT_FILE))] = ""
-    """`.env` file with variables, in `files_directory` or beside the settings; read for each machine."""
+    """A `.env` file with environment variables, which is read again for each new machine. vacnet looks for it
+    in `files_directory`, and then beside the settings files."""
     working_directory: Annotated[str, Setting(or_empty(program.DIRECTORY))] = ""
-    """Where the program starts. Empty: an image's `WORKDIR`, or a directory of the machine's own."""
+    """The directory in which the program starts. The default is the image's `WORKDIR`, or a directory that
+    belongs to the machine."""
     stop_signal: Annotated[str, Setting(or_empty(program.SIGNAL))] = ""
-    """Signal that asks a process or container to end. Empty: an image's `STOPSIGNAL`, or `SIGTERM`."""
+    """The signal that asks a worker to exit. The default is the image's `STOPSIGNAL`, or `SIGTERM`."""
     cvmfs_repositories: Annotated[
         tuple[str, ...], Setting(list_of(patterns.REPOSITORY, 64), pipe=True, vital=True)
     ] = ()
-    """CernVM-FS repositories that a container needs; without them it does not start."""
+    """The CernVM-FS repositories that a container needs. It does not start while they are unavailable."""
     tmp_binds: Annotated[tuple[str, ...], Setting(list_of(patterns.TMP_BIND, 16), pipe=True, vital=True)] = ()
-    """Paths inside a container that get an empty, writable directory."""
+    """Paths inside a container at which vacnet mounts an empty, writable directory."""
     mounts: Annotated[tuple[str, ...], Setting(list_of(patterns.MOUNT, 16))] = ()
-    """Directories of the host that machines see: `SOURCE`, `SOURCE:INSIDE` or
-    `SOURCE:INSIDE:ro`."""
+    """Directories of the host that machines can use. Write each as `SOURCE`, as `SOURCE:INSIDE` to mount it
+    at another path, or as `SOURCE:INSIDE:ro` to mount it read-only."""
     root_device: Annotated[str, Setting(patterns.DEVICE, pipe=True)] = "vda"
-    """Device name of a virtual machine's root disk."""
+    """The device name of a virtual machine's root disk."""
     scratch_device: Annotated[str, Setting(patterns.DEVICE, pipe=True)] = "vdb"
-    """Device name of a virtual machine's scratch disk."""
+    """The device name of a virtual machine's scratch disk."""
     metadata: Annotated[Metadata, Setting(choice(Metadata), pipe=True)] = Metadata.HTTP
     """How a virtual machine gets its metadata: `http` (over the network) or `seed` (on a CD-ROM)."""
     network: Annotated[Network, Setting(choice(Network))] = Network.NAT
-    """`nat`: a virtual machine reaches the network through its host, and a process shares the host's;
-    `none`: a virtual machine has no network card; `private`: a process has
-    [its own ports and loopback](private-docker.md)."""
+    """With `nat`, a virtual machine reaches the network through its host, and a process shares the host's
+    network. With `none`, a virtual machine has no network card. With `private`, a process has [its own ports
+    and loopback interface](private-docker.md)."""
     private_docker: Annotated[bool, Setting(boolean())] = False
-    """Give each process machine [a rootless Docker engine](private-docker.md), and a private network."""
+    """Gives each process machine [a rootless Docker engine](private-docker.md) and a private network."""
     registry_mirror: Annotated[str, Setting(or_empty(patterns.REGISTRY))] = ""
-    """Registry that `private_docker` asks before Docker Hub, such as `http://mirror.example.org:5000`."""
+    """A registry that `private_docker` tries before Docker Hub, such as `http://mirror.example.org:5000`."""
     min_processors: Annotated[int, Setting(PROCESSORS, pipe=True)] = 1
-    """Minimum number of processors of a machine."""
+    """The minimum number of processors for each machine."""
     max_processors: Annotated[int, Setting(PROCESSORS, pipe=True, follows="min_processors")] = 1
-    """Maximum number of processors of a machine; it gets as many as are free, up to this."""
+    """The maximum number of processors for each machine. A machine gets all free processors up to this
+    limit."""
     memory_bytes_per_processor: Annotated[
         int, Setting(MEMORY, key="memory_per_processor", pipe=True, from_factory=True)
     ] = 2 * GIB
-    """Memory for each processor of a machine; a machine that uses more is killed."""
+    """The memory that a machine gets for each of its processors. A machine that uses more is killed."""
     disk_gb_per_processor: Annotated[int, Setting(DISK_GB, pipe=True, from_factory=True)] = 0
-    """Disk for each processor of a machine, in 10^9 bytes; 0: no limit. A pipe gets at most that of
-    `[factory]`."""
+    """The disk space that a machine gets for each of its processors, in units of 10^9 bytes. 0 means no
+    limit. A pipe cannot request more than the value in `[factory]`."""
     gpus: Annotated[int, Setting(GPUS)] = 0
-    """GPUs of a machine; they are its own unless the host has `machines_per_gpu`."""
+    """The number of GPUs for each machine. Machines share GPUs only if the host sets `machines_per_gpu`."""
     allow_new_privileges: Annotated[bool, Setting(boolean())] = False
-    """Containers: allow programs such as sudo to gain privileges."""
+    """Allows programs in a container, such as sudo, to gain privileges."""
     allow_containers: Annotated[bool, Setting(boolean())] = False
-    """Let machines start containers of their own with Apptainer, as many pilots do. A Docker machine that
-    is root can then take over the host."""
+    """Allows machines to start their own containers with Apptainer, as many pilots do. A Docker machine that
+    runs as root can then take over the host."""
     process_user: Annotated[str, Setting(or_empty(patterns.USER_NAME))] = ""
-    """User that processes and Apptainer containers run as; never root. Empty: that of
-    `[runtimes.process]`."""
+    """The user that processes and Apptainer containers run as, which cannot be root. The default is the
+    `process_user` in `[runtimes.process]`."""
     sandbox: Annotated[str, Setting(or_empty(SANDBOX))] = ""
-    """Sandbox of this target's processes. Empty: that of `[runtimes.process]`, which explains the values."""
+    """The sandbox for this target's processes. The default is the `sandbox` in `[runtimes.process]`, where
+    the values are explained."""
     grace_seconds: Annotated[int, Setting(integer(0, 3600), pipe=integer(0, 300))] = 30
-    """Time between asking a machine to stop and killing it."""
+    """When vacnet stops a machine, the machine has this long to exit before it is killed."""
     max_wallclock_seconds: Annotated[int, Setting(_WALLCLOCK, pipe=True, follows="min_wallclock_seconds")] = (
         86400
     )
-    """How long a machine may run; it is told this deadline, and ended when it passes. With `idle_seconds`,
-    it is asked to leave shortly before, and ended only if this option is set."""
+    """How long a machine may run. The machine is told this deadline, and is stopped when it passes. A
+    long-running worker is asked to exit before the deadline, and is stopped by force only if you have set
+    this option yourself."""
     min_wallclock_seconds: Annotated[int, Setting(_WALLCLOCK, pipe=True, follows="max_wallclock_seconds")] = (
         86400
     )
-    """If the host has a deadline, such as `shutdown_time`, a machine starts only if this much time is left
-    before it."""
+    """If the host has a deadline, such as `shutdown_time`, a machine starts only if at least this much time
+    is left before that deadline."""
     backoff_seconds: Annotated[int, Setting(at_least(1, DAY_SECONDS), pipe=True)] = 10
-    """How long all factories pause the target when it has no work."""
+    """How long all factories pause the target after its machines have failed or found no work."""
     backoff_max_seconds: Annotated[
         int, Setting(integer(1, 8 * DAY_SECONDS), pipe=True, follows="backoff_seconds")
     ] = 80
-    """The pause doubles each time there is still no work, up to this. On a full site it can go on growing, up
-    to 15 minutes."""
+    """The longest back-off. The pause doubles each time that machines fail or find no work again, up to this
+    limit. While all hosts are full, the pause can grow further, up to 15 minutes."""
     fizzle_seconds: Annotated[int, Setting(at_least(1, DAY_SECONDS), pipe=True)] = 600
-    """A machine that ends sooner than this without a shutdown message has failed; with `proof = "fizzle"`,
-    one that runs longer has found work. With `idle_seconds`: how long a worker may take to start."""
+    """For a long-running worker, how long it may take to start. Any other machine has failed if it ends
+    sooner than this without a shutdown message. With `proof = "fizzle"`, a machine that runs for longer
+    counts as having found work."""
     heartbeat_file: Annotated[str, Setting(or_empty(patterns.FILE_NAME), pipe=True)] = ""
-    """File in `$JOBOUTPUTS` that a machine has to touch regularly; empty: none."""
+    """The name of a file in `$JOBOUTPUTS` that each machine must update regularly. By default, there is
+    none."""
     heartbeat_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
-    """A machine whose heartbeat file is older is ended; 0: the file only has to exist."""
+    """vacnet stops a machine whose `heartbeat_file` is older than this. With 0, the file only has to
+    exist."""
     proof: Annotated[Proof, Setting(choice(Proof), pipe=True)] = Proof.FIZZLE
-    """What shows that a running machine has found work. The file `$JOBOUTPUTS/job_started` always does; with
-    `heartbeat`, so does `heartbeat_file`; with `fizzle`, so does outliving `fizzle_seconds`. With
-    `idle_seconds`, it is always `fizzle`."""
+    """The evidence that a running machine has found work. The file `$JOBOUTPUTS/job_started` always counts.
+    With `heartbeat`, the `heartbeat_file` also counts. With `fizzle`, running for longer than
+    `fizzle_seconds` also counts. Long-running workers always use `fizzle`."""
     proof_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
-    """How long to wait for a machine to find work before another may try. 0: twice the longest recent run
-    of a machine that found none, up to 2 hours, but at least `fizzle_seconds`."""
+    """How long vacnet waits for a machine to find work before it lets another machine try. With 0, it waits
+    twice as long as the longest recent run that found no work, up to 2 hours, but at least
+    `fizzle_seconds`."""
     find_work_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
-    """A machine that has shown no `proof` after this long is stopped, and counts as having found no work; 0:
-    never. It needs a `proof` other than `fizzle`."""
+    """vacnet stops a machine that has given no `proof` after this long, and counts it as having found no
+    work. 0 turns this off. It cannot be used with `proof = "fizzle"`. For an idle timeout, see
+    `idle_seconds`."""
     gain: Annotated[int, Setting(integer(1, 16), pipe=True)] = 1
-    """How fast a target grows after a pause: each machine that finds work lets this many start, and one more.
-    vacnet raises it in a large space if finding work takes long."""
+    """How fast a target grows after a back-off. Each machine that finds work allows this number of new
+    machines, plus one. In a large space, vacnet raises the value if machines take long to find work."""
     claim_wait_seconds: Annotated[float, Setting(number(0.1, 60))] = 1.0
-    """While a target may start only a few machines, a factory announces each start and waits this long, in
-    case another factory has announced the same one."""
+    """While a target may start only a few machines, a factory announces each start and then waits this long,
+    in case another factory has announced the same start."""
     queue: Annotated[Queue | None, Setting(QUEUE)] = None
-    """[Queue](queues.md) whose jobs the factory counts itself, in place of a `work_command`."""
+    """The [queue](queues.md) whose waiting jobs vacnet counts. Set either `queue` or `work_command`."""
     work_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
-    """Program that prints how many jobs wait, such as `/usr/bin/redis-cli llen default`; it runs without a
-    shell. A second number says how many run. Empty: machines are started to find out."""
+    """A program that prints the number of waiting jobs, such as `/usr/bin/redis-cli llen default`. It runs
+    without a shell, and may print the number of running jobs as a second number. Without `work_command` or
+    `queue`, vacnet starts machines to find out whether there is work."""
     work_seconds: Annotated[int, Setting(integer(2, 3600))] = 5
-    """How often one factory of the space asks `queue` or runs `work_command`."""
+    """The time between two polls of `queue` or `work_command`. One factory polls for the whole space."""
     jobs_per_processor: Annotated[float, Setting(number(0, 1000))] = 0.0
-    """How many jobs a machine takes at once, for each of its processors. A machine with a range of sizes is
-    then no larger than the waiting jobs need. 0: one job for each machine."""
+    """How many jobs a machine runs at once for each of its processors. If the size of machines can vary,
+    vacnet makes them no larger than the waiting jobs need. 0 means one job for each machine."""
     idle_seconds: Annotated[int, Setting(_SECONDS, follows="command")] = 0
-    """For workers that wait for jobs for ever: how long the last one stays without any. Others that are not
-    needed go sooner. Each is asked to leave by one signal. 0: machines end by themselves."""
+    """How long the last idle worker keeps running before vacnet asks it to exit with one signal. Other idle
+    workers are asked sooner. Use 0 for workers that exit by themselves when the queue is empty."""
     spare_machines: Annotated[int, Setting(integer(0, 10_000))] = 0
-    """Machines that wait ready for a job, across the space. They give way to any other work. Needs
-    a count, and `idle_seconds` or `proof = "job_started"`."""
+    """The number of idle machines that the space keeps ready for new jobs. They give up their processors when
+    any other work needs them. This option needs `queue` or `work_command`, and also `idle_seconds` or `proof
+    = "job_started"`."""
     yield_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
-    """How long a machine gets to leave when its target is above its share and another one waits; it is told
-    by an earlier `shutdowntime`, and never killed for it. 0: only workers with `idle_seconds` are asked."""
+    """How long a machine gets to exit when its target is above its share and another target is waiting.
+    vacnet tells the machine by setting an earlier `shutdowntime`, and never kills it for this reason. With 0,
+    only long-running workers are asked to exit."""
     exit_codes: Annotated[Mapping[int, int], Setting(values.exit_codes(), pipe=True)] = MappingProxyType({})
-    """The shutdown code for each exit code, if a machine writes no shutdown message. Use 390 for a worker
-    that exits when its queue is empty, whether it did work or not."""
+    """Maps exit codes to shutdown codes, for machines that write no shutdown message. Use 390 for a worker
+    that exits when its queue is empty, whether or not it has done any work."""
     max_machines_running: Annotated[int, Setting(_LIMIT)] = 0
-    """Maximum number of machines across the space; 0: no limit."""
+    """The maximum number of the target's machines in the whole space. 0 means no limit."""
     max_processors_running: Annotated[int, Setting(_LIMIT)] = 0
-    """Maximum number of processors across the space; 0: no limit."""
+    """The maximum number of processors that the target uses in the whole space. 0 means no limit."""
     max_machines_per_factory: Annotated[int, Setting(_LIMIT)] = 0
-    """Maximum number of machines on each factory; 0: no limit."""
+    """The maximum number of the target's machines on each host. 0 means no limit."""
     machines_dir_days: Annotated[
         float, Setting(number(0, 3650), vac=("machineoutputs_days", "machines_dir_days"))
     ] = 3.0
-    """Days that the directory of an ended machine is kept, or less on a nearly full disk; 0: for ever."""
+    """How long vacnet keeps the directory and log of a machine that has ended. They are deleted sooner if the
+    disk is nearly full. 0 means for ever."""
     accounting_fqan: Annotated[str, Setting(or_empty(patterns.FQAN), pipe=True)] = ""
-    """VOMS group that the work is accounted to."""
+    """The VOMS group to which the target's work is credited in accounting."""
     image_sha256: Annotated[str, Setting(or_empty(values.hexadecimal(64)), pipe=True, vital=True)] = ""
-    """SHA-256 that a virtual machine's image must have; empty: any."""
+    """The SHA-256 checksum that a virtual machine's image must have. By default, it is not checked."""
     image_sha512: Annotated[str, Setting(or_empty(values.hexadecimal(128)), pipe=True, vital=True)] = ""
-    """SHA-512 that a virtual machine's image must have; empty: any."""
+    """The SHA-512 checksum that a virtual machine's image must have. By default, it is not checked."""
     image_signing_dn: Annotated[
         str, Setting(line(512), pipe=True, vital=True, vac=("cernvm_signing_dn", "image_signing_dn"))
     ] = ""
-    """Pattern for the name of the signer of a virtual machine's image, as for CernVM; empty: no check."""
+    """A regular expression that the signer of a virtual machine's image must match, as for CernVM images. By
+    default, the signature is not checked."""
     user_data_proxy: Annotated[bool, Setting(boolean(), pipe=True)] = False
-    """Give each machine an X.509 proxy until its deadline, in `##user_data_option_x509_proxy##`."""
+    """Gives each machine an X.509 proxy that is valid until the machine's deadline. The proxy replaces
+    `##user_data_option_x509_proxy##` in `user_data`."""
     legacy_proxy: Annotated[bool, Setting(boolean(), pipe=True)] = False
-    """Make the proxy as before RFC 3820, for old software."""
+    """Creates the proxy in the format from before RFC 3820, which some old software needs."""
     user_data_proxy_cert: Annotated[str, Setting(OPTIONAL_PATH)] = ""
-    """Certificate that signs the proxies; default: `x509cert.pem` in the directory above
+    """The certificate that signs the proxies. The default is `x509cert.pem` in the parent directory of
     `files_directory`."""
     user_data_proxy_key: Annotated[str, Setting(OPTIONAL_PATH)] = ""
-    """Key of `user_data_proxy_cert`; default: in the same file, or `x509key.pem` beside `x509cert.pem`."""
+    """The private key of `user_data_proxy_cert`. By default, vacnet reads it from the certificate's file, or
+    from `x509key.pem` beside `x509cert.pem`."""
     token_file: Annotated[str, Setting(OPTIONAL_PATH)] = ""
-    """File with a bearer token for the target's machines, which can always read the newest one."""
+    """A file with a bearer token for the target's machines. Machines can always read the latest token."""
     token_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
-    """Program that prints a bearer token, in place of `token_file`; it runs without a shell."""
+    """A program that prints a bearer token, as an alternative to `token_file`. It runs without a shell."""
     prolog_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
-    """Program that the factory runs before each machine; what it prints is that machine's own token."""
+    """A program that the factory runs before it starts each machine. Its output becomes that machine's
+    token."""
     epilog_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
-    """Program that the factory runs after each machine, at least once, also after a crash."""
+    """A program that the factory runs at least once after each machine has ended, even after a crash."""
     health_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
-    """Program that checks a host for this target. While it fails, none of its machines starts there; exit
-    code 75 does that without a warning."""
+    """A program that checks whether a host can run this target. While it fails, the target's machines do not
+    start on that host. Exit code 75 has the same effect, but causes no warning."""
     user_data_options: Annotated[
         Mapping[str, str], Setting(USER_DATA_OPTIONS, pipe=True, prefix="user_data_option_")
     ] = EMPTY
-    """Text for `##user_data_option_NAME##` in user_data; `user_data_option_NAME` sets one."""
+    """Values that replace `##user_data_option_NAME##` in `user_data`. You can also set a single value with
+    the key `user_data_option_NAME`."""
     user_data_files: Annotated[
         Mapping[str, str],
         Setting(USER_DATA_FILES, pipe=named_values(patterns.FILE_NAME), vital=True, prefix="user_data_file_"),
     ] = EMPTY
-    """File whose contents replace `##user_data_option_NAME##`; `user_data_file_NAME` sets one."""
+    """Files whose contents replace `##user_data_option_NAME##` in `user_data`. You can also set a single file
+    with the key `user_data_file_NAME`."""
     files_directory: Annotated[
         str, Setting(patterns.HOST_PATH, in_digest=False, vac=("machinetype_path",))
     ] = ""
-    """Where relative file names are looked up; default: `files/NAME` beside `vacnet.toml`, with the
-    name of the target or the prefix of its pipe."""
+    """The directory in which vacnet looks for relative file names. The default is `files/NAME` beside
+    `vacnet.toml`, where NAME is the target's name or the prefix of its pipe."""
     origin: str = ""
     """`file:line` of the section, or the pipe's URL; only for display."""
     places: Mapping[str, Place] = MappingProxyType({})

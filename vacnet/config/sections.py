@@ -102,25 +102,28 @@ class SpaceSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[space]`: the factories that work together."""
 
     name: Annotated[str, Setting(patterns.SPACE_NAME, restart=True, required=True, vac=("vac_space",))]
-    """Name of the space, the same on all hosts; required."""
+    """The name of the space, which must be the same on all hosts. This setting is required."""
     key_file: Annotated[str, Setting(patterns.HOST_PATH)]
-    """File with the secret keys of the space; default: `space.key` beside `vacnet.toml`."""
+    """The file with the secret keys of the space. The default is `space.key` beside `vacnet.toml`."""
     peers_file: Annotated[str, Setting(patterns.HOST_PATH)]
-    """File with the addresses of other factories; default: `peers.toml` beside `vacnet.toml`."""
+    """The file with the addresses of other factories. The default is `peers.toml` beside `vacnet.toml`."""
     listen: Annotated[tuple[str, ...], Setting(list_of(patterns.LISTEN_ADDRESS, 16, least=1), restart=True)]
-    """Where this factory listens for the others, by UDP; default: port 8885 on all IPv4 addresses."""
+    """The UDP addresses on which this factory listens for other factories. The default is port 8885 on all
+    IPv4 addresses."""
     advertise: Annotated[str, Setting(or_empty(patterns.ADDRESS))] = ""
-    """Address that other factories should send to; a name is looked up on this host. Empty: the address that
-    they see its messages come from."""
+    """The address that other factories should use to reach this factory. A host name is resolved on this
+    host. By default, other factories use the source address of this factory's messages."""
     # Not `FACTORY_NAME`, because other factories can have any name.
     exclude: Annotated[tuple[str, ...], Setting(list_of(_NAME, 1024))] = ()
-    """Names of factories that are ignored, whatever key they have."""
+    """The names of factories that this factory ignores, even if they have a valid key."""
 
 
 _OVERFLOW_DELAY = msgspec.structs.replace(
     integer(1, 86_400),
-    expected="a whole number from 1 to 86400 (with 1, jobs come here as soon as the other hosts are full; "
-    "without the setting, this factory is not in reserve)",
+    expected=(
+        "a whole number from 1 to 86400 (with 1, this host takes jobs as soon as the other hosts are full; "
+        "without the setting, this factory is not in reserve)"
+    ),
 )
 """0 is refused, because it could be read as either."""
 
@@ -129,60 +132,67 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[factory]`: the resources that this host offers."""
 
     name: Annotated[str, Setting(patterns.FACTORY_NAME, restart=True)]
-    """Name of this factory, unique in the space; default: the host's name. Another name needs another
-    `state_directory`."""
+    """The name of this factory, which must be unique in the space. The default is the host name. If you
+    change the name, the factory also needs a new `state_directory`."""
     processors: Annotated[int, Setting(PROCESSORS, vac=("cpu_total", "total_processors"))]
-    """Processors for all machines together; default: all of the host's."""
+    """The number of processors that machines can use in total. The default is all processors of the host."""
     pin_processors: Annotated[bool, Setting(boolean())] = False
-    """Give each new machine its own CPUs, so that `nproc` shows its size. No effect in a cloud."""
+    """Pins each new machine to its own CPUs, so that `nproc` in the machine shows its real size. This setting
+    has no effect in a cloud."""
     memory_bytes_per_processor: Annotated[
         int, Setting(MEMORY, key="memory_per_processor", vac=("mb_per_cpu", "mb_per_processor"))
     ] = 2 * GIB
-    """Memory for machines, for each of the factory's `processors`."""
+    """The memory that this host offers to machines for each of its `processors`."""
     disk_gb_per_processor: Annotated[
         int, Setting(DISK_GB, vac=("scratch_gb", "disk_gb_per_cpu", "disk_gb_per_processor"))
     ] = 0
-    """Disk for machines, for each of the factory's `processors`, in 10^9 bytes; 0: no limit."""
+    """The disk space that this host offers to machines for each of its `processors`, in units of 10^9 bytes.
+    0 means no limit."""
     gpus: Annotated[int, Setting(GPUS)] = 0
-    """GPUs for all machines together: the host's first ones."""
+    """The number of GPUs that machines can use in total. vacnet uses the host's first GPUs."""
     machines_per_gpu: Annotated[int, Setting(integer(1, 64))] = 1
-    """How many machines can share a GPU. Nothing keeps one from using all of its memory."""
+    """How many machines can share one GPU. vacnet cannot stop a machine from using all of the GPU's
+    memory."""
     processors_per_superslot: Annotated[
         int, Setting(PROCESSORS, vac=("processors_per_superslot", "vcpu_per_machine", "cpu_per_machine"))
     ] = 1
-    """Machines share a deadline, and end together, in groups of this many processors; 1: each has its own."""
+    """Machines are grouped up to this number of processors. The machines of a group have the same deadline,
+    so their processors become free together. With 1, each machine has its own deadline."""
     overload_per_processor: Annotated[
         float, Setting(number(0.1, 1000), vac=("overload_per_cpu", "overload_per_processor"))
     ] = 1.25
-    """Nothing starts while the load average, divided by all processors of the host, is higher."""
+    """No machines start while the load average, divided by the host's total number of processors, is higher
+    than this value."""
     overflow_after_seconds: Annotated[int, Setting(_OVERFLOW_DELAY)] = 0
-    """Keeps this factory in reserve: it starts machines only for counted jobs that have waited so long, and
-    that no factory without this setting has room for. Default: it is not in reserve."""
+    """Keeps this factory [in reserve](overflow.md). It then starts machines only for jobs that have waited in
+    a queue for this long, and for which the regular factories have no room. By default, a factory is not in
+    reserve."""
     disk_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="disk_free_min")] = GIB
-    """Nothing starts while less than this is free on the disk of `state_directory`."""
+    """No machines start while the disk of `state_directory` has less free space than this."""
     memory_free_bytes_min: Annotated[int, Setting(size(0, 1024 * TIB), key="memory_free_min")] = GIB // 2
-    """Nothing starts while the host has less free memory than this."""
+    """No machines start while the host has less free memory than this."""
     shutdown_time: Annotated[int, Setting(_UNIX_TIME, vac=("shutdown_time",))] = 0
-    """Time by which all machines on this host have to end; 0: none."""
+    """The time by which all machines on this host must have ended. 0 means that there is no such deadline."""
     draining: Annotated[bool, Setting(boolean(), vac=("draining",))] = False
-    """Start nothing new while this is true, as after `vacnet drain`."""
+    """While this is true, the factory starts no new machines, as after `vacnet drain`."""
     health_command: Annotated[str, Setting(or_empty(patterns.COMMAND_LINE))] = ""
-    """Program that checks this host. Nothing starts while it fails; exit code 75 does that without a
-    warning."""
+    """A program that checks this host. No machines start while it fails. Exit code 75 has the same effect,
+    but causes no warning."""
     machine_name_pattern: Annotated[str, Setting(patterns.MACHINE_NAME)] = "{host}-{number:02d}{domain}"
-    """Names of machines, made of the host's name, its domain and a number."""
+    """The pattern for the names of machines. It can contain the host's name, its domain and a number."""
     benchmark_name: Annotated[
         str, Setting(_BENCHMARK, key="benchmark", vac=("hs06_per_cpu", "hs06_per_processor"))
     ] = ""
-    """Benchmark of one processor and its score (HEPscore23 or HS06), for accounting and payloads."""
+    """The HEPscore23 or HS06 score of one processor. It is used for accounting, and is passed to grid
+    pilots."""
     benchmark_per_processor: float = 0.0
     """HEPscore23 or HS06 of one processor; 0: not given."""
     site: Annotated[str, Setting(line(253), vac=("gocdb_sitename",))] = ""
-    """Name of the site, for accounting and payloads."""
+    """The name of the grid site. It is used for accounting, and is passed to grid pilots."""
     machinefeatures_options: Annotated[
         Mapping[str, str], Setting(named_values(values.lines()), prefix="machinefeatures_option_")
     ] = EMPTY
-    """Further values that machines can read in `$MACHINEFEATURES`."""
+    """Additional values that grid pilots and other machines can read in `$MACHINEFEATURES`."""
 
 
 class RuntimeSettings(msgspec.Struct, frozen=True):
@@ -196,49 +206,56 @@ class ProcessSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`[runtimes.process]`."""
 
     process_user: Annotated[str, Setting(or_empty(patterns.USER_NAME), vac=("singularity_user",))] = ""
-    """User that processes and Apptainer containers run as when the factory is root; never root. A target can
-    set its own."""
+    """The user that processes and Apptainer containers run as when the factory runs as root. This user cannot
+    be root. A target can override the setting."""
     sandbox: Annotated[str, Setting(SANDBOX)] = "auto"
-    """With `bwrap`, processes see the host's files read-only, except for their `mounts`; `none` means no
-    sandbox; `auto` uses `bwrap` where it works. A target can set its own."""
+    """With `bwrap`, processes run in [a sandbox](sandbox.md), where the host's files are read-only except for
+    the target's `mounts`. With `none`, there is no sandbox. With `auto`, vacnet uses `bwrap` if it works on
+    the host. A target can override the setting."""
 
 
 class ApptainerSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`[runtimes.apptainer]`. Its containers run as `process_user` of `[runtimes.process]`."""
 
     auth_file: Annotated[str, Setting(OPTIONAL_PATH)] = ""
-    """File with credentials for registries, like Docker's config.json; empty: that of the factory's user."""
+    """A file with credentials for registries, in the format of Docker's `config.json`. By default, the
+    credentials of the factory's user apply."""
     images_bytes_max: Annotated[int, Setting(size(MIB, 1024 * TIB), key="images_max")] = 50 * GIB
-    """Size of the cache of pulled images; the least recently used is removed first."""
+    """The size limit of the cache of pulled images. The least recently used image is removed first."""
 
 
 class DockerSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`[runtimes.docker]`."""
 
     socket: Annotated[str, Setting(patterns.ENGINE_SOCKET, restart=True)] = "unix:///var/run/docker.sock"
-    """Socket of the Engine API; Podman's works too."""
+    """The socket of Docker's Engine API. You can also use Podman's socket."""
     pull_policy: Annotated[PullPolicy, Setting(choice(PullPolicy))] = PullPolicy.MISSING
-    """When to pull an image: when it is missing, always, or never. With `always`, the copy on the host is
-    used while the registry is away."""
+    """When vacnet pulls an image: only if it is `missing` on the host, `always`, or `never`. With `always`,
+    vacnet uses the host's copy while the registry is unreachable."""
     auth_file: Annotated[str, Setting(OPTIONAL_PATH)] = ""
-    """File with credentials for registries, like Docker's config.json; empty: that of the factory's user."""
+    """A file with credentials for registries, in the format of Docker's `config.json`. By default, the
+    credentials of the factory's user apply."""
     log_bytes_max: Annotated[int, Setting(size(MIB, TIB), key="log_max")] = 10 << 20
-    """How much of a container's output the engine keeps."""
+    """How much of each container's output Docker or Podman keeps."""
     pids_limit_per_processor: Annotated[int, Setting(integer(16, 1 << 22))] = 4096
-    """Maximum number of processes and threads of a container, for each of its processors."""
+    """The maximum number of processes and threads in a container, for each of its processors."""
     stop_grace_seconds: Annotated[int, Setting(integer(0, 600))] = 10
-    """Time that a container gets to end by itself when it exceeds its disk limit or the engine stops."""
+    """How long a container has to exit when it exceeds its disk limit, or when Docker or Podman shuts
+    down."""
 
 
 class LibvirtSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`[runtimes.libvirt]`."""
 
     uri: Annotated[str, Setting(or_empty(patterns.LIBVIRT_URI), restart=True)] = ""
-    """Address of libvirt; empty: `qemu:///system` as root, else `qemu:///session`."""
+    """The address of libvirt. The default is `qemu:///system` for root, and `qemu:///session` for other
+    users."""
     domain_type: Annotated[str, Setting(choice(("auto", "kvm", "qemu")))] = "auto"
-    """`kvm`: the host's processors; `qemu`: emulated, much slower; `auto`: kvm where it works."""
+    """With `kvm`, virtual machines use hardware virtualisation. With `qemu`, they are emulated, which is much
+    slower. With `auto`, vacnet uses `kvm` if it works on the host."""
     network: Annotated[str, Setting(choice(("auto", "own", "user")))] = "auto"
-    """`own`: a network of the factory; `user`: user-mode networking; `auto`: `own` where it works."""
+    """With `own`, the factory creates its own network for virtual machines. With `user`, they use QEMU's
+    user-mode networking. With `auto`, vacnet uses `own` if it works on the host."""
 
 
 _NAMES = msgspec.structs.replace(
@@ -249,7 +266,10 @@ _NAMES = msgspec.structs.replace(
 def _properties(reserved: str) -> values.Check:
     """Check for a table of text without the `reserved` names, which vacnet or the cloud sets."""
     names = rf"(?!vacnet[._]|(?:{reserved.replace(', ', '|')})$)[\w:.-]{{1,255}}"
-    expected = f"a free name of 1 to 255 letters, digits or _:.- (taken: `vacnet.*`, `vacnet_*`, {reserved})"
+    expected = (
+        "an unreserved name of 1 to 255 letters, digits or _:.- (reserved: `vacnet.*`, `vacnet_*`, "
+        f"{reserved})"
+    )
     return values.table(names, expected, values.as_word(line(255)), 64)
 
 
@@ -263,131 +283,145 @@ class OpenStackSettings(RuntimeSettings, frozen=True, kw_only=True):
     """`[runtimes.openstack]`. With `cloud`, all machines of the factory are servers in that project."""
 
     cloud: Annotated[str, Setting(line(255), restart=True)] = ""
-    """Name of the project in `clouds.yaml`, which holds the credentials; empty: machines run on this host."""
+    """The name of the entry in `clouds.yaml` that has the project's credentials. If it is not set, machines
+    run on this host."""
     clouds_file: Annotated[str, Setting(OPTIONAL_PATH, restart=True)] = ""
-    """Path of `clouds.yaml`; empty: that in `~/.config/openstack` or `/etc/openstack`."""
+    """The path of `clouds.yaml`. By default, vacnet looks in `~/.config/openstack` and `/etc/openstack`."""
     processors: Annotated[int, Setting(integer(1, 100_000))] = 4096
-    """Processors for all servers together, if the project's quota allows as many."""
+    """The maximum number of processors for all servers in total. The project's quota also applies."""
     network: Annotated[str, Setting(line(255))] = ""
-    """Name or id of the servers' network, or `none`; empty: the project's only network."""
+    """The name or id of the servers' network, or `none`. If the project has only one network, you can omit
+    it."""
     extra_networks: Annotated[tuple[str, ...], Setting(_NAMES)] = ()
-    """Names or ids of further networks; a server gets a network card for each, after that of `network`."""
+    """The names or ids of additional networks. A server's first network card is on `network`, and it gets
+    another card for each of these networks."""
     flavors: Annotated[tuple[str, ...], Setting(_NAMES)] = ()
-    """Names of the flavors to use; a machine gets the smallest that fits. Empty: all of the project."""
+    """The names of the flavors that vacnet may use. Each machine gets the smallest flavor that is large
+    enough. The default is all flavors of the project."""
     security_groups: Annotated[tuple[str, ...], Setting(_NAMES)] = ()
-    """Security groups of the servers; empty: the project's default."""
+    """The security groups of the servers. By default, they get the project's default group."""
     key_name: Annotated[str, Setting(line(255))] = ""
-    """Key pair that may log in to the servers; empty: none."""
+    """The name of a key pair for logging in to the servers. By default, they get no key."""
     availability_zones: Annotated[tuple[str, ...], Setting(_NAMES)] = ()
-    """Zones of which each server gets one at random; empty: the cloud chooses."""
+    """vacnet puts each server into one of these zones, chosen at random. By default, the cloud chooses."""
     container_image: Annotated[str, Setting(or_empty(patterns.SITE_IMAGE))] = ""
-    """Cloud image with cloud-init for the servers that run containers: `image:NAME`, `image:ID`, a URL or a
-    path."""
+    """The cloud image for servers that run containers, which must include cloud-init. Give `image:NAME`,
+    `image:ID`, a URL or a path."""
     image_properties: Annotated[Mapping[str, str], Setting(_IMAGE_PROPERTIES)] = EMPTY
-    """Properties of the images that vacnet uploads, such as `{ hw_firmware_type = "uefi" }`."""
+    """Properties for the images that vacnet uploads, such as `{ hw_firmware_type = "uefi" }`."""
     server_metadata: Annotated[Mapping[str, str], Setting(_SERVER_METADATA)] = EMPTY
-    """Metadata that each server gets at its creation, such as `{ cern-waitdns = "false" }`."""
+    """Metadata that each server gets when it is created, such as `{ cern-waitdns = "false" }`."""
     urls_in_metadata: Annotated[bool, Setting(boolean())] = True
-    """Put a virtual machine's URLs into its server's metadata, as Vcycle did. They contain its secret, and
-    all members of the project can read them there."""
+    """Puts a virtual machine's URLs into the metadata of its server, as Vcycle did. The URLs contain the
+    machine's secret, and all members of the project can read the metadata."""
     volume_gb: Annotated[int, Setting(DISK_GB)] = 0
-    """Servers boot from a volume of at least this many GB, which is deleted with them; the cloud shows 20 GB
-    as 19 GiB. 0: they boot from the flavor's disk."""
+    """Servers boot from a volume of at least this many GB, which is deleted with the server. The cloud uses
+    GiB, so it shows 20 GB as 19. With 0, servers boot from the flavor's disk."""
     volume_type: Annotated[str, Setting(line(255))] = ""
-    """Name or id of the type of these volumes; empty: the cloud's default."""
+    """The name or id of the volume type for `volume_gb`. By default, the cloud chooses."""
     build_seconds: Annotated[int, Setting(integer(1, 86400))] = 900
-    """A server that the cloud has not started after this long is deleted."""
+    """vacnet deletes a server if the cloud has not started it within this time."""
     max_servers_building: Annotated[int, Setting(integer(1, 10_000))] = 50
-    """Most servers that the cloud may be building for this factory at once."""
+    """The maximum number of this factory's servers that the cloud builds at the same time."""
     requests_per_second: Annotated[float, Setting(number(0.5, 1000))] = 10.0
-    """Most requests that this factory sends to the cloud in a second."""
+    """The maximum number of requests that this factory sends to the cloud each second."""
 
 
 class FetchSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[fetch]`: downloads over HTTP."""
 
     proxy: Annotated[str, Setting(or_empty(patterns.WEB_ADDRESS))] = ""
-    """Web proxy for pipes, user_data and images of virtual machines; empty: none."""
+    """The web proxy for downloading pipes, `user_data` and images of virtual machines. By default, none is
+    used."""
     ca_file: Annotated[str, Setting(OPTIONAL_PATH)] = ""
-    """Certificate authorities to trust besides the system's: a PEM file, or a directory made by `openssl
-    rehash`."""
+    """Certificate authorities that vacnet trusts in addition to the system's. Give a PEM file, or a directory
+    that was prepared with `openssl rehash`."""
     timeout_seconds: Annotated[float, Setting(number(0.1, 600))] = 30.0
-    """How long a server may take to answer; for images, how long a download may stand still."""
+    """How long a server may take to respond. For images, how long a download may go without receiving
+    data."""
     pipe_bytes_max: Annotated[int, Setting(integer(1024, 64 * MIB))] = 1 << 20
-    """Largest pipe that is accepted."""
+    """The maximum size of a pipe."""
     user_data_bytes_max: Annotated[int, Setting(integer(1024, 64 * MIB))] = 1 << 20
-    """Largest user_data that is accepted."""
+    """The maximum size of a `user_data` file."""
     image_bytes_max: Annotated[int, Setting(size(MIB, 64 * TIB), key="image_max")] = 64 * GIB
-    """Largest image of a virtual machine that is accepted."""
+    """The maximum size of a virtual machine's image."""
     images_bytes_max: Annotated[int, Setting(size(MIB, 1024 * TIB), key="images_max")] = 200 * GIB
-    """Size of the cache of images; the least recently used is removed first, but never one that is in use."""
+    """The size limit of the cache of downloaded images. The least recently used image is removed first,
+    unless it is in use."""
 
 
 class ControlSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[control]`: the socket that commands talk to."""
 
     socket: Annotated[str, Setting(patterns.CONTROL_SOCKET, restart=True)]
-    """Path of the control socket; default: `/run/vacnet/control.sock`, or in `state_directory` if you set
-    that."""
+    """The path of the control socket. The default is `/run/vacnet/control.sock`. If you set
+    `state_directory`, the default is `control.sock` in that directory."""
     group: Annotated[str, Setting(patterns.GROUP_NAME, restart=True)] = "vacnet"
-    """Group whose members may use all commands, like root and the user that runs the factory."""
+    """Members of this group can use all vacnet commands, as root and the factory's own user can."""
 
 
 class MetricsSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[metrics]`: numbers for Prometheus."""
 
     listen: Annotated[str, Setting(or_empty(patterns.ADDRESS_OR_OFF), restart=True)] = ""
-    """Where the metrics are served, by HTTP; empty: 127.0.0.1, with the port of `listen` in `[space]`."""
+    """The address on which the factory serves metrics over HTTP. The default is 127.0.0.1, with the same port
+    number as `listen` in `[space]`."""
 
 
 class AccountingSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[accounting]`: files about machines that have ended, for a program that sends them on."""
 
     spool: Annotated[str, Setting(OPTIONAL_PATH)] = ""
-    """Directory that gets a file every hour about the machines that have ended since; empty: none."""
+    """Every hour, the factory writes a file into this directory about the machines that have ended since the
+    previous file. By default, no files are written."""
     format: Annotated[AccountingFormat, Setting(choice(AccountingFormat))] = AccountingFormat.APEL
-    """Format of these files. `apel` means job records 0.3, as ssmsend takes them with `path_type: dirq`."""
+    """The format of the accounting files. `apel` means APEL job records of version 0.3, which ssmsend reads
+    with `path_type: dirq`."""
 
 
 class MetadataSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[metadata]`: site-wide metadata for virtual machines."""
 
     vendor_data_file: Annotated[str, Setting(OPTIONAL_PATH)] = ""
-    """cloud-config of the site; a target's user_data takes precedence; empty: none."""
+    """A cloud-config file for all virtual machines of the site. A target's `user_data` takes precedence over
+    it."""
     root_public_key: Annotated[str, Setting(OPTIONAL_PATH, vac=("root_public_key",))] = ""
-    """File with the ssh key that may log in to virtual machines as root; empty: none."""
+    """A file with the public ssh key that can log in to virtual machines as root."""
     listen: Annotated[str, Setting(or_empty(patterns.METADATA_ADDRESS), restart=True)] = ""
-    """Where the servers of a cloud get their data and report back: an address that they can reach, unless
-    you set `url`. Empty: no servers are started."""
+    """The address on which the factory sends data to cloud servers and receives their reports. The servers
+    must be able to reach it, unless you set `url`. Without this setting, no cloud servers start."""
     url: Annotated[str, Setting(or_empty(patterns.WEB_FOLDER), restart=True)] = ""
-    """URL at which servers reach `listen`, if that is behind NAT or a proxy with TLS; empty: `listen`
-    itself."""
+    """The URL at which cloud servers reach the factory, if `listen` is behind NAT or a TLS proxy. By default,
+    the servers connect directly to `listen`."""
     variables_over_tls: Annotated[bool, Setting(boolean(), restart=True)] = True
-    """A cloud's containers get their command and variables over TLS, which needs no set-up. With `false`,
-    whoever reads the traffic can read them."""
+    """Sends the command and environment variables to containers in a cloud over TLS, which needs no set-up.
+    With `false`, anyone who can read the network traffic can read them."""
 
 
 class VacQuerySettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[vacquery]`: answers to the commands and monitors of Vac 3."""
 
     listen: Annotated[str, Setting(or_empty(patterns.VACQUERY_ADDRESS), restart=True)] = ""
-    """Where to listen for queries from Vac, which always uses UDP port 995; empty: no answers."""
+    """The address on which the factory listens for queries from Vac. Vac always sends them to UDP port 995.
+    By default, the factory does not listen."""
     allow: Annotated[tuple[str, ...], Setting(list_of(patterns.NETWORK, 256))] = ("127.0.0.0/8", "::1/128")
-    """Networks that get answers; default: only this host."""
+    """The networks whose queries the factory answers. The default allows only this host."""
     space: Annotated[str, Setting(or_empty(patterns.SPACE_NAME))] = ""
-    """Vac's `vac_space`; empty: the name in `[space]`."""
+    """The name that Vac's `vac_space` has for this space. The default is the `name` in `[space]`."""
     factory: Annotated[str, Setting(or_empty(patterns.FACTORY_NAME))] = ""
-    """Name of this host in Vac's `factories`; empty: the name in `[factory]`."""
+    """The name of this host in Vac's `factories` list. The default is the `name` in `[factory]`."""
 
 
 class DowntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """`[downtime]`: drains that follow the downtimes of the site in GOCDB."""
 
     gocdb_url: Annotated[str, Setting(or_empty(patterns.WEB_FOLDER))] = ""
-    """Address of GOCDB's interface, such as `https://goc.egi.eu/gocdbpi/public/`; empty: no downtimes."""
+    """The address of GOCDB's API, such as `https://goc.egi.eu/gocdbpi/public/`. Without it, downtimes are
+    ignored."""
     site: Annotated[str, Setting(line(253))] = ""
-    """Name of the site in GOCDB; empty: `site` in `[factory]`."""
+    """The name of the site in GOCDB. The default is the `site` in `[factory]`."""
     services: Annotated[tuple[str, ...], Setting(list_of(_NAME, 256))] = ("uk.ac.gridpp.vac",)
-    """Service types or host names in GOCDB whose outages drain this host, as do those of the whole site."""
+    """The service types or host names in GOCDB whose outages drain this host. An outage of the whole site
+    always drains the host."""
     hours_before: Annotated[float, Setting(number(0, 720))] = 24.0
-    """Nothing new starts from this many hours before an outage."""
+    """The factory stops starting new machines this many hours before an outage."""

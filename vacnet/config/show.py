@@ -159,55 +159,57 @@ def until_restart(running: Settings, edited: Settings) -> Settings:
 # --- example files ----------------------------------------------------------------------------------
 
 _SETTINGS = """\
-# vacnet.toml: what this factory offers, and which targets it supports.
-# conf.d/*.toml files are read after this one. `vacnet config check` reports errors with line numbers;
-# `vacnet config show` shows every effective value and its source. Changes take effect at once, unless
-# `vacnet config check` says that they need a restart.
+# vacnet.toml: the settings of this host's factory (vacnet's daemon).
+# Put targets and other settings that all hosts share into conf.d/*.toml. Those files override this one,
+# and `vacnet config push` copies them to your other hosts.
+# `vacnet config check` reports errors, and `vacnet config show` lists every value that is in effect.
+# Changes take effect within seconds, unless `vacnet config check` reports that they need a restart.
 
-# Where the factory keeps its state. If a host runs several factories, each needs its own state_directory,
-# listen and name:
+# The directory for the factory's database and the files of its workers. If a host runs several factories,
+# each needs its own state_directory, listen address and name.
 # state_directory = "/var/lib/vacnet"
 
 [space]
-# All factories that work together share this space name and the key in {config}/space.key.
-# {config}/peers.toml lists some of the other factories; one entry is enough.
+# All factories that work together have the same space name, and the same key in {config}/space.key.
+# List at least one of the other hosts in {config}/peers.toml.
 name = "{space}"
-# listen = "0.0.0.0:{port}"           # UDP: open this port between the factories; "[::]:{port}" for IPv6
+# listen = "0.0.0.0:{port}"           # open this UDP port between your hosts; for IPv6, use "[::]:{port}"
 
 [factory]
-# The default is the host's name:
+# The factory's name. The default is the host name.
 # name = "{node}"
 processors = {processors}
-pin_processors = true               # each machine gets its own CPUs, and `nproc` shows its size
-memory_per_processor = "2 GiB"      # what a machine gets per processor
-# benchmark = {{ HEPscore23 = 17.2 }} # score per processor, for accounting
-# site = "UKI-EXAMPLE"              # name in GOCDB, for accounting
-# draining = true                   # start nothing new; let machines finish
+pin_processors = true               # each worker gets its own CPUs, so `nproc` shows its real size
+memory_per_processor = "2 GiB"      # the memory that a worker gets for each of its processors
+# draining = true                   # start no new workers, and let the running ones finish
+# Only grid sites need these two settings, for accounting:
+# benchmark = {{ HEPscore23 = 17.2 }} # the score of one processor
+# site = "UKI-EXAMPLE"              # the site's name in GOCDB
 
 # [metrics]
-# listen = "0.0.0.0:{port}"           # for Prometheus; default: 127.0.0.1; "off" disables it
+# listen = "0.0.0.0:{port}"           # for Prometheus; the default is 127.0.0.1, and "off" disables it
 
-# A pipe: a virtual organisation publishes what to run; you decide how much of the space it gets.
+# A target is a kind of worker. This example runs a Celery worker from a Docker image while jobs are waiting.
+# Save your own target as {config}/conf.d/shop.toml, for example.
+# [targets.shop]
+# target_share = 1                  # the target's weight when several targets compete for processors
+# root_image = "docker://registry.example.org/shop:1.4"
+# command = "celery -A shop worker --concurrency 1"   # omit this to run the image's own command
+# environment_file = "shop.env"     # contains a line such as BROKER_URL=redis://redis.example.org
+# queue = {{ kind = "celery", url = "${{BROKER_URL}}" }}
+
+# Only for grid sites: a pipe is a list of targets that a virtual organisation publishes.
 # [pipes.example]
 # vacuum_pipe_url = "https://vo.example.org/vac/example.pipe"
-# target_share = 10                 # weight relative to other pipes and targets
+# target_share = 10                 # the combined weight of the pipe's targets
 # user_data_option_cvmfs_proxy = "http://squid.example.org:3128"
-
-# A target of your own: here, containers running the script {config}/files/hello/hello.sh.
-# [targets.hello]
-# target_share = 1
-# machine_model = "docker"          # or cernvm4, vm, apptainer, process ...
-# root_image = "docker://debian:12"
-# user_data = "hello.sh"
-# max_wallclock_seconds = 3600      # maximum run time of a machine
-# backoff_seconds = 60              # how long all factories wait after a machine finds no work
 """
 
 _PEERS = """\
-# peers.toml: other factories in the space, one per line. A few are enough: the rest are found
-# through them. Edits take effect within seconds. `vacnet peers add HOST` also writes to this file.
+# peers.toml: other hosts in the space, one per line. A few are enough, because the factory learns about the
+# rest from them. Edits take effect within seconds. `vacnet peers add HOST` also writes to this file.
 peers = [
-    # "factory1.example.org",       # port {port} unless given
+    # "factory1.example.org",       # the default port is {port}
     # "10.0.0.5:{port}",
     # "[2001:db8::1]:{port}",
 ]

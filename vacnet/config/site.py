@@ -39,20 +39,21 @@ class PipeSource(msgspec.Struct, frozen=True, kw_only=True):
 
     prefix: str
     vacuum_pipe_url: Annotated[str, Setting(patterns.PIPE_ADDRESS, required=True)]
-    """Where the pipe is published; required."""
+    """The address at which the pipe is published. This setting is required."""
     target_share: float = 0.0
     """Weight of all its targets together, divided as the pipe says."""
     allow_machine_models: Annotated[
         frozenset[Model], Setting(list_of(MODEL_CHOICE, len(Model) + len(MODEL_ALIASES)))
     ] = frozenset(Model) - {Model.PROCESS}
-    """Models that the pipe's targets may have; `process` is allowed only if it is listed here."""
+    """The values of `machine_model` that the pipe may use. `process` is allowed only if you list it here."""
     allow_images: Annotated[tuple[str, ...], Setting(_IMAGE_PATTERNS)] = ()
-    """Patterns of images that the pipe may use, such as `docker://registry.example.org/*`; empty: all."""
+    """Patterns of the images that the pipe may use, such as `docker://registry.example.org/*`. By default,
+    all images are allowed."""
     allow_private_images: Annotated[tuple[str, ...], Setting(_IMAGE_PATTERNS)] = ()
-    """Patterns of names or ids of a cloud's images that the pipe may boot although they are not public."""
+    """Patterns of the names or ids of private cloud images that the pipe may boot."""
     allow_local_addresses: Annotated[bool, Setting(boolean())] = False
-    """Let the pipe have user_data and images fetched from loopback and link-local addresses. A pipe on this
-    host always may."""
+    """Allows the pipe to use `user_data` and images at loopback and link-local addresses. A pipe that is on
+    this host can always use such addresses."""
     options: Mapping[str, object] = MappingProxyType({})
     """The section's target options, checked and converted. They override the pipe's values."""
     places: Mapping[str, Place] = MappingProxyType({})
@@ -81,8 +82,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     vacquery: VacQuerySettings = VacQuerySettings()
     downtime: DowntimeSettings = DowntimeSettings()
     state_directory: Annotated[str, Setting(patterns.HOST_PATH, restart=True)]
-    """Directory of the factory's database and its machines' files; default: `/var/lib/vacnet`. Drain the host
-    before you change it: running machines are known only there."""
+    """The directory for the factory's database and the files of its machines. The default is
+    `/var/lib/vacnet`. Drain the host before you change it, because a new directory has no record of the
+    running machines."""
     targets: tuple[Target, ...] = ()
     """The targets in `[targets.NAME]` that do not belong to a pipe."""
     pipes: tuple[PipeSource, ...] = ()
@@ -93,9 +95,9 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     user_data_options: Annotated[
         Mapping[str, str], Setting(USER_DATA_OPTIONS, prefix="user_data_option_")
     ] = EMPTY
-    """Text for `##user_data_option_NAME##` in the user_data of all targets."""
+    """Values that replace `##user_data_option_NAME##` in the `user_data` of all targets."""
     user_data_files: Annotated[Mapping[str, str], Setting(USER_DATA_FILES, prefix="user_data_file_")] = EMPTY
-    """File whose contents replace `##user_data_option_NAME##`, in the user_data of all targets."""
+    """Files whose contents replace `##user_data_option_NAME##` in the `user_data` of all targets."""
     sources: tuple[str, ...] = ()
     """The files read, in the order of their precedence, lowest first."""
     files_directory: str = ""

@@ -112,7 +112,7 @@ def _of_past(name: str, text: str, field: str) -> MetricSpec:
         values = ((one.name, getattr(one.past, field, None)) for one in scrape.space.targets)
         return [((target,), value) for target, value in values if value is not None]
 
-    return MetricSpec(name, f"{text}; only with share_half_life_days.", read, ("target",))
+    return MetricSpec(name, f"{text}. Reported only with share_half_life_days.", read, ("target",))
 
 
 def _per_target(name: str, description: str, attribute: str) -> MetricSpec:
@@ -199,7 +199,7 @@ def _target_states(scrape: Scrape) -> Samples:
 
 METRICS: tuple[MetricSpec, ...] = (
     MetricSpec(
-        "vacnet_build_info", "Always 1: read its labels.", _build, ("version", "python", "factory", "space")
+        "vacnet_build_info", "Always 1; see its labels.", _build, ("version", "python", "factory", "space")
     ),
     # --- this factory
     _attribute_metric(
@@ -228,7 +228,7 @@ METRICS: tuple[MetricSpec, ...] = (
     _attribute_metric("vacnet_processors_free", "This factory's free processors.", "itself.processors_free"),
     _attribute_metric(
         "vacnet_overflow_after_seconds",
-        "How long jobs wait before this factory takes them; 0: not in reserve.",
+        "Seconds that jobs must wait before this reserve factory takes them, or 0 if it is not in reserve.",
         "itself.overflow_after_seconds",
     ),
     MetricSpec(
@@ -240,9 +240,9 @@ METRICS: tuple[MetricSpec, ...] = (
     MetricSpec(
         "vacnet_machines", "This factory's machines that have not ended.", _machines, ("target", "state")
     ),
-    _from_record("vacnet_machines_started_total", "Machines started.", STARTED),
+    _from_record("vacnet_machines_started_total", "Machines that this factory has started.", STARTED),
     _from_record(
-        "vacnet_machines_ended_total", "Machines that ended, by outcome.", COUNTED_AS_ENDED, tuple(Kind)
+        "vacnet_machines_ended_total", "Machines ended here, by outcome.", COUNTED_AS_ENDED, tuple(Kind)
     ),
     _from_record(
         "vacnet_machines_not_made_total",
@@ -251,7 +251,7 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     MetricSpec(
         "vacnet_work_command_failures_total",
-        "Times that the target's work_command gave no answer on this host.",
+        "Number of polls of the target's queue or work_command that failed on this host.",
         lambda scrape: [((name,), scrape.queue_failures[name]) for name in scrape.targets],
         ("target",),
     ),
@@ -269,7 +269,7 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     _attribute_metric(
         "vacnet_record_trouble",
-        "1 while the record (vacnet.db) cannot be written, for example because the disk is full.",
+        "1 while the database vacnet.db cannot be written, for example because the disk is full.",
         "record_trouble",
     ),
     MetricSpec(
@@ -322,7 +322,7 @@ METRICS: tuple[MetricSpec, ...] = (
     # --- the space as this factory sees it
     MetricSpec(
         "vacnet_space_factories",
-        "Factories in the space. One that has been stopped for ten minutes counts as silent.",
+        "Factories in the space, by state. A factory counts as silent ten minutes after it was stopped.",
         _factories,
         ("state",),
     ),
@@ -339,18 +339,19 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     _per_target(
         "vacnet_space_processors",
-        "Processors of the target's running and starting machines across the space, also on silent hosts.",
+        "Processors of the target's running and starting machines, including unreachable hosts.",
         "processors",
     ),
     MetricSpec(
         "vacnet_space_processors_used",
-        "The same without silent hosts. Together they are `in_use` of `vacnet_space_processors_by_state`.",
+        "Processors of the target's running and starting machines, excluding unreachable hosts. The sum for "
+        "all targets is `in_use` of `vacnet_space_processors_by_state`.",
         _space_processors_used,
         ("target",),
     ),
     MetricSpec(
         "vacnet_space_processors_due",
-        "The target's share of the processors that machines have or could have now.",
+        "Processors that the target's share entitles it to, out of those in use or available now.",
         lambda scrape: [
             ((one.name,), due_of(processors_of(scrape.space), one)) for one in scrape.space.targets
         ],
@@ -358,14 +359,14 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     MetricSpec(
         "vacnet_space_processors_by_state",
-        "All processors of the space: in_use, idle, drained (free on hosts that drain or start nothing), "
-        "silent (all those of silent hosts) and reserve (free on hosts in reserve).",
+        "All processors of the space, by state: in_use, idle, drained (free on hosts that are draining or "
+        "cannot start machines), silent (on unreachable hosts) and reserve (free on hosts in reserve).",
         _space_processors,
         ("state",),
     ),
     _per_target(
         "vacnet_space_target_position",
-        "The target's position, from 1. It gives the target its colour, and stays when others are added.",
+        "The target's position, from 1, which selects its colour. Adding targets does not change it.",
         "position",
     ),
     _per_target(
@@ -374,9 +375,9 @@ METRICS: tuple[MetricSpec, ...] = (
         "share",
     ),
     _per_target("vacnet_space_got_ratio", "The target's fraction of the processors in use, 0 to 1.", "got"),
-    _of_past("vacnet_space_had_ratio", "The target's fraction of what all have had lately", "had"),
-    _of_past("vacnet_space_promised_ratio", "The fraction that it was promised in that time", "promised"),
-    _of_past("vacnet_space_share_factor", "What its target_share is multiplied by", "factor"),
+    _of_past("vacnet_space_had_ratio", "The target's fraction of the recent use of all targets", "had"),
+    _of_past("vacnet_space_promised_ratio", "The target's promised fraction of recent use", "promised"),
+    _of_past("vacnet_space_share_factor", "The factor applied to target_share for past use", "factor"),
     MetricSpec(
         "vacnet_space_target_state",
         "1 for the target's current state, 0 for all others.",
@@ -385,7 +386,7 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     MetricSpec(
         "vacnet_space_jobs_waiting",
-        "Jobs that wait in the target's queue, as work_command says; absent while that is not known.",
+        "Jobs waiting in the target's queue. Absent while the number is unknown.",
         lambda scrape: [
             ((one.name,), one.waiting) for one in scrape.space.targets if one.waiting is not None
         ],
@@ -393,13 +394,13 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     MetricSpec(
         "vacnet_space_spare_machines",
-        "Machines of the target that wait ready for a job, or boot to do so.",
+        "Spare machines of the target that are idle or still starting.",
         lambda scrape: [((one.name,), one.spare) for one in scrape.space.targets],
         ("target",),
     ),
     MetricSpec(
         "vacnet_space_outdated_machines",
-        "Workers that stay and spare machines of the target that are still to be replaced.",
+        "Long-running workers and spare machines of the target that still have to be replaced.",
         lambda scrape: [
             ((one.name,), one.rollout.outdated if one.rollout else 0) for one in scrape.space.targets
         ],
@@ -407,7 +408,7 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     MetricSpec(
         "vacnet_space_queue_waiting_seconds",
-        "How long the target's queue has not been empty, as far as this factory has seen; 0 if it is empty.",
+        "How long the target's queue has had jobs, as seen by this factory. 0 if it is empty.",
         lambda scrape: [
             ((one.name,), one.waiting_seconds or 0) for one in scrape.space.targets if one.waiting is not None
         ],
@@ -415,7 +416,8 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     _per_target(
         "vacnet_space_window_number",
-        "The target's window number; a new window opens when too many machines find no work or fail.",
+        "Number of the target's current window (round of attempts to find work). A new window opens when "
+        "too many machines find no work or fail.",
         "window_number",
     ),
     _per_target(
@@ -426,13 +428,13 @@ METRICS: tuple[MetricSpec, ...] = (
     ),
     _per_target(
         "vacnet_space_window_streak",
-        "Back-offs in a row with no work found between them; each is twice as long as the one before, up to "
-        "backoff_max_seconds.",
+        "Consecutive back-offs without any work found. Each back-off is twice as long as the previous one, "
+        "up to backoff_max_seconds.",
         "streak",
     ),
     _per_target(
         "vacnet_space_failing",
-        "1 while the target's machines go on failing wherever they are tried, so nothing gets done for it.",
+        "1 while the target's machines keep failing on every host that tries them.",
         "failing",
     ),
     _per_target("vacnet_space_window_proofs", "Machines in the target's window that found work.", "proofs"),
@@ -442,7 +444,7 @@ METRICS: tuple[MetricSpec, ...] = (
     _per_target(
         "vacnet_space_tickets_available", "Tickets in the target's window, taken or not.", "tickets_available"
     ),
-    _per_target("vacnet_space_tickets_taken", "Tickets taken.", "tickets_taken"),
+    _per_target("vacnet_space_tickets_taken", "Tickets taken in the target's window.", "tickets_taken"),
 )
 
 # --- counted outside the agent --------------------------------------------------------------------------

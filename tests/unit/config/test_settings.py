@@ -507,7 +507,7 @@ def test_the_example_is_in_force_as_written_and_with_every_line_uncommented():
     assert good(text).factory.processors == 4
     bare = re.sub(r"^# (?=\[|[a-z_]+ = )", "", text, flags=re.MULTILINE)
     settings = good(bare)
-    assert [own.name for own in settings.targets] == ["hello"]
+    assert [own.name for own in settings.targets] == ["shop"]
     assert (settings.pipes[0].prefix, settings.factory.draining) == ("example", True)
     assert max(len(line) for line in text.splitlines()) <= 110
 

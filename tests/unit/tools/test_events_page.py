@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from tools.pages.events import TROUBLES, WORDS
+from tools.pages.events import WORDS
 from vacnet.agent.inbox import MEMBER_NEWS
+from vacnet.api.conditions import TOPICS
 from vacnet.factory.health.warnings import INFO_TOPICS
 
 ROOT = Path(__file__).parents[3]
+TROUBLES = tuple(topic for topic in TOPICS if topic not in INFO_TOPICS)
 ROOMS = ("agent", "drivers", "factory", "fetch", "machines")
 LOGGERS = frozenset(
     {
