@@ -99,8 +99,8 @@ def read_keys(
         return (), (FileProblem("file.too-large", text, remedy, place=Place(file.name)),)
     keys: dict[bytes, Key] = {}
     problems: list[FileProblem] = []
-    damaged: Place | None = None
-    for number, line in enumerate(decode_text(file.data, "replace").split("\n"), start=1):
+    lines = decode_text(file.data, "replace").split("\n")
+    for number, line in enumerate(lines, start=1):
         key = _parse_line(line)
         if isinstance(key, Key) and key.secret in keys:
             key = _duplicate(key, keys[key.secret])
@@ -111,26 +111,31 @@ def read_keys(
             keys[key.secret] = key
         elif key:
             problems.append(FileProblem.at(Place(file.name, number), "", key, fatal=False))
-            if _MEANT_TO_ENCRYPT.match(line) and not _has_member(keys.values()):
-                damaged = damaged or problems[-1].place
-    if damaged and for_factory and _has_member(keys.values()) and not is_encrypting(keys.values()):
-        text = "the key file is not used, because skipping this line would turn encryption off"
-        remedy = "fix the line or, to stop encrypting, remove it"
-        problems.append(FileProblem("keys.damaged-encrypted", text, remedy, place=damaged))
     if not keys:
         del problems[1:]  # this is not a key file, and one problem is enough to say so
-    if for_factory and not _has_member(keys.values()):
+    if for_factory and not any(key.role == "member" for key in keys.values()):
         text = "the file has no member key, which a factory needs to communicate with other factories"
         remedy = (
             "copy one from another host or, if this is the first host, make one with "
             f"`vacnet key new | vacnet key add - --file {quote(file.name)}`"
         )
         problems.append(FileProblem("keys.no-member", text, remedy, place=Place(file.name)))
+    elif for_factory and not is_encrypting(keys.values()):
+        problems += _damaged_encrypted_key(file.name, lines)
     return tuple(keys.values()), tuple(problems)
 
 
-def _has_member(keys: Iterable[Key]) -> bool:
-    return any(key.role == "member" for key in keys)
+def _damaged_encrypted_key(name: str, lines: Iterable[str]) -> list[FileProblem]:
+    """Return a fatal problem if an invalid line was meant to be the key that sends, and to encrypt."""
+    for number, line in enumerate(lines, start=1):
+        key = _parse_line(line)
+        if isinstance(key, Key) and key.role == "member":
+            break
+        if isinstance(key, Problem) and _MEANT_TO_ENCRYPT.match(line):
+            text = "the key file is not used, because skipping this line would turn encryption off"
+            remedy = "fix the line or, to stop encrypting, remove it"
+            return [FileProblem("keys.damaged-encrypted", text, remedy, place=Place(name, number))]
+    return []
 
 
 def _duplicate(key: Key, above: Key) -> Problem:

@@ -79,7 +79,7 @@ class CelerySite:
         self._socket = hosts.directory / "redis.sock"
 
     def set_up(self, count: int, processors: int) -> None:
-        """Make a space of the first hosts, as the guide does."""
+        """Make a space of the first hosts, as the pages do."""
         server = f"redis-server --bind {SWITCH_ADDRESS} --requirepass {PASSWORD} --loglevel warning"
         self._start(*server.split(), "--save", "", "--unixsocket", str(self._socket))
         until(self._socket.exists, SECONDS, "Redis listens")

@@ -234,3 +234,17 @@ def test_without_the_library_an_encrypted_key_is_neither_added_nor_loaded(site, 
     keys, (problem,) = usable_keys(loaded.settings)
     assert (keys, problem.code, caught.value.problem.code) == (None, "keys.no-cipher", "keys.no-cipher")
     assert problem in host_problems(loaded)
+
+
+@pytest.mark.parametrize(("right", "typo"), [("encrypted", "encrypte"), ("member", "membre"), (" 02", " 2")])
+def test_a_typo_in_the_encrypted_key_does_not_make_a_factory_send_in_the_clear(site, ring, right, typo):
+    ring.write_text(NEW.replace(right, typo) + OLD)
+    keys, problems = usable_keys(load_config(site).settings)
+    assert (keys, problems[-1].code, problems[-1].place.line) == (None, "keys.damaged-encrypted", 1)
+
+
+@pytest.mark.parametrize("text", [OLD + NEW, f"{OBSERVE[:-1]} encrypted\n{OLD}"])
+def test_a_typo_in_an_encrypted_key_that_does_not_send_is_only_a_warning(site, ring, text):
+    ring.write_text(text.replace("encrypted", "encrypte"))
+    keys, (problem,) = usable_keys(load_config(site).settings)
+    assert (len(keys.keys), problem.fatal) == (1, False)
