@@ -280,12 +280,22 @@ class Reader(msgspec.Struct):
             remedy = CORRECT_VALUE if _is_required(path, fault.key) else CORRECT_OR_REMOVE
             return FileProblem(fault.code, fault.text, remedy, place=place, key=key)
         what = f"key in [{dotted(path)}]" if path else "section or key"
-        if sections := _sections_with(canonical(fault.key)[0]):
+        if sections := self.sections_with(canonical(fault.key)[0]):
             longer = [f"`{name}`" for name in known if name.endswith(f"_{fault.key}")]
             other = f"use {' or '.join(longer)}" if longer else "correct the name"
             remedy = f"move {fault.key} to {' or '.join(sections)}, or {other}"
             return FileProblem("key.misplaced", f"unknown {what}", remedy, place=place, key=key)
         return unknown_name(place, key, what, known)
+
+    def sections_with(self, key: str) -> list[str]:
+        """List the sections in which a key is valid, so that a message can suggest them all."""
+        names = sorted(filter(None, SECTIONS), key=lambda name: "." in name)  # runtimes last
+        sections = [f"[{name}]" for name in names if key in SECTIONS[name]]
+        if key in SITE_CHECKS:
+            sections.append("[targets.NAME]")
+        if key in SECTIONS[""]:
+            sections.append("the top of the file, above the first [section]")
+        return sections
 
     def add_problem(self, path: Path, code: str, text: str, remedy: str = "") -> None:
         """Report a problem with the value at a path."""
@@ -313,17 +323,6 @@ def _is_required(path: Path, key: str) -> bool:
     named = {"targets": OPTIONS, "pipes": PIPE_SETTINGS}.get(dotted(path[:1]))
     setting = named.get(key) if named else HOST_SETTINGS.get(dotted((*path, key)))
     return setting is not None and setting.required
-
-
-def _sections_with(key: str) -> list[str]:
-    """List the sections in which a key is valid, so that a message can suggest them all."""
-    names = sorted(filter(None, SECTIONS), key=lambda name: "." in name)  # runtimes last
-    sections = [f"[{name}]" for name in names if key in SECTIONS[name]]
-    if key in SITE_CHECKS:
-        sections.append("[targets.NAME]")
-    if key in SECTIONS[""]:
-        sections.append("the top of the file, above the first [section]")
-    return sections
 
 
 def dotted(path: Path) -> str:

@@ -144,9 +144,20 @@ class Reading(msgspec.Struct, frozen=True):
     problems: tuple[FileProblem, ...]
 
 
+class _ScenarioReader(Reader):
+    def sections_with(self, key: str) -> list[str]:
+        sections = {
+            "[factories.NAME]": HOSTS,
+            "[targets.NAME]": SITE_CHECKS,
+            "[payloads.NAME]": PAYLOAD,
+            "[network]": NETWORK,
+        }
+        return [name for name, keys in sections.items() if key in keys]
+
+
 def read_site(files: Sequence[SourceFile]) -> Reading:
     """Return the site that the files describe. The first one names it; later ones override earlier ones."""
-    reader = Reader(merge_files(files), main_file=files[0].name)
+    reader = _ScenarioReader(merge_files(files), main_file=files[0].name)
     if reader.merged.problems:
         return Reading(None, tuple(reader.merged.problems))
     top = reader.section(

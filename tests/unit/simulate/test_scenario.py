@@ -119,3 +119,7 @@ def test_a_change_on_top_is_told_by_its_own_name():
     files = [SourceFile("good.toml", GOOD.encode()), SourceFile("--set", b"targets.one.target_share = -1\n")]
     (problem,) = read_site(files).problems
     assert (str(problem.place), problem.key) == ("--set:1", "targets.one.target_share")
+
+
+def test_a_misplaced_key_is_sent_to_a_section_of_scenarios():
+    wording.check(str(problem_after("hours = 2", "overflow_after_seconds = 5")))
