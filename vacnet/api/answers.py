@@ -53,16 +53,16 @@ class WhyState(Response, frozen=True, kw_only=True):
 
     why: Why
     flaws: tuple[str, ...] = ()
-    """Problems in its definition: where, and what to do."""
+    """Problems in the target's definition, each with its location and what to do."""
 
 
 class DecisionState(Response, frozen=True, kw_only=True):
-    """`GET /v1/decisions?at=UNIX`: the last decision made by then; None if none is known."""
+    """`GET /v1/decisions?at=UNIX`: the last decision that was made by that time, if one is known."""
 
     made: float | None
     """Unix seconds."""
     decision: Decision | None
-    """Its own time, `at`, is monotonic."""
+    """Its field `at` is monotonic time, not Unix time."""
 
 
 class Condition(msgspec.Struct, frozen=True, kw_only=True):
@@ -145,26 +145,26 @@ REMOTE_ENDED_MAX = 200
 
 
 class Machines(Response, frozen=True, kw_only=True):
-    """`GET /v1/machines?ended=N`: unfinished ones, then the last N to end.
+    """`GET /v1/machines?ended=N`: the machines that have not ended, then the last N that have.
 
     `GET /v1/factories/{name}/machines?ended=N` does the same for another factory, over the network;
-    `factory` says whose machines they are.
+    `factory` is the factory that runs the machines.
     """
 
     machines: tuple[MachineState, ...]
     asked_by: str = ""
-    """The factory that asked another one for this; empty: the factory answers for itself."""
+    """The factory that fetched this list from another factory. Empty if the list is the factory's own."""
     age_seconds: float = 0.0
-    """Maximum age of the answer: how long it took."""
+    """The maximum age of the list, which is the time that the request took."""
 
 
 class SpaceMachines(Machines, frozen=True, kw_only=True):
-    """`GET /v1/space/machines?ended=N`: the same for all live factories, with the last N of each."""
+    """`GET /v1/space/machines?ended=N`: the machines of all live factories, with the last N ended of each."""
 
     counted: int
-    """How many factories answered, including this one."""
+    """How many factories responded, including this factory."""
     missing: dict[str, str]
-    """Factories whose machines are not listed, each with why, such as `remote.silent`."""
+    """Factories whose machines are not listed, each with the reason, such as `remote.silent`."""
 
 
 class FactoriesWith(Response, frozen=True, kw_only=True):
@@ -203,12 +203,12 @@ class DrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 
 class DrainState(Response, frozen=True, kw_only=True):
-    """`GET /v1/drain` and the answer to both orders: why this host is draining and what is left."""
+    """`GET /v1/drain`, and the response to a drain or undrain: why the host is draining, and what is left."""
 
     draining: bool
-    """Whether an order or the settings drain the host."""
+    """Whether the host is draining, because of a command or because of its settings."""
     words: str
-    """The order in force, in full; empty: none."""
+    """The full description of the active drain command. Empty if there is none."""
     reason: str
     who: str
     since: float | None
@@ -216,27 +216,27 @@ class DrainState(Response, frozen=True, kw_only=True):
     now: bool
     until_reboot: bool
     in_settings: str
-    """What in the settings also drains it; empty: nothing."""
+    """What in the settings also drains the host. Empty if nothing does."""
     before: str
-    """In the answer to an order: the drain it replaced or ended; empty: there was none."""
+    """In the response to a command, the drain that it replaced or ended. Empty if there was none."""
     left: tuple[str, ...]
     """Ids of machines still running, or whose end is not recorded yet."""
     last_deadline: float | None
-    """When all of them must have ended; None if there are none left or it is unknown."""
+    """When all those machines must have ended. Null if none are left, or if the time is unknown."""
     unknown: str
-    """Engines not answering, so what they are running is unknown; empty: all answer."""
+    """Engines that do not respond, so that their machines are unknown. Empty if all engines respond."""
     setting: str = ""
-    """The part of `in_settings` that is a line of the settings; empty: no line drains the host."""
+    """The line of the settings that drains the host, as part of `in_settings`. Empty if there is none."""
     outage: str = ""
-    """The site's outage that drains the host, as in `an outage announced in GOCDB, from ...`; empty: none."""
+    """The outage that drains the host, such as `an outage announced in GOCDB, from ...`. Otherwise empty."""
     before_summary: str = ""
-    """`before` without its deadline and what ends it."""
+    """`before` without its deadline, and without what would end it."""
     epilogs_running: int = 0
-    """Epilogs of ended machines that have not been tried to their end yet."""
+    """Epilogs of ended machines whose attempt has not finished yet."""
     epilogs_failed: int = 0
     """Epilogs that have failed and will be tried again; a drain does not wait for them."""
     earlier: str = ""
-    """Earlier drains that are in force too, because an order for a range of hosts has kept them."""
+    """Earlier drains that are still active, because a command for a range of hosts has kept them."""
 
 
 class UndrainOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -260,12 +260,12 @@ class StopOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 class Stopped(Response, frozen=True, kw_only=True):
-    """The answer to a `StopOrder`: the machine is being stopped; its outcome will say why."""
+    """The response to `vacnet stop`. The machine is being stopped, and its outcome will show the reason."""
 
     name: str
     id: str
     state: str
-    """Its state before the order."""
+    """Its state before the command."""
     grace_seconds: float
     """Seconds until it is killed."""
 
@@ -282,19 +282,19 @@ class HoldOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 class HoldState(Response, frozen=True, kw_only=True):
-    """The answer to a `HoldOrder`: what holds the target from now on."""
+    """The response to a hold or release: the holds that now apply to the target."""
 
     target: str
     here: str
-    """This host's hold, in full; empty: none."""
+    """The full description of the hold on this host. Empty if there is none."""
     space: str
     """The space-wide hold."""
     before: str
-    """What was replaced or ended; empty: nothing."""
+    """The hold that was replaced or ended. Empty if there was none."""
     changed: bool
-    """False: there was nothing to release."""
+    """False if there was nothing to release."""
     in_space: bool = False
-    """Whether the order was for the whole space."""
+    """Whether the command was for the whole space."""
 
 
 class WakeOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -314,13 +314,13 @@ class WakeResult(enum.StrEnum):
 
 
 class WakeState(Response, frozen=True, kw_only=True):
-    """The answer to `POST /v1/targets/{target}/wake`, which needs no body."""
+    """The response to `POST /v1/targets/{target}/wake`, which needs no body."""
 
     target: str
     result: str
     """`back-off-ended`, `queue-asked`, `pause-ended` (on this host), `probing` or `nothing-to-end`."""
     here: str
-    """This host's hold, which waking does not end; empty: none."""
+    """The hold on this host, which waking does not end. Empty if there is none."""
     space: str
     """The space-wide hold."""
 
@@ -331,9 +331,9 @@ class Flaw(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     """The target, or for a pipe the PREFIX in `[pipes.PREFIX]`, which its targets' names start with."""
     words: str
-    """File and line, or address; what is wrong; what to do; for a pipe, whether an older copy is used."""
+    """The file and line or the address, the problem, what to do, and whether a pipe's older copy is used."""
     problem: Problem | None = None
-    """`words` in parts; None: the factory is an older version."""
+    """`words` as separate fields. Null if the factory is an older release."""
 
 
 class SpaceState(msgspec.Struct, frozen=True, kw_only=True):
@@ -348,27 +348,27 @@ class SpaceState(msgspec.Struct, frozen=True, kw_only=True):
     targets: tuple[TargetState, ...]
     starts_last_minute: int
     rule_version: int = 0
-    """Version of the space's decision rules: the lowest of all live factories; 0: unknown."""
+    """The version of the space's decision rules, which is the lowest of all live factories. 0 if unknown."""
     warnings: tuple[str, ...]
-    """Problems with settings, pipes, keys and peers, and an override in force."""
+    """Problems with settings, pipes, keys and peers, and any active override."""
     drain: str = ""
-    """The one of `warnings` that describes this host's drain; empty if there is none."""
+    """The entry of `warnings` that describes this host's drain. Empty if there is none."""
     refused: tuple[Flaw, ...] = ()
-    """Targets that are defined for this factory, but refused."""
+    """Targets that are defined for this factory, but were rejected."""
     bad_pipes: tuple[Flaw, ...] = ()
     """Currently unavailable pipes."""
     flawed: tuple[Flaw, ...] = ()
-    """Problems in the definitions of targets that are offered."""
+    """Problems in the definitions of targets that can still run."""
     processors: ProcessorCounts | None = None
-    """null: the factory is an older release."""
+    """Null if the factory is an older release."""
     troubles: tuple[Trouble, ...] | None = None
-    """What is wrong on any live factory, the worst first; null: this factory is an older release."""
+    """The problems of all live factories, the worst first. Null if this factory is an older release."""
     unreported: tuple[str, ...] = ()
-    """Live factories whose conditions are not known, because they are older releases or did not answer."""
+    """Live factories whose conditions are unknown, because they are older releases or did not respond."""
     notices: tuple[str, ...] = ()
-    """Those of `warnings` that are neither among the `troubles` nor the `drain`."""
+    """The entries of `warnings` that are not already in `troubles` or `drain`."""
     gossip_port: int = 0
-    """The first UDP port on which this factory listens; 0: not known."""
+    """The first UDP port on which this factory listens, or 0 if that is unknown."""
 
 
 HISTORY_SECONDS_MAX = 92 * 86_400
@@ -382,10 +382,10 @@ class Events(Response, frozen=True, kw_only=True):
 
 
 class History(Response, frozen=True, kw_only=True):
-    """`GET /v1/history?since=UNIX`: how this factory's machines have ended since."""
+    """`GET /v1/history?since=UNIX`: how this factory's machines have ended since that time."""
 
     since: float
-    """The requested time, or the start of the record if later; at most `HISTORY_SECONDS_MAX` ago."""
+    """The requested time, or the start of the record if that is later. At most 92 days ago."""
     tallies: tuple[TallyState, ...]
 
 
@@ -398,7 +398,7 @@ class SpaceHistory(History, frozen=True, kw_only=True):
     counted: int
     """How many factories were counted, including this one."""
     missing: dict[str, str]
-    """Factories that were not counted, each with why: `remote.too-old`, `remote.no-answer` and the like."""
+    """Factories that were not counted, each with the reason, such as `remote.too-old`."""
 
 
 class Accounting(Response, frozen=True, kw_only=True):
@@ -447,25 +447,25 @@ class PeerState(msgspec.Struct, frozen=True, kw_only=True):
     heard_seconds: float | None
     note: str
     factory: str = ""
-    """The factory's name; empty: never heard from."""
+    """The factory's name. Empty if it was never heard from."""
     version: str = ""
     """Its vacnet version."""
     key: str = ""
-    """Id of the key it last used; empty: it was never heard from directly."""
+    """The id of the key that it last used. Empty if it was never heard from directly."""
     round_trip_seconds: float | None = None
     """Last measured round-trip time."""
     delay_seconds: float | None = None
-    """How long its news takes to arrive: half the round trip."""
+    """How long its messages take to arrive, which is half the round-trip time."""
     rows_missing: int = 0
-    """Changes from it not yet received."""
+    """The number of its changes that have not been received yet."""
     flags: tuple[str, ...] = ()
-    """`conflict`: two running factories have its name."""
+    """Contains `conflict` if two running factories have its name."""
     detail: str = ""
-    """`note` without the name of the state; empty: the same as `note`."""
+    """`note` without the name of the state. Empty if that is the same as `note`."""
 
 
 class KeyState(msgspec.Struct, frozen=True, kw_only=True):
-    """A key that the factory has read; never the secret itself."""
+    """A key that the factory has read. The secret itself is never shown."""
 
     id: str
     """8 hexadecimal digits, sent in every datagram with this key."""
@@ -476,7 +476,7 @@ class KeyState(msgspec.Struct, frozen=True, kw_only=True):
     peers: tuple[str, ...]
     """Live factories that use it."""
     encrypts: bool | None = None
-    """`null`: the factory is too old to encrypt."""
+    """Whether the key encrypts. Null if the factory is too old to encrypt."""
 
 
 class Peers(Response, frozen=True, kw_only=True):
@@ -486,8 +486,8 @@ class Peers(Response, frozen=True, kw_only=True):
     keys: tuple[KeyState, ...] = ()
     """The keys, in the order of the key file."""
     warnings: tuple[str, ...] = ()
-    """Senders whose datagrams are refused, and why: a wrong key, another space."""
+    """Senders whose datagrams are refused, each with the reason, such as a wrong key or another space."""
     refused: dict[str, str] = {}
     """Why datagrams are refused, by the sender's address."""
     other_warnings: tuple[str, ...] | None = None
-    """`warnings` without those that the `note` of a peer repeats; None: the factory is an older version."""
+    """The `warnings` that no peer's `note` repeats. Null if the factory is an older release."""

@@ -312,21 +312,21 @@ class Client:
                 text = f"you are not allowed to use {path}: only {users}"
             case TimeoutError():
                 code, exit_code = "control.timeout", Exit.TOO_SLOW
-                text = f"the factory at {path} did not answer within {self.timeout_seconds:g} s"
+                text = f"the factory at {path} did not respond within {self.timeout_seconds:g} s"
                 remedy = "see the factory's log, and check whether the host is overloaded"
             case BlockingIOError():
                 code, exit_code = "control.not-accepting", Exit.TOO_SLOW
                 text = f"the factory at {path} is not accepting connections, because it is overloaded or hung"
                 remedy = "try again in a minute; if that fails, restart the factory (machines keep running)"
             case ConnectionResetError() | BrokenPipeError() | http.client.IncompleteRead():
-                code, text = "control.cut-off", f"the factory at {path} stopped before finishing its answer"
+                code, text = "control.cut-off", f"the factory at {path} stopped before finishing its response"
                 remedy = "see the factory's log"
             case OSError():
                 code, text = "control.bad-socket", f"the socket {path} cannot be used ({why})"
                 remedy = "check the path"
             case _:
                 code, exit_code = "control.not-a-factory", Exit.PROTOCOL
-                text, remedy = f"the program answering at {path} is not a factory ({why})", "check the path"
+                text, remedy = f"the program listening at {path} is not a factory ({why})", "check the path"
         return ClientError(code, text, remedy, exit_code=exit_code)
 
 
@@ -361,7 +361,10 @@ def _decode(body: bytes, status: int, answer: type[_Answer]) -> _Answer:
             raise ClientError(problem, exit_code=EXIT_OF_STATUS.get(status, Exit.SOFTWARE))
         return msgspec.json.decode(body, type=answer)
     except msgspec.MsgspecError as error:
-        text, remedy = f"the answer cannot be decoded ({error})", "check that the socket belongs to a factory"
+        text, remedy = (
+            f"the response cannot be decoded ({error})",
+            "check that the socket belongs to a factory",
+        )
         raise ClientError("control.bad-answer", text, remedy, exit_code=Exit.PROTOCOL) from error
 
 

@@ -247,41 +247,42 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     Topic.MACHINES: ConditionKind(
         Status.WARNING,
         (
-            f"nothing gets done for a target: for {count_in_words(FAILING_STREAK)} back-offs in a row its "
-            "machines have failed, here and wherever else they were tried, or its last "
-            f"{count_in_words(FAILURES_IN_A_ROW)} machines here, or as many as run, have failed after they "
-            "found work, or for "
-            f"{duration_in_words(USELESS_SECONDS)} none has done anything useful here; ends "
-            f"{duration_in_words(RECOVERY_SECONDS)} after one finds work, or "
+            "a target's machines keep failing. Either they have failed on every host that tried them, for "
+            f"{count_in_words(FAILING_STREAK)} back-offs in a row; or the last "
+            f"{count_in_words(FAILURES_IN_A_ROW)} machines on this host (more, if more are running) have "
+            "failed after finding work; or no machine has done anything useful on this host for "
+            f"{duration_in_words(USELESS_SECONDS)}. The warning ends "
+            f"{duration_in_words(RECOVERY_SECONDS)} after a machine finds work, or "
             f"{duration_in_words(UNPROVEN_RECOVERY_SECONDS)} after the last failure"
         ),
     ),
     Topic.UNTAKEN: ConditionKind(
         Status.WARNING,
-        f"a target's queue has counted jobs for {duration_in_words(UNTAKEN_SECONDS)} that its machines "
-        "cannot take",
+        f"jobs have been waiting in a target's queue for {duration_in_words(UNTAKEN_SECONDS)}, but its "
+        "machines do not take them",
     ),
     Topic.LEAVING: ConditionKind(
         Status.WARNING,
         (
-            f"a worker still runs {duration_in_words(LEAVING_SECONDS)} after its signal (or `yield_seconds`, "
-            f"if longer), or {duration_in_words(IDLE_LEAVING_SECONDS)} after it although no job runs; or a "
-            "machine without `job_started` outstays `yield_seconds` beside an empty queue"
+            f"a worker is still running {duration_in_words(LEAVING_SECONDS)} after its stop signal (or after "
+            f"`yield_seconds`, if that is longer), or after {duration_in_words(IDLE_LEAVING_SECONDS)} if no "
+            "job is running. Or a machine that has not written `job_started` is still running after "
+            "`yield_seconds`, although the queue is empty"
         ),
     ),
     Topic.ROLLOUT: ConditionKind(
         Status.WARNING,
         (
-            "a target's outdated machines are not replaced: their successors fail, its image cannot be "
-            "fetched for a restart, or its files cannot be read or keep changing"
+            "a target's rollout has stopped, because the new machines fail, the image cannot be fetched for "
+            "a restart, or the target's files cannot be read or keep changing"
         ),
     ),
     Topic.WAITING: ConditionKind(
         Status.WARNING,
         (
-            "jobs wait, there is room for them, and none has started for "
-            f"{duration_in_words(WAITING_SECONDS)} (plus `fizzle_seconds` while a machine may be booting); "
-            "names the rule that stands in the way. Holds and the target's own limits are no fault"
+            "jobs are waiting and there is room for them, but no job has started for "
+            f"{duration_in_words(WAITING_SECONDS)} (plus `fizzle_seconds` while a machine may be booting). "
+            "Holds and the target's own limits do not cause this warning"
         ),
     ),
     Topic.IDLE: ConditionKind(
@@ -294,28 +295,29 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     Topic.STUCK: ConditionKind(
         Status.WARNING,
         (
-            "a machine does not end although it was killed, has been starting for over "
+            "a machine has not ended although it was killed, has been starting for over "
             f"{duration_in_words(STARTING_SECONDS)}, or wrote its `shutdown_message` over "
-            f"{duration_in_words(DONE_SECONDS)} ago but still runs"
+            f"{duration_in_words(DONE_SECONDS)} ago but is still running"
         ),
     ),
     Topic.FAULTS: ConditionKind(
         Status.WARNING,
-        "something that vacnet does regularly for its machines fails; ends "
-        f"{duration_in_words(FAULT_SHOWN_SECONDS)} after the last time",
+        "a task that vacnet regularly runs for its machines is failing; the warning ends "
+        f"{duration_in_words(FAULT_SHOWN_SECONDS)} after the last failure",
     ),
     Topic.SNAPSHOTS: ConditionKind(
-        Status.WARNING, "the past is not kept, so the dashboard will not be able to go back to this time"
+        Status.WARNING, "snapshots are not being saved, so the dashboard will not be able to show this time"
     ),
     Topic.CRASHES: ConditionKind(
         Status.WARNING,
         (
             f"this host has crashed or lost power at least {count_in_words(CRASHES_MIN)} times, each within "
-            f"{duration_in_words(HOST_STABLE_SECONDS)} of the last; then no machines start for "
-            f"{duration_in_words(CRASH_WAIT_SECONDS)}, and after each further crash for twice as long; ends "
-            f"after {duration_in_words(HOST_STABLE_SECONDS)} without a crash. Or the factory itself has "
-            f"ended unexpectedly {count_in_words(FAILURES_MIN)} times in a row; ends after "
-            f"{duration_in_words(FACTORY_STABLE_SECONDS)}. A restart of the factory ends both"
+            f"{duration_in_words(HOST_STABLE_SECONDS)} of the previous crash. No machines start for "
+            f"{duration_in_words(CRASH_WAIT_SECONDS)}, and each further crash doubles that pause. The "
+            f"warning ends after {duration_in_words(HOST_STABLE_SECONDS)} without a crash. Or the factory "
+            f"itself has exited unexpectedly {count_in_words(FAILURES_MIN)} times in a row; that warning "
+            f"ends after {duration_in_words(FACTORY_STABLE_SECONDS)}. Restarting the factory clears both "
+            "warnings"
         ),
     ),
     HostCondition.WRONG_KEY: ConditionKind(
@@ -328,8 +330,8 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     Topic.DRIFT: ConditionKind(
         Status.WARNING,
         (
-            "the host has missed a push, or has other files or another Docker image under the same name than "
-            "at least as many other hosts; a change gets "
+            "the host has missed a push, or a target's files or Docker image differ from those on a group of "
+            "hosts that is at least as large as this host's group. A change is allowed "
             f"{duration_in_words(DRIFT_SECONDS)} to reach the next host"
         ),
     ),
@@ -350,25 +352,25 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         Status.WARNING, "targets need a CernVM-FS repository that is hung or unavailable"
     ),
     Topic.QUEUES: ConditionKind(
-        Status.WARNING, "a `queue` or `work_command` gives no answer here; another host asks in its place"
+        Status.WARNING, "a `queue` or `work_command` fails on this host; another host polls the queue instead"
     ),
     Topic.PROLOGS: ConditionKind(
         Status.WARNING,
-        "a `prolog_command` fails, so its target pauses here; ends when it succeeds, or "
+        "a `prolog_command` fails, so its target is paused here; the warning ends when it succeeds, or "
         f"{duration_in_words(FAULT_SHOWN_SECONDS)} after its last run",
     ),
     Topic.EPILOGS: ConditionKind(
         Status.WARNING,
-        "an `epilog_command` fails; ends when it succeeds, or is given up after "
+        "an `epilog_command` fails; the warning ends when it succeeds, or when vacnet stops retrying after "
         f"{duration_in_words(EPILOG_SECONDS)}",
     ),
     Topic.HEALTH: ConditionKind(
         Status.WARNING,
-        "a `health_command` fails, so no machines will start, or none of its target; exit code "
-        f"{NOT_HERE_EXIT} is no failure",
+        "a `health_command` fails, so no machines will start (of its target, if it has one); "
+        f"exit code {NOT_HERE_EXIT} does not count as a failure",
     ),
     Topic.ACCOUNTING: ConditionKind(
-        Status.WARNING, "accounting files lack a benchmark score, or cannot be written (they will be, later)"
+        Status.WARNING, "accounting files lack a benchmark score, or cannot be written (vacnet will retry)"
     ),
     Topic.VACQUERY: ConditionKind(
         Status.WARNING, "queries from Vac 3 commands and monitoring tools cannot be answered"
@@ -376,7 +378,7 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     Topic.DOWNTIME: ConditionKind(
         Status.WARNING,
         (
-            "GOCDB gave no valid answer (any previous answer still applies), or a downtime was "
+            "GOCDB gave no valid response (any previous response still applies), or a downtime was "
             "ignored because its dates are invalid"
         ),
     ),

@@ -23,7 +23,7 @@ class TallyState(msgspec.Struct, frozen=True, kw_only=True):
 
     target: str
     kind: str
-    """`VM`, `DC`, `SC` or `PR`; empty: unknown."""
+    """`VM`, `DC`, `SC` or `PR`. Empty if unknown."""
     outcome: str
     """`ok`, `nowork`, `error` or `neutral`."""
     code: int
@@ -31,22 +31,22 @@ class TallyState(msgspec.Struct, frozen=True, kw_only=True):
     """The start of the hour, in Unix seconds."""
     ended: int
     ran: int
-    """How many of them ran at all."""
+    """How many of these machines started running."""
     lived_seconds: float
-    """Total for those that ran."""
+    """The total run time of these machines."""
     last: float
-    """When the last of them ended, in Unix seconds."""
+    """When the last of these machines ended, in Unix seconds."""
     words: str
-    """The message of the last one; empty: unknown."""
+    """The message of the last machine. Empty if unknown."""
     factory: str = ""
-    """Where they ended; empty: on the factory that answers."""
+    """The factory on which they ended. Empty for the responding factory."""
 
 
 class AccountedMachine(msgspec.Struct, frozen=True, kw_only=True):
     """A machine that ran and has ended, with the data accounting needs."""
 
     serial: int
-    """Rises with each machine that ends on its factory, whatever the clock does."""
+    """Increases with each machine that ends on its factory, even if the clock is set back."""
     uuid: str
     name: str
     target: str
@@ -56,9 +56,9 @@ class AccountedMachine(msgspec.Struct, frozen=True, kw_only=True):
     memory_peak_bytes: int
     benchmark_name: str
     benchmark_per_processor: float
-    """0: not set."""
+    """0 if `benchmark` is not set."""
     started: float
-    """Unix time, like `ended`; if the clock jumped in between, they are not `wall_seconds` apart."""
+    """Unix time, like `ended`. If the clock jumped in between, the difference is not `wall_seconds`."""
     ended: float
     wall_seconds: float
     cpu_seconds: float
@@ -75,4 +75,5 @@ class AccountingOwner(msgspec.Struct, frozen=True, kw_only=True):
     factory: str
     benchmark_name: str = ""
     benchmark_per_processor: float = 0.0
-    """The current value, for machines that ended before `benchmark` was set; 0: not set."""
+    """The current value, which is used for machines that ended before `benchmark` was set. 0 if it is not
+    set."""

@@ -15,19 +15,19 @@ class RestartOrder(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 class RestartState(Response, frozen=True, kw_only=True):
-    """The answer to `POST /v1/targets/{target}/restart`, which needs no body."""
+    """The response to `POST /v1/targets/{target}/restart`, which needs no body."""
 
     target: str
     number: int
-    """How often the target has been restarted in the space."""
+    """How many times the target has been restarted in the space."""
     is_replaced: bool
-    """Whether it has workers that stay or spare machines. Other machines end in their own time."""
+    """Whether it has long-running workers or spare machines. vacnet does not replace other machines."""
     hold: str
-    """Its hold in the space or on this host, during which no successor starts; empty: none."""
+    """Its hold in the space or on this host, during which no new machine starts. Empty if it is not held."""
     too_old: tuple[str, ...]
-    """Factories with the target whose release does not follow a restart."""
+    """Factories that have the target, but whose release does not support restarts."""
     absent: tuple[str, ...]
-    """Silent or stopped factories with the target. They follow when they are back."""
+    """Silent or stopped factories that have the target. They catch up when they are back."""
 
 
 class HostRollout(msgspec.Struct, frozen=True, kw_only=True):
@@ -54,13 +54,13 @@ class TargetRollout(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     outdated: int
-    """Workers that stay and spare machines that are still to be replaced."""
+    """Long-running workers and spare machines that still have to be replaced."""
     on_trial: int
-    """Successors that have yet to show that they work."""
+    """New machines that have not yet shown that they work."""
     has_run: bool
     """Whether a machine has worked since the target changed what it runs."""
     problem: Problem | None = None
-    """Why the replacing has stopped."""
+    """Why the rollout has stopped."""
     problem_on: str = ""
     """The factory that reports `problem`."""
     left_on: tuple[str, ...] = ()
@@ -73,9 +73,9 @@ class SpaceRollout(Response, frozen=True, kw_only=True):
     is_over: bool
     """Whether all live factories have noticed the change, and have nothing left to replace."""
     targets: tuple[TargetRollout, ...]
-    """The named one, or else those that have just changed or are being replaced."""
+    """The target in the request. Without one, all targets that have just changed or have a rollout."""
     unconfirmed: tuple[str, ...]
-    """Factories that were asked, and have not noticed the change yet, still pull, or did not answer."""
+    """Factories that have not noticed the change yet, are still pulling an image, or did not respond."""
     too_old: tuple[str, ...]
     """Live factories whose release does not replace machines."""
     absent: tuple[str, ...]

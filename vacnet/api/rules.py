@@ -101,8 +101,13 @@ NO_JOB_KNOWN = frozenset({Rule.QUEUE_UNANSWERED, Rule.QUEUE_EMPTY, Rule.QUEUE_SE
 """The queue has named no job that lacks a machine."""
 
 
+def is_for_pilots(rule: str) -> bool:
+    """Return whether the name of a rule has a term that owners of long-running workers need not know."""
+    return rule.startswith(("window.", "ticket."))
+
+
 class Reason(msgspec.Struct, frozen=True):
-    """Why a target was or was not chosen; if `target` is empty, a host-wide veto."""
+    """Why a target was or was not chosen. If `target` is empty, the reason applies to the whole host."""
 
     target: str
     rule: str
@@ -112,15 +117,15 @@ class Reason(msgspec.Struct, frozen=True):
 
 
 class Decision(msgspec.Struct, frozen=True):
-    """One look at all targets: what was chosen, and the reason for each."""
+    """One scheduling decision: which target was chosen, and the reason for each target."""
 
     at: float
     """Monotonic seconds."""
     chosen: str
-    """The target, empty for none."""
+    """The chosen target. Empty if no target was chosen."""
     reasons: tuple[Reason, ...]
     choice: Choice | None = None
-    """The draw by share; None: no draw was made."""
+    """The random draw that is weighted by share. Null if no draw was made."""
 
 
 class Advice(msgspec.Struct, frozen=True):
@@ -146,12 +151,12 @@ ADVICE: Mapping[Rule, Advice] = {
     Rule.HOST_SETTINGS: Advice(NO_START, "run `vacnet config check`"),
     Rule.HOST_CONFLICT: Advice(NO_START),
     Rule.HOST_DEADLINE: Advice(NO_START),
-    Rule.HOST_CRASHES: Advice(NO_START, "once the cause is found, run `systemctl restart vacnet`"),
+    Rule.HOST_CRASHES: Advice(NO_START, "fix the cause, then run `systemctl restart vacnet`"),
     Rule.HOST_HEALTH: Advice(NO_START),
-    Rule.HOST_SETTLING: Advice("machines start when the factory has heard the others"),
+    Rule.HOST_SETTLING: Advice("machines start when this factory has heard from the other factories"),
     Rule.HOST_OVERLOAD: Advice(
         NO_START,
-        "wait for the load to drop (hung disks add to it), or raise overload_per_processor in [factory]",
+        "wait for the load to drop (hung disks raise the load), or raise overload_per_processor in [factory]",
     ),
     Rule.HOST_MEMORY: Advice(
         NO_START, "find out what is using the memory, or lower memory_free_min in [factory]"
@@ -180,7 +185,7 @@ ADVICE: Mapping[Rule, Advice] = {
     Rule.LOCAL_DRAINED: Advice(NO_START),
     Rule.CAP_FACTORY: Advice("it has all the machines that its limit allows on this host"),
     Rule.CAP_SPACE: Advice("it has all the machines that its limits allow"),
-    Rule.QUOTA_UNKNOWN: Advice("machines start when the cloud has answered"),
+    Rule.QUOTA_UNKNOWN: Advice("machines start when the cloud has responded"),
     Rule.QUOTA_USED_UP: Advice(
         "a machine starts when the project has room for it",
         "nothing, if the project is simply full; for more servers, ask for a larger quota or raise "
@@ -196,27 +201,29 @@ ADVICE: Mapping[Rule, Advice] = {
     Rule.OVERFLOW_RESERVE: Advice("this factory is in reserve"),
     Rule.TIME_SHORT: Advice(NO_START),
     Rule.ROOM_EPILOG: Advice("a machine can start when an epilog has run"),
-    Rule.ROOM_AWAITED: Advice("a machine starts when others have left"),
+    Rule.ROOM_AWAITED: Advice("a machine starts when other machines have left"),
     Rule.ROOM_FILLING: Advice(NO_START),
     Rule.ROOM_SUPERSLOT: Advice(NO_START),
     Rule.ROOM_KEPT: Advice(NO_START),
     Rule.FIT_NONE: Advice("a machine starts when there is room"),
     Rule.CLOUD_BUILDING: Advice(
-        "a machine starts when the cloud has finished a server",
+        "a machine starts when the cloud has finished building a server",
         "nothing, unless the project fills too slowly; then raise max_servers_building in "
         "[runtimes.openstack], if the cloud's admins agree",
         may_be_harmless=True,
     ),
     Rule.WINDOW_BACK_OFF: Advice(
-        "paused; it is tried again when the back-off ends",
-        "nothing, if there is no work for the target; if there is, `vacnet target wake {target}` ends the "
-        "back-off, and `vacnet machines --ended 20 --factory {opener}` shows what its machines said",
+        "paused; vacnet tries again when the back-off ends",
+        "nothing, if the target has no work; otherwise `vacnet target wake {target}` ends the "
+        "back-off, and `vacnet machines --ended 20 --factory {opener}` shows how its machines ended",
         may_be_harmless=True,
     ),
     Rule.QUEUE_UNANSWERED: Advice(NO_START),
     Rule.QUEUE_EMPTY: Advice("a machine starts when a job is waiting"),
     Rule.QUEUE_SERVED: Advice("all waiting jobs have a machine"),
-    Rule.SHARE_GROWING: Advice("it has its share; more start when the other targets have theirs"),
+    Rule.SHARE_GROWING: Advice(
+        "it has its share; more machines start when the other targets have their shares"
+    ),
     Rule.ORDER_OTHER_HOST: Advice("machines start on other hosts"),
     Rule.CLAIM_OUTBID: Advice(NO_START),
     Rule.CAP_CLAIMED: Advice(_ABOUT_TO),

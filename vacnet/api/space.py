@@ -41,7 +41,7 @@ class Unscheduled(enum.StrEnum):
 
 
 class OutcomeState(msgspec.Struct, frozen=True, kw_only=True):
-    """An entry in a target's strip of recent outcomes across the space."""
+    """How one of a target's recent machines ended, on any host."""
 
     kind: str
     """`ok`, `nowork`, `error` or `neutral`."""
@@ -51,24 +51,24 @@ class OutcomeState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RolloutState(msgspec.Struct, frozen=True, kw_only=True):
-    """How far the space is with replacing a target's outdated workers and spare machines."""
+    """The progress of replacing a target's outdated workers and spare machines across the space."""
 
     outdated: int
-    """Those that are still to be replaced, also if they are finishing their jobs."""
+    """Machines that still have to be replaced, including those that are finishing their jobs."""
     on_trial: int
-    """Successors that have yet to show that they work."""
+    """New machines that have not yet shown that they work."""
     is_stopped: bool
-    """Whether successors fail, so that no more are replaced."""
+    """Whether the rollout has stopped because new machines fail."""
 
     def __str__(self) -> str:
         outdated = plural(self.outdated, "outdated machine")
         if self.is_stopped:
-            return f"{outdated} left, and replacing has stopped because successors fail"
-        return f"{outdated} to replace, {plural(self.on_trial, 'successor')} on trial"
+            return f"{outdated} left; the rollout has stopped because new machines fail"
+        return f"{outdated} to replace, {plural(self.on_trial, 'new machine')} on trial"
 
 
 class TargetState(msgspec.Struct, frozen=True, kw_only=True):
-    """A target across the space, as seen here."""
+    """A target across the space, as this factory sees it."""
 
     name: str
     model: str
@@ -80,11 +80,11 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     machines_running: int
     machines_starting: int
     processors: int
-    """Those of its running and starting machines, also on silent hosts."""
+    """Processors of its running and starting machines, including those on silent hosts."""
     state: str
     """`back-off`, `probing`, `growing`, `open`, `empty`, `held` or `no share`."""
     words: str
-    """Human-readable state: time left, who is probing, what is wrong."""
+    """The state as text for people."""
     window_number: int
     window_opener: str
     window_length_seconds: float
@@ -95,37 +95,41 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
     tickets_available: int
     tickets_taken: int
     here: str = ""
-    """Why this factory would or would not start one now."""
+    """Why this factory would or would not start a machine now."""
     held_here: bool = False
-    """Whether it is held on this host; the state `held` means space-wide."""
+    """Whether it is held on this host. The state `held` means that it is held on all hosts."""
     last_code: int = 0
     last_ago_seconds: float | None = None
     last_factory: str = ""
     outcomes: tuple[OutcomeState, ...] = ()
-    """Newest last, at most 24."""
+    """The last outcomes, at most 24, with the newest last."""
     failing: bool = False
     """Whether its machines have kept failing for a long time, on every host that tried."""
     detail: str = ""
-    """`words` without `here`, if it includes that; otherwise empty."""
+    """If `words` includes the text of `here`, `words` without that text. Otherwise empty."""
     here_rule: str = ""
     """The rule behind `here`, such as `window.back-off`."""
     waiting: int | None = None
-    """How many jobs wait, as `work_command` says; null: no command, or no recent answer."""
+    """The number of waiting jobs, from `queue` or `work_command`. Null if there is no recent count."""
     due: int | None = None
-    """Its share of the processors that machines have or could have on live hosts, by `past.factor` while it
-    can take more; null: older releases."""
+    """Its share of the processors that are in use or idle on live hosts. The share is multiplied by
+    `past.factor` while the target can use more. Null in older releases."""
     waiting_seconds: float | None = None
-    """How long its queue has not been empty, as far as this factory has seen; null: empty, or not known."""
+    """How long its queue has had waiting jobs, as far as this factory has seen. Null if the queue is empty,
+    or if the time is unknown."""
     set_aside: int = 0
     """Waiting jobs that its machines could not take."""
     spare: int = 0
-    """Machines that wait ready for a job, or boot to do so, because of `spare_machines`."""
+    """Machines that are idle or booting because of `spare_machines`."""
     position: int = 0
-    """From 1; it gives the target its colour, and stays when other targets come or go. 0: not known."""
+    """A number from 1 that determines the target's colour. It does not change when other targets are added or
+    removed. 0 if it is unknown."""
     past: PastShare | None = None
-    """What it has had lately; null without `share_half_life_days`."""
+    """Its recent use of the space. Null without `share_half_life_days`."""
     rollout: RolloutState | None = None
-    """Null while no machine is to be replaced."""
+    """Null unless machines are being replaced."""
+    stays: bool = False
+    """Whether its machines are long-running workers, which exit on a signal. Always false with `--peer`."""
 
     @property
     def is_held_in_space(self) -> bool:
@@ -133,12 +137,12 @@ class TargetState(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
-    """A factory as seen by this one."""
+    """A factory, as the responding factory sees it."""
 
     name: str
     itself: bool = False
     state: str
-    """`live`, `silent`, `departed`, or `unknown`: a configured peer never heard from."""
+    """`live`, `silent`, `departed` or `unknown`. The last is a configured peer that was never heard from."""
     heard_seconds: float | None = None
     address: str = ""
     flags: tuple[str, ...] = ()
@@ -158,13 +162,13 @@ class FactoryState(msgspec.Struct, frozen=True, kw_only=True):
     note: str = ""
     """A human-readable note on what needs attention."""
     rule_version: int = 0
-    """The newest version of the decision rules it supports; 0: unknown."""
+    """The newest version of the decision rules that it supports, or 0 if that is unknown."""
     detail: str = ""
-    """`note` without the name of the state, if it begins with that; otherwise empty."""
+    """If `note` begins with the name of the state, the rest of `note`. Otherwise empty."""
     processors_by_target: dict[str, int] | None = None
-    """Those of its running and starting machines, for targets that have any; null: not known."""
+    """Processors of its running and starting machines, for each target that has any. Null if unknown."""
     overflow_after_seconds: int = 0
-    """How long jobs wait before it takes them; 0: it is not in reserve."""
+    """How long jobs must wait before this factory takes them, or 0 if it is not in reserve."""
 
     @property
     def is_live(self) -> bool:
@@ -198,23 +202,24 @@ class Trouble(msgspec.Struct, frozen=True, kw_only=True):
     problems: tuple[Problem, ...]
     """What is wrong, and what to do."""
     said_by: str = ""
-    """The factory whose words these are; empty: none has answered, so they are general."""
+    """The factory that supplied the texts. Empty if none has responded, in which case the texts are
+    generic."""
 
 
 class ProcessorCounts(msgspec.Struct, frozen=True, kw_only=True):
-    """The processors of a space. `total` is the sum of the others, without `reserve`."""
+    """The processors of a space. `total` is the sum of the other fields except `reserve`."""
 
     total: int
     in_use: int
-    """Those of running and starting machines."""
+    """Processors of running and starting machines."""
     idle: int
-    """Free on hosts that may start machines."""
+    """Free processors on hosts that may start machines."""
     drained: int
-    """Free on hosts that drain, have left, or start nothing for another reason."""
+    """Free processors on hosts that are draining or stopped, or start no machines for another reason."""
     silent: int
     """All processors of silent hosts."""
     reserve: int = 0
-    """Free on hosts in reserve, whatever their state. They are in none of the other counts."""
+    """Free processors on hosts in reserve, whatever their state. No other count includes them."""
 
 
 class MachineState(msgspec.Struct, frozen=True, kw_only=True):
@@ -230,16 +235,17 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     processors: int
     memory_bytes: int
     kind: str
-    """`VM`, `DC`, `SC` or `PR`."""
+    """`VM` (virtual machine), `DC` (Docker container), `SC` (Apptainer container) or `PR` (process)."""
     created: float
     started: float | None
     ended: float | None = None
     hours: float
     cpu_seconds: float = 0.0
     cpu_efficiency: float | None = None
-    """CPU seconds / (wall seconds x processors) over its life (1.0: all in use); null: unmeasured."""
+    """CPU seconds / (wall seconds x processors) over its life, so 1.0 means fully busy. Null if
+    unmeasured."""
     cpu_efficiency_recent: float | None = None
-    """The same over the last 5 min."""
+    """The CPU efficiency over the last 5 minutes."""
     deadline: float
     proven: bool
     ticket: int
@@ -248,15 +254,17 @@ class MachineState(msgspec.Struct, frozen=True, kw_only=True):
     by_vacnet: bool = False
     directory: str = ""
     leave_by: float | None = None
-    """The time by which it was asked to leave, in Unix seconds; null: it was not asked."""
+    """The time by which it has to leave, in Unix seconds. Null if it was not asked to leave."""
     leave_for: str = ""
     """The target that waits for its processors, if it was asked to leave."""
     grace_seconds: float = 30.0
     """Time between the request to stop and the kill."""
     leave_reason: str = ""
-    """Why a worker that stays is leaving; empty if it is not."""
+    """Why a long-running worker was asked to leave. Empty if it was not asked."""
     outdated: bool = False
-    """Whether its target has changed what it runs since it was started; false once it has ended."""
+    """Whether its target has changed what it runs since the machine started. False once it has ended."""
+    stays: bool = False
+    """Whether its target now has long-running workers, which exit on a signal. Always false with `--peer`."""
 
     def is_called(self, text: str) -> bool:
         """Return whether a text is its id, its uuid, or its name with or without the domain."""

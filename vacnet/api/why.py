@@ -23,68 +23,69 @@ class FactoryCounts(msgspec.Struct, frozen=True, kw_only=True):
     machines_running: int
     machines_starting: int
     processors: int
-    """Processors used by running and starting machines and a live claim."""
+    """Processors of its running and starting machines, and of a machine that it is about to start."""
     can: int
     proven: int
     unproven: int
     proofs: int
-    """Proofs in the current window. Noworks, tickets and claim also refer to this window."""
+    """Proofs in the current window. `noworks`, `tickets` and `claim` also refer to this window."""
     noworks: int
     uncontradicted: int
     tickets: tuple[int, ...]
     claim: int
     kept: int
-    """Processors kept for one of its machines; 0: none."""
+    """Processors that the factory keeps free for a machine of the target."""
     last_code: int
     last_ago: float | None
     error_code: int
     error_ago: float | None
     awaited: int = 0
-    """Processors that the factory is taking back from other targets for this one."""
+    """Processors that the factory is reclaiming from other targets for this target."""
     leaving: int = 0
     """Processors of this target's machines that were asked to leave."""
     doubted: bool = False
-    """Whether the factory is not fit for the target, or a machine has lately failed or hung there."""
+    """Whether the factory is unsuitable for the target, or a machine has recently failed or hung there."""
     overflow_after_seconds: int = 0
-    """How long jobs wait before it takes them; 0: it is not in reserve."""
+    """How long jobs must wait before the factory takes them, or 0 if it is not in reserve."""
 
 
 class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """What `queue` or `work_command` says about the target's queue."""
+    """What `queue` or `work_command` reports about the target's queue."""
 
     is_used: bool
     """False while a live factory follows older rules."""
     is_expected: bool
-    """Whether the first answer is still to come. Until then no machine starts."""
+    """Whether the first poll has yet to finish. No machine starts before it has."""
     waiting: int | None
-    """How many jobs wait; None: there is no recent answer."""
+    """The number of waiting jobs. Null if there is no recent count."""
     asked_by: str
     asked_ago: float | None
-    """With `asked_by`, the newest answer, however old; None: there is none."""
+    """Seconds since the factory `asked_by` got the newest count, however old. Null if there is no count."""
     claimed: int
     """Machines that factories are about to start."""
     fails_on: tuple[str, ...]
-    """Live factories on which the command failed the last time."""
+    """Live factories whose last poll failed."""
     is_held: bool = False
-    """Whether the target is held here or in the whole space, so that this factory does not ask."""
+    """Whether the target is held here or in the whole space, so that this factory does not poll."""
     set_aside: int = 0
-    """Counted jobs that machines could not take. Only those above them get machines."""
+    """Waiting jobs that machines could not take. Machines start only for jobs beyond this number."""
     unserved: int | None = None
-    """Counted jobs that still need a machine; None: not known, or a live factory follows older rules."""
+    """Waiting jobs that still need a machine. Null if unknown, or if a live factory follows older rules."""
     spare: int = 0
-    """Machines that wait ready, or boot, beyond those for the waiting jobs."""
+    """Machines that are idle or booting, in addition to the machines for the waiting jobs."""
     spare_machines: int = 0
-    """How many of those the target asks for."""
+    """The target's `spare_machines` setting."""
     is_at_share: bool = False
-    """Whether some are missing because the target's share has no room for more."""
+    """Whether spare machines are missing because the target's share does not allow more."""
     is_command: bool = True
-    """Whether `work_command` counts the jobs, and not `queue`."""
+    """True if `work_command` counts the jobs, false if `queue` does."""
     running: int | None = None
-    """Jobs that workers which stay hold; None: not known."""
+    """Jobs that long-running workers have taken. Null if unknown."""
     slots: int | None = None
-    """Jobs that those workers can run at once, without the ones that leave; None: workers do not stay."""
+    """How many jobs the long-running workers can run at once, excluding workers that are leaving. Null if the
+    target has no long-running workers."""
     idle_seconds: int = 0
-    """How long the last of them now stays without being needed."""
+    """How long the last long-running worker is currently kept when there are no jobs."""
 
 
 class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -94,44 +95,45 @@ class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
     opener: str
     opened_ago: float
     length: float
-    """Seconds of back-off."""
+    """The length of the back-off, in seconds."""
     streak: int
     open: bool
     state: str
     ends_in: float
-    """Seconds; below 0: its back-off is over."""
+    """Seconds until the back-off ends. Negative if it has ended."""
     gain: int
-    """How many more machines each proof lets start: the target's option, or more if the space is large and
-    proofs take long."""
+    """How many more machines may start for each proof. This is the target's option, or more if the space is
+    large and proofs take a long time."""
     proofs: int
     noworks: int
     uncontradicted: int
     unproven: int
     tickets_out: int
     machines_excusing: int | None = None
-    """Those that excuse noworks of an open target; None: all, as in older releases."""
+    """The number of machines from which an open target's limit on noworks is calculated. Null in older
+    releases, which count all machines."""
 
 
 class Candidate(msgspec.Struct, frozen=True):
-    """A factory that could start a machine, and its lot for the next free ticket; the lowest goes first."""
+    """A factory that could start a machine, with its lot for the next ticket. The lowest lot goes first."""
 
     factory: str
     lot: str
     """16 hexadecimal digits."""
     rank: int
-    """The rank, counted from 0: it waits rank x 2 s, up to rank 8."""
+    """The rank, counted from 0. The factory waits 2 s for each rank, up to rank 8."""
 
 
 class GrowthFacts(msgspec.Struct, frozen=True, kw_only=True):
     """How fast an open target grows."""
 
     processors: int
-    """Across the space."""
+    """The number of processors in the space."""
     proven: int
-    """Machines that found work, and those that replaced one that had."""
+    """Machines that found work, and machines that replaced such a machine."""
     allowance: float
     unproven: int
-    """All other machines that may still find work. If jobs are counted: the jobs that have a machine."""
+    """All other machines that may still find work. If jobs are counted, the jobs that have a machine."""
     candidates: int
     chance: float
     """The probability that this factory starts a machine within a second, if there is no `host_order`."""
@@ -148,7 +150,7 @@ class HoldFacts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RoomFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """Room for a large target: how much may be kept in the space, and what this factory does about it."""
+    """Room for a large target: how much may be kept in the space, and what this factory is keeping."""
 
     quota: Quota
     lack: float
@@ -156,13 +158,14 @@ class RoomFacts(msgspec.Struct, frozen=True, kw_only=True):
     allowed: int
     """How many factories may keep room."""
     starved_for: float | None
-    """Seconds for which only lack of room has kept it from starting here; None: not starved."""
+    """Seconds for which only a lack of room has prevented a start here. Null if that is not the case."""
     begins_in: float | None
-    """Seconds until this host keeps room, unless enough others do first; None: not its turn."""
+    """Seconds until this host starts keeping room, unless other hosts do so first. Null if it is not its
+    turn."""
     processors: int
-    """Processors kept here; 0: none."""
+    """Processors that this host keeps free for the target."""
     ends_in: float | None
-    """Seconds it can still be kept."""
+    """Seconds for which the room can still be kept."""
 
 
 class RoomHolder(msgspec.Struct, frozen=True, kw_only=True):
@@ -172,11 +175,12 @@ class RoomHolder(msgspec.Struct, frozen=True, kw_only=True):
     machines: int
     processors: int
     max_wallclock_seconds: int
-    """How long each of them may run."""
+    """How long each of its machines may run."""
     yield_seconds: float = 0
-    """How long they get when they are asked to leave; 0: they are never asked, unless they stay."""
+    """How much time its machines get when they are asked to leave. With 0, only long-running workers are
+    asked."""
     stays: bool = False
-    """Whether they are workers that stay, and leave on a signal."""
+    """Whether its machines are long-running workers, which exit on a signal."""
 
 
 class Why(msgspec.Struct, frozen=True, kw_only=True):
@@ -185,15 +189,15 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     target: str
     factory: str
     share: float
-    """`target_share` as set."""
+    """The target's `target_share` setting."""
     group: str
     hold: HoldFacts | None
-    """None: it has never been held space-wide."""
+    """Null if the target has never been held across the space."""
     window: WindowFacts
     has: tuple[FactoryCounts, ...]
-    """All factories counted, starting with this one."""
+    """All factories that are counted, starting with this factory."""
     next_ticket: int
-    """The lowest free ticket, or the probe's during back-off; -1: none is free."""
+    """The lowest free ticket, or the probe's ticket during a back-off. -1 if no ticket is free."""
     candidates: tuple[Candidate, ...]
     growth: GrowthFacts | None
     """Only for open targets."""
@@ -204,55 +208,62 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     vetoes: tuple[Reason, ...]
     """Reasons that stop all targets on this host."""
     choice: Choice | None
-    """This factory's last choice between targets; `choice_ago` says when."""
+    """This factory's last choice between targets, which it made `choice_ago` seconds ago."""
     choice_ago: float | None
     holders: tuple[RoomHolder, ...] = ()
-    """If the target lacks room here: the targets that use the host, those with the most processors first."""
+    """If the target lacks room here, the targets that use the host, sorted by processors with the most
+    first."""
     room_in: float | None = None
-    """Seconds until one of its machines fits here at the latest; None: it fits, or it is not known."""
+    """The longest time until one of its machines fits here, in seconds. Null if it fits now, or if
+    unknown."""
     room_likely_in: float | None = None
-    """The same if machines live as long as they usually do; None: that is not known."""
+    """The likely time until a machine fits, if machines run as long as usual. Null if unknown."""
     queue: QueueFacts | None = None
-    """Only for targets with a `work_command`."""
+    """Only for targets with a `queue` or `work_command`."""
     host_order: tuple[str, ...] = ()
-    """The factories that could start a machine, if they go in this order; `candidates` is then empty."""
+    """The factories that could start a machine, if they take turns in this order. `candidates` is then
+    empty."""
     past: PastShare | None = None
-    """What it has had lately; null without `share_half_life_days`."""
+    """The target's recent use of the space. Null without `share_half_life_days`."""
     rollout: RolloutState | None = None
-    """Null while no machine is to be replaced."""
+    """Null unless machines are being replaced."""
 
 
 def describe_queue(queue: QueueFacts) -> str:
     """Return what the queue says or why that is not known, and where the command fails."""
     source = "work_command" if queue.is_command else "the queue"
     if not queue.is_used:
-        return f"{source} is not used until all live factories are updated"
+        return f"{source} is not used until all live factories are upgraded"
     ago = duration(queue.asked_ago or 0.0)
     if queue.waiting is not None:
         words = _describe_count(queue, ago)
     elif queue.is_held:
-        words = f"{source} is not {'run' if queue.is_command else 'asked'} while the target is held"
+        words = f"{source} is not {'run' if queue.is_command else 'polled'} while the target is held"
     elif queue.is_expected:
-        words = f"waiting for the first answer of {source}"
+        words = f"waiting for the first response from {source}"
     else:
         since = "yet" if queue.asked_ago is None else f"for {ago}"
-        effect = "machines look for work" if queue.slots is None else "workers stay, and at least one runs"
-        words = f"no answer from {source} {since}, so {effect}"
+        effect = (
+            "machines look for work" if queue.slots is None else "no worker is stopped, and at least one runs"
+        )
+        words = f"no response from {source} {since}, so {effect}"
     if not queue.fails_on:
         return words
     first, *rest = queue.fails_on
-    return f"{words}; {source} fails on {first}" + (f" and {len(rest)} more" if rest else "")
+    return f"{words}; {source if queue.is_command else 'polling'} fails on {first}" + (
+        f" and {len(rest)} more" if rest else ""
+    )
 
 
 def _describe_count(queue: QueueFacts, ago: str) -> str:
     jobs = plural(queue.waiting, "job") if queue.waiting else "no jobs"
     running = f", {queue.running} running" if queue.running else ""
-    words = f"{jobs} waiting{running} ({queue.asked_by} asked {ago} ago)"
+    words = f"{jobs} waiting{running} (polled by {queue.asked_by} {ago} ago)"
     if queue.set_aside:
         words += f"; machines could not take {queue.set_aside} of them"
     if queue.slots:
-        words += f"; workers can run {queue.slots} at once, "
-        words += f"and the last leaves after {duration(queue.idle_seconds)} without jobs"
+        words += f"; workers can run {plural(queue.slots, 'job')} at once, "
+        words += f"and the last worker exits after {duration(queue.idle_seconds)} without jobs"
     if queue.spare_machines:
         words += f"; {queue.spare} of {plural(queue.spare_machines, 'spare machine')}"
         words += ", because its share allows no more" if queue.is_at_share else ""

@@ -62,7 +62,10 @@ def space_accounting_view(report: SpaceAccounted, by: str) -> View:
         ),
         warnings=tuple(map(model.warning, report_warnings(report))),
         tables=(Table(columns=columns, rows=tuple(map(_space_row, rows)), empty=NOTHING),),
-        legend=(cell("part: of all targets' score hours"), cell("promised: by target_share today")),
+        legend=(
+            cell("part: percentage of all targets' score hours"),
+            cell("promised: according to the current target_share"),
+        ),
     )
 
 
@@ -72,7 +75,7 @@ def report_warnings(report: SpaceAccounted) -> Iterator[str]:
     if report.without_benchmark:
         yield f"no benchmark, so each processor scores 1: {first_names(report.without_benchmark)}"
     if len(report.benchmarks) > 1:
-        yield f"scores in {' and '.join(report.benchmarks)} are added up one to one"
+        yield f"scores in {' and '.join(report.benchmarks)} are added up without conversion"
 
 
 def _utc(unix_seconds: float) -> str:

@@ -139,7 +139,7 @@ def _numbers(numbers: HealthNumbers | None, thresholds: Thresholds) -> Iterator[
     kinds = (
         (numbers.peers_silent, "silent"),
         (numbers.peers_unheard, "never heard from"),
-        (numbers.peers_stopped, "stopped and not back"),
+        (numbers.peers_stopped, "stopped and not restarted"),
     )
     peers = (
         f"{quantities.plural(len(names), 'peer')} {how} ({model.summarize_names(names)})"
@@ -159,7 +159,7 @@ def _numbers(numbers: HealthNumbers | None, thresholds: Thresholds) -> Iterator[
 def _summary(health: Health) -> str:
     numbers = health.numbers
     if numbers is None:
-        return f"{health.factory} answers"
+        return f"{health.factory} responds"
     peers = numbers.peers_live + _absent(numbers)
     reserve = "in reserve, " if numbers.overflow_after_seconds else ""
     return (
@@ -196,7 +196,7 @@ LINE_BYTES_MAX = 1022
 FINDING_BYTES_MAX = 240
 """The length to which findings are cut if not all fit; this leaves room for the three worst."""
 MORE = "`vacnet health --json` shows everything"
-SEE_SPACE = "`vacnet space` says what to do"
+SEE_SPACE = "`vacnet space` shows what to do"
 
 
 def line(assessment: Assessment, encoding: str = "utf-8") -> str:

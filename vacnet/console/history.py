@@ -32,12 +32,12 @@ NOTHING_ENDED = (
     "why TARGET`."
 )
 NOT_COUNTED: Mapping[str, str] = {
-    "remote.too-old": "too old to say",
+    "remote.too-old": "vacnet is too old",
     "remote.silent": "silent",
     "remote.departed": "departed",
     "remote.unheard": "in the peers file, but not heard from",
     "remote.invalid": "impossible values",
-    "remote.too-much": "too many counts; ask for a shorter time",
+    "remote.too-much": "too many counts; choose a shorter period",
 }
 """Why a factory's machines are missing from the figures of a space, by the code of the problem."""
 NAMED_MAX = 10
@@ -151,7 +151,7 @@ def not_counted(missing: Mapping[str, str]) -> Iterator[str]:
     """Yield which factories are missing from the figures of a space, with a line for each reason."""
     names: dict[str, list[str]] = {}
     for name, code in missing.items():
-        names.setdefault(NOT_COUNTED.get(code, "no answer"), []).append(name)
+        names.setdefault(NOT_COUNTED.get(code, "no response"), []).append(name)
     for reason, some in sorted(names.items()):
         yield f"not counted ({reason}): {first_names(some)}"
 

@@ -68,8 +68,9 @@ STATES: Mapping[str, Tone] = {
 EFFICIENCY_LOW = 0.2
 """The CPU efficiency below which a machine is marked, because it hardly uses its processors."""
 EFFICIENCY_MARKED_AFTER_HOURS = 1.0
+KIND_NAMES = {"PR": "process", "DC": "docker", "SC": "apptainer"}
 NO_MACHINES = (
-    "No machines. `vacnet why` says why none are starting, and --ended 20 shows how earlier ones ended."
+    "No machines. `vacnet why` shows why none are starting, and --ended 20 shows how earlier ones ended."
 )
 
 
@@ -125,7 +126,7 @@ def missing_hosts(state: SpaceMachines, domain: str) -> list[str]:
     """Return which hosts' machines are not listed, and why."""
     alike: dict[str, list[str]] = {}
     for name, code in state.missing.items():
-        alike.setdefault(WHY_MISSING.get(code, "no answer"), []).append(short_name(name, domain))
+        alike.setdefault(WHY_MISSING.get(code, "no response"), []).append(short_name(name, domain))
     return [f"not listed ({why}): {model.summarize_names(as_ranges(names))}" for why, names in alike.items()]
 
 
@@ -142,7 +143,7 @@ def machine_row(machine: MachineState, now: float, domain: str = "") -> Row:
         "target": cell(model.clean(machine.target)),
         "state": Cell((*state, Span(f" {sign.glyph}", sign.tone)) if sign else state),
         "processors": cell(machine.processors),
-        "kind": cell(machine.kind),
+        "kind": cell(KIND_NAMES.get(machine.kind, machine.kind) if machine.stays else machine.kind),
         "ran": cell(quantities.duration(until - began)),
         "efficiency": _efficiency(machine, machine.cpu_efficiency),
         "recent": _efficiency(machine, machine.cpu_efficiency_recent),
@@ -169,20 +170,26 @@ def _efficiency(machine: MachineState, efficiency: float | None) -> Cell:
 
 
 def _work(machine: MachineState) -> Cell:
-    """Return whether a running machine has shown that it found work."""
-    if machine.state != State.RUNNING:
+    """Return whether a running machine has shown that it found work. A long-running worker cannot."""
+    if machine.state != State.RUNNING or machine.stays:
         return EMPTY
     return cell("yes") if machine.proven else cell("not yet", Tone.FAINT)
 
 
+def shown_message(machine: MachineState) -> str:
+    """Return a machine's message, without the code that vacnet has chosen for a long-running worker."""
+    has_code = machine.ended is not None and machine.by_vacnet
+    return machine.message.partition(" ")[2] if machine.stays and has_code else machine.message
+
+
 def _message(machine: MachineState, now: float) -> Cell:
-    message = f'"{model.clean(machine.message)}"'
+    message = f'"{model.clean(shown_message(machine))}"'
     if machine.ended is None:
         if machine.leave_reason and not machine.message:
             return cell(f"asked to leave: {model.clean(machine.leave_reason)}")
         return cell(message) if machine.message else EMPTY
     sign = OUTCOMES.get(machine.outcome)
-    by_vacnet = ", vacnet wrote" if machine.by_vacnet else ""
+    by_vacnet = ", vacnet wrote" if machine.by_vacnet and not machine.stays else ""
     # The age goes first, because a long message is cut at its end.
     ago = Span(f"{quantities.duration(now - machine.ended)} ago{by_vacnet}: ", Tone.FAINT)
     return Cell((*([Span(f"{sign.glyph} ", sign.tone)] if sign else []), ago, Span(message)))

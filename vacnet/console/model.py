@@ -300,4 +300,4 @@ def staleness(factory: str, answered: float, now: float) -> tuple[Cell, ...]:
     late = late_by(answered, now)
     if late <= STALE_SECONDS:
         return ()
-    return (warning(f"{factory} has not answered for {quantities.duration(late)}; showing its last answer"),)
+    return (warning(f"{factory} has not responded for {quantities.duration(late)}; showing old data"),)

@@ -155,7 +155,7 @@ def _trouble_needs(trouble: Trouble, state: SpaceState, domain: str, *, folded: 
     who = trouble.target if is_of_target else _who(trouble.factories, domain, folded=folded)
     when = model.since(state.time - trouble.seconds, state.time)
     if trouble.said_by and len(trouble.factories) > 1 and not is_of_target and not folded:
-        when += f", as {short_name(trouble.said_by, domain)} says"
+        when += f", as reported by {short_name(trouble.said_by, domain)}"
     for problem in trouble.problems[: 1 if folded else None]:
         yield Need(_urgency(trouble), who, f"{when}: {problem}")
 
@@ -227,7 +227,8 @@ def _sentence(host: FactoryState, *, count_machines: bool = True) -> str:
 def _target_need(target: TargetState, *, is_told: bool) -> Need | None:
     """Return what a target needs. Lack of work needs nobody: the table of targets shows it."""
     if target.failing and not is_told:
-        text = f"its machines fail on every host, last with code {target.last_code}; `vacnet why` says more"
+        code = "" if target.stays else f", most recently with code {target.last_code}"
+        text = f"its machines fail on every host{code}; run `vacnet why`"
         return Need(Urgency.BROKEN, target.name, text)
     if target.is_held_in_space or target.held_here:
         return Need(Urgency.INTENDED, target.name, target.detail or target.words)

@@ -24,7 +24,7 @@ from vacnet.problems import Problem
 NEAR_SECONDS = 600.0
 """Times that are closer than this are shown with seconds."""
 _UNTIL_KNOWN = (
-    "the drain cannot finish until the engine answers (if the engine is gone for good, remove its "
+    "the drain cannot finish until the engine responds (if the engine is gone for good, remove its "
     "targets from the settings)"
 )
 
@@ -101,7 +101,7 @@ def why_still_draining(state: DrainState) -> Problem:
     """Return why a factory is still draining after `vacnet undrain`, and what would end that."""
     because = f"{state.factory} is still draining because of"
     if state.setting:
-        remedy = "remove that line (`vacnet config show` names the file)"
+        remedy = "remove that line (`vacnet config show` shows the file)"
         return Problem("drain.by-setting", f"{because} `{state.setting}` in its settings", remedy)
     if state.outage:
         return Problem(
@@ -139,9 +139,9 @@ def _holds_in_force(state: HoldState | WakeState) -> list[str]:
 
 WAKE_RESULTS: Mapping[str, str] = {
     WakeResult.BACK_OFF_ENDED: "its back-off has ended across the space",
-    WakeResult.QUEUE_ASKED: "its queue is asked now",
+    WakeResult.QUEUE_ASKED: "its queue is being polled now",
     WakeResult.PAUSE_ENDED: "its pause on this host has ended",
-    WakeResult.PROBING: "it is being probed; if a machine has looked too early, another one follows",
+    WakeResult.PROBING: "a machine is looking for work; if it looked too early, another one will start",
     WakeResult.NOTHING_TO_END: "it has no back-off to end",
 }
 

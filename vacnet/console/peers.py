@@ -42,9 +42,9 @@ class ListedKey(msgspec.Struct, frozen=True, kw_only=True):
     role: str
     seals: bool
     peers: tuple[str, ...] | None
-    """Live factories that use it; None: no factory answers."""
+    """Live factories that use the key. Null if no factory responds."""
     loaded: bool | None
-    """Whether the running factory has it; None: no factory answers."""
+    """Whether the running factory has loaded the key. Null if no factory responds."""
     encrypts: bool = False
 
 
@@ -55,7 +55,7 @@ class KeyList(msgspec.Struct, frozen=True, kw_only=True):
     file: str
     keys: tuple[ListedKey, ...]
     encrypts: bool | None = None
-    """Whether the key that sends encrypts; missing in releases that cannot encrypt."""
+    """Whether the key that is used for sending encrypts. Missing in releases that cannot encrypt."""
 
 
 def keys_view(listed: KeyList) -> View:
@@ -89,7 +89,7 @@ def missing_key_warning(key: str, state: Peers) -> Problem | None:
         f"key {key} is not yet used by {model.summarize_names(live)}, which is normal on the first host and "
         "until the last one has switched"
     )
-    remedy = "a host that lacks the key cannot hear this factory, so if in doubt run `vacnet key list` there"
+    remedy = "a host that lacks the key ignores this factory; if in doubt, run `vacnet key list` there"
     return Problem("key.maybe-missing", text, remedy)
 
 
@@ -175,7 +175,7 @@ CHECK_COLUMNS = (
     Column(key="words", title="", drop=9, below=True, width=24),
 )
 CAUSE_COLUMNS = (
-    Column(key="cause", title="WHY A PEER MAY NOT ANSWER"),
+    Column(key="cause", title="WHY A PEER MAY NOT RESPOND"),
     Column(key="remedy", title="what to do on the peer's host", drop=9, below=True, width=30),
 )
 LIKELY_CAUSES = (
@@ -190,7 +190,10 @@ LIKELY_CAUSES = (
     ),
     (
         "the peer encrypts, but this key does not",
-        "for an observer, make a key with `vacnet key new --role observe`, and add it",
+        (
+            "compare the output of `vacnet key list` on both hosts; for an observer, make a key with "
+            "`vacnet key new --role observe`, and add it"
+        ),
     ),
     ("the peer excludes this factory", "check space.exclude in `vacnet config show`"),
 )
@@ -198,22 +201,22 @@ LIKELY_CAUSES = (
 
 
 class CheckedPeer(msgspec.Struct, frozen=True, kw_only=True):
-    """A peer that was asked."""
+    """A peer that was checked."""
 
     name: str
     """The name given with --peer or in the peers file, or the address of a discovered peer."""
     answers: bool
     address: str
-    """The one that answered, or the first one tried; empty: the name has none."""
+    """The address that responded, or else the first that was tried. Empty if the name has no address."""
     factory: str
-    """The factory that answered."""
+    """The factory that responded."""
     round_trip_seconds: float | None
     words: str
-    """What is wrong and what to do; empty: nothing."""
+    """What is wrong, and what to do. Empty if nothing is wrong."""
     mute: bool = False
-    """Nothing came back, so the reason can only be found on its host."""
+    """True if the peer sent nothing back, so that the reason can only be found on its host."""
     problem: Problem | None = None
-    """`words` in parts."""
+    """`words` as separate fields."""
 
 
 class PeerCheck(msgspec.Struct, frozen=True, kw_only=True):

@@ -18,19 +18,17 @@ def restarted(state: RestartState) -> str:
     then = (
         "then its workers and spare machines are replaced a few at a time"
         if state.is_replaced
-        else "its running machines are outdated, and end in their own time"
+        else "its running machines are outdated, but are not stopped"
     )
-    held = [f"no successor starts while it is held: {clean(state.hold)}"] if state.hold else []
-    return "\n".join(
-        (f"{name}: all hosts fetch again what they have downloaded for it; {then}", *held, *_left_out(state))
-    )
+    held = [f"no new machine starts while it is held: {clean(state.hold)}"] if state.hold else []
+    return "\n".join((f"{name}: all hosts refresh its downloads; {then}", *held, *_left_out(state)))
 
 
 def _left_out(state: RestartState | SpaceRollout) -> Iterator[str]:
     if state.too_old:
-        yield f"too old to follow: {_hosts(state.too_old)}; upgrade vacnet there"
+        yield f"too old for rollouts: {_hosts(state.too_old)}; upgrade vacnet there"
     if state.absent:
-        yield f"not reached: {_hosts(state.absent)}; a host follows when it is back"
+        yield f"not reached: {_hosts(state.absent)}; a host catches up when it is back"
 
 
 def _hosts(names: Sequence[str]) -> str:
@@ -43,10 +41,10 @@ def progress(state: SpaceRollout) -> str:
     Successors are not counted: a host that has yet to notice the change takes its young workers for some.
     """
     if state.unconfirmed:
-        return f"waiting for {_hosts(state.unconfirmed)} to take in the change"
+        return f"waiting for {_hosts(state.unconfirmed)} to load the change"
     left = (one for one in state.targets if one.outdated)
     parts = [f"{clean(one.name)}: {plural(one.outdated, 'outdated machine')} left" for one in left]
-    return "; ".join(parts) or "waiting for the last successors to show that they work"
+    return "; ".join(parts) or "waiting for the last new machines to show that they work"
 
 
 def finished(state: SpaceRollout) -> str:
@@ -71,4 +69,6 @@ def failure(state: SpaceRollout) -> Problem | None:
     if not left:
         return None
     where = "; ".join(f"{clean(one.name)}'s machines on {_hosts(one.left_on)}" for one in left)
-    return Problem("rollout.incomplete", f"all were replaced except {where}", "; ".join(_left_out(state)))
+    return Problem(
+        "rollout.incomplete", f"all machines were replaced except {where}", "; ".join(_left_out(state))
+    )

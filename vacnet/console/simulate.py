@@ -47,9 +47,9 @@ OVER_TIME_WIDTH = 30
 LEGEND = {
     "asked": "asked: the share set by target_share",
     "got": "got, procs: share and processors used in the second half of the run",
-    "in_all": "in all: its part of all that was used in the whole run",
+    "in_all": "in all: its part of the total use in the whole run",
     "in_all_before": "was: that part before the changes",
-    "wait": "wait, p95: how long jobs waited on average, and 19 of 20 at most",
+    "wait": "wait, p95: the average wait of jobs, and its 95th percentile",
     "wait_before": "waited: the average wait before the changes",
     "reached": "reached: when the target first had its share",
     "yielded": "yielded: machines that were asked to leave",

@@ -63,7 +63,7 @@ def _absent(state: SpaceState, domain: str, thresholds: Thresholds) -> Iterator[
     overdue = tuple(one.name for one in state.factories if one.is_overdue)
     status = thresholds.silent.status(len(silent) + len(overdue))
     if status and silent:
-        problem = Problem("peers.silent", f"{_hosts(silent, domain)} not heard", "run `vacnet peers check`")
+        problem = Problem("peers.silent", f"{_hosts(silent, domain)} unreachable", "run `vacnet peers check`")
         yield Finding(status, Measure.SILENT, problem, silent)
     if status and overdue:
         problem = Problem("peers.not-back", "its factory was stopped and has not come back", START_OR_REMOVE)

@@ -56,7 +56,7 @@ TARGET_COLUMNS = (
     *(NAME, HAS, DUE),
     Column(key="bar", width=8, width_max=24, drop=2),
     *(PAST, WAITING),
-    Column(key="outcomes", title="last ends", keep_end=True, width=9, width_max=OUTCOMES_SHOWN, drop=3),
+    Column(key="outcomes", title="outcomes", keep_end=True, width=9, width_max=OUTCOMES_SHOWN, drop=3),
     NOW,
 )
 """Those of the first screen."""
@@ -67,7 +67,7 @@ TARGET_LIST_COLUMNS = (
     Column(key="model", title="model", drop=3),
     Column(key="share", title="share", right=True),
     *(HAS, DUE, PAST, WAITING, NOW),
-    Column(key="last", title="last end", drop=8),
+    Column(key="last", title="last outcome", drop=8),
     *(DETAIL, HERE),
 )
 FULL_COLUMNS = (
@@ -101,7 +101,7 @@ def target_row(target: TargetState, scale: int, late_seconds: float, inks: Inks)
     last, ink = cell("none yet", Tone.FAINT), inks.get(target.name)
     if target.last_ago_seconds is not None:
         ago = model.age(target.last_ago_seconds)
-        last = cell(f"{target.last_code} {ago} ago on {model.clean(target.last_factory)}")
+        last = cell(f"{_last_outcome(target)} {ago} ago on {model.clean(target.last_factory)}")
     swatch = Span(ink[0], style=ink[1]) if ink else Span(" ")
     cells = {
         "name": Cell((swatch, Span(" "), Span(model.clean(target.name), Tone.STRONG))),
@@ -119,6 +119,13 @@ def target_row(target: TargetState, scale: int, late_seconds: float, inks: Inks)
         "here": cell(model.clean(target.here)),
     }
     return Row(cells=cells | _numbers(target), stale=late_seconds > STALE_SECONDS)
+
+
+def _last_outcome(target: TargetState) -> str:
+    """Return the code of the last machine that ended or, for long-running workers, its meaning."""
+    if target.stays and target.outcomes:
+        return OUTCOMES.get(target.outcomes[-1].kind, OUTCOMES[Kind.NEUTRAL]).name
+    return str(target.last_code)
 
 
 def _numbers(target: TargetState) -> dict[str, Cell]:
@@ -149,7 +156,7 @@ def detail(target: TargetState) -> str:
     words = "; ".join(filter(None, (target.words, str(target.rollout or ""))))
     if target.past is None or target.past.is_even:
         return words
-    return f"{words}; its share counts {target.past.factor:g} times, to make up for the past"
+    return f"{words}; its share counts {target.past.factor:g} times, to make up for past use"
 
 
 def waiting(target: TargetState) -> Cell:
@@ -186,7 +193,7 @@ def hindrance(target: TargetState) -> str:
 def now_cell(target: TargetState) -> Cell:
     """Return how a target is doing, in a few words."""
     if target.rollout and target.rollout.is_stopped and target.rollout.outdated:
-        return Cell((Span("successors fail", Tone.BAD), Span(f", {target.rollout.outdated} outdated")))
+        return Cell((Span("new machines fail", Tone.BAD), Span(f", {target.rollout.outdated} outdated")))
     if (why := hindrance(target)) == UNTAKEN:
         return cell(why, Tone.BAD)
     if why:

@@ -10,7 +10,7 @@ from textwrap import wrap
 
 from vacnet.api.answers import DecisionState
 from vacnet.api.past_share import describe_past
-from vacnet.api.rules import LACKS_ROOM, Reason, Rule
+from vacnet.api.rules import LACKS_ROOM, Reason, Rule, is_for_pilots
 from vacnet.api.why import FactoryCounts, HoldFacts, Why, describe_queue
 from vacnet.config.model import DAY_SECONDS
 from vacnet.console import model
@@ -38,7 +38,7 @@ GAP = "  "
 TICKETS_SHOWN = 4
 CANDIDATES_SHOWN = 3
 FACTORIES_SHOWN = 20
-NO_COUNT = "not for this target, because it has no queue or work_command"
+NO_COUNT = "not used for this target, because it has no queue or work_command"
 
 
 def proof(why: Why, width: int) -> str:
@@ -63,10 +63,10 @@ def _wrap(line: str, room: int) -> list[str]:
     return wrap(line, room, subsequent_indent=" ", break_long_words=False, break_on_hyphens=False)
 
 
-def proof_steps(why: Why, width: int) -> list[tuple[str, Sequence[str]]]:
-    """Return the steps of the proof, each with its title."""
+def proof_steps(why: Why, width: int, *, plain: bool = False) -> list[tuple[str, Sequence[str]]]:
+    """Return the steps of the proof, each with its title; `plain` omits rule names that are for pilots."""
     return [
-        ("Here", _here(why)),
+        ("Here", _here(why, plain=plain)),
         ("Hold", _hold(why)),
         ("Queue", [model.clean(describe_queue(why.queue))] if why.queue else []),
         ("Reserve", _reserve(why)),
@@ -85,7 +85,7 @@ def proof_steps(why: Why, width: int) -> list[tuple[str, Sequence[str]]]:
 # --- the steps ---------------------------------------------------------------------------------------------
 
 
-def _here(why: Why) -> list[str]:
+def _here(why: Why, *, plain: bool) -> list[str]:
     lines = [f"{model.clean(veto.words)} ({veto.rule})" for veto in why.vetoes]
     if waits_without_room(why):
         lines.append(
@@ -93,7 +93,8 @@ def _here(why: Why) -> list[str]:
         )
     # After the vetoes, `host.veto` would only repeat them.
     if why.reason is not None and not (lines and why.reason.rule == Rule.HOST_VETO):
-        lines.append(f"{_reason(why, why.reason)} ({why.reason.rule})")
+        rule = "" if plain and is_for_pilots(why.reason.rule) else f" ({why.reason.rule})"
+        lines.append(f"{_reason(why, why.reason)}{rule}")
     return lines or ["this factory has not considered the target yet"]
 
 
@@ -148,7 +149,7 @@ def _window(why: Why) -> list[str]:
     if not (window.streak or window.length):
         return [
             opened,
-            f"no back-off, because the target was woken or its queue answered; state: {window.state}",
+            f"no back-off, because the target was woken or its queue responded; state: {window.state}",
         ]
     streak = f" ({window.streak} windows in a row without proof)" if window.streak > 1 else ""
     ends = (
@@ -175,7 +176,7 @@ def _tickets(why: Why) -> list[str]:
     if window.state in {WindowState.OPEN, WindowState.EMPTY}:
         return []
     if window.state == WindowState.BACK_OFF:
-        return [f"none until the back-off ends, then one for the probe. {_candidates(why)}"]
+        return [f"none until the back-off ends, then one ticket for the probe. {_candidates(why)}"]
     count = 1 + (window.gain + 1) * window.proofs
     out = f"1 + (gain {window.gain} + 1) x {plural(window.proofs, 'proof')} = {plural(count, 'ticket')}"
     if why.next_ticket < 0:
@@ -204,7 +205,7 @@ def _candidates(why: Why) -> str:
 def _host_order(why: Why) -> str:
     left = len(why.host_order) - CANDIDATES_SHOWN
     names = ", ".join(why.host_order[:CANDIDATES_SHOWN]) + (f", and {left} more" if left > 0 else "")
-    return f"hosts that other targets need least go first, and of those the fullest: {names}"
+    return f"hosts that other targets need least go first, the fullest host first: {names}"
 
 
 def _next_window(why: Why) -> list[str]:
@@ -323,7 +324,7 @@ def _past_share(why: Why) -> list[str]:
         return []
     half_life = duration(why.past.half_life_days * DAY_SECONDS)
     who = "it" if why.group == why.target else f"it or its group {why.group}"
-    return [describe_past(why.past, who), f"use that is {half_life} old counts half" * why.past.is_used]
+    return [describe_past(why.past, who), f"use from {half_life} ago counts half" * why.past.is_used]
 
 
 def _share(why: Why) -> list[str]:
@@ -360,7 +361,7 @@ def _lot(choice: Choice, lot: Deficit, total_share: float) -> str:
     group = f" (group {lot.group})" if lot.group != lot.target else ""
     room = f"({choice.running:g} running + {choice.free:g} free)"
     due = f"{lot.share:g} / {total_share:g} x {room} = {lot.due:.3f}"
-    ending = f" less {lot.ending:g} that are ending" if lot.ending else ""
+    ending = f" minus {lot.ending:g} that are ending" if lot.ending else ""
     return f"{lot.target}{group}: due {due}, has {lot.running:g}{ending}, weight {lot.weight:.3f}"
 
 

@@ -18,6 +18,7 @@ from vacnet.api.space import MachineState, TargetState
 from vacnet.api.why import FactoryCounts, Why
 from vacnet.console import model
 from vacnet.console.host_names import as_ranges
+from vacnet.console.machines import shown_message
 from vacnet.console.targets import FAILS, UNTAKEN, hindrance
 from vacnet.console.why import as_page, proof_steps, waits_without_room
 from vacnet.console.why_room import holder_lines, room_remedy, taking_back_lines
@@ -63,7 +64,7 @@ def answer(
     target = next((one for one in of_whole_space(space) if one.name == why.target), None) if space else None
     has_share, standing = _standing(target, space) if space and target else (False, "")
     there = f" --factory {why.factory}" if space is not None and space.factory != why.factory else ""
-    proof = dict(proof_steps(why, width))
+    proof = dict(proof_steps(why, width, plain=bool(target and target.stays)))
     facts: list[tuple[str, Sequence[str]]] = [("Here", proof["Here"])]
     if space and target and (trouble := _trouble(target, why)):
         head, remedies = f"{why.target}: {trouble}", _mending(target, last)
@@ -97,7 +98,7 @@ def _trouble(target: TargetState, why: Why) -> str:
     if hindrance(target) == FAILS:
         return "its machines fail"
     is_untaken = hindrance(target) == UNTAKEN or (target.set_aside and target.set_aside == target.waiting)
-    return "jobs wait, but its machines find none to take" if is_untaken else ""
+    return "jobs are waiting, but its machines do not take them" if is_untaken else ""
 
 
 def _on_some_hosts(target: str, space: SpaceState | None) -> list[str]:
@@ -114,21 +115,21 @@ def _on_some_hosts(target: str, space: SpaceState | None) -> list[str]:
 def _last_end(target: TargetState, last: MachineState | None, now: float) -> str:
     if last is None:
         ago = duration(target.last_ago_seconds or 0.0)
-        return f"code {target.last_code}, {ago} ago on {target.last_factory}" if target.last_code else ""
-    return f"`{last.message}`, {duration(now - (last.ended or now))} ago on {last.factory}"
+        how = "a machine ended" if target.stays else f"code {target.last_code},"
+        return f"{how} {ago} ago on {target.last_factory}" if target.last_code else ""
+    return f"`{shown_message(last)}`, {duration(now - (last.ended or now))} ago on {last.factory}"
 
 
 def _mending(target: TargetState, last: MachineState | None) -> list[str]:
     look = f"`vacnet events --target {target.name} --factory {target.last_factory}` lists its machines"
     if last is not None:
         look = f"`vacnet logs {last.id} --factory {last.factory}` shows that machine's output"
-    then = [f"once that is mended, `vacnet target wake {target.name}` tries again at once"]
+    then = [f"after the fix, run `vacnet target wake {target.name}` to retry at once"]
     if hindrance(target) != FAILS:
-        check = "check that machines may take these jobs (user, mounts, token) and its count has no others"
-        then = [
-            f"{check}; {then[0]}",
-            *(["jobs that are added meanwhile get machines at once"] if target.set_aside else []),
-        ]
+        check = (
+            "check that machines can take these jobs (user, mounts, token), and that no others are counted"
+        )
+        then = [f"{check}; {then[0]}", *(["new jobs still get machines at once"] if target.set_aside else [])]
     return [look if last or target.last_factory else "", *then]
 
 
@@ -149,7 +150,7 @@ def _next_start(why: Why, rule: str, now: float, first_end: float | None) -> str
         return f"another target goes first on {why.factory}"
     if why.room_likely_in is not None:
         return f"when a machine ends on {why.factory}, probably in {duration(why.room_likely_in)}"
-    latest = f"; the first must within {duration(max(0.0, first_end - now))}" if first_end else ""
+    latest = f"; the first must end within {duration(max(0.0, first_end - now))}" if first_end else ""
     return f"when a machine ends on {why.factory}{latest}"
 
 
@@ -173,13 +174,13 @@ def _remedies(why: Why, rules: Sequence[str]) -> list[str]:
 def _queue_remedy(why: Why) -> list[str]:
     if why.queue is None or not why.queue.fails_on:
         return []
-    return ["`vacnet space` shows why the queue cannot be asked"]
+    return ["`vacnet space` shows why the queue cannot be polled"]
 
 
 def _rollout_remedy(why: Why) -> list[str]:
     if why.rollout is None or not why.rollout.is_stopped:
         return []
-    return [f"`vacnet config push --undo` rolls back, and `vacnet target restart {why.target}` tries again"]
+    return [f"`vacnet config push --undo` rolls back, and `vacnet target restart {why.target}` retries"]
 
 
 def _machines(counts: Sequence[FactoryCounts]) -> str:

@@ -27,9 +27,9 @@ def room_remedy(why: Why) -> str:
         )
     return (
         f"wait, or end a machine of {holder.target} (`vacnet machines`, `vacnet stop`); to wait less in "
-        f"future, lower max_wallclock_seconds of {holder.target} ({holder.max_wallclock_seconds} now), set "
-        "its max_machines_per_factory or, if its machines take job after job, its yield_seconds; if they "
-        "wait for jobs for ever, its idle_seconds"
+        f"future, lower max_wallclock_seconds of {holder.target} ({holder.max_wallclock_seconds} now), or "
+        "set its max_machines_per_factory; if its machines run many jobs each, set its yield_seconds; if "
+        "they never exit when idle, set its idle_seconds"
     )
 
 
@@ -40,7 +40,7 @@ def room_lines(why: Why) -> list[str]:
 def taking_back_lines(why: Why) -> list[str]:
     """Return where processors are being taken back for the target, and where from it."""
     places = {
-        "processors being taken back from other targets": {one.factory: one.awaited for one in why.has},
+        "processors being reclaimed from other targets": {one.factory: one.awaited for one in why.has},
         "processors of its machines that were asked to leave": {one.factory: one.leaving for one in why.has},
     }
     return [
@@ -72,7 +72,7 @@ def _room_kept(why: Why) -> list[str]:
     wanted = share / total * quota.capacity if total else 0.0
     due = f"due {share:g} / {total:g} x {quota.capacity:g} = {wanted:g} in the space, has {has:g}"
     if quota.unused:
-        due += f"; its counted jobs may have {quota.unused:g} more, which other targets leave"
+        due += f"; its counted jobs may have {quota.unused:g} more, which other targets do not use"
     elif has >= wanted:
         return [f"the target is not below its share (processors x weight): {due}", _reservation(kept)]
     group = ", capped at its group's shortfall" if kept.lack < wanted - has else ""

@@ -31,7 +31,7 @@ REMOVED = Problem(
 # --- wrong keys -------------------------------------------------------------------------------------------
 
 _BRIEF_TEXTS: Mapping[Reject, str] = {
-    Reject.KEY: "uses none of our keys",
+    Reject.KEY: "uses an unknown key",
     Reject.TAG: "seems to be in another space",
 }
 
@@ -100,7 +100,7 @@ def _other_conflicts(table: Table, now: float) -> Iterator[tuple[Address, Proble
 def _own_conflict(gossip: Gossip, now: float) -> dict[Address, Problem]:
     if (address := gossip.name_conflict_address(now)) is None:
         return {}
-    text = "another factory with our name is running there"
+    text = "another factory with this factory's name is running there"
     return {address: Problem("name.own-conflict", text, NAME_CONFLICT_REMEDY)}
 
 

@@ -44,13 +44,13 @@ def explain_target(scheduler: Scheduler, target: ScheduledTarget, now: float) ->
 ISOLATED = Reason(
     "",
     Rule.HOST_ISOLATED,
-    "isolated: no contact with other factories, carrying on alone; run `vacnet peers check`",
+    "isolated: no contact with other factories, working alone; run `vacnet peers check`",
 )
 """Shown together with the vetoes, but stops nothing."""
 ISOLATED_IN_RESERVE = Reason(
     "",
     Rule.HOST_ISOLATED,
-    "isolated: no contact with other factories, so nothing starts in reserve; run `vacnet peers check`",
+    "isolated: no contact with other factories, so the reserve is not used; run `vacnet peers check`",
 )
 
 
@@ -172,7 +172,7 @@ def _until(check: StartCheck, at: float | None) -> str:
 def _repository(check: StartCheck) -> str:
     name = check.unreadable_repository
     return (check.host.facts.repositories or {}).get(
-        name, f"the CernVM-FS repository {name} has not answered yet"
+        name, f"the CernVM-FS repository {name} has not responded yet"
     )
 
 
@@ -197,7 +197,8 @@ def _suspect(check: StartCheck) -> str:
 def _failed_here(check: StartCheck) -> str:
     back_off = check.local.back_off
     machines = "a machine" if back_off.count == 1 else f"{back_off.count} machines in a row"
-    why = f"{machines} failed here (last code {check.local.back_off_code})"
+    code = "" if check.definition.stays else f" (last code {check.local.back_off_code})"
+    why = f"{machines} failed here{code}"
     if back_off.no_work:
         why = "machines find work on other hosts, but not here"
     if check.local.self_check.is_singled_out:
@@ -231,9 +232,7 @@ def _filling(check: StartCheck) -> str:
 
 def _epilogs(check: StartCheck) -> str:
     if check.now < check.target.others_first_until:
-        return (
-            "its last machine found no work, so other targets may first take the room that its epilog freed"
-        )
+        return "its last machine found no work, so other targets may use the room that its epilog freed first"
     ended = check.capacity.epilogs.values()
     targets = ", ".join(sorted({one.target.name for one in ended}))
     return f"epilog_command is still cleaning up after {plural(len(ended), 'machine')} of {targets}"
@@ -255,7 +254,7 @@ def _emptied(check: StartCheck) -> str:
 
 def _served(check: StartCheck) -> str:
     jobs = plural(check.target.demand.waiting, "job")
-    return f"its queue counted {jobs}, and enough machines have been started"
+    return f"its queue has {jobs} waiting, and enough machines have been started"
 
 
 def _superslot(check: StartCheck) -> str:
@@ -280,20 +279,20 @@ def _in_line(check: StartCheck) -> str:
     claim = check.target.claim
     words = f"this factory is number {claim.turn.rank + 1} of {claim.candidates} in line for the next machine"
     if check.host.contact.met and claim.due > check.now:
-        words += f"; waiting {_until(check, claim.due)} so that isolated hosts do not all probe at once"
+        words += f"; waiting {_until(check, claim.due)} so that isolated hosts do not all try at once"
     return words
 
 
 def _other_host(check: StartCheck) -> str:
     if check.local.fitness is Fitness.DOUBTED:
-        return "a machine has lately failed, hung or missed jobs here; this host takes what the others leave"
-    return "hosts that are fuller or less needed by other targets go first; this one takes what they leave"
+        return "a machine has recently failed, hung or missed jobs here, so other hosts go first"
+    return "hosts that are fuller, or that other targets need less, go before this host"
 
 
 def _chosen(check: StartCheck) -> str:
     claim = check.target.claim
     if claim.claimed_at is None:
-        return "this factory starts a machine"
+        return "this factory is starting a machine"
     machines, processors = plural(claim.machines, "machine"), plural(claim.processors, "processor")
     return f"this factory is about to start {machines} with {processors}"
 
@@ -301,7 +300,7 @@ def _chosen(check: StartCheck) -> str:
 EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
     **{rule: test for rule, test in CONSTRAINTS.items() if isinstance(test, Blocked)},
     Rule.TARGET_BUG: lambda check: (
-        f"a decision met a bug in vacnet; next attempt in {_until(check, check.target.resume_at)}"
+        f"a bug in vacnet made a decision fail; next attempt in {_until(check, check.target.resume_at)}"
     ),
     Rule.SHARE_NONE: lambda check: why_no_share(check.target),
     Rule.HOLD_SPACE: lambda check: describe_hold(check.local.hold, check.now),
@@ -332,21 +331,21 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
         "the cloud is building as many servers as max_servers_building in [runtimes.openstack] allows"
     ),
     Rule.WINDOW_BACK_OFF: _back_off,
-    Rule.QUEUE_UNANSWERED: "waiting for the first answer of its queue",
-    Rule.QUEUE_EMPTY: "its queue says that no job is waiting",
+    Rule.QUEUE_UNANSWERED: "waiting for the first poll of its queue",
+    Rule.QUEUE_EMPTY: "no jobs are waiting in its queue",
     Rule.QUEUE_SERVED: _served,
-    Rule.SHARE_GROWING: "the free processors are left to targets of smaller machines that are still growing",
+    Rule.SHARE_GROWING: "the free processors are kept for growing targets that have smaller machines",
     Rule.ORDER_OTHER_HOST: _other_host,
     Rule.CLAIM_OUTBID: "other factories have started the machines that were needed",
     Rule.CAP_CLAIMED: (
         "this factory will start a machine in a moment, unless other factories start enough first"
     ),
-    Rule.TICKET_NONE_FREE: "enough machines are looking for work; each that finds some lets more start",
+    Rule.TICKET_NONE_FREE: "enough machines are looking for work; more will start when they find some",
     Rule.TICKET_WAITING: _in_line,
     Rule.TICKET_READY_TO_CLAIM: _in_line,
-    Rule.TICKET_CLAIMED: "this factory will start a machine shortly, unless another gets there first",
+    Rule.TICKET_CLAIMED: "this factory will start a machine shortly, unless another factory is faster",
     Rule.OPEN_NOT_DRAWN: "hosts take turns at random, so that not too many machines look for work at once",
-    Rule.CHOICE_PAUSE: "this factory could start a machine, but it waits a moment between two choices",
+    Rule.CHOICE_PAUSE: "this factory could start a machine, but it pauses briefly between decisions",
     Rule.CHOICE_KEPT: "this factory could start a machine, but the target it is keeping room for comes first",
     Rule.SHARE_OTHER: "another target was chosen this time; this factory will choose again in a moment",
     Rule.CHOSEN: _chosen,

@@ -31,7 +31,7 @@ def rule_version_note(version: int, announced: AnnouncedVersions) -> str:
         return ""
     space = f", so the whole space uses version {version}" if version == announced.lowest else ""
     only = f"supports the scheduling rules only up to version {version} (others: version {announced.highest})"
-    return f"{only}{space}: update vacnet there"
+    return f"{only}{space}; upgrade vacnet there"
 
 
 def rule_version_trouble(lowest: int) -> str:
@@ -40,4 +40,4 @@ def rule_version_trouble(lowest: int) -> str:
         return ""
     has = ", ".join(map(str, range(1, RULE_VERSION + 1)))
     used = f"the space uses version {lowest} of the scheduling rules"
-    return f"{used}, but this release supports only version {has}: update the other factories"
+    return f"{used}, but this release supports only version {has}; upgrade the other factories"

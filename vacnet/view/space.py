@@ -59,7 +59,7 @@ from vacnet.view.rollouts import is_outdated, rollout_of
 from vacnet.view.rule_versions import NONE_ANNOUNCED, AnnouncedVersions, announced_versions, rule_version_note
 from vacnet.view.why import first_in_line
 
-TOO_OLD = "too old to say why: run `vacnet space` there"
+TOO_OLD = "its vacnet is too old to report why; run `vacnet space` there"
 WHY_THERE = "run `vacnet space` there to see why"
 """For a factory of this release whose row was passed on by an older one, which leaves out the note."""
 NOT_BACK = f"it has not come back; {START_OR_REMOVE}"
@@ -242,6 +242,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             spare=status.demand.spare,
             past=past_share_of(self.scheduler, target),
             rollout=rollout_of(target, self.now),
+            stays=definition.stays,
         )
 
     def _is_failing(self, target: ScheduledTarget, last: OutcomeState | None) -> bool:
@@ -336,7 +337,7 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
             return _explain_probing(target)
         cap = describe_cap(status)
         if status.state is WindowState.GROWING:
-            words = f"{plural(status.proofs, 'machine')} found work; each that does lets more start"
+            words = f"{plural(status.proofs, 'machine')} found work; each success lets more machines start"
         elif not status.machines_running + status.machines_starting:
             words = "no machine is running"
         elif status.demand.is_known:  # most have a job, although their age does not prove it yet
@@ -348,16 +349,15 @@ class ViewBuilder(msgspec.Struct, frozen=True, dict=True):
 
     def _why_back_off(self, target: ScheduledTarget) -> str:
         outcomes = self._outcomes(target.name)
-        failed = outcomes and outcomes[-1].kind == Kind.ERROR
-        if failed:
-            return f"machines fail with code {outcomes[-1].code}"
+        if outcomes and outcomes[-1].kind == Kind.ERROR:
+            return "machines fail" + ("" if target.definition.stays else f" with code {outcomes[-1].code}")
         return "machines find no work" if target.demand.waiting else "no work"
 
 
 def _taking_back(target: ScheduledTarget) -> str:
     """Return how many processors are being taken back for a target, or from it."""
     if awaited := target.awaited.processors + target.status.processors_awaited:
-        return f"taking back {plural(awaited, 'processor')} from other targets"
+        return f"reclaiming {plural(awaited, 'processor')} from other targets"
     leaving = sum(one.row.processors_leaving for one in target.space.totals.reports.values() if one.live)
     return f"machines with {plural(leaving, 'processor')} were asked to leave" if leaving else ""
 
@@ -399,7 +399,7 @@ def _explain_absence(member: Member, state: Liveness) -> str:
     if state is not Liveness.DEPARTED:
         return ""
     if any(row.machines_running + row.machines_starting for row in member.targets.values()):
-        return "its machines count as running until ten minutes after it left"
+        return "its machines count as running until ten minutes after it stopped"
     return "it had no machines left"
 
 

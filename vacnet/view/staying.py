@@ -22,10 +22,10 @@ from vacnet.quantities import plural
 
 UNSIGNALLED_SECONDS = 30.0
 OTHER_SIGNAL = (
-    "set stop_signal to the one on which they finish their job, or yield_seconds to the longest job; a "
-    "script with a trap has to pass the signal on"
+    "set stop_signal to the signal that shuts the workers down gracefully, or yield_seconds to the time of "
+    "the longest job; a script with a trap must forward the signal"
 )
-NO_SIGNAL = "if they wait for jobs for ever, set idle_seconds; if their jobs are long, raise yield_seconds"
+NO_SIGNAL = "if they never exit when idle, set idle_seconds; if their jobs are long, raise yield_seconds"
 
 
 def queues_that_stand_still(agent: Agent, now: float) -> Iterator[TargetProblem]:
@@ -38,16 +38,16 @@ def queues_that_stand_still(agent: Agent, now: float) -> Iterator[TargetProblem]
         if local.back_off.count >= FAILING_STREAK and means(local.back_off_code, Kind.OK):
             yield TargetProblem(
                 "queue.workers-exit",
-                f"{name}'s workers exit without an error, but take none of the jobs that its queue counts",
-                "read a worker's output with `vacnet logs`; its command has to stay in the foreground",
+                f"{name}'s workers exit without an error, but do not take the waiting jobs",
+                "read a worker's output with `vacnet logs`; its command must stay in the foreground",
                 target=name,
             )
         elif is_stuck and target.status.machines_running:
             yield TargetProblem(
                 "queue.stands-still",
-                f"{name}'s workers run, but do not take the jobs that its queue counts",
+                f"{name}'s workers run, but do not take the waiting jobs",
                 "read a worker's output with `vacnet logs`, and check that it uses the same broker and queue "
-                "names; if it only starts slowly, raise fizzle_seconds",
+                "names; if it is just slow to start, raise fizzle_seconds",
                 target=name,
             )
 
@@ -72,7 +72,9 @@ class IgnoredRequests:
             }:
                 self._reported |= late
                 text = f"{plural(len(late), 'machine')} of {name} did not leave when asked"
-                remedy = f"{OTHER_SIGNAL if target.definition.stays else NO_SIGNAL}; `vacnet stop` kills one"
+                remedy = (
+                    f"{OTHER_SIGNAL if target.definition.stays else NO_SIGNAL}; `vacnet stop` kills a machine"
+                )
                 problems.append(TargetProblem("machines.not-leaving", text, remedy, target=name))
         return problems
 

@@ -68,5 +68,5 @@ def _rank(found: Mapping[str, RowCondition]) -> tuple[int, float]:
 
 def _in_general(name: str, target: str) -> Problem:
     text = _MEANINGS.get(name, f"the condition {name}")
-    problem = Problem(f"health.{name}", text, "`vacnet health` on that host says more")
+    problem = Problem(f"health.{name}", text, "run `vacnet health` on that host for details")
     return problem.about(target) if target else problem

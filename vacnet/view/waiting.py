@@ -10,7 +10,7 @@ from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.overflow import HeldBack
 from vacnet.api.conditions import UNTAKEN_SECONDS, WAITING_SECONDS, HostCondition, TargetProblem, Topic
-from vacnet.api.rules import LACKS_ROOM, Rule, advice_for
+from vacnet.api.rules import LACKS_ROOM, Rule, advice_for, is_for_pilots
 from vacnet.config.model import Proof
 from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
@@ -58,9 +58,9 @@ class WaitingJobs:
         return [
             TargetProblem(
                 "queue.untaken",
-                f"{name}'s queue counts jobs, but its machines find none to take",
-                f"`vacnet why {name}` shows the last machine's message; check that machines may take these "
-                "jobs, and that work_command counts only those",
+                f"{name}'s queue has waiting jobs, but its machines do not take them",
+                f"`vacnet why {name}` shows the last machine's message; check that machines can take these "
+                "jobs, and that no other jobs are counted",
                 target=name,
             )
             for name, since in self._untaken_since.items()
@@ -82,7 +82,7 @@ class WaitingJobs:
             ):
                 rule, at = before.get(name, ("", -math.inf))
                 self._rules[name] = (rule, at) if now < at + RULE_SECONDS else (target.reason.rule, now)
-                yield _waiting(name, self._rules[name][0], agent.settings.factory)
+                yield _waiting(target, self._rules[name][0], agent.settings.factory)
 
 
 def _is_untaken(agent: Agent, target: ScheduledTarget) -> bool:
@@ -133,8 +133,10 @@ def _job_started_at(agent: Agent, target: ScheduledTarget) -> float:
     return max([target.space.backlog.fell_at, *signs])
 
 
-def _waiting(name: str, rule: str, factory: str) -> TargetProblem:
-    cause = f"although there is room; in the way is the rule {rule} ({advice_for(rule).verdict})"
+def _waiting(target: ScheduledTarget, rule: str, factory: str) -> TargetProblem:
+    name = target.name
+    named = "" if target.definition.stays and is_for_pilots(rule) else f"; the rule {rule} prevents it"
+    cause = f"although there is room{named} ({advice_for(rule).verdict})"
     if rule in NEVER_FITS:
         cause = f"because its machines fit on no host (rule {rule})"
     if rule == Rule.OVERFLOW_RESERVE:

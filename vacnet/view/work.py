@@ -66,9 +66,9 @@ def why_idle(agent: Agent, now: float) -> Iterator[Problem]:
     if agent.host.is_settling and now > agent.host.listening_since + SETTLING_SECONDS:
         yield Problem(
             "idle.not-synced",
-            "nothing starts here, because this factory hears others but has not got all their news for "
+            "nothing starts here, because this factory has been unable to sync with the others for "
             f"{duration_in_words(SETTLING_SECONDS)}",
-            "large datagrams may get lost on the way (MTU, firewall): run `vacnet peers check`",
+            "large datagrams may be getting lost (MTU, firewall); run `vacnet peers check`",
         )
     whole, startable = agent.scheduler.capacity.whole(), startable_targets(agent)
     targets = [one.definition for name, one in agent.scheduler.targets.items() if name in startable]
@@ -144,9 +144,7 @@ def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition,
             yield HostCondition.BLACK_HOLE, TargetProblem("host.black-hole", text, remedy, target=name)
         if keeps_failing_to_start(target.local, now):
             text = f"{name} machines cannot start here: {target.local.not_made}"
-            remedy = (
-                f"mend that on the host; it tries again by itself, or after `vacnet target wake {name}` there"
-            )
+            remedy = f"fix that on the host; vacnet retries by itself, or after `vacnet target wake {name}`"
             yield HostCondition.NOT_MADE, TargetProblem("host.cannot-start", text, remedy, target=name)
 
 

@@ -367,3 +367,10 @@ def test_a_target_that_gets_nothing_done_shows_its_last_message(kind, message, w
     text = answer(IDLE, 100, space, last=last_bad_machine(space, "idle", machines_of))
     assert (message in text, f"logs {machine.id} --factory {host}" in text) == (answers, answers)
     wording.check(text)
+
+
+@pytest.mark.parametrize("rule", [Rule.WINDOW_BACK_OFF, Rule.TICKET_WAITING])
+@pytest.mark.parametrize("stays", [True, False])
+def test_rules_of_pilots_are_not_named_for_long_running_workers(rule, stays):
+    state = space((make_factory(IDLE.factory, itself=True),), (make_target(IDLE.target, stays=stays),))
+    assert (rule in answer(replace(IDLE, reason=Reason(IDLE.target, rule)), 100, state)) != stays

@@ -307,7 +307,7 @@ class Dashboard(OrderingScreen):
         needs = self.needs(folded=False)
         text = "\n\n".join(model.clean(f"{SIGNS[one.urgency].text} {one.who}: {one.text}") for one in needs)
         text = model.ascii_only(text) if self.options.ascii_signs else text
-        self.open_text("What needs you", text or "Nothing needs you.")
+        self.open_text("What needs attention", text or "Nothing needs attention.")
 
     def action_copy(self) -> None:
         """Copy the name of the selected item."""
@@ -382,7 +382,7 @@ class Dashboard(OrderingScreen):
 
 def _legend() -> Iterator[str]:
     """Yield the meaning of each symbol in the panes."""
-    yield f"{'needs':<12}{model.ERROR} broken   ! look at it   ? not known   {model.DRAINING} intended"
+    yield f"{'problems':<12}{model.ERROR} broken   ! warning   ? unknown   {model.DRAINING} intended"
     yield f"{'targets':<12}{'   '.join(cell.text for cell in targets.target_legend())}"
     yield f"{'hosts':<12}{model.NEUTRAL} idle   {model.HATCHED} drained or blocked   {model.CROSSED} silent"
     yield f"{'':<12}after a number: {factories.HIGH} high load   ? last known value, out of date"

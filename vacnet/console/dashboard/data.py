@@ -361,7 +361,7 @@ class TimeTravel(msgspec.Struct):
 
 def _why_no_snapshot(past: PastState) -> Problem:
     if past.first is None:
-        remedy = "if none appear within a minute, `vacnet events` says why"
+        remedy = "if none appear within a minute, `vacnet events` shows why"
         return Problem("snapshot.none", "there are no snapshots yet", remedy)
     if past.made is not None:
         made = model.date_time(past.made)

@@ -38,7 +38,7 @@ def alarms(snapshot: ScreenData, mode: Mode, now: float) -> list[Need]:
     """Return how old live data is, and why, if it is out of date."""
     late = model.staleness(snapshot.here, snapshot.space.time, now)
     texts = (*(cell.spans[-1].text for cell in late), str(snapshot.trouble or ""))
-    return [Need(Urgency.BROKEN, "no answer", text) for text in texts if text and mode == LIVE]
+    return [Need(Urgency.BROKEN, "no response", text) for text in texts if text and mode == LIVE]
 
 
 def _mode(mode: Mode, answered: float, now: float) -> Text:

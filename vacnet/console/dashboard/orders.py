@@ -101,7 +101,9 @@ class OrderingScreen(SpaceScreen):
         """Connect to a factory; only a worker's thread may wait for that."""
         if self.options.reach is None or factory in {"", self.snapshot.here}:
             return nullcontext(self.source)
-        self.call_from_thread(self.notify, model.clean(f"asking {factory} by ssh"), timeout=2, markup=False)
+        self.call_from_thread(
+            self.notify, model.clean(f"contacting {factory} by ssh"), timeout=2, markup=False
+        )
         return self.options.reach(factory, arguments)
 
     def open_text(self, title: str, text: str) -> None:

@@ -92,7 +92,7 @@ TARGETS = PaneKind(
             _BY_NAME,
             _descending("has", lambda target: target.processors),
             _descending("jobs waiting", lambda target: target.waiting or 0),
-            _ascending("last end", _last_ago),
+            _ascending("last outcome", _last_ago),
             _ascending("now", lambda target: targets.now_cell(target).text),
         ),
         id_of=lambda target: target.name,
@@ -147,7 +147,7 @@ FACTORIES = PaneKind(
 
 
 def _summarize_machine(machine: MachineState) -> str:
-    parts = (f"{machine.name} on {machine.factory}", f"id {machine.id}", machine.message)
+    parts = (f"{machine.name} on {machine.factory}", f"id {machine.id}", machines.shown_message(machine))
     return "; ".join(filter(None, parts))
 
 

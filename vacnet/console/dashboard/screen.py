@@ -53,7 +53,7 @@ def _summary_line(kind: PaneKind, item: Any, trouble: Problem | None, width: int
 
 def _keys_line(texts: Iterable[str], width: int, *, write: bool) -> Text:
     """Return the footer: as many keys as fit, and whether orders can be given."""
-    right = "orders allowed" if write else "read-only"
+    right = "changes allowed" if write else "read-only"
     margins, line = 5, ""  # at both ends, and between the keys and the text on the right
     for key in texts:
         longer = f"{line}   {key}" if line else key

@@ -18,7 +18,7 @@ NOW_WIDTH = 27
 WAITING_WIDTH = len("999 for 59m59s")
 NAME_WIDTH_MIN, BAR_WIDTH_MAX, STRIP_WIDTH_MIN = 6, 40, 6
 BAR_TITLES = ("processors (due: by its share)", "(due: by share)")
-STRIP_TITLES = (targets.SIGNS, "last ends", "ends")
+STRIP_TITLES = (targets.SIGNS, "outcomes", "ends")
 
 
 def target_lines(
@@ -74,4 +74,4 @@ def _fitting(titles: Sequence[str], width: int) -> str:
 def _hidden(hidden: Sequence[TargetState]) -> list[Text]:
     idle = [one.name for one in hidden if targets.hindrance(one) == targets.NO_WORK]
     lacking = f"; {targets.NO_WORK}: {model.summarize_names(idle)}" if idle else ""
-    return [Text.assemble((f"  and {len(hidden)} more (1 lists all)", "dim"), lacking)] if hidden else []
+    return [Text.assemble((f"  and {len(hidden)} more (press 1)", "dim"), lacking)] if hidden else []
