@@ -387,7 +387,7 @@ class HoldOrdered(msgspec.Struct, frozen=True):
 
 
 class WakeOrdered(msgspec.Struct, frozen=True):
-    """Somebody says that a target has work now, or has been mended."""
+    """Somebody says that a target has work now, or has been fixed."""
 
     target: str
 

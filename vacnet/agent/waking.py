@@ -1,4 +1,4 @@
-"""Orders to wake a target: "there is work now", or "I mended it".
+"""Orders to wake a target: "there is work now", or "I fixed it".
 
 A hook of a queue may give the order many times a second, also for a target that is broken. So orders that
 bring no work are carried out further and further apart. None is lost: it waits for its time.

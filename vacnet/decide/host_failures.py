@@ -27,7 +27,7 @@ SHORT_SECONDS = 60
 DOUBLINGS_MAX = 3
 """The back-off doubles this many times, so it grows to 8 times the first."""
 PAUSE_SECONDS_MAX = 1800.0
-"""The pause of a suspect host, and where a back-off ceases to double: the host may have been mended."""
+"""The pause of a suspect host, and where a back-off ceases to double: the host may have been fixed."""
 TRIAL_SECONDS = 900.0
 """For so long after a back-off, a host first tries one machine. A suspect host always does."""
 VERDICT_SECONDS = 600.0

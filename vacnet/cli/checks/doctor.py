@@ -1,4 +1,4 @@
-"""`vacnet doctor`: checks this host, its factory and its peers, and says how to mend what is wrong."""
+"""`vacnet doctor`: checks this host, its factory and its peers, and says how to fix what is wrong."""
 
 from __future__ import annotations
 
