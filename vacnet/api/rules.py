@@ -99,11 +99,16 @@ HOST_IN_USE = frozenset({Rule.FIT_NONE, Rule.SHARE_OTHER})
 """Other machines use the host. All is well with that if the target has its share."""
 NO_JOB_KNOWN = frozenset({Rule.QUEUE_UNANSWERED, Rule.QUEUE_EMPTY, Rule.QUEUE_SERVED})
 """The queue has named no job that lacks a machine."""
-
-
-def is_for_pilots(rule: str) -> bool:
-    """Return whether the name of a rule has a term that owners of long-running workers need not know."""
-    return rule.startswith(("window.", "ticket."))
+FOR_PILOTS = frozenset(
+    {
+        Rule.WINDOW_BACK_OFF,
+        Rule.TICKET_NONE_FREE,
+        Rule.TICKET_WAITING,
+        Rule.TICKET_READY_TO_CLAIM,
+        Rule.TICKET_CLAIMED,
+    }
+)
+"""Their names have terms that owners of long-running workers need not know."""
 
 
 class Reason(msgspec.Struct, frozen=True):

@@ -10,7 +10,7 @@ from textwrap import wrap
 
 from vacnet.api.answers import DecisionState
 from vacnet.api.past_share import describe_past
-from vacnet.api.rules import LACKS_ROOM, Reason, Rule, is_for_pilots
+from vacnet.api.rules import FOR_PILOTS, LACKS_ROOM, Reason, Rule
 from vacnet.api.why import FactoryCounts, HoldFacts, Why, describe_queue
 from vacnet.config.model import DAY_SECONDS
 from vacnet.console import model
@@ -93,7 +93,7 @@ def _here(why: Why, *, plain: bool) -> list[str]:
         )
     # After the vetoes, `host.veto` would only repeat them.
     if why.reason is not None and not (lines and why.reason.rule == Rule.HOST_VETO):
-        rule = "" if plain and is_for_pilots(why.reason.rule) else f" ({why.reason.rule})"
+        rule = "" if plain and why.reason.rule in FOR_PILOTS else f" ({why.reason.rule})"
         lines.append(f"{_reason(why, why.reason)}{rule}")
     return lines or ["this factory has not considered the target yet"]
 

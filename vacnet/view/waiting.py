@@ -10,7 +10,7 @@ from vacnet.agent.capacity import ScheduledTarget
 from vacnet.agent.constraints import StartCheck
 from vacnet.agent.overflow import HeldBack
 from vacnet.api.conditions import UNTAKEN_SECONDS, WAITING_SECONDS, HostCondition, TargetProblem, Topic
-from vacnet.api.rules import LACKS_ROOM, Rule, advice_for, is_for_pilots
+from vacnet.api.rules import FOR_PILOTS, LACKS_ROOM, Rule, advice_for
 from vacnet.config.model import Proof
 from vacnet.gossip.table import Member
 from vacnet.outcomes import Kind, means
@@ -135,7 +135,7 @@ def _job_started_at(agent: Agent, target: ScheduledTarget) -> float:
 
 def _waiting(target: ScheduledTarget, rule: str, factory: str) -> TargetProblem:
     name = target.name
-    named = "" if target.definition.stays and is_for_pilots(rule) else f"; the rule {rule} prevents it"
+    named = "" if target.definition.stays and rule in FOR_PILOTS else f"; the rule {rule} prevents it"
     cause = f"although there is room{named} ({advice_for(rule).verdict})"
     if rule in NEVER_FITS:
         cause = f"because its machines fit on no host (rule {rule})"
