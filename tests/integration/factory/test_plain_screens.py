@@ -54,6 +54,7 @@ def test_workers_that_run_leave_and_crash_are_shown_in_plain_words(directory: Pa
         until(has_warned, PATIENCE_SECONDS, "the crashes are reported")
         assert any(one.target == "shop" for one in client.machines(0).machines)
         assert jargon(member) == []
+        assert client.drain_state().last_deadline is None, "no worker is killed for its age"
 
         def has_left() -> bool:
             return any(one.outcome == Kind.OK for one in client.machines(20).machines)

@@ -178,6 +178,8 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         running, failed = self.manager.epilogs_left()
         outage = self.downtimes.draining()
         wanted = {target.machine_model for target in self.targets()}
+        live, unlimited = self.manager.live(), {one.name for one in self.targets() if one.outlives_deadline}
+        has_end = bool(drain and (drain.by or drain.now)) or all(one.target not in unlimited for one in live)
         return DrainState(
             factory=settings.name,
             time=time.time(),
@@ -198,7 +200,7 @@ class AdminOrders(msgspec.Struct, kw_only=True):
             left=tuple(sorted(remaining.ids)),
             epilogs_running=running,
             epilogs_failed=failed,
-            last_deadline=max(map(ends_by, self.manager.live()), default=None),
+            last_deadline=max(map(ends_by, live), default=None) if has_end else None,
             unknown="; ".join(
                 sorted({why for model, why in remaining.unreachable.items() if model in wanted})
             ),
