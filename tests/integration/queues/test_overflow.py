@@ -21,6 +21,7 @@ environment = {{ VERSION = "1" }}
 queue = {{ kind = "celery", url = "${{BROKER_URL}}", name = "celery" }}
 memory_per_processor = "256 MiB"
 idle_seconds = 10
+fizzle_seconds = 60  # all workers start on the same few cores
 """
 
 
