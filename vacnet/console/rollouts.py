@@ -49,14 +49,14 @@ def progress(state: SpaceRollout) -> str:
 
 def finished(state: SpaceRollout) -> str:
     """Return the message for a replacement that is over."""
-    lines = list(map(_outcome, state.targets)) or ["no target has changed what it runs"]
+    lines = list(map(_outcome, state.targets)) or ["no running workers needed to be replaced"]
     return "\n".join((*lines, *_left_out(state)))
 
 
 def _outcome(target: TargetRollout) -> str:
     text = f"{clean(target.name)}: no outdated worker is left"
     if target.has_run:
-        return f"{text}, and new machines work"
+        return f"{text}, and workers have run with the current settings"
     return f"{text}, but no new machine has run yet, so the change is untested"
 
 

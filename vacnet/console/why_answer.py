@@ -67,7 +67,7 @@ def answer(
     proof = dict(proof_steps(why, width, plain=bool(target and target.stays)))
     facts: list[tuple[str, Sequence[str]]] = [("Here", proof["Here"])]
     if space and target and (trouble := _trouble(target, why)):
-        head, remedies = f"{why.target}: {trouble}", _mending(target, last)
+        head, remedies = f"{why.target}: {trouble}", _failure_remedies(target, why, last)
         facts[:0] = [("Last", [_last_end(target, last, space.time)]), ("Output", output)]
     elif space and has_share and rules[0] in HOST_IN_USE:
         head, remedies = f"{why.target} has its share: {standing}", []
@@ -120,12 +120,14 @@ def _last_end(target: TargetState, last: MachineState | None, now: float) -> str
     return f"`{shown_message(last)}`, {duration(now - (last.ended or now))} ago on {last.factory}"
 
 
-def _mending(target: TargetState, last: MachineState | None) -> list[str]:
+def _failure_remedies(target: TargetState, why: Why, last: MachineState | None) -> list[str]:
     look = f"`vacnet events --target {target.name} --factory {target.last_factory}` lists its machines"
     if last is not None:
         look = f"`vacnet logs {last.id} --factory {last.factory}` shows that machine's output"
     then = [f"after the fix, run `vacnet target wake {target.name}` to retry at once"]
-    if hindrance(target) != FAILS:
+    if _rollout_remedy(why):  # it says how to retry
+        then = []
+    elif hindrance(target) != FAILS:
         check = (
             "check that machines can take these jobs (user, mounts, token), and that no others are counted"
         )

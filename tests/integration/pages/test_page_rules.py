@@ -7,6 +7,7 @@ import pytest
 from tests.integration.pages.blocks import MANUAL, ROOT, blocks_of, prose_of
 
 NOT_COMMANDS = {"text", "toml", "yaml", "ini", "json", "sql"}
+TASKS = "first-job concepts install own-worker own-image scaling deploy ci-runners gpus add-a-host monitoring"
 README = ROOT / "README.md"
 PAGES = [
     README,
@@ -31,6 +32,12 @@ def anchors(page):
 def test_the_readme_and_each_page_are_short():
     assert words(README) <= 900
     assert [page.name for page in MANUAL if words(page) > 2200] == []
+
+
+@pytest.mark.parametrize("task", TASKS.split())
+def test_a_page_for_ordinary_workers_has_none_of_the_terms_for_pilots(task):
+    terms = r"\b(?:proofs?|proven|probes?|fizzle[sd]?|windows?|tickets?|shutdown codes?)\b"
+    assert re.findall(terms, (ROOT / "docs" / f"{task}.md").read_text()) == []
 
 
 def test_the_readme_leads_to_every_page():

@@ -93,7 +93,7 @@ def _summary(loaded: LoadedConfig, settings: Settings, warnings: int) -> str:
     counted = (
         f"cloud {cloud}" if cloud else plural(settings.factory.processors, "processor"),
         plural(len(settings.targets), "target"),
-        plural(len(settings.pipes), "pipe"),
+        *([plural(len(settings.pipes), "pipe")] if settings.pipes else []),
         plural(len(loaded.keys), "key"),
         plural(len(loaded.peers), "peer"),
     )

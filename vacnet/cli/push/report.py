@@ -182,8 +182,8 @@ def result_lines(plan: Plan) -> Iterator[str]:
         count = sum(host.error is None for host in hosts) - len(plan.behind)
         where = f"{count} of {len(hosts)} hosts" if count < len(hosts) else plural(count, "host")
         changed = sum(host.has_switched and bool(host.survey.differing) for host in hosts)
-        name = "Push" if plan.goal is Goal.PUSH else "Undo"
-        yield f"{name} {plan.push.generation} is active on {where}; files changed on {changed}."
+        rollback = "" if plan.goal is Goal.PUSH else ", a rollback,"
+        yield f"Push {plan.push.generation}{rollback} is active on {where}; files changed on {changed}."
 
 
 def unchanged_lines(plan: Plan, *, dry_run: bool) -> Iterator[str]:
