@@ -173,3 +173,12 @@ def test_a_target_that_fits_only_in_reserve_recovers_from_a_back_off():
     run = site(options, "stuck_jobs = 1\n" + burst(3, at=HOUR), cloud(64), hosts=1).until(HOUR)
     assert 2 <= run.useless("ci") <= 12
     assert len(waits(run.until(1.25 * HOUR))) == len(now_running(run)) == 3
+
+
+@pytest.mark.parametrize(("jobs", "too_many"), [(32, 0), (40, 8)])
+def test_jobs_wait_for_workers_at_home_that_are_still_starting(jobs, too_many):
+    """The count rises while the first workers boot, so they may or may not have taken jobs unseen."""
+    arrivals = [[at_hour(60), 11], [at_hour(66), jobs - 11]]
+    payload = f"counts_running = false\nwork_seconds = 1800\nboot_seconds = [6, 7]\njobs = {arrivals}"
+    run = site(WORKERS["stays"], payload, cloud(delay=2), hosts=1, processors=32).until(300)
+    assert (len(waits(run)), len(rented(run))) == (jobs, too_many)

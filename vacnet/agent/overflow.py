@@ -17,6 +17,7 @@ import msgspec
 
 from vacnet.agent.members import CountedMembers
 from vacnet.agent.queues.set_aside import has_found_work
+from vacnet.agent.queues.staying import counts_all_running
 from vacnet.config.model import Proof
 from vacnet.decide import tickets
 from vacnet.decide.backoff import WindowState
@@ -122,20 +123,21 @@ class Overflow(msgspec.Struct):
         live = [(delay, one) for delay, one in tiers if one.live]
         self._booting.note(status, [one.row for delay, one in live if delay], now)
         room = sum(one.row.can_start for delay, one in live if delay < self.after_seconds)
-        self.machines, self.held_back = self._allowed(status, members, room, now)
+        booting = self._booting.jobs + _slots_starting(status, [one.row for delay, one in live if not delay])
+        self.machines, self.held_back = self._allowed(status, members, room, booting, now)
         self.offered_at = min(self.offered_at, now) if self.machines else math.inf
         fit = [one for delay, one in live if not (delay or one.row.doubted)]
         self._slots_at_home = _room_at_home(status, fit, members) * slots_each(status.target)
         self._room_since = min(self._room_since, now) if self._slots_at_home else math.inf
 
     def _allowed(
-        self, status: TargetStatus, members: CountedMembers, room: int, now: float
+        self, status: TargetStatus, members: CountedMembers, room: int, booting: int, now: float
     ) -> tuple[int, HeldBack | None]:
         demand, each = status.demand, slots_each(status.target)
         has_count, is_in_touch = demand.has_count and demand.is_dealt, members.has_own_host()
         missing = _machines_missing(status) if has_count and is_in_touch else 0
         self._waiting.note(missing, now - self.after_seconds, now)
-        not_booting = math.ceil((demand.waiting - self._booting.jobs) / each)
+        not_booting = math.ceil((demand.waiting - booting) / each)
         machines = min(self._waiting.overdue, not_booting) - room
         reasons = {
             HeldBack.NO_COUNT: not has_count,
@@ -164,6 +166,17 @@ def _machines_missing(status: TargetStatus) -> int:
         missing = int(status.available > 0 and not status.taken)
     for_jobs = math.ceil(demand.waiting / slots_each(status.target))
     return min(missing, for_jobs, tickets.machines_left(status, ()))
+
+
+def _slots_starting(status: TargetStatus, rows: Collection[TargetRow]) -> int:
+    """Return the slots of workers that stay, and that may have yet to take their first job.
+
+    Where running jobs are not counted, demand guesses that some of them are busy. A guess spends no money.
+    """
+    if status.demand.kind is not DemandKind.STAYING or counts_all_running(status):
+        return 0
+    young = sum(row.machines_starting + row.machines_running - row.proven_running for row in rows)
+    return young * slots_each(status.target)
 
 
 def _room_at_home(status: TargetStatus, fit: Collection[TargetReport], members: CountedMembers) -> int:

@@ -29,7 +29,7 @@ def explain_reserve(check: StartCheck) -> str:
         HeldBack.CUT_OFF: f"{NO_OWN_HOST}; {FIND_OWN_HOST}",
         HeldBack.NO_JOBS: f"it starts machines for jobs that have found no room for {delay}; there are none",
         HeldBack.TOO_EARLY: f"it starts machines in {left}, when jobs will have found no room for {delay}",
-        HeldBack.BOOTING: "the machines for the waiting jobs are still booting",
+        HeldBack.BOOTING: "the machines for the waiting jobs may still be starting",
         HeldBack.ROOM_ELSEWHERE: "factories with a shorter delay or no delay have room for the waiting jobs",
     }
     return f"in reserve: {words[overflow.held_back]}"
