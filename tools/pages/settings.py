@@ -37,7 +37,7 @@ _MAIN_SETTINGS = {
     "targets.NAME.memory_per_processor": "The memory that a worker gets for each of its processors.",
     "targets.NAME.stop_signal": "The signal that makes the worker finish its job and exit.",
     "targets.NAME.idle_seconds": "How long the last idle worker keeps running.",
-    "targets.NAME.max_machines_running": "The maximum number of workers on all hosts together.",
+    "targets.NAME.max_machines_running": "The maximum number of workers across all hosts.",
     "space.name": "Hosts with the same space name and key work together.",
     "factory.processors": "The number of processors that this host offers. The default is all of them.",
 }

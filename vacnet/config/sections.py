@@ -183,8 +183,8 @@ class FactorySettings(msgspec.Struct, frozen=True, kw_only=True):
     benchmark_name: Annotated[
         str, Setting(_BENCHMARK, key="benchmark", vac=("hs06_per_cpu", "hs06_per_processor"))
     ] = ""
-    """The HEPscore23 or HS06 score of one processor. It is used for accounting, and is passed to grid
-    pilots."""
+    """The HEPscore23 or HS06 score of one processor. It weights this host's processors in shares, is used
+    for accounting, and is passed to grid pilots."""
     benchmark_per_processor: float = 0.0
     """HEPscore23 or HS06 of one processor; 0: not given."""
     site: Annotated[str, Setting(line(253), vac=("gocdb_sitename",))] = ""
