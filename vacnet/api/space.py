@@ -64,7 +64,8 @@ class RolloutState(msgspec.Struct, frozen=True, kw_only=True):
         outdated = plural(self.outdated, "outdated machine")
         if self.is_stopped:
             return f"{outdated} left; the rollout has stopped because new machines fail"
-        return f"{outdated} to replace, {plural(self.on_trial, 'new machine')} on trial"
+        new = f"; watching {plural(self.on_trial, 'new machine')} for crashes" if self.on_trial else ""
+        return f"{outdated} to replace{new}"
 
 
 class TargetState(msgspec.Struct, frozen=True, kw_only=True):

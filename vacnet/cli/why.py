@@ -90,7 +90,7 @@ def _first_end(client: Client, state: WhyState, space: SpaceState) -> float | No
     if state.why.reason is None or state.why.reason.rule != Rule.FIT_NONE:
         return None
     found = client.machines(0) if state.factory == space.factory else client.machines_of(state.factory)
-    return min((machine.deadline for machine in found.machines), default=None)
+    return min((machine.deadline for machine in found.machines if not machine.stays), default=None)
 
 
 def _last_lines(client: Client, space: SpaceState, target: str) -> list[str]:

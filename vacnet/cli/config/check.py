@@ -98,7 +98,7 @@ def _summary(loaded: LoadedConfig, settings: Settings, warnings: int) -> str:
         plural(len(loaded.peers), "peer"),
     )
     note = f" ({plural(warnings, 'warning')})" if warnings else ""
-    idle = "\nno targets are defined yet; add a [targets.NAME] or [pipes.PREFIX] section"
+    idle = "\nno targets are defined yet; add a [targets.NAME] section, or run `vacnet config example`"
     return (
         f"good{note}: factory {settings.factory.name} in space {settings.space.name}, {', '.join(counted)}\n"
         f"files read: {', '.join(loaded.files)}{'' if settings.targets or settings.pipes else idle}"
