@@ -183,4 +183,4 @@ def test_every_answer_is_linked_to_its_section() -> None:
 
 
 def test_what_a_field_means_stands_beside_it() -> None:
-    assert "| `lived_seconds` | `float` | Total for those that ran. |" in json_page()
+    assert "| `lived_seconds` | `float` | The total run time of these machines. |" in json_page()
