@@ -130,6 +130,7 @@ def test_the_site_of_the_first_job_is_deployed_to_and_maintained_as_the_pages_sa
     assert hosts.second.shell("vacnet peers check").count("● yes") == 1
     explained = follow(hosts, "troubleshooting.md")
     assert "`vacnet why shop --full`" in explained
+    assert "\nSpace " in explained
     follow(hosts, "accounting.md")
     assert "shop" in hosts.first.shell("cat machines.csv")
 
