@@ -1,6 +1,7 @@
 """A host that works goes on working: what it loses when others leave, die, cannot be heard or never were.
 
-A table in `docs/development/decisions.md` ("When a host starts no machines") has a row for each case.
+The section "When a host starts no machines" of `docs/development/decisions/host-failures.md` has a table
+with a row for each case.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from vacnet.agent.events import Stopping
 from vacnet.gossip.membership import MetMember
 from vacnet.gossip.rows import BackoffWindow, Flags
 
-PAGE = Path(__file__).parents[2] / "docs/development/decisions.md"
+PAGE = Path(__file__).parents[2] / "docs/development/decisions/host-failures.md"
 AT, SECONDS = 20.0, 40.0
 """When it happens, and how long the first host is watched then: silence is noticed after 15 seconds."""
 USUAL_SECONDS = 5.0

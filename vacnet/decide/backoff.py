@@ -8,7 +8,7 @@ Thresholds are checked against the current counts and not when an event happens:
 any factory with a nowork of its own may open the next window. If two do so at once, both windows have the
 same number, and `gossip.rows.merge_windows` keeps one of them.
 
-`docs/development/decisions.md` gives the reason for each rule.
+`docs/development/decisions/windows.md` gives the reason for each rule.
 """
 
 from __future__ import annotations
