@@ -282,6 +282,23 @@ def test_a_jump_host_sees_few_logins_at_a_time_and_ctrl_c_ends_them_all(hosts):
     assert all(subprocess.run(("sh", "-c", f"kill -0 {one}"), check=False).returncode for one in numbers)
 
 
+def test_ctrl_c_while_a_thread_starts_leaves_no_work_behind(monkeypatch):
+    start, threads, worked_on = threading.Thread.start, [], []
+
+    def start_and_interrupt(thread):
+        start(thread)
+        if thread.name.startswith("ThreadPoolExecutor"):
+            threads.append(thread)
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(threading.Thread, "start", start_and_interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        side_by_side(["wn02", "wn03"], worked_on.append, "testing")
+    (thread,) = threads
+    thread.join(60)
+    assert (thread.is_alive(), worked_on) == (False, [])
+
+
 @pytest.mark.parametrize(("file", "is_given"), [("conf.d/a.local.toml", True), ("conf.d/a.toml", False)])
 def test_a_new_host_gets_its_port_and_what_it_needs_of_this_hosts_own_settings(hosts, file, is_given):
     (hosts.own / "conf.d").mkdir()

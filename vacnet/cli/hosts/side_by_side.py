@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import resource
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 from typing import TypeVar
 
 from vacnet.api.client import ClientError
@@ -23,8 +23,11 @@ def side_by_side(
     items: Sequence[_Item], work: Callable[[_Item], _Result], doing: str
 ) -> list[_Result | Failure]:
     """Return for each item, in their order, the result of `work` or its error. Ctrl-C ends every ssh."""
+    # The pool does not wait for a thread whose start Ctrl-C interrupted, so none may work before all exist.
+    all_submitted: Future[None] = Future()
 
     def attempt(item: _Item) -> _Result | Failure:
+        all_submitted.result()
         try:
             return work(item)
         except (ClientError, CommandError) as error:
@@ -36,10 +39,12 @@ def side_by_side(
     with WaitingLine(f"{doing}: 0 of {whole}") as status, ThreadPoolExecutor(AT_ONCE) as pool:
         try:
             futures = [pool.submit(attempt, item) for item in items]
+            all_submitted.set_result(None)
             for count, future in enumerate(as_completed(futures), start=1):
                 future.result()
                 status(f"{doing}: {count} of {whole}")
         except BaseException:
+            all_submitted.cancel()
             ENDING.set()
             end_all()
             pool.shutdown(cancel_futures=True)
