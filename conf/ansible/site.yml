@@ -4,10 +4,10 @@
   hosts: vacnet
   gather_facts: false
   tasks:
-    - name: Reach the host   # a host that is down is reported, and skipped in the following plays
+    - name: Connect to the host   # a host that is down is reported, and skipped in the following plays
       ansible.builtin.ping:
 
-- name: Change one host after the other, and stop at the first that is not well
+- name: Update one host at a time, and stop at the first unhealthy host
   hosts: vacnet
   serial: 1
   gather_facts: false
@@ -15,12 +15,12 @@
   roles:
     - vacnet
 
-- name: Change the key, each step on all hosts before the next
+- name: Rotate the key, finishing each step on all hosts before the next
   hosts: vacnet
   gather_facts: false
   become: true
   tasks:
-    - name: Use the first key and drop those that are not listed
+    - name: Switch to the first key, and remove unlisted keys
       ansible.builtin.import_role:
         name: vacnet
         tasks_from: key

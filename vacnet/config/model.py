@@ -269,9 +269,10 @@ class Target(msgspec.Struct, frozen=True, kw_only=True):
     """How long the last idle worker keeps running before vacnet asks it to exit with one signal. Other idle
     workers are asked sooner. Use 0 for workers that exit by themselves when the queue is empty."""
     spare_machines: Annotated[int, Setting(integer(0, 10_000))] = 0
-    """The number of idle machines that the space keeps ready for new jobs. They give up their processors when
-    any other work needs them. This option needs `queue` or `work_command`, and also `idle_seconds` or `proof
-    = "job_started"`."""
+    """The number of idle machines that the space keeps ready for new jobs. For long-running workers, it is
+    the minimum number of workers, whether idle or busy. Spare machines give up their processors when any
+    other work needs them. This option needs `queue` or `work_command`, and also `idle_seconds` or `proof =
+    "job_started"`."""
     yield_seconds: Annotated[int, Setting(_SECONDS, pipe=True)] = 0
     """How long a machine gets to exit when its target is above its share and another target is waiting.
     vacnet tells the machine by setting an earlier `shutdowntime`, and never kills it for this reason. With 0,

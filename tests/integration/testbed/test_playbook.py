@@ -141,7 +141,7 @@ def test_the_key_is_changed_when_all_have_the_new_one_and_is_never_shown(
     playbook.write(vacnet_keys=[format_key(new)])
     _lose(stage, second)
     told = playbook.run("-vvv", "--diff")
-    assert f"Not reached: {second.name}" in told.text
+    assert f"Unreachable: {second.name}" in told.text
     assert _keys(first) == (old, new)
     stage.bed.restart(second)
     again = playbook.run("-vvv", "--diff")

@@ -9,7 +9,7 @@
   failed_when: false
   no_log: true
 
-- name: Say what is wrong with the keys
+- name: Report invalid keys
   ansible.builtin.fail:
     msg: "{{ vacnet_added.stderr }}"
   when: vacnet_added.rc != 0

@@ -1,6 +1,6 @@
 # Changes the key. Each step finishes on all hosts before the next step begins, so any two hosts always share a key.
 
-- name: Change the key
+- name: Rotate the key
   when: vacnet_keys | length > 0 and not ansible_check_mode
   any_errors_fatal: true
   vars:
@@ -13,7 +13,7 @@
     - name: Add the keys that are missing
       ansible.builtin.include_tasks: add_keys.yml
 
-    - name: Wait until the factory has read them
+    - name: Wait until the factory has loaded the keys
       ansible.builtin.command: vacnet key list --json
       register: vacnet_ring
       changed_when: false
@@ -23,18 +23,18 @@
       retries: 15
       delay: 1
 
-    - name: Say why the key is not changed
+    - name: Report why the key is not rotated
       ansible.builtin.debug:
-        msg: "The key stays until all hosts have the new one. Not reached: {{ vacnet_away | join(', ') }}"
+        msg: "The old key stays in use until all hosts have the new key. Unreachable: {{ vacnet_away | join(', ') }}"
       when: vacnet_away | length > 0 and vacnet_had != vacnet_wanted
 
-    - name: Use the first one
+    - name: Switch to the first key
       ansible.builtin.command: vacnet key use {{ vacnet_wanted[0] }} --json
       register: vacnet_used
       changed_when: (vacnet_used.stdout | from_json).changed
       when: vacnet_away | length == 0
 
-    - name: Drop those that are not listed
+    - name: Remove the keys that are not listed
       ansible.builtin.command: vacnet key drop {{ item }}
       loop: "{{ vacnet_had | difference(vacnet_wanted) }}"
       register: vacnet_dropped

@@ -1,6 +1,6 @@
 # These tasks run on one host at a time. Afterwards, `key.yml` runs on all hosts at once.
 
-- name: Ask how the host is
+- name: Check the host's health before the change
   ansible.builtin.command: "{{ vacnet_health }}"
   register: vacnet_before
   changed_when: false
@@ -16,6 +16,6 @@
   # With --check, skip a host that has no vacnet yet, because there is nothing to compare with.
   when: not ansible_check_mode or vacnet_before.stdout | default('') | length > 0
 
-- name: Have them used
+- name: Apply the changes
   ansible.builtin.include_tasks: start.yml
   when: not ansible_check_mode

@@ -1,4 +1,4 @@
-- name: Make the directories
+- name: Create the directories
   ansible.builtin.file:
     path: /etc/vacnet/{{ item }}
     state: directory
@@ -9,7 +9,7 @@
   ansible.builtin.include_tasks: add_keys.yml
   when: vacnet_keys | length > 0 and not ansible_check_mode
 
-- name: Copy the programs of targets
+- name: Copy the targets' programs
   ansible.builtin.copy:
     src: "{{ vacnet_files }}/"
     dest: /etc/vacnet/files/
@@ -22,14 +22,14 @@
     dest: /etc/vacnet/peers.toml
     mode: "0644"
 
-- name: Have a file for what is set on the host itself
+- name: Create the file for the host's own settings
   ansible.builtin.copy:
-    content: "# Settings of this host alone. Those in conf.d take precedence.\n"
+    content: "# Settings for this host only. Settings in conf.d take precedence.\n"
     dest: /etc/vacnet/vacnet.toml
     mode: "0644"
     force: false
 
-- name: Check the settings that would be written
+- name: Validate the new settings
   ansible.builtin.command:
     cmd: sh -e
     stdin: "{{ lookup('ansible.builtin.template', 'check.sh.j2') }}"
@@ -43,7 +43,7 @@
     mode: "0600"   # user_data options may be passwords
   register: vacnet_written
 
-- name: Copy further settings files
+- name: Copy the additional settings files
   ansible.builtin.copy:
     src: "{{ item }}"
     dest: /etc/vacnet/conf.d/{{ item | basename }}
