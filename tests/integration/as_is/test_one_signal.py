@@ -143,11 +143,18 @@ until_allowed "finish"; print "finished\\n";
 """
 
 
+# As Dramatiq does. The kernel keeps a blocked signal even for process 1, so a second would kill the job.
+BLOCKING_BOOT = "use POSIX; $term = POSIX::SigSet->new(SIGTERM); sigprocmask SIG_BLOCK, $term;" + (
+    SLOW_BOOT.replace('until_allowed "finish"', 'sigprocmask SIG_UNBLOCK, $term; until_allowed "finish"')
+)
+
+
 @only_on(DOCKER, PODMAN)
-async def test_process_1_does_not_miss_the_signal_however_long_it_boots(site, monkeypatch):
+@pytest.mark.parametrize("worker", [SLOW_BOOT, BLOCKING_BOOT], ids=["plain", "blocking"])
+async def test_process_1_gets_one_signal_however_long_it_boots(site, monkeypatch, worker):
     monkeypatch.setattr(leaving, "BOOT_SECONDS", 0.0)
     host = tuple(f"{path}:{path}:ro" for path in ("/usr", "/lib", "/lib64") if os.access(path, os.F_OK))
-    spec = machine(site, command=("perl", "-e", SLOW_BOOT), mounts=host)
+    spec = machine(site, command=("perl", "-e", worker), mounts=host)
     driver = await _asked(site, spec)
     await _some_rounds()
     allow(spec, "boot")

@@ -49,8 +49,9 @@ class Candidate:
         self.name = _program_name(process.pid)
         lines = processes.text(f"/proc/{process.pid}/status").splitlines()
         status = {name: value for name, _, value in (line.partition(":") for line in lines)}
-        caught, ignored = (int(status.get(mask, "0"), 16) << 1 for mask in ("SigCgt", "SigIgn"))
+        caught, ignored, blocked = (int(status.get(f"Sig{of}", "0"), 16) << 1 for of in ("Cgt", "Ign", "Blk"))
         self.catches, self.ignores = bool(caught >> number & 1), bool(ignored >> number & 1)
+        self.blocks = bool(blocked >> number & 1)
         self.inner_pid = int(status.get("NSpid", "0").split()[-1])
         """Its PID in its own name space."""
         self.is_shell = self.name in SHELLS
@@ -104,9 +105,9 @@ class Leaving:
         elif may_trap:
             self._end_shell(may_trap)
         else:
-            self._send_once(
-                worker, f"{worker.key}:dropped" if worker.drops_signal else worker.key, self._number
-            )
+            # A blocked signal waits for the handler that is yet to be set, so it must not be sent again.
+            is_lost = worker.drops_signal and not worker.blocks
+            self._send_once(worker, f"{worker.key}:dropped" if is_lost else worker.key, self._number)
 
     def _pass_shell(self, shell: Candidate) -> Candidate | None:
         """Pause a shell and return the child to ask next. End the shell if it has none left."""
