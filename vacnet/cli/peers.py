@@ -120,7 +120,7 @@ def _list_file(no_factory: ClientError, options: FactoryOptions) -> None:
 
 @app.command
 def add(peer: str, /, *, config: Path | None = None, options: OutputOptions = DEFAULT_OUTPUT) -> None:
-    """Add a host to the peers file. A running factory applies the change immediately.
+    """Add a host to the peers file. A running factory applies the change within seconds.
 
     To connect two hosts, run this command on either of them. The other host learns
     about the first host automatically.

@@ -100,7 +100,7 @@ def test_a_package_is_installed_and_a_host_is_added_and_removed(hosts):
     download_for_push(hosts.second)
     follow(hosts, "install.md", "Install the package", "Start the first host")
     assert "`vacnet undrain`" in follow(hosts, "add-a-host.md"), "the drain was waited for"
-    assert "vac02" not in hosts.first.shell("vacnet factories")
+    until(lambda: "vac02" not in hosts.first.shell("vacnet factories"), 60, "the peer list is read again")
     assert not (hosts.second.root / "etc/vacnet").exists()
 
 
@@ -125,6 +125,7 @@ def test_the_site_of_the_first_job_is_deployed_to_and_maintained_as_the_pages_sa
     jobs = 4 * int(hosts.first.shell("nproc"))
     count = "cat /var/lib/vacnet/machines/*/console.log | grep -c 'hello from a job' || true"
     until(lambda: sum(int(host.shell(count)) for host in hosts.all) == jobs, 600, "each job has run once")
+    follow(hosts, "deploy.md", "Speed up a rollback")
 
     follow(hosts, "upgrade.md", "With the package")
     assert hosts.second.shell("vacnet peers check").count("● yes") == 1
