@@ -172,6 +172,11 @@ _HINTS = {
     "doctor": "; to check another host, use --factory",
 }
 """What to do after an unexpected argument, by command."""
+_COMMAND_HINTS = {
+    **dict.fromkeys(("deploy", "push"), "to deploy your settings to all hosts, run `vacnet config push`"),
+    **dict.fromkeys(("rollback", "undo"), "to roll back the last push, run `vacnet config push --undo`"),
+}
+"""Commands that people expect, but that have another name."""
 
 
 def _explain_wrong_use(error: CycloptsError) -> str:
@@ -185,6 +190,8 @@ def _explain_wrong_use(error: CycloptsError) -> str:
             return f"unexpected argument {unused!r}{_HINTS.get(' '.join(chain)) or _HINTS.get(chain[0], '')}"
         case UnknownCommandError() if unused.startswith("-"):
             return f"expected a command before the option {unused}"
+        case UnknownCommandError() if unused in _COMMAND_HINTS:
+            return f'unknown command "{unused}"; {_COMMAND_HINTS[unused]}'
         case UnknownCommandError():
             return message.partition(" Available commands")[0]
         case UnknownOptionError(token=token) if (option := token.keyword or token.value) in _OPTION_HINTS:

@@ -287,6 +287,8 @@ def test_a_group_is_no_remedy_for_a_socket_in_a_closed_directory(tmp_path, monke
         "machines --factory=",
         "machines --key space.key",
         "logs ",
+        "rollback",
+        "config deploy",
         "config show backoff",
         "drain vac[02 --reason x",
         "drain --reason new memory",

@@ -185,3 +185,18 @@ def test_a_shell_that_is_left_in_the_old_files_is_told(pushed, monkeypatch):
     monkeypatch.chdir(pushed.hosts[0] / "conf.d")
     done = pushed.run("--undo", "--yes")
     assert f"cd {pushed.hosts[0]}/conf.d" in done.stderr
+
+
+@pytest.mark.parametrize("words", [(), ("--undo",)])
+def test_ctrl_c_while_hosts_switch_says_to_repeat_the_command_which_completes_it(pushed, words):
+    def interrupt(name, request):
+        if name == "wn3" and isinstance(request, Switch):
+            raise KeyboardInterrupt
+
+    wanted = 1 if words else 3
+    set_version(pushed.hosts[0], 2 if words else 3)
+    pushed.before_request = interrupt
+    check_wording(done := pushed.run("--yes", *words))
+    assert (done.returncode, pushed.versions()) == (Exit.INTERRUPTED, [wanted, wanted, 2])
+    pushed.before_request = lambda _name, _request: None
+    assert (pushed.push(*words), pushed.versions()) == ({}, [wanted] * 3)

@@ -123,6 +123,19 @@ def test_a_first_line_that_is_filled_in_later_is_fine(check, script):
     assert check(process(script)) == []
 
 
+@pytest.mark.parametrize(
+    ("share", "is_forgotten"),
+    [("", True), ("target_share = 0\n", False), ("[defaults]\ntarget_share = 1\n", False)],
+)
+def test_a_target_with_counted_jobs_and_no_share_gets_a_warning(check, share, is_forgotten):
+    target = (
+        '[targets.shop]\nmachine_model = "process"\ncommand = "/bin/true"\nwork_command = "/bin/echo 1"\n'
+    )
+    problems = check(PROCESS + target + share)
+    assert [one["code"] for one in problems] == ["target.no-share"] * is_forgotten
+    wording.check([one["message"] for one in problems])
+
+
 def test_a_target_that_is_too_large_for_this_host(check):
     room = '[factory]\nprocessors = 4\nmemory_per_processor = "1 GiB"\n'
     target = '[targets.{}]\nmachine_model = "process"\nuser_data = "https://example.org/x"\n{}\n'

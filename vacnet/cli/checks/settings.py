@@ -22,6 +22,7 @@ from vacnet.cli.checks.project import project_problems
 from vacnet.cli.checks.queues import check_queue
 from vacnet.cli.checks.reserve import check_reserve
 from vacnet.cli.checks.services import check_services
+from vacnet.cli.checks.shares import check_shares
 from vacnet.cli.load_config import LoadedConfig
 from vacnet.cli.remote import resolve_peer
 from vacnet.config.file_problems import FileProblem, Place
@@ -473,6 +474,7 @@ _CHECKS: _Checks = (
     _advertised_address,
     _check_accounting,
     check_reserve,
+    check_shares,
     _check_pipes,
     lambda settings: _check_sources(settings.targets, settings),
     _user_data,

@@ -297,7 +297,7 @@ def _earlier_version(history: History, number: int | None) -> Version:
         return history.versions[1]
     if found := next((one for one in history.versions if one.number == number), None):
         return found
-    if len(history.versions) == 1:
+    if number is None:
         text = "this host has no earlier settings to roll back to"
         raise CommandError("push.no-undo", text, "edit the settings, and push them")
     numbers = ", ".join(str(one.number) for one in history.versions)

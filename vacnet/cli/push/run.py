@@ -94,9 +94,20 @@ def push_to_site(names: Sequence[str], choices: Choices, options: FactoryOptions
 def carry_out(plan: Plan, contents: Contents, *, dry_run: bool = False) -> bool:
     """Check and switch; return False if an error on one host has kept all from switching."""
     steps = Steps(plan, contents)
-    may_go_on = steps.stage() and (dry_run or steps.switch())
+    may_go_on = steps.stage() and (dry_run or _switch(steps))
     steps.discard()
     return may_go_on
+
+
+def _switch(steps: Steps) -> bool:
+    try:
+        return steps.switch()
+    except KeyboardInterrupt:
+        output.print_message(
+            "vacnet: the push was interrupted, and some hosts may already have applied it; "
+            "to complete it, repeat the command before you edit the settings again"
+        )
+        raise
 
 
 def _printer(*, to_stderr: bool) -> Callable[[Iterable[str]], None]:

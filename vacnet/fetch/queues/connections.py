@@ -24,7 +24,9 @@ BYTES_MAX = 8 << 20
 """What a server may send for one question."""
 
 WRONG_PASSWORD = Problem(
-    "queue.wrong-password", "the user name or password is wrong or missing", "correct it in the queue's url"
+    "queue.wrong-password",
+    "the user name or password is wrong or missing",
+    "correct it in the queue's url, or in the variable that the url refers to",
 )
 _CHECK_PORT = "check the port, and whether the server expects TLS (rediss://, amqps://)"
 

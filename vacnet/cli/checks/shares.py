@@ -1,0 +1,23 @@
+"""Finds targets whose `target_share` was forgotten."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from vacnet.config.file_problems import FileProblem
+from vacnet.config.site import Settings
+from vacnet.problems import Problem
+
+NO_SHARE = Problem(
+    "target.no-share",
+    "target_share is not set, so no workers will start, and any running workers will be asked to exit",
+    "add `target_share = 1`, or `target_share = 0` if you want to turn the target off",
+)
+
+
+def check_shares(settings: Settings) -> Iterator[FileProblem]:
+    """Warn only of targets that count their jobs: as in Vac, a pilot's target is turned off this way."""
+    for target in settings.targets:
+        place = target.places.get("queue") or target.places.get("work_command")
+        if place and target.has_count and "target_share" not in target.places:
+            yield FileProblem.at(place, f"targets.{target.name}", NO_SHARE, fatal=False)
