@@ -31,7 +31,8 @@ def anchors(page):
 
 def test_the_readme_and_each_page_are_short():
     assert words(README) <= 900
-    assert [page.name for page in MANUAL if words(page) > 2200] == []
+    development = (ROOT / "docs/development").rglob("*.md")
+    assert [name(page) for page in (*MANUAL, *development) if words(page) > 2200] == []
 
 
 @pytest.mark.parametrize("task", TASKS.split())
@@ -44,11 +45,12 @@ def test_the_readme_leads_to_every_page():
     assert [page.name for page in ROOT.glob("docs/*.md") if f"({name(page)})" not in README.read_text()] == []
 
 
-def test_every_figure_of_the_readme_is_on_the_benchmarks_page():
+def test_every_figure_of_the_readme_is_on_a_page_of_benchmarks():
     figure = re.compile(r"\d[\d.,]*(?:%| s\b| ms\b| MiB)")
     figures = set(figure.findall(README.read_text()))
     assert figures
-    assert figures <= set(figure.findall((ROOT / "docs/development/benchmarks.md").read_text()))
+    pages = [page.read_text() for page in PAGES if name(page).startswith("docs/development/benchmarks")]
+    assert figures <= set(figure.findall("".join(pages)))
 
 
 @pytest.mark.parametrize("page", PAGES, ids=name)

@@ -85,6 +85,6 @@ def test_a_benchmark_with_a_peer_has_a_network_of_its_own(add: Add, tmp_path: Pa
 
 
 @pytest.mark.parametrize("name", BENCHES)
-def test_each_benchmark_loads_and_is_on_the_page(name: str) -> None:
+def test_each_benchmark_loads_and_is_on_a_page(name: str) -> None:
     assert callable(import_module(module_of(name)).measure)
-    assert f"`{name}`" in (CHECKOUT / "docs/development/benchmarks.md").read_text()
+    assert any(f"`{name}`" in page.read_text() for page in (CHECKOUT / "docs/development").rglob("*.md"))
