@@ -24,7 +24,8 @@ def problems(check, tmp_path):
         )
 
         def run(lines):
-            found = check(f"{PROCESS}[targets.shop]\nenvironment_file = 'shop.env'\n{lines}\n")
+            target = "[targets.shop]\ntarget_share = 1\nenvironment_file = 'shop.env'"
+            found = check(f"{PROCESS}{target}\n{lines}\n")
             assert "hunter2" not in json.dumps(found)
             return found
 
