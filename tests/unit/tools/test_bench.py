@@ -87,4 +87,5 @@ def test_a_benchmark_with_a_peer_has_a_network_of_its_own(add: Add, tmp_path: Pa
 @pytest.mark.parametrize("name", BENCHES)
 def test_each_benchmark_loads_and_is_on_a_page(name: str) -> None:
     assert callable(import_module(module_of(name)).measure)
-    assert any(f"`{name}`" in page.read_text() for page in (CHECKOUT / "docs/development").rglob("*.md"))
+    folder = CHECKOUT / "docs/development/benchmarks"
+    assert any(f"`{name}`" in page.read_text() for page in (folder.with_suffix(".md"), *folder.iterdir()))

@@ -17,6 +17,7 @@ from vacnet.accounting.spool import check_benchmark
 from vacnet.cli.checks.capabilities import capabilities_for
 from vacnet.cli.checks.gpus import check_gpus
 from vacnet.cli.checks.isolation import check_isolation
+from vacnet.cli.checks.places import at_target, parse_place
 from vacnet.cli.checks.programs import check_program
 from vacnet.cli.checks.project import project_problems
 from vacnet.cli.checks.queues import check_queue
@@ -77,13 +78,6 @@ def host_problems(loaded: LoadedConfig) -> tuple[FileProblem, ...]:
     return (*obstacles, *sorted(missing, key=lambda problem: (problem.place.file, problem.place.line)))
 
 
-def _at_target(target: Target, option: str, problem: Problem) -> FileProblem:
-    """Return a warning about an option of a target or, if `option` is empty, about the target itself."""
-    place = target.places.get(option) or target.places.get(option.partition(".")[0])
-    key = f"targets.{target.name}.{option}" if option else f"targets.{target.name}"
-    return FileProblem.at(place or _parse_place(target.origin), key, problem, fatal=False)
-
-
 _NO_START = "this target's machines will not start here"
 
 
@@ -101,12 +95,6 @@ def _gather(checks: Iterable[Awaitable[T]]) -> list[T]:
         return [task.result() for task in tasks]
 
     return asyncio.run(gather())
-
-
-def _parse_place(text: str) -> Place:
-    """Parse a place written as ``file:line``."""
-    file, _, line = text.rpartition(":")
-    return Place(file, int(line)) if line.isdecimal() else Place(text)
 
 
 # --- names and users --------------------------------------------------------------------------------
@@ -153,7 +141,7 @@ def _process_users(settings: Settings) -> Iterator[FileProblem]:
         yield at_setting(settings, "runtimes.process.process_user", problem)
     for target in targets:
         if target.process_user and (problem := _check_user(target.process_user, is_own=True)):
-            yield _at_target(target, "process_user", with_effect(problem, _NO_START))
+            yield at_target(target, "process_user", with_effect(problem, _NO_START))
 
 
 def _check_user(name: str, *, is_own: bool = False) -> Problem | None:
@@ -203,7 +191,7 @@ def _secret_places(settings: Settings) -> Iterator[tuple[Place, str]]:
             yield target.places["queue"], f"targets.{target.name}.queue"
     for row in effective(settings, settings.targets):
         if row.value == HIDDEN:
-            yield _parse_place(row.place), row.key
+            yield parse_place(row.place), row.key
         elif row.key.rpartition(".")[2] in SECRET_FILES and (name := json.loads(row.value)):
             yield Place(name), row.key
 
@@ -216,7 +204,7 @@ def _check_targets(settings: Settings) -> Iterator[FileProblem]:
     for target in settings.targets:
         if text := why_too_large(target, room):
             remedy = "ignore this if other hosts are larger; otherwise lower the target's requirements"
-            yield _at_target(target, "", Problem("target.too-large", text, remedy))
+            yield at_target(target, "", Problem("target.too-large", text, remedy))
 
 
 def _check_pinning(settings: Settings) -> Iterator[FileProblem]:
@@ -242,7 +230,7 @@ def _check_pipes(settings: Settings) -> Iterator[FileProblem]:
 
 def _check_project(settings: Settings) -> Iterator[FileProblem]:
     of_pipes = (target for pipe in settings.pipes for target in _read_local_pipe(pipe, settings).targets)
-    return project_problems(settings, (*settings.targets, *of_pipes), _at_target)
+    return project_problems(settings, (*settings.targets, *of_pipes), at_target)
 
 
 def _read_local_pipe(source: PipeSource, settings: Settings) -> ParsedPipe:
@@ -271,7 +259,7 @@ def _check_commands(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
     for target in targets:
         for option, effect in effects.items():
             if problem := _check_command(getattr(target, option), effect):
-                yield _at_target(target, option, problem)
+                yield at_target(target, option, problem)
 
 
 def _check_health_command(settings: Settings) -> Iterator[FileProblem]:
@@ -286,7 +274,7 @@ def _check_command(line: str, effect: str) -> Problem | None:
 
 def _check_queues(targets: list[Target], ca_file: str) -> Iterator[FileProblem]:
     for target, found in zip(targets, _gather(check_queue(one, ca_file) for one in targets), strict=True):
-        yield from (_at_target(target, option, problem) for option, problem in found)
+        yield from (at_target(target, option, problem) for option, problem in found)
 
 
 def _check_credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
@@ -294,7 +282,7 @@ def _check_credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:
     source = CredentialSource(HangSafeReader())
     for target, found in zip(targets, _gather(map(source.check, targets)), strict=True):
         if problem := found.error:
-            yield _at_target(target, found.option, with_effect(problem, _NO_START))
+            yield at_target(target, found.option, with_effect(problem, _NO_START))
 
 
 def _offers_to_processes(settings: Settings, targets: list[Target]) -> dict[str, prepare.Capabilities | None]:
@@ -321,7 +309,7 @@ def _check_mounts(settings: Settings) -> Iterator[FileProblem]:
 
     for target, problem in zip(targets, _gather(map(check, targets)), strict=True):
         if problem:
-            yield _at_target(target, "mounts", with_effect(problem, _NO_START))
+            yield at_target(target, "mounts", with_effect(problem, _NO_START))
 
 
 def _check_programs(settings: Settings) -> Iterator[FileProblem]:
@@ -329,7 +317,7 @@ def _check_programs(settings: Settings) -> Iterator[FileProblem]:
     offers, state = _offers_to_processes(settings, targets), Path(settings.state_directory)
     checks = (check_program(one, offers.get(one.name), state) for one in targets)
     for target, found in zip(targets, _gather(checks), strict=True):
-        yield from (_at_target(target, option, problem) for option, problem in found)
+        yield from (at_target(target, option, problem) for option, problem in found)
 
 
 def _check_mount_points(target: Target) -> Problem | None:
@@ -352,7 +340,7 @@ def _user_data(settings: Settings) -> Iterator[FileProblem]:
             problem = await files.run(place, lambda: _check_user_data(settings, target, option, name))
         except UnavailableError as error:
             problem = error.problem
-        return _at_target(target, option, problem) if problem else None
+        return at_target(target, option, problem) if problem else None
 
     checks = [
         check(target, option, name)
@@ -403,7 +391,7 @@ def _check_docker(settings: Settings) -> Iterator[FileProblem]:
     missing = asyncio.run(find_missing_images(settings.docker, images))
     for target in targets:
         if target.root_image in missing:
-            yield _at_target(target, "root_image", missing[target.root_image])
+            yield at_target(target, "root_image", missing[target.root_image])
 
 
 def _check_apptainer(settings: Settings) -> Iterator[FileProblem]:
@@ -415,7 +403,7 @@ def _check_apptainer(settings: Settings) -> Iterator[FileProblem]:
         try:
             asyncio.run(find_program(prepare.choose_user(name)))
         except UnavailableError as error:
-            yield _at_target(target, "machine_model", error.problem)
+            yield at_target(target, "machine_model", error.problem)
 
 
 def _check_libvirt(settings: Settings) -> Iterator[FileProblem]:
@@ -427,9 +415,9 @@ def _check_libvirt(settings: Settings) -> Iterator[FileProblem]:
 def _check_images(settings: Settings) -> Iterator[FileProblem]:
     for target in _targets_with(settings, *LibvirtDriver.models):
         if problem := _check_image(target, settings):
-            yield _at_target(target, "root_image", problem)
+            yield at_target(target, "root_image", problem)
         if target.image_signing_dn and (problem := image_checks.check_cryptography("image_signing_dn")):
-            yield _at_target(target, "image_signing_dn", problem)
+            yield at_target(target, "image_signing_dn", problem)
 
 
 def _check_image(target: Target, settings: Settings) -> Problem | None:

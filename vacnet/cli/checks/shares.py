@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from vacnet.cli.checks.places import at_target
 from vacnet.config.file_problems import FileProblem
 from vacnet.config.site import Settings
 from vacnet.problems import Problem
@@ -18,6 +19,5 @@ NO_SHARE = Problem(
 def check_shares(settings: Settings) -> Iterator[FileProblem]:
     """Warn only of targets that count their jobs: as in Vac, a pilot's target is turned off this way."""
     for target in settings.targets:
-        place = target.places.get("queue") or target.places.get("work_command")
-        if place and target.has_count and "target_share" not in target.places:
-            yield FileProblem.at(place, f"targets.{target.name}", NO_SHARE, fatal=False)
+        if target.has_count and "target_share" not in target.places:
+            yield at_target(target, "", NO_SHARE)
