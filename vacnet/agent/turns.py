@@ -51,7 +51,8 @@ class Turns(msgspec.Struct, frozen=True):
         wanted = min(tickets.jobs_left(status, status.claims), tickets.machines_left(status))
         if not wanted:
             turn.reset()
-            target.reason = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.demand.waiting})
+            served = Reason(target.name, Rule.QUEUE_SERVED, numbers={"waiting": status.demand.waiting})
+            target.reason = served if status.demand.has_count else Reason(target.name, Rule.QUEUE_UNANSWERED)
             return False
         if overflow := target.space.overflow:
             wanted = min(wanted, overflow.machines)

@@ -17,6 +17,7 @@ from vacnet.agent.readiness import MARGIN, Host
 from vacnet.agent.scheduler import Scheduler
 from vacnet.api.rules import Decision, Reason, Rule
 from vacnet.config.model import Target
+from vacnet.decide.demand import DemandKind
 from vacnet.decide.host_order import Fitness
 from vacnet.decide.placement import GB, Resources
 from vacnet.decide.target_status import Claim, TargetStatus
@@ -252,6 +253,12 @@ def _emptied(check: StartCheck) -> str:
     return f"a machine here has just found the queue empty; next attempt in {left}"
 
 
+def _unanswered(check: StartCheck) -> str:
+    if check.target.demand.kind is DemandKind.UNANSWERED:
+        return "its queue cannot be polled, so the number of waiting jobs is unknown"
+    return "waiting for the first poll of its queue"
+
+
 def _served(check: StartCheck) -> str:
     jobs = plural(check.target.demand.waiting, "job")
     return f"its queue has {jobs} waiting, and enough machines have been started"
@@ -331,7 +338,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
         "the cloud is building as many servers as max_servers_building in [runtimes.openstack] allows"
     ),
     Rule.WINDOW_BACK_OFF: _back_off,
-    Rule.QUEUE_UNANSWERED: "waiting for the first poll of its queue",
+    Rule.QUEUE_UNANSWERED: _unanswered,
     Rule.QUEUE_EMPTY: "no jobs are waiting in its queue",
     Rule.QUEUE_SERVED: _served,
     Rule.SHARE_GROWING: "the free processors are kept for growing targets that have smaller machines",

@@ -9,6 +9,7 @@ import pytest
 from tests.integration.queues.applications import Application
 from tests.integration.queues.brokers import PASSWORD, Redis
 from tools.space.space import COMMAND
+from vacnet.api.rules import Rule
 
 pytestmark = pytest.mark.engine("redis")
 TARGET = '[targets.shop]\ntarget_share = 1\nmachine_model = "process"\n'
@@ -79,3 +80,15 @@ def test_why_shows_the_last_lines_of_a_worker_that_crashes_at_its_start(site):
         queue = {{ kind = "list", url = "{redis.url}", name = "jobs" }}""")
     (factory,) = site.factories
     site.wait(lambda: "ModuleNotFoundError" in vacnet(factory, "why", "shop"), "why shows the error")
+
+
+@pytest.mark.slow
+def test_why_does_not_call_a_queue_served_that_rejects_the_password(site):
+    redis = Redis(site)
+    redis.run("lpush", "jobs", "one", "two")
+    site.start(f"""{TARGET}command = "/bin/sleep 600"
+        queue = {{ kind = "list", url = "{redis.url.replace(PASSWORD, "wrong")}", name = "jobs" }}""")
+    (factory,) = site.factories
+    site.wait(site.machines, "one worker starts without a count")
+    site.wait(lambda: factory.space().targets[0].here_rule.startswith("queue."), "the queue decides")
+    assert factory.space().targets[0].here_rule == Rule.QUEUE_UNANSWERED
