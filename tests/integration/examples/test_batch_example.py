@@ -14,6 +14,16 @@ from vacnet.api.answers import DrainOrder
 pytestmark = [pytest.mark.slow, pytest.mark.engine("curl"), pytest.mark.engine("bwrap")]
 
 
+def machine_with_the_task(site):
+    """Two hosts that have just met may both start a machine for one task."""
+
+    def find():
+        return next((one for one in site.machines() if one.proven and not one.ended), None)
+
+    site.wait(find, "a machine has the task")
+    return find()
+
+
 def _files(batch):
     return sorted(str(path.relative_to(batch.tasks)) for path in batch.tasks.glob("*/*"))
 
@@ -23,7 +33,7 @@ def test_the_last_task_gets_another_machine_if_its_own_is_killed(site):
     batch.submit(job.command)
     site.start(batch.settings, factories=2, processors=1)
     site.wait(lambda: job.starts, "the task runs")
-    site.kill(site.machines()[0])
+    site.kill(machine_with_the_task(site))
     job.may_end.set()
     site.wait(lambda: "290" in site.codes(), "a machine has done it")
     assert (len(job.starts), _files(batch)) == (2, ["done/task-0"])
@@ -56,13 +66,14 @@ def test_a_stopped_task_goes_back_only_when_it_is_over_and_overwrites_no_newer_o
     batch.submit(f"trap 'sleep 3; echo over >>{book}; exit' TERM; echo began >>{book}; sleep 600 & wait")
     site.start(batch.settings, factories=2, processors=1)
     site.wait(book.exists, "the task runs")
-    site.stop(site.machines()[0])
+    site.stop(machine_with_the_task(site))
     site.wait(lambda: book.read_text().count("began") == 2, "it runs again")
     assert book.read_text().split() == ["began", "over", "began"]
     for factory in site.factories:
         factory.client().drain(DrainOrder(reason="test"))
     (batch.tasks / "new" / "task-0").write_text("newer")
-    site.stop(next(one for one in site.machines() if not one.ended))
+    site.wait(lambda: "100" in site.codes(), "the first machine has ended")
+    site.stop(machine_with_the_task(site))
     site.wait(lambda: site.codes().count("100") == 2, "it is stopped again")
     assert (batch.tasks / "new" / "task-0").read_text() == "newer"
     assert any((batch.tasks / "taken").glob("task-0.*"))
