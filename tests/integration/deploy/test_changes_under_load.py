@@ -41,7 +41,7 @@ def broken_version(site):
     assert "/srv/shop/broken" in site.hosts.second.shell("cat /etc/vacnet/conf.d/shop.toml")
     for host in site.hosts.all[:HOSTS]:
         health = host.wait_for("vacnet health --space || [ $? = 1 ]", "--undo")
-        assert re.search(r"`700 [^`]*\b2`", health), "the outcome, with Celery's exit code"
+        assert re.search(r"`[^`]*exit code 2`", health), "the outcome, with Celery's exit code"
         assert MISSING_MODULE in host.shell(re.search(r"`(vacnet logs [^`]+)`", health)[1])
     assert versions_of(some_jobs(site, 50 * WORKERS)) == {"2"}  # nobody comes for a while
 
