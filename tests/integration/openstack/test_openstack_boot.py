@@ -70,7 +70,9 @@ echo 200 all done >"$JOBOUTPUTS/shutdown_message"
 
 @pytest.fixture
 def image(project):
-    return project.member.add_image("debian", cached_image().read_bytes(), disk_format="qcow2")
+    """Nova cuts the power 60 s after a stop, which is too soon for an emulated server on a busy host."""
+    content = cached_image().read_bytes()
+    return project.member.add_image("debian", content, disk_format="qcow2", os_shutdown_timeout="600")
 
 
 @pytest.fixture
