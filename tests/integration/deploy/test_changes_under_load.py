@@ -43,6 +43,9 @@ def broken_version(site):
         health = host.wait_for("vacnet health --space || [ $? = 1 ]", "--undo")
         assert re.search(r"`[^`]*exit code 2`", health), "the outcome, with Celery's exit code"
         assert MISSING_MODULE in host.shell(re.search(r"`(vacnet logs [^`]+)`", health)[1])
+        machine, factory = re.search(r"`vacnet logs (\S+) --factory ([^`]+)`", health).groups()
+        ended = json.loads(host.shell(f"vacnet machines --ended 50 --factory {factory} --json"))["machines"]
+        assert [one["message"][:3] for one in ended if one["id"] == machine] == ["700"]
     assert versions_of(some_jobs(site, 50 * WORKERS)) == {"2"}  # nobody comes for a while
 
 

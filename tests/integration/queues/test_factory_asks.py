@@ -92,3 +92,4 @@ def test_why_does_not_call_a_queue_served_that_rejects_the_password(site):
     site.wait(site.machines, "one worker starts without a count")
     site.wait(lambda: factory.space().targets[0].here_rule.startswith("queue."), "the queue decides")
     assert factory.space().targets[0].here_rule == Rule.QUEUE_UNANSWERED
+    assert f"({Rule.QUEUE_UNANSWERED})" in vacnet(factory, "why", "shop")
