@@ -19,4 +19,4 @@ def wait_until_it_answers(
         if daemon.poll() is not None or time.monotonic() > end:
             words = "\n".join(log.read_text(errors="replace", encoding="utf-8").splitlines()[-10:])
             raise OSError(f"the daemon did not start; the end of {log}:\n{words}")
-        time.sleep(0.05)  # between two questions: a daemon answers or ends, and announces neither
+        time.sleep(0.05)  # polls: a daemon does not announce that it is ready

@@ -103,7 +103,7 @@ def _start(stack: ExitStack) -> None:
     while not api.has_its_hosts():
         if cloud.poll() is not None or time.monotonic() > end:
             raise OSError(f"OpenStack did not start: see {ROOT}/logs")
-        time.sleep(2)  # between two questions: it announces nothing
+        time.sleep(2)  # polls until the deadline: OpenStack does not announce that its hosts are up
     api.furnish()
 
 

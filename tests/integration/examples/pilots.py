@@ -50,7 +50,7 @@ def panda(steps):
         print(f"2026-01-01 00:00:00,000 | {level:8} | {line}", flush=True)
 
     def report_job(*_):
-        time.sleep(2)  # the wrapper must not end before its pilot
+        time.sleep(2)  # a slow exit, which exposes a wrapper that does not wait for its pilot
         (OUTPUTS / "reported").touch()
         sys.exit(143)
 

@@ -122,7 +122,7 @@ def test_a_folder_that_cannot_be_written_is_a_fault_and_no_task_is_taken(site, f
     assert str(batch.tasks / folder) in site.machines()[0].message
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only then do machines run as another user")
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can run machines as another user")
 def test_a_task_that_only_its_owner_may_move_is_a_fault(site):
     batch = Batch(site)
     batch.submit("true")
