@@ -222,7 +222,7 @@ class EngineDriver(ABC, Generic[Obj]):
 
     @abstractmethod
     async def _clean_up(self, machine_id: str) -> None:
-        """Remove everything that a machine had except its object."""
+        """Remove everything that a machine had except its object and what `_remove_files` removes."""
 
     @abstractmethod
     async def _describe(self, objects: Sequence[Obj]) -> Mapping[str, MachineStatus]:
@@ -233,6 +233,9 @@ class EngineDriver(ABC, Generic[Obj]):
     async def _measure(self, _objects: Sequence[Obj], /) -> Mapping[str, Usage]:
         """Return the usage of running machines, leaving out those that cannot be measured at the moment."""
         return {}
+
+    async def _remove_files(self, _machine_id: str, /) -> None:
+        """Remove the disks or scratch directories that an ended machine has on this host."""
 
     def _follow_events(self) -> None:
         """Start putting the ids of machines with events into `_changed`, unless this is already running."""
@@ -388,6 +391,8 @@ class EngineDriver(ABC, Generic[Obj]):
             if obj is not None and obj.running:
                 return
             if obj is not None:
+                with suppress(OSError):  # now, because nothing retries after a kill once the object is gone
+                    await self._remove_files(machine_id)
                 try:
                     await self._delete(obj)
                 except RefusalError as refusal:
@@ -397,6 +402,7 @@ class EngineDriver(ABC, Generic[Obj]):
             self._usages.pop(machine_id, None)
 
     async def _drop(self, machine_id: str) -> None:
+        await self._remove_files(machine_id)
         await self._clean_up(machine_id)
         self._address_file(machine_id).unlink(missing_ok=True)
 

@@ -246,7 +246,12 @@ class Steps:
         await self.driver.cancel_stop(self.machine.spec.id)
 
     async def engine_forget(self) -> None:
-        """Remove the ended machine from its engine, and its credentials from its directory."""
+        """Remove the ended machine's credentials, and then the machine from its engine.
+
+        After a kill, this step is repeated only if the engine still lists the machine.
+        """
+        with suppress(OSError):  # must not keep the machine on its engine; the second attempt reports it
+            await self.credentials_remove()
         await self.driver.remove(self.machine.spec.id)
         await self.credentials_remove()
 

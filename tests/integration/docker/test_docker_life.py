@@ -8,6 +8,7 @@ import pytest
 
 from tests import codes
 from tests.integration.docker.docker_site import until
+from tests.integration.faults.interrupted_removal import remove_until_deleted
 from tools.engine import import_tiny_image
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, PAUSED
 from vacnet.machines.directory import write_token
@@ -65,6 +66,15 @@ async def test_temporary_binds_are_fresh_and_gone_when_the_machine_is_forgotten(
     await driver.remove(spec.id)
     assert not (spec.directory / "tmp_binds").exists()
     assert set(site.console(spec).split()) == {"/scratch:", "/var/a_b:", "/var/a:"}
+
+
+async def test_a_factory_that_is_killed_while_it_removes_a_machine_leaves_no_temporary_binds(site):
+    driver, spec = site.driver(), site.spec("touch /scratch/x", tmp_binds=("/scratch",))
+    await site.run(spec, driver)
+    assert (spec.directory / "tmp_binds").exists()
+    await remove_until_deleted(driver, spec.id)
+    assert site.inspect(spec.name) == {}
+    assert not (spec.directory / "tmp_binds").exists()
 
 
 async def test_the_command_is_one_word_whatever_is_in_it(site):

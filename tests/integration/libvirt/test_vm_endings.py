@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests import codes
+from tests.integration.faults.interrupted_removal import remove_until_deleted
 from tests.integration.libvirt.vm_site import MIB, until
 from vacnet.drivers.base import AwayError
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, PAUSED
@@ -123,6 +124,15 @@ async def test_a_machine_whose_domain_somebody_took_away_is_gone(site):
     site.domain(spec).undefine()
     assert spec.id not in await driver.list_machines()
     await driver.remove(spec.id)
+    assert not (spec.directory / "root.qcow2").exists()
+
+
+async def test_a_factory_that_is_killed_while_it_removes_a_machine_leaves_no_disk(site):
+    driver, spec = await running(site)
+    await driver.stop(spec.id, 0.0)
+    assert (spec.directory / "root.qcow2").exists()
+    await remove_until_deleted(driver, spec.id)
+    assert site.domains() == {}
     assert not (spec.directory / "root.qcow2").exists()
 
 

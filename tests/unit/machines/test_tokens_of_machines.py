@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from tests.unit.machines.harness import PROCESS, until
 from tests.unit.machines.metadata_samples import HOST, resident
+from tests.unit.machines.toy_engine import ToyRuntime
 from vacnet.config.model import Model
 from vacnet.machines.directory import prepare, remove_credentials, write_token
 from vacnet.machines.driver import UnavailableError
@@ -52,6 +53,35 @@ async def test_it_does_not_outlive_its_machine(harness):
         token = harness.state / "machines" / machine_id / "credentials" / "token"
         await until(lambda: not token.exists())
         assert token.parent.parent.is_dir()
+
+
+async def test_it_is_removed_before_the_engine_forgets_the_machine(harness):
+    """After a kill, the next factory finishes a removal only if the engine still lists the machine."""
+    had_token = []
+
+    class Watching(ToyRuntime):
+        async def remove(self, machine_id):
+            had_token.append((harness.state / "machines" / machine_id / "credentials" / "token").exists())
+            await super().remove(machine_id)
+
+    _gives(harness, b"secret")
+    async with harness.running(harness.new_manager(drivers=[Watching(harness.engine)])) as manager:
+        await harness.started(manager, target=WITH_TOKEN)
+        manager.stop("uuid-1", "enough")
+        await until(lambda: had_token)
+    assert not any(had_token)
+
+
+async def test_a_token_that_cannot_be_removed_does_not_keep_the_machine_on_its_engine(harness):
+    _gives(harness, b"secret")
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager, target=WITH_TOKEN)
+        token = harness.state / "machines" / machine_id / "credentials" / "token"
+        token.unlink()
+        token.mkdir()
+        manager.stop("uuid-1", "enough")
+        await until(lambda: machine_id not in harness.engine.objects)
+    assert token.exists()
 
 
 def test_user_data_with_the_key_of_a_proxy_does_not_outlive_its_machine_either(tmp_path):

@@ -239,8 +239,10 @@ class DockerDriver(EngineDriver[Container]):
             log.warning("docker.orphans-ended", id=container.machine_id, processes=killed)
         self._signalled.discard(container.id)
 
-    async def _clean_up(self, machine_id: str) -> None:
+    async def _remove_files(self, machine_id: str) -> None:
         await asyncio.to_thread(shutil.rmtree, self._machines / machine_id / TMP_BINDS, ignore_errors=True)
+
+    async def _clean_up(self, machine_id: str) -> None:
         self._monitor.drop(machine_id)
         self._logs.drop(machine_id)
 

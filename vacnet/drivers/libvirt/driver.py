@@ -215,10 +215,12 @@ class LibvirtDriver(EngineDriver[Domain]):
                 raise
         self._domains.drop(domain.id)
 
-    async def _clean_up(self, machine_id: str) -> None:
+    async def _remove_files(self, machine_id: str) -> None:
         home = self._machines / machine_id
         await asyncio.to_thread(disks.remove_disks, home)
         await self._images.release(home)
+
+    async def _clean_up(self, machine_id: str) -> None:
         await self._metadata.remove(machine_id)
 
     # --- status -------------------------------------------------------------------------------
