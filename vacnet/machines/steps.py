@@ -156,7 +156,8 @@ class Steps:
         spec = self.machine.spec
         with suppress(UnavailableError):
             token = await self.context.sources.token(spec.target)
-            await asyncio.to_thread(directory.write_token, spec, token)
+            if self.machine.state is not State.ENDED:  # it may have ended while the token was fetched
+                await asyncio.to_thread(directory.write_token, spec, token)
 
     async def directory_deadline(self) -> None:
         """Write the new deadline to the files that the machine reads."""

@@ -1,5 +1,7 @@
 """A machine has its target's newest token in a directory of its own, whatever factory looks after it."""
 
+import asyncio
+
 import pytest
 from msgspec import structs
 from msgspec.structs import replace
@@ -53,6 +55,28 @@ async def test_it_does_not_outlive_its_machine(harness):
         token = harness.state / "machines" / machine_id / "credentials" / "token"
         await until(lambda: not token.exists())
         assert token.parent.parent.is_dir()
+
+
+async def test_a_new_token_that_arrives_after_the_end_is_not_written(harness):
+    asked, ended = asyncio.Event(), asyncio.Event()
+
+    async def give_late(_target):
+        asked.set()
+        await ended.wait()
+        return b"second"
+
+    _gives(harness, b"first")
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager, target=WITH_TOKEN)
+        token = harness.state / "machines" / machine_id / "credentials" / "token"
+        harness.sources.token = give_late
+        refresh = asyncio.create_task(manager.refresh_tokens())
+        await asked.wait()
+        manager.stop("uuid-1", "enough")
+        await until(lambda: machine_id not in manager._unfinished_ids())
+        ended.set()
+        await refresh
+    assert not token.exists()
 
 
 async def test_it_is_removed_before_the_engine_forgets_the_machine(harness):
