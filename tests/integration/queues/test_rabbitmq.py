@@ -2,7 +2,10 @@
 
 import asyncio
 import gc
-from contextlib import ExitStack
+import json
+from base64 import b64encode
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 
 import psutil
 import pytest
@@ -39,6 +42,20 @@ async def test_the_broker_says_what_waits_and_the_management_api_the_rest(site, 
     await full.until(waiting=0, running=1, has_moved=False)
     app.submit()
     await full.until(waiting=0, has_moved=True)
+
+
+def has_statistics(rabbit, name):
+    login = b64encode(f"shop:{PASSWORD}".encode()).decode()
+    with closing(HTTPConnection(rabbit.management_url.removeprefix("http://"))) as api:
+        api.request("GET", f"/api/queues/%2F/{name}", headers={"Authorization": f"Basic {login}"})
+        return "message_stats" in json.load(api.getresponse())
+
+
+async def test_a_queue_that_never_had_a_worker_is_counted_with_the_management_api(site, rabbit, asker):
+    Application(site, "celery", rabbit.url).submit(queue="new")
+    site.wait(lambda: has_statistics(rabbit, "new"), "the management API knows of the job")
+    full = asker("celery", rabbit.url, name="new", management_url=rabbit.management_url)
+    assert await full.count() == Count(1, 0)
 
 
 async def test_addresses_are_written_as_for_celery(rabbit, asker):

@@ -59,7 +59,9 @@ class _Management:
             answer = await self.endpoint.get(f"{self._queues}/{quote(name, safe='')}?{query}")
         except UnavailableError as error:
             raise UnavailableError(error.problem.about("management_url")) from None
-        return msgspec.convert(answer or {}, _Statistics)
+        # RabbitMQ writes an empty object as []: `message_stats` is one until a worker has taken a message.
+        fields = msgspec.convert(answer or {}, dict[str, object])
+        return msgspec.convert({key: value for key, value in fields.items() if value}, _Statistics)
 
 
 class _OwnSocket(TransportFactory):
