@@ -12,8 +12,10 @@ from tests.integration.faults.mutants import RECORD_AFTER_START
 from tests.integration.faults.scene import scene
 from tests.integration.faults.stories import RUNS
 from tests.integration.faults.truth import left_over, processes_of
+from tools.space.space import until
 from vacnet.drivers.process import limits
 
+START_SECONDS = 60.0
 CASES = {
     RECORD_AFTER_START: (Fate(point="starting-next.engine.start.after"), "runs and is not in the record"),
     "the engine is asked to stop before the reason is written": (
@@ -46,7 +48,7 @@ def test_the_checks_see_what_a_killed_factory_leaves() -> None:
         (member,) = stage.members
         stage.kill(member, Fate(point=RUNS))
         assert stage.wrong == []
-        assert len(processes_of(member)) >= 2
+        until(lambda: len(processes_of(member)) >= 2, START_SECONDS, "the machine has started a child")
         left = left_over(member)
         assert {Path(path).name for path in left} >= {"engine", "scratch", "tmp"}
         assert len([path for path in left if path.startswith("/")]) == len(limits.cgroup_trees())
