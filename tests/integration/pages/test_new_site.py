@@ -180,6 +180,9 @@ def test_every_command_in_a_sentence_succeeds_on_a_working_site(hosts):
     }
     failed = {}
     for command in commands_in_sentences():
+        if command.startswith("vacnet stop MACHINE"):  # the drain has ended the first machine
+            until(lambda: running(host), 120, "a spare machine runs")
+            words["MACHINE"] = running(host)[0]
         script = re.sub("|".join(words), lambda found: words[found[0]], command)
         if (done := host.run(around.get(command, "{}").format(answered(script)))).returncode:
             failed[command] = done.stdout[-1000:]
