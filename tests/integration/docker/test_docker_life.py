@@ -9,6 +9,7 @@ import pytest
 from tests import codes
 from tests.integration.docker.docker_site import until
 from tests.integration.faults.interrupted_removal import remove_until_deleted
+from tests.unit.machines.samples import nest
 from tools.engine import import_tiny_image
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, PAUSED
 from vacnet.machines.directory import write_token
@@ -73,6 +74,16 @@ async def test_a_factory_that_is_killed_while_it_removes_a_machine_leaves_no_tem
     await site.run(spec, driver)
     assert (spec.directory / "tmp_binds").exists()
     await remove_until_deleted(driver, spec.id)
+    assert site.inspect(spec.name) == {}
+    assert not (spec.directory / "tmp_binds").exists()
+
+
+async def test_a_machine_with_deeply_nested_folders_in_a_temporary_bind_is_removed(site):
+    driver, spec = site.driver(), site.spec("true", tmp_binds=("/scratch",))
+    await site.run(spec, driver)
+    (scratch,) = (spec.directory / "tmp_binds").iterdir()
+    nest(scratch, 1365)
+    await driver.remove(spec.id)
     assert site.inspect(spec.name) == {}
     assert not (spec.directory / "tmp_binds").exists()
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
@@ -53,6 +52,7 @@ from vacnet.drivers.docker.status import (
 from vacnet.drivers.engine import PAUSED, EngineDriver, Stuck
 from vacnet.drivers.host import CVMFS
 from vacnet.drivers.process.leaving import POLL_SECONDS
+from vacnet.machines import directory
 from vacnet.machines.driver import MachineStatus, UnavailableError, Usage
 from vacnet.machines.spec import Spec
 from vacnet.problems import Problem
@@ -240,7 +240,8 @@ class DockerDriver(EngineDriver[Container]):
         self._signalled.discard(container.id)
 
     async def _remove_files(self, machine_id: str) -> None:
-        await asyncio.to_thread(shutil.rmtree, self._machines / machine_id / TMP_BINDS, ignore_errors=True)
+        with suppress(OSError):  # what is left is removed with the machine's directory
+            await asyncio.to_thread(directory.remove, self._machines / machine_id / TMP_BINDS)
 
     async def _clean_up(self, machine_id: str) -> None:
         self._monitor.drop(machine_id)
