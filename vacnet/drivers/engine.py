@@ -235,7 +235,7 @@ class EngineDriver(ABC, Generic[Obj]):
         return {}
 
     async def _remove_files(self, _machine_id: str, /) -> None:
-        """Remove the disks or scratch directories that an ended machine has on this host."""
+        """Remove the disks, scratch directories or secrets that an ended machine has on this host."""
 
     def _follow_events(self) -> None:
         """Start putting the ids of machines with events into `_changed`, unless this is already running."""

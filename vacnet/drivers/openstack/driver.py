@@ -430,6 +430,8 @@ class OpenStackDriver(EngineDriver[Server]):
         self.project.release(machine_id)
         self._poll_soon(machine_id)
         await self._metadata.remove_client(machine_id)
+
+    async def _remove_files(self, machine_id: str) -> None:
         with suppress(OSError):  # a failing disk: it ends with the machine's directory
             server_pages.remove_launch(self._machines / machine_id)
 

@@ -8,6 +8,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from tests.integration.faults.interrupted_removal import remove_until_deleted
 from tests.unit.drivers.openstack.samples import finish, machine, refusal
 from tools.space.space import CHECKOUT
 from vacnet.config.model import Model, Proof, Target
@@ -41,6 +42,14 @@ async def test_the_cloud_gets_neither_command_nor_variables_and_an_unused_launch
     assert "made-up" not in json.dumps(server) + base64.b64decode(server["user_data"]).decode()
     assert (spec.directory / LAUNCH).stat().st_mode & 0o777 == 0o600
     await finish(driver, spec)
+    assert not (spec.directory / LAUNCH).exists()
+
+
+async def test_a_factory_that_is_killed_while_it_removes_a_machine_leaves_no_launch(cloud, driver):
+    server_id = await driver.start(spec := machine(driver, target=WORKER))
+    cloud.set_status(server_id, "SHUTOFF")
+    assert (spec.directory / LAUNCH).exists()
+    await remove_until_deleted(driver, spec.id)
     assert not (spec.directory / LAUNCH).exists()
 
 
