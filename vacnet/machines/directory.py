@@ -91,10 +91,13 @@ def write_token(spec: Spec, token: bytes) -> None:
 
 def remove_credentials(spec: Spec) -> None:
     """Remove the token of an ended machine, and its user_data if that contains a proxy."""
-    names = (f"{CREDENTIALS}/{TOKEN}", *((USER_DATA,) if spec.target.needs_proxy else ()))
-    for name in names:
+    folder = spec.directory / CREDENTIALS
+    files = [folder / TOKEN, *folder.glob(f".*{UNFINISHED}")]
+    if spec.target.needs_proxy:
+        files.append(spec.directory / USER_DATA)
+    for file in files:
         with suppress(FileNotFoundError, NotADirectoryError):
-            (spec.directory / name).unlink()
+            file.unlink()
 
 
 def write_deadline(spec: Spec, host: HostIdentity) -> None:

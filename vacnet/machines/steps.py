@@ -54,6 +54,8 @@ class Steps:
         self.driver = driver
         self.context = context
         self.poll_soon = poll_soon
+        self._token_lock = asyncio.Lock()  # tokens are refreshed while other steps run
+        self._may_have_token = True
 
     async def run(self, step: Step) -> None:
         """Carry out one step.
@@ -156,8 +158,9 @@ class Steps:
         spec = self.machine.spec
         with suppress(UnavailableError):
             token = await self.context.sources.token(spec.target)
-            if self.machine.state is not State.ENDED:  # it may have ended while the token was fetched
-                await asyncio.to_thread(directory.write_token, spec, token)
+            async with self._token_lock:
+                if self._may_have_token:
+                    await asyncio.to_thread(directory.write_token, spec, token)
 
     async def directory_deadline(self) -> None:
         """Write the new deadline to the files that the machine reads."""
@@ -257,6 +260,8 @@ class Steps:
         await self.credentials_remove()
 
     async def credentials_remove(self) -> None:
+        async with self._token_lock:
+            self._may_have_token = False
         spec = self.machine.spec
         if spec.target.needs_credentials or spec.has_own_token:
             await asyncio.to_thread(directory.remove_credentials, spec)

@@ -10,7 +10,7 @@ from tests.unit.machines.harness import PROCESS, until
 from tests.unit.machines.metadata_samples import HOST, resident
 from tests.unit.machines.toy_engine import ToyRuntime
 from vacnet.config.model import Model
-from vacnet.machines.directory import prepare, remove_credentials, write_token
+from vacnet.machines.directory import UNFINISHED, prepare, remove_credentials, write_token
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.metadata_pages import MachineMetadata
 from vacnet.machines.metadata_router import Request, SessionTokens, respond
@@ -77,6 +77,30 @@ async def test_a_new_token_that_arrives_after_the_end_is_not_written(harness):
         ended.set()
         await refresh
     assert not token.exists()
+
+
+async def test_it_is_not_written_again_while_the_end_is_being_recorded(harness, monkeypatch):
+    finish_machine = harness.record.finish_machine
+
+    async def refresh_and_finish(machine_id, *, finish):
+        await manager.refresh_tokens()
+        return await finish_machine(machine_id, finish=finish)
+
+    monkeypatch.setattr(harness.record, "finish_machine", refresh_and_finish)
+    _gives(harness, b"secret")
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager, target=WITH_TOKEN)
+        harness.engine.vanish(machine_id)
+        await harness.ended()
+    assert not (harness.state / "machines" / machine_id / "credentials" / "token").exists()
+
+
+def test_a_copy_that_a_killed_factory_was_writing_is_removed_too(tmp_path):
+    spec = replace(resident(tmp_path).spec, target=WITH_TOKEN)
+    prepare(spec, HOST, None, b"first")
+    (spec.directory / "credentials" / f".x{UNFINISHED}").write_text("second")
+    remove_credentials(spec)
+    assert list((spec.directory / "credentials").iterdir()) == []
 
 
 async def test_it_is_removed_before_the_engine_forgets_the_machine(harness):
