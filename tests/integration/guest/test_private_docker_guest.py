@@ -56,6 +56,8 @@ MACHINES = "/var/lib/vacnet/machines"
 
 def start_factory(guest, files, processors):
     says(guest, "chmod 666 /dev/net/tun")  # the guest has no udev, which would do this
+    # Docker gives containerd 15 s to start. An emulated processor is slowest the first time.
+    says(guest, "containerd --version && dockerd --version")
     says(guest, "vacnet config init --space vac.example.org")
     for place, text in (HOST_FILES | files).items():
         content = text.replace("PROCESSORS", str(processors))
@@ -108,8 +110,6 @@ def test_two_workflows_use_one_port_build_images_and_leave_nothing(tmp_path, rec
         for folder in ("tests/engines", "tests/integration/ci_runner"):
             guest.copy(CHECKOUT / folder, f"/root/{folder}")
         assert says(guest, "stat --file-system --format=%T /sys/fs/cgroup") == "cgroup2fs"
-        # Docker gives containerd 15 s to start. An emulated processor is slowest the first time.
-        says(guest, "containerd --version && dockerd --version")
         start_factory(guest, {}, processors=2)
         command = f"cd /root && python3 -m {two_workflows.__name__} vacnet /etc/vacnet /srv/ci"
         answer = guest.run(command, seconds=WORKFLOWS_SECONDS)
