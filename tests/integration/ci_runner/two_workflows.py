@@ -109,6 +109,8 @@ class Host:
             "work_seconds = 5 ": "work_seconds = 60",  # asking would keep an emulated processor busy
         }
         _edit(draft / "files/ci-runner/forge.ini", of_forge)
+        # The page advises this for a slow Gitea. On an emulated processor, it can take over ten seconds.
+        _edit(draft / "files/ci-runner/runner", {"FETCH_SECONDS = 5 ": "FETCH_SECONDS = 60 "})
         _edit(draft / "conf.d/ci-runner-docker.toml", of_target)
         for folder in ("files", "conf.d"):
             shutil.copytree(draft / folder, self.config / folder, dirs_exist_ok=True)
