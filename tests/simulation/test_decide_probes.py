@@ -36,9 +36,10 @@ def test_a_window_costs_a_hundred_boards_one_probe(seed):
     _cost_one_probe(probed_by_boards(100, WINDOWS // PARTS, LOSSY, seed), WINDOWS // PARTS)
 
 
-@pytest.mark.parametrize("windows", [pytest.param(WINDOWS, marks=slow)])  # half an hour of datagrams
-def test_a_window_costs_a_hundred_agents_one_probe(windows):
-    _cost_one_probe(probed(100, windows, LOSSY), windows)
+@pytest.mark.slow
+@pytest.mark.timeout(3 * 3600)  # over half an hour of a core, which it shares with other tests
+def test_a_window_costs_a_hundred_agents_one_probe():
+    _cost_one_probe(probed(100, WINDOWS, LOSSY), WINDOWS)
 
 
 @pytest.mark.slow
