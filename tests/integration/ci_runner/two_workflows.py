@@ -1,11 +1,14 @@
 """Two workflows with Docker run at once on a real Gitea, and leave nothing. It fails if anything differs.
 
-    python3 -m tests.integration.ci_runner.two_workflows VACNET CONFIG FOLDER
+    python3 -m tests.integration.ci_runner.two_workflows VACNET CONFIG FOLDER [--slow-gitea]
 
 Run it as root, in a network name space of its own or in a guest, beside a factory with two processors and
 the settings in CONFIG. FOLDER must be one that jobs can read, with `layers` from `job_images.make_layers`.
 A guest needs `GITEA`'s folder, `ACT`, docker-registry, and the folders tests/engines and
 tests/integration/ci_runner. This uses only the standard library.
+
+`--slow-gitea` follows the page's advice for a slow Gitea. On an emulated processor, handing out a job can
+take over ten seconds.
 """
 
 from __future__ import annotations
@@ -85,7 +88,7 @@ class Host:
 
         until(listens, f"{words[0]} listens")
 
-    def install_example(self, gitea: Gitea) -> None:
+    def install_example(self, gitea: Gitea, *, slow_gitea: bool) -> None:
         """Do what the page says, but edit the files before the factory sees them."""
         draft, token = self.directory / "draft", self.directory / "forge.token"
         program = self.directory / "gitea-runner"
@@ -109,8 +112,8 @@ class Host:
             "work_seconds = 5 ": "work_seconds = 60",  # asking would keep an emulated processor busy
         }
         _edit(draft / "files/ci-runner/forge.ini", of_forge)
-        # The page advises this for a slow Gitea. On an emulated processor, it can take over ten seconds.
-        _edit(draft / "files/ci-runner/runner", {"FETCH_SECONDS = 5 ": "FETCH_SECONDS = 60 "})
+        if slow_gitea:
+            _edit(draft / "files/ci-runner/runner", {"FETCH_SECONDS = 5 ": "FETCH_SECONDS = 60 "})
         _edit(draft / "conf.d/ci-runner-docker.toml", of_target)
         for folder in ("files", "conf.d"):
             shutil.copytree(draft / folder, self.config / folder, dirs_exist_ok=True)
@@ -202,14 +205,14 @@ def start_servers(host: Host) -> tuple[Gitea, Meeting]:
     return Gitea(host, ADDRESS), meeting
 
 
-def play(host: Host) -> None:
+def play(host: Host, *, slow_gitea: bool) -> None:
     gitea, meeting = start_servers(host)
     for name in NAMES:
         gitea.call("POST", "/orgs/team/repos", {"name": name, "auto_init": True, "private": True})
         gitea.commit(f"team/{name}", "name", f"{name}\n")
         gitea.commit(f"team/{name}", "Dockerfile", DOCKERFILE)
         gitea.dispatch(f"team/{name}", WORKFLOW.replace("NAME", name).replace("ADDRESS", ADDRESS))
-    host.install_example(gitea)
+    host.install_example(gitea, slow_gitea=slow_gitea)
     began = time.monotonic()
 
     def have_met() -> bool:
@@ -261,4 +264,5 @@ def _log(gitea: Gitea, name: str) -> str:
 
 if __name__ == "__main__":
     with ExitStack() as stack:
-        play(Host(sys.argv[1], Path(sys.argv[2]), Path(sys.argv[3]), stack))
+        here = Host(sys.argv[1], Path(sys.argv[2]), Path(sys.argv[3]), stack)
+        play(here, slow_gitea="--slow-gitea" in sys.argv[4:])

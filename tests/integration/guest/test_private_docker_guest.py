@@ -111,7 +111,7 @@ def test_two_workflows_use_one_port_build_images_and_leave_nothing(tmp_path, rec
             guest.copy(CHECKOUT / folder, f"/root/{folder}")
         assert says(guest, "stat --file-system --format=%T /sys/fs/cgroup") == "cgroup2fs"
         start_factory(guest, {}, processors=2)
-        command = f"cd /root && python3 -m {two_workflows.__name__} vacnet /etc/vacnet /srv/ci"
+        command = f"cd /root && python3 -m {two_workflows.__name__} vacnet /etc/vacnet /srv/ci --slow-gitea"
         answer = guest.run(command, seconds=WORKFLOWS_SECONDS)
         logs = f"tail -n 40 {MACHINES}/*/*.log; journalctl -u vacnet -n 30"
         assert answer.code == 0, answer.output + guest.run(logs).output
