@@ -22,22 +22,22 @@ NO_PROGRAM = "no-program"
 _TELLS = f"""#!/bin/busybox sh
 echo {BEGUN}
 tell() {{
-    # The factory may be dead for a while, and a PUT to nobody waits for ever.
-    until echo "$1" | timeout 5 put shutdown_message | grep ' 20'; do sleep 1; done
+    # The factory may be dead, or be killed before it answers. Without an answer, put waits for ever.
+    until echo "$2" | timeout 5 put "$1" | grep ' 20'; do sleep 1; done
 }}
 """
 _PROVES = f"""{_TELLS}
-: | put job_started
+tell job_started
 sleep {LONG:g}
-tell '200 done'
+tell shutdown_message '200 done'
 """
 _FAREWELL = f"""{_TELLS}
 : | put ready
 button=$(grep -A 4 LNXPWRBN /proc/bus/input/devices | grep -o 'event[0-9]*')
 head -c 24 /dev/input/$button >/dev/null  # one event
-: | put job_started
+tell job_started
 sleep 2
-tell '100 bye'
+tell shutdown_message '100 bye'
 """
 _INCOMPATIBLE_AT = 72
 """The QCOW2 features without which an image cannot be read."""
