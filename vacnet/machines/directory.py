@@ -18,6 +18,7 @@ import stat
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import chain
 from pathlib import Path
 
 from vacnet.config.model import Model, Proof
@@ -91,13 +92,10 @@ def write_token(spec: Spec, token: bytes) -> None:
 
 def remove_credentials(spec: Spec) -> None:
     """Remove the token of an ended machine, and its user_data if that contains a proxy."""
-    folder = spec.directory / CREDENTIALS
-    files = [folder / TOKEN, *folder.glob(f".*{UNFINISHED}")]
+    files = [spec.directory / CREDENTIALS / TOKEN]
     if spec.target.needs_proxy:
         files.append(spec.directory / USER_DATA)
-    for file in files:
-        with suppress(FileNotFoundError, NotADirectoryError):
-            file.unlink()
+    remove_secrets(*files)
 
 
 def write_deadline(spec: Spec, host: HostIdentity) -> None:
@@ -141,21 +139,31 @@ def remove(directory: Path) -> None:
 
 
 def _empty(folder: int, top: int, nested: int = 0) -> None:
-    """Remove everything in a folder. Folders nested too deeply are moved up to `top` and removed there."""
-    left = True
-    while left:  # some file systems skip entries while others are being removed, so repeat until none is left
-        left = False
+    """Remove everything in a folder. A `PermissionError` is raised only after the rest has been removed."""
+    removed, denied = True, None
+    while removed:  # some file systems skip entries while others are being removed
+        removed, denied = False, None
         with os.scandir(folder) as entries:
             for entry in entries:
-                left = True
-                if not entry.is_dir(follow_symlinks=False):
-                    os.unlink(entry.name, dir_fd=folder)
-                elif nested == NESTED_MAX:
-                    os.rename(entry.name, secrets.token_hex(), src_dir_fd=folder, dst_dir_fd=top)
-                else:
-                    with _open_directory(entry.name, folder) as inside:
-                        _empty(inside, top, nested + 1)
-                    os.rmdir(entry.name, dir_fd=folder)
+                try:
+                    _remove_entry(entry, folder, top, nested)
+                    removed = True
+                except PermissionError as error:  # a container may have left files of another user
+                    denied = error
+    if denied:
+        raise denied
+
+
+def _remove_entry(entry: os.DirEntry[str], folder: int, top: int, nested: int) -> None:
+    """Remove one entry of a folder. Folders nested too deeply are moved up to `top` and removed there."""
+    if not entry.is_dir(follow_symlinks=False):
+        os.unlink(entry.name, dir_fd=folder)
+    elif nested == NESTED_MAX:
+        os.rename(entry.name, secrets.token_hex(), src_dir_fd=folder, dst_dir_fd=top)
+    else:
+        with _open_directory(entry.name, folder) as inside:
+            _empty(inside, top, nested + 1)
+        os.rmdir(entry.name, dir_fd=folder)
 
 
 @contextmanager
@@ -185,6 +193,14 @@ UNFINISHED = ".unfinished"
 """Suffix of files that are being written. Such a file is left behind if the factory is killed."""
 
 
+def remove_secrets(*files: Path) -> None:
+    """Remove files, and then the copies of them that a killed factory was writing; raises `OSError`."""
+    copies = (copy for file in files for copy in file.parent.glob(f".{file.name}.*{UNFINISHED}"))
+    for path in chain(files, copies):
+        with suppress(FileNotFoundError, NotADirectoryError):
+            path.unlink()
+
+
 def write_atomically(
     path: Path, data: bytes, mode: int, *, durable: bool = False, owner: tuple[int, int] | None = None
 ) -> None:
@@ -197,7 +213,7 @@ def write_atomically(
     Raises:
         OSError: the disk is full or failing; the old file is unchanged.
     """
-    descriptor, temporary = tempfile.mkstemp(prefix=".", suffix=UNFINISHED, dir=path.parent)
+    descriptor, temporary = tempfile.mkstemp(prefix=f".{path.name}.", suffix=UNFINISHED, dir=path.parent)
     try:
         with open(descriptor, "wb") as file:  # noqa: PTH123 (a descriptor, not a path)
             os.fchmod(descriptor, mode)

@@ -21,7 +21,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from vacnet.machines.directory import write_atomically
+from vacnet.machines.directory import remove_secrets, write_atomically
 from vacnet.machines.metadata_pages import BYTES, OK, Response, text
 from vacnet.machines.metadata_router import Request
 from vacnet.machines.spec import NEVER_ASKED
@@ -66,8 +66,7 @@ def is_launch_waiting(home: Path) -> bool:
 
 def remove_launch(home: Path) -> None:
     """Remove a launch that its server never took."""
-    for file in home.glob(f"{LAUNCH}*"):
-        file.unlink(missing_ok=True)
+    remove_secrets(home / LAUNCH, *home.glob(f"{LAUNCH}.*"))
 
 
 def respond_to_server(request: Request, home: Path, *, may_launch: bool) -> Response | None:

@@ -55,7 +55,7 @@ class Steps:
         self.context = context
         self.poll_soon = poll_soon
         self._token_lock = asyncio.Lock()  # tokens are refreshed while other steps run
-        self._may_have_token = True
+        self._may_have_token = machine.state is not State.ENDED
 
     async def run(self, step: Step) -> None:
         """Carry out one step.

@@ -2,6 +2,7 @@
 
 import os
 from pathlib import Path
+from unittest.mock import patch
 
 from msgspec.structs import replace
 
@@ -51,3 +52,8 @@ def nest(folder, levels):
         os.close(inside)
         inside = deeper
     os.close(inside)
+
+
+def killed_before_renaming():
+    """Return a context in which an atomic write leaves what a kill before its last step would leave."""
+    return patch.object(os, "replace")

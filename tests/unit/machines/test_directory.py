@@ -9,7 +9,7 @@ from msgspec import structs
 from msgspec.structs import replace
 
 from tests import wording
-from tests.unit.machines.samples import HOST, spec
+from tests.unit.machines.samples import HOST, killed_before_renaming, spec
 from vacnet.config.model import Model, Proof
 from vacnet.machines import directory
 from vacnet.machines.directory import features, modified_ns, read_message
@@ -92,6 +92,31 @@ def test_removing_follows_no_link_and_can_be_done_twice(made, tmp_path):
     directory.remove(made.directory)
     assert not made.directory.exists()
     assert (tmp_path / "other" / "kept").exists()
+
+
+def test_files_of_another_user_do_not_keep_the_rest_from_being_removed(tmp_path, monkeypatch):
+    def unlink_own(name, unlink=os.unlink, **options):
+        if name == "foreign":
+            raise PermissionError(name)
+        unlink(name, **options)
+
+    for folder in (tmp_path / "one", tmp_path / "two"):
+        (folder / "scratch").mkdir(parents=True)
+        (folder / "scratch" / "own").touch()
+        (folder / "foreign").touch()
+    with monkeypatch.context() as patched:
+        patched.setattr(os, "unlink", unlink_own)
+        with pytest.raises(PermissionError):
+            directory.remove(tmp_path)
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["foreign", "foreign", "one", "two"]
+
+
+def test_removing_a_secret_leaves_other_files_that_are_being_written(tmp_path):
+    with killed_before_renaming():
+        directory.write_atomically(tmp_path / "user_data", b"secret", 0o600)
+        directory.write_atomically(tmp_path / "usage", b"other", 0o600)
+    directory.remove_secrets(tmp_path / "user_data")
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"other"]
 
 
 def test_a_spec_is_read_back_without_its_secrets(made):

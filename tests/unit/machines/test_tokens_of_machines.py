@@ -1,6 +1,7 @@
 """A machine has its target's newest token in a directory of its own, whatever factory looks after it."""
 
 import asyncio
+import threading
 
 import pytest
 from msgspec import structs
@@ -8,12 +9,15 @@ from msgspec.structs import replace
 
 from tests.unit.machines.harness import PROCESS, until
 from tests.unit.machines.metadata_samples import HOST, resident
+from tests.unit.machines.samples import killed_before_renaming
 from tests.unit.machines.toy_engine import ToyRuntime
 from vacnet.config.model import Model
-from vacnet.machines.directory import UNFINISHED, prepare, remove_credentials, write_token
+from vacnet.machines import directory
+from vacnet.machines.directory import prepare, remove_credentials, write_token
 from vacnet.machines.driver import UnavailableError
 from vacnet.machines.metadata_pages import MachineMetadata
 from vacnet.machines.metadata_router import Request, SessionTokens, respond
+from vacnet.machines.steps import Steps
 
 WITH_TOKEN = structs.replace(PROCESS, token_file="/site/token")  # noqa: S106 (a path)
 
@@ -95,10 +99,57 @@ async def test_it_is_not_written_again_while_the_end_is_being_recorded(harness, 
     assert not (harness.state / "machines" / machine_id / "credentials" / "token").exists()
 
 
+@pytest.mark.medium
+async def test_its_removal_waits_for_a_write_in_progress(harness, monkeypatch):
+    writing, may_finish = threading.Event(), threading.Event()
+
+    def write_slowly(spec, token):
+        writing.set()
+        may_finish.wait()
+        write_token(spec, token)
+
+    _gives(harness, b"secret")
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager, target=WITH_TOKEN)
+        (worker,) = manager._workers
+        monkeypatch.setattr(directory, "write_token", write_slowly)
+        refresh = asyncio.create_task(manager.refresh_tokens())
+        await until(writing.is_set)
+        removal = asyncio.create_task(worker.steps.credentials_remove())
+        await asyncio.wait([removal], timeout=0.2)  # time for a removal that wrongly does not wait
+        may_finish.set()
+        await asyncio.gather(refresh, removal)
+    assert not (harness.state / "machines" / machine_id / "credentials" / "token").exists()
+
+
+async def test_the_next_factory_does_not_write_it_for_an_ended_machine_on_the_engine(harness, monkeypatch):
+    engine_forget, had_token = Steps.engine_forget, []
+
+    async def refresh_and_forget(steps):
+        await steps.refresh_token()
+        had_token.append(token.exists())
+        await engine_forget(steps)
+
+    _gives(harness, b"secret")
+    harness.engine.forget_fails = "device or resource busy"
+    async with harness.running() as manager:
+        machine_id = await harness.started(manager, target=WITH_TOKEN)
+        token = harness.state / "machines" / machine_id / "credentials" / "token"
+        manager.stop("uuid-1", "enough")
+        await harness.ended()
+        await until(lambda: not token.exists())
+    monkeypatch.setattr(Steps, "engine_forget", refresh_and_forget)
+    async with harness.running():
+        await until(lambda: had_token)
+    assert not any(had_token)
+
+
 def test_a_copy_that_a_killed_factory_was_writing_is_removed_too(tmp_path):
     spec = replace(resident(tmp_path).spec, target=WITH_TOKEN)
     prepare(spec, HOST, None, b"first")
-    (spec.directory / "credentials" / f".x{UNFINISHED}").write_text("second")
+    with killed_before_renaming():
+        write_token(spec, b"second")
+    assert len(list((spec.directory / "credentials").iterdir())) == 2
     remove_credentials(spec)
     assert list((spec.directory / "credentials").iterdir()) == []
 

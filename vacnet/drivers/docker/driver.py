@@ -240,7 +240,7 @@ class DockerDriver(EngineDriver[Container]):
         self._signalled.discard(container.id)
 
     async def _remove_files(self, machine_id: str) -> None:
-        with suppress(OSError):  # what is left is removed with the machine's directory
+        with suppress(OSError):  # tried again when the machine's directory expires
             await asyncio.to_thread(directory.remove, self._machines / machine_id / TMP_BINDS)
 
     async def _clean_up(self, machine_id: str) -> None:

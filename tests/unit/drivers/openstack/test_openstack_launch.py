@@ -10,11 +10,12 @@ from msgspec.structs import replace
 
 from tests.integration.faults.interrupted_removal import remove_until_deleted
 from tests.unit.drivers.openstack.samples import finish, machine, refusal
+from tests.unit.machines.samples import killed_before_renaming
 from tools.space.space import CHECKOUT
 from vacnet.config.model import Model, Proof, Target
 from vacnet.drivers.openstack.launch import PACKED
 from vacnet.machines import directory
-from vacnet.machines.server_pages import LAUNCH
+from vacnet.machines.server_pages import LAUNCH, offer_launch, remove_launch
 
 WORKER = Target(
     name="t",
@@ -51,6 +52,14 @@ async def test_a_factory_that_is_killed_while_it_removes_a_machine_leaves_no_lau
     assert (spec.directory / LAUNCH).exists()
     await remove_until_deleted(driver, spec.id)
     assert not (spec.directory / LAUNCH).exists()
+
+
+def test_a_launch_that_a_killed_factory_was_writing_is_removed_too(tmp_path):
+    with killed_before_renaming():
+        offer_launch(tmp_path, b"secret")
+    assert len(list(tmp_path.iterdir())) == 1
+    remove_launch(tmp_path)
+    assert list(tmp_path.iterdir()) == []
 
 
 async def test_a_missing_file_of_variables_costs_no_server(cloud, driver, tmp_path):
