@@ -4,6 +4,7 @@ import asyncio
 import os
 import shutil
 import threading
+import time
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
@@ -262,6 +263,50 @@ async def test_machines_that_start_during_an_edit_get_the_revision_of_what_they_
         assert "MachineRevised" in host.stage.events_of("after")
     async with host.running():
         assert (host.machines(), host.revision) == (expected, expected["after"])
+
+
+@asynccontextmanager
+async def slow_read(host, monkeypatch, *, new_settings):
+    """Hold up a read of the files for 20 s, and run the block in the middle of that."""
+    waiting, released, run = asyncio.Event(), asyncio.Event(), HangSafeReader.run
+
+    async def run_late(reader, place, job, *rest):
+        if isinstance(getattr(job, "__self__", None), ContentsReader):
+            waiting.set()
+            await released.wait()
+        return await run(reader, place, job, *rest)
+
+    monkeypatch.setattr(HangSafeReader, "run", run_late)
+    if new_settings:
+        host.edit(new_settings)
+    await until(waiting.is_set)
+    host.stage.clock.boot += 10
+    yield
+    host.stage.clock.boot += 10
+    released.set()
+
+
+@pytest.mark.parametrize("new_settings", ["", 'working_directory = "/srv"'])
+async def test_a_machine_that_starts_during_a_slow_read_and_before_an_edit_is_outdated(
+    host, monkeypatch, new_settings
+):
+    async with host.running():
+        async with slow_read(host, monkeypatch, new_settings=new_settings):
+            await host.start("old")
+            (host.folder / "run").write_text("#!/bin/sh\n# two\n")
+        await host.settle()
+        assert host.machines() == {"old": OUTDATED}
+
+
+async def test_a_machine_that_starts_just_after_new_settings_and_files_is_current(host, monkeypatch):
+    async with host.running():
+        first = host.revision
+        async with slow_read(host, monkeypatch, new_settings='working_directory = "/srv"'):
+            (host.folder / "run").write_text("#!/bin/sh\n# two\n")
+            # By its time stamp, the file was written before the settings were read.
+            monkeypatch.setattr(files_watch, "time", SimpleNamespace(time=lambda: time.time() + 60))
+            await host.start("new")
+        assert await host.settle() == host.machines()["new"] != first
 
 
 async def test_a_machine_of_an_edit_that_is_taken_back_at_once_is_outdated(host):

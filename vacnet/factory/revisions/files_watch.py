@@ -45,7 +45,7 @@ class FilesWatch:
         self.changed_at = math.inf
         """Until then, the files had their previous contents."""
         self.seen_at = -math.inf
-        """Since then, each attempt to read them has had the same result."""
+        """Since then, they have had these contents, or could not be read for the same reason."""
         self.looked_at = -math.inf
         """When the last attempt began."""
 
@@ -75,9 +75,10 @@ class FilesWatch:
     async def run(self) -> None:
         self._hurry.set()
         while True:
-            began = self._hurried_at if self._hurry.is_set() else boot_seconds()
+            is_hurried = self._hurry.is_set()
+            began = self._hurried_at if is_hurried else boot_seconds()
             self._hurry.clear()
-            await self.look(began)
+            await self.look(began, is_hurried=is_hurried)
             self._looked()
             pause = min(PAUSE_SECONDS_MAX, PAUSE_FACTOR * (boot_seconds() - began)) if self.is_quiet else 0.0
             await self._pause(max(POLL_SECONDS, pause - pause % POLL_SECONDS))
@@ -90,7 +91,7 @@ class FilesWatch:
             for wait in waits:
                 wait.cancel()
 
-    async def look(self, now: float) -> None:
+    async def look(self, now: float, *, is_hurried: bool) -> None:
         """Read the files once."""
         contents, error = self.contents, None
         try:
@@ -99,7 +100,11 @@ class FilesWatch:
             error = unreadable.problem
         if contents.digest != self.contents.digest:
             self._note_change(contents, now)
-        if (contents.digest, error) != (self.contents.digest, self._error):
+            # The edit may have come during the read, after a machine had started with the old files. But new
+            # settings start machines at once, and those need no replacing if the files were there before.
+            written_at = max(now, _last_written_at(contents)) if is_hurried else math.inf
+            self.seen_at = min(written_at, boot_seconds())
+        elif error != self._error:
             self.seen_at = now
         self.contents, self._error, self.looked_at = contents, error, now
         if self.is_quiet:
@@ -113,5 +118,12 @@ class FilesWatch:
         stamps = (
             contents.files[path].changed_wall if path in contents.files else 0.0 for path in self.changed
         )
-        stamped_at = min(stamps, default=0.0) - time.time() + boot_seconds()
-        self.changed_at = min(now, max(self.looked_at, stamped_at))
+        self.changed_at = min(now, max(self.looked_at, _as_boot_seconds(min(stamps, default=0.0))))
+
+
+def _last_written_at(contents: Contents) -> float:
+    return _as_boot_seconds(max((file.changed_wall for file in contents.files.values()), default=0.0))
+
+
+def _as_boot_seconds(wall: float) -> float:
+    return wall - time.time() + boot_seconds()
