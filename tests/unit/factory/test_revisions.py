@@ -298,11 +298,16 @@ async def test_a_machine_that_starts_during_a_slow_read_and_before_an_edit_is_ou
         assert host.machines() == {"old": OUTDATED}
 
 
-async def test_a_machine_that_starts_just_after_new_settings_and_files_is_current(host, monkeypatch):
+@pytest.mark.parametrize("was_reading", [False, True])
+async def test_a_machine_that_starts_just_after_new_settings_and_files_is_current(
+    host, monkeypatch, was_reading
+):
+    option = 'working_directory = "/srv"'
     async with host.running():
         first = host.revision
-        async with slow_read(host, monkeypatch, new_settings='working_directory = "/srv"'):
+        async with slow_read(host, monkeypatch, new_settings="" if was_reading else option):
             (host.folder / "run").write_text("#!/bin/sh\n# two\n")
+            host.edit(option)
             # By its time stamp, the file was written before the settings were read.
             monkeypatch.setattr(files_watch, "time", SimpleNamespace(time=lambda: time.time() + 60))
             await host.start("new")
@@ -412,6 +417,29 @@ def test_links_are_followed_only_within_files_and_odd_files_are_not_opened(host,
     os.mkfifo(host.folder / "pipe")
     found = {os.path.relpath(path, host.folder) for path in contents_of(host).files}
     assert found == {"run", "env", "common/a", "logs", "loop", "pipe"}
+
+
+@pytest.mark.parametrize("edit", ["remove a file", "swap the folder", "switch the link"])
+async def test_an_edit_that_writes_no_file_has_its_time(host, edit):
+    def stamp():
+        (host.config / "clock").touch()
+        return (host.config / "clock").stat().st_ctime
+
+    (host.folder / "extra").touch()
+    prepared = shutil.copytree(host.folder, host.config / "new")
+    before = stamp()
+    await until(lambda: stamp() > before)
+    if edit == "remove a file":
+        (host.folder / "extra").unlink()
+    else:
+        shutil.rmtree(host.folder)
+        if edit == "swap the folder":
+            prepared.rename(host.folder)
+        else:
+            host.folder.symlink_to(prepared)
+    reader = ContentsReader(sources_of(host.settings.targets[0], host.settings.files_directory))
+    reader.read()
+    assert before < reader.changed_wall <= stamp()
 
 
 def test_code_that_is_mounted_from_elsewhere_in_files_counts(host):

@@ -68,6 +68,8 @@ class ContentsReader:
         self._last = Contents()
         self._known: dict[str, File] = {}
         """By path. Of the last attempt, even if it failed: otherwise each attempt would read all files."""
+        self.changed_wall = 0.0
+        """The newest time stamp that the last attempt saw, including those of folders and links."""
 
     def read(self) -> Contents:
         """Return the present contents, or raise `UnreadableError`."""
@@ -89,6 +91,7 @@ class ContentsReader:
 
     def _read_files(self) -> dict[str, File]:
         files: dict[str, File] = {}
+        self.changed_wall = 0.0
         try:
             self._add_files(files)
         finally:
@@ -112,6 +115,8 @@ class ContentsReader:
             path = ahead.pop()
             try:
                 status = self._stat(path, is_named=path == source.path)
+                link = os.lstat(path) if path == source.path else status
+                self.changed_wall = max(self.changed_wall, status.st_ctime, link.st_ctime)
                 if not stat.S_ISDIR(status.st_mode) or source.is_image:
                     yield path, status
                 elif (status.st_dev, status.st_ino) not in visited:  # links may form a loop

@@ -100,10 +100,11 @@ class FilesWatch:
             error = unreadable.problem
         if contents.digest != self.contents.digest:
             self._note_change(contents, now)
-            # The edit may have come during the read, after a machine had started with the old files. But new
-            # settings start machines at once, and those need no replacing if the files were there before.
-            written_at = max(now, _last_written_at(contents)) if is_hurried else math.inf
-            self.seen_at = min(written_at, boot_seconds())
+            # The edit may have come during the read, after a machine had started with the old files.
+            self.seen_at = boot_seconds()
+            if is_hurried or self._hurry.is_set():
+                # New settings start machines at once. Trust the time stamps, or those would all be replaced.
+                self.seen_at = min(self.seen_at, max(now, _as_boot_seconds(self._reader.changed_wall)))
         elif error != self._error:
             self.seen_at = now
         self.contents, self._error, self.looked_at = contents, error, now
@@ -119,10 +120,6 @@ class FilesWatch:
             contents.files[path].changed_wall if path in contents.files else 0.0 for path in self.changed
         )
         self.changed_at = min(now, max(self.looked_at, _as_boot_seconds(min(stamps, default=0.0))))
-
-
-def _last_written_at(contents: Contents) -> float:
-    return _as_boot_seconds(max((file.changed_wall for file in contents.files.values()), default=0.0))
 
 
 def _as_boot_seconds(wall: float) -> float:
