@@ -96,6 +96,8 @@ def remove_credentials(spec: Spec) -> None:
     if spec.target.needs_proxy:
         files.append(spec.directory / USER_DATA)
     remove_secrets(*files)
+    for copy in (spec.directory / CREDENTIALS).glob(f".*{UNFINISHED}"):  # as older versions name them
+        copy.unlink(missing_ok=True)
 
 
 def write_deadline(spec: Spec, host: HostIdentity) -> None:

@@ -176,7 +176,7 @@ def _expires(ended_wall: float, spec: Spec | None) -> float:
 
 
 def _remove_all(expired: Iterable[Path]) -> int:
-    """Remove directories and return how many were removed; the next round tries the others again."""
+    """Remove directories and return how many were removed; what is left expires again later."""
     removed = 0
     for home in expired:
         with suppress(OSError):

@@ -150,6 +150,7 @@ def test_a_copy_that_a_killed_factory_was_writing_is_removed_too(tmp_path):
     with killed_before_renaming():
         write_token(spec, b"second")
     assert len(list((spec.directory / "credentials").iterdir())) == 2
+    (spec.directory / "credentials" / ".abcd1234.unfinished").write_text("of an older version")
     remove_credentials(spec)
     assert list((spec.directory / "credentials").iterdir()) == []
 
