@@ -15,6 +15,7 @@ from vacnet.drivers.base import HangSafeReader
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.factory.revisions.contents import Contents, ContentsReader
 from vacnet.factory.revisions.sources import Sources
+from vacnet.machines.machine import Now
 from vacnet.problems import Problem, ProblemError
 
 POLL_SECONDS = 2.0
@@ -75,10 +76,9 @@ class FilesWatch:
     async def run(self) -> None:
         self._hurry.set()
         while True:
-            is_hurried = self._hurry.is_set()
-            began = self._hurried_at if is_hurried else boot_seconds()
+            began = self._hurried_at if self._hurry.is_set() else boot_seconds()
             self._hurry.clear()
-            await self.look(began, is_hurried=is_hurried)
+            await self.look(began)
             self._looked()
             pause = min(PAUSE_SECONDS_MAX, PAUSE_FACTOR * (boot_seconds() - began)) if self.is_quiet else 0.0
             await self._pause(max(POLL_SECONDS, pause - pause % POLL_SECONDS))
@@ -91,7 +91,7 @@ class FilesWatch:
             for wait in waits:
                 wait.cancel()
 
-    async def look(self, now: float, *, is_hurried: bool) -> None:
+    async def look(self, now: float) -> None:
         """Read the files once."""
         contents, error = self.contents, None
         try:
@@ -100,11 +100,6 @@ class FilesWatch:
             error = unreadable.problem
         if contents.digest != self.contents.digest:
             self._note_change(contents, now)
-            # The edit may have come during the read, after a machine had started with the old files.
-            self.seen_at = boot_seconds()
-            if is_hurried or self._hurry.is_set():
-                # New settings start machines at once. Trust the time stamps, or those would all be replaced.
-                self.seen_at = min(self.seen_at, max(now, _as_boot_seconds(self._reader.changed_wall)))
         elif error != self._error:
             self.seen_at = now
         self.contents, self._error, self.looked_at = contents, error, now
@@ -112,6 +107,12 @@ class FilesWatch:
             self._quiet_at = now
 
     def _note_change(self, contents: Contents, now: float) -> None:
+        ended = Now(boot=boot_seconds(), wall=time.time())
+        # The edit may have come during the read, after a machine had started with the old files.
+        self.seen_at = ended.boot
+        if self._hurried_at >= now:
+            # New settings start machines at once. Trust the time stamps, or those would all be replaced.
+            self.seen_at = min(ended.boot, max(now, ended.at(self._reader.changed_wall)))
         if not self.contents.digest:
             self.changed_at = now
             return
@@ -119,8 +120,4 @@ class FilesWatch:
         stamps = (
             contents.files[path].changed_wall if path in contents.files else 0.0 for path in self.changed
         )
-        self.changed_at = min(now, max(self.looked_at, _as_boot_seconds(min(stamps, default=0.0))))
-
-
-def _as_boot_seconds(wall: float) -> float:
-    return wall - time.time() + boot_seconds()
+        self.changed_at = min(now, max(self.looked_at, ended.at(min(stamps, default=0.0))))
