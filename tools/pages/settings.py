@@ -10,7 +10,7 @@ import ast
 import functools
 import inspect
 import textwrap
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
@@ -19,6 +19,7 @@ from tools.pages.markdown import documented, table, with_blocks, with_sections
 from vacnet.config.layers import BACKOFF_MAX_FACTOR
 from vacnet.config.model import DAY_SECONDS, Target
 from vacnet.config.options import FILE_SECTIONS, HOST_SETTINGS, OPTIONS, PIPE_SETTINGS
+from vacnet.config.scopes import SCOPES, Engine, Scope
 from vacnet.config.show import toml_text
 from vacnet.config.site import PipeSource
 from vacnet.config.staying import FIZZLE_SECONDS, IDLE_SECONDS, MIN_WALLCLOCK_SECONDS
@@ -120,7 +121,8 @@ _OPTION_GROUPS = (
 
 _OPTIONS_INTRODUCTION = """\
 Write these options in `[targets.NAME]` for one target, or in `[defaults]` for all targets. The groups that
-ordinary workers need come first.
+ordinary workers need come first. `vacnet config check` warns if a target's own section sets an option that
+has no effect on that target.
 
 You can ignore the column "from a pipe" unless you use [pipes](#pipesprefix). It shows whether a pipe may set
 the option.\
@@ -223,7 +225,21 @@ def _group(group: _Group) -> str:
 
 def _describe(kind: type[msgspec.Struct], setting: Setting) -> tuple[str, str, str]:
     meaning = meaning_of(kind, setting.field) + (" A change needs a restart." if setting.restart else "")
-    return f"`{setting.key}`", meaning, may_be(setting.key, setting.check)
+    limits = _limits(SCOPES[setting.key]) if kind is Target else ()
+    return f"`{setting.key}`", " ".join([meaning, *limits]), may_be(setting.key, setting.check)
+
+
+def _limits(scope: Scope) -> Iterator[str]:
+    """Yield a sentence for each limit on where an option has an effect."""
+    if len(others := [engine for engine in Engine if engine not in scope.engines]) == 1:
+        yield f"Not for {others[0]}."
+    elif others:
+        yield f"Only for {' and '.join(scope.engines)}."
+    if scope.not_in_cloud:
+        is_for_none = set(scope.engines) <= {Engine.PROCESS, *scope.not_in_cloud}
+        yield "Not in a cloud." if is_for_none else f"In a cloud, not for {' or '.join(scope.not_in_cloud)}."
+    if scope.need:
+        yield f"It has no effect {scope.need.otherwise}."
 
 
 def may_be(key: str, check: Check) -> str:

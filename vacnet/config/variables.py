@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import re
 from collections import ChainMap
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+
+import msgspec
 
 from vacnet.config.text import WHITESPACE, decode_text, explain_decode_error, strip_whitespace
 from vacnet.problems import ProblemError
@@ -96,27 +98,51 @@ _QUOTED = {quote: re.compile(rf"((?:[^{quote}\\]|\\.)*+){quote}", re.DOTALL) for
 _ESCAPES = {r"\n": "\n", r"\r": "\r", r"\t": "\t", r"\\": "\\", r"\"": '"', r"\$": "$$"}
 
 
+class Assignment(msgspec.Struct, frozen=True):
+    """One variable of a file, as it is written."""
+
+    line: int
+    name: str
+    written: str | None
+    """The value without its quotes; None if the line has only a name."""
+    quote: str = ""
+    comment: str = ""
+    """The comment that ends a value without quotes, with its `#`."""
+
+
 def parse_variables(data: bytes, known: Mapping[str, str]) -> dict[str, str]:
     """Parse a `.env` file. Its values can refer to earlier ones, and to `known`.
 
     Raises:
         VariableError: the file is not valid; the text begins with the line.
     """
-    text = _decode(data)
     variables: dict[str, str] = {}
     visible = ChainMap(variables, dict(known))
-    at = total = 0
-    try:
-        while at < len(text):
-            name, value, end = _read_line(text, at, visible)
+    total = 0
+    for assignment in read_assignments(data):
+        if assignment.written is None:  # Compose would take the value from its shell, and a factory has none
+            continue
+        try:
+            value = expand(_unescape(assignment.written, assignment.quote), visible)
             total += len(value)
             _check_value(value, total)
-            variables |= {name: value} if name else {}
-            at = end
-    except VariableError as error:
-        line = text.count("\n", 0, at) + 1
-        raise VariableError(error.problem.about(f"line {line}")) from None
+        except VariableError as error:
+            raise VariableError(error.problem.about(f"line {assignment.line}")) from None
+        variables[assignment.name] = value
     return variables
+
+
+def read_assignments(data: bytes) -> Iterator[Assignment]:
+    """Yield the variables of a `.env` file as they are written; raises like `parse_variables`."""
+    text, at, line = _decode(data), 0, 1
+    while at < len(text):
+        try:
+            assignment, end = _read_line(text, at, line)
+        except VariableError as error:
+            raise VariableError(error.problem.about(f"line {line}")) from None
+        if assignment:
+            yield assignment
+        at, line = end, line + text.count("\n", at, end)
 
 
 def _decode(data: bytes) -> str:
@@ -135,27 +161,27 @@ def _check_value(value: str, total: int) -> None:
         raise VariableError("variable.too-many", text, "pass the long values in files instead")
 
 
-def _read_line(text: str, at: int, variables: Mapping[str, str]) -> tuple[str, str, int]:
-    """Return a name, its value, and where the next line begins. The name is empty if nothing is set."""
+def _read_line(text: str, at: int, line: int) -> tuple[Assignment | None, int]:
+    """Return the assignment at a position, if there is one, and where the next line begins."""
     if blank := _LINE_END.match(text, at):
-        return "", "", blank.end()
+        return None, blank.end()
     found = _ASSIGNMENT.match(text, at)
     if found is None:
         raise VariableError(
             "variable.bad-line", "this is not NAME=VALUE", "correct it, or comment it out with #"
         )
     end = text.index("\n", at)
-    if not found[2]:  # Compose would take the value from its shell, and a factory has none
-        return "", "", end + 1
+    if not found[2]:
+        return Assignment(line, found[1], None), end + 1
     if quote := _QUOTE.match(text, found.end()):
         value, end = _read_quoted(text, quote.end(), quote[1])
-        return found[1], expand(value, variables), end
-    value = re.split(f"{_BLANK}#", text[found.end() : end], maxsplit=1)[0]
-    return found[1], expand(strip_whitespace(value), variables), end + 1
+        return Assignment(line, found[1], value, quote[1]), end
+    value, *comment = re.split(f"{_BLANK}(?=#)", text[found.end() : end], maxsplit=1)
+    return Assignment(line, found[1], strip_whitespace(value), comment="".join(comment)), end + 1
 
 
 def _read_quoted(text: str, at: int, quote: str) -> tuple[str, int]:
-    """Return a quoted value as `expand` takes it, and where the next line begins."""
+    """Return the text up to the closing quote, and where the next line begins."""
     if quote not in _QUOTED:
         raise VariableError("variable.curly-quote", "the value begins with a curly quote", "use ' or \"")
     found = _QUOTED[quote].match(text, at)
@@ -163,6 +189,11 @@ def _read_quoted(text: str, at: int, quote: str) -> tuple[str, int]:
     if found is None or end is None:
         remedy = f"close the quote, and write \\{quote} for a quote inside the value"
         raise VariableError("variable.open-quote", f"the value does not end with its {quote}", remedy)
+    return found[1], end.end()
+
+
+def _unescape(written: str, quote: str) -> str:
+    """Return a value as `expand` takes it."""
     if quote == "'":
-        return found[1].replace("\\'", "'").replace("$", "$$"), end.end()
-    return re.sub(r"\\.", lambda escape: _ESCAPES.get(escape[0], escape[0]), found[1]), end.end()
+        return written.replace("\\'", "'").replace("$", "$$")
+    return re.sub(r"\\.", lambda escape: _ESCAPES.get(escape[0], escape[0]), written) if quote else written

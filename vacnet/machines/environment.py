@@ -99,13 +99,21 @@ def read_variables(target: Target, machine: Mapping[str, str] | None = None) -> 
     Raises:
         UnavailableError: the file cannot be read, or a value is not valid.
     """
-    known = {"PATH": SYSTEM_PATH, **(machine or _smallest_machine(target))}
-    plain = {name: value for name, value in target.environment.items() if "$" not in value}
-    from_file = _read_file(target, known | plain) if target.environment_file else {}
-    known |= from_file | plain
+    known = known_to_file(target, machine)
+    from_file = _read_file(target, known) if target.environment_file else {}
+    known |= from_file | _plain_variables(target)
     for name in _in_order_of_use(target):
         known[name] = _expand(target, f"environment.{name}", target.environment[name], known)
     return {name: known[name] for name in (*from_file, *target.environment)}
+
+
+def known_to_file(target: Target, machine: Mapping[str, str] | None = None) -> dict[str, str]:
+    """Return the variables to which `environment_file` can refer, besides its own."""
+    return {"PATH": SYSTEM_PATH, **(machine or _smallest_machine(target)), **_plain_variables(target)}
+
+
+def _plain_variables(target: Target) -> dict[str, str]:
+    return {name: value for name, value in target.environment.items() if "$" not in value}
 
 
 def _in_order_of_use(target: Target) -> list[str]:
@@ -142,7 +150,8 @@ def possible_files(target: Target) -> list[Path]:
     return list(dict.fromkeys(folder / target.environment_file for folder in folders))
 
 
-def _read_file(target: Target, known: Mapping[str, str]) -> dict[str, str]:
+def load_file(target: Target) -> tuple[Path, bytes]:
+    """Return the path and contents of `environment_file`, or raise `UnavailableError`. May block."""
     subject, paths = f"{target.name}'s environment_file", possible_files(target)
     try:
         path = find_file(target)
@@ -159,7 +168,12 @@ def _read_file(target: Target, known: Mapping[str, str]) -> dict[str, str]:
     if len(data) > TOTAL_MAX:
         text = f"{subject} {path} is larger than {TOTAL_MAX} bytes"
         raise UnavailableError("variable.file-too-large", text, "check its name")
+    return path, data
+
+
+def _read_file(target: Target, known: Mapping[str, str]) -> dict[str, str]:
+    path, data = load_file(target)
     try:
         return parse_variables(data, known)
     except VariableError as error:
-        raise UnavailableError(error.problem.about(f"{subject} {path}")) from None
+        raise UnavailableError(error.problem.about(f"{target.name}'s environment_file {path}")) from None

@@ -6,7 +6,6 @@ Nothing is changed, pulled or started. The checks use the same code as the start
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
@@ -15,13 +14,16 @@ from typing import TypeVar
 
 from vacnet.accounting.spool import check_benchmark
 from vacnet.cli.checks.capabilities import capabilities_for
+from vacnet.cli.checks.environment_files import check_environment_file
 from vacnet.cli.checks.gpus import check_gpus
 from vacnet.cli.checks.isolation import check_isolation
-from vacnet.cli.checks.places import at_target, parse_place
+from vacnet.cli.checks.options import check_options
+from vacnet.cli.checks.places import at_target
 from vacnet.cli.checks.programs import check_program
 from vacnet.cli.checks.project import project_problems
 from vacnet.cli.checks.queues import check_queue
 from vacnet.cli.checks.reserve import check_reserve
+from vacnet.cli.checks.secrets import check_secrets
 from vacnet.cli.checks.services import check_services
 from vacnet.cli.checks.shares import check_shares
 from vacnet.cli.load_config import LoadedConfig
@@ -30,10 +32,9 @@ from vacnet.config.file_problems import FileProblem, Place
 from vacnet.config.model import Model, Target
 from vacnet.config.pipe import ParsedPipe, read_pipe
 from vacnet.config.reader import SECRET_FORMS
-from vacnet.config.show import SECRET_NAME, effective
+from vacnet.config.show import SECRET_NAME
 from vacnet.config.site import PipeSource, Settings
 from vacnet.config.text import is_loopback, parse_address, parse_ip
-from vacnet.config.values import HIDDEN
 from vacnet.drivers.apptainer.driver import find_program
 from vacnet.drivers.base import HangSafeReader
 from vacnet.drivers.docker import driver as docker_driver
@@ -47,7 +48,7 @@ from vacnet.drivers.process import prepare
 from vacnet.drivers.process.sandbox import check_mounts
 from vacnet.factory.health.checks import at_setting, check_open_secret, startup_obstacles, with_effect
 from vacnet.factory.settings import MORE_FILES, factory_resources
-from vacnet.fetch import http, image_checks, x509_proxy
+from vacnet.fetch import http, image_checks
 from vacnet.fetch.commands import NO_SHELL, why_not_runnable
 from vacnet.fetch.credentials import CredentialSource
 from vacnet.fetch.http import read_file
@@ -73,6 +74,8 @@ def host_problems(loaded: LoadedConfig) -> tuple[FileProblem, ...]:
     checks = _CHECKS + (_PROJECT_CHECKS if loaded.draft and loaded.draft.openstack.cloud else _HOST_CHECKS)
     missing = [problem for check in checks for problem in check(loaded.draft)] if loaded.draft else []
     missing += _open_settings(loaded)
+    if loaded.settings:  # in a draft, an option may only seem useless because another one is invalid
+        missing += check_options(loaded.settings, _known_targets(loaded.settings))
     if loaded.settings and any(key.encrypts for key in loaded.keys) and (lack := cipher_problem()):
         missing.append(FileProblem.at(Place(loaded.settings.space.key_file), "", lack, fatal=True))
     return (*obstacles, *sorted(missing, key=lambda problem: (problem.place.file, problem.place.line)))
@@ -170,32 +173,6 @@ def _open_settings(loaded: LoadedConfig) -> Iterable[FileProblem]:
     return found.values()
 
 
-# --- secrets ----------------------------------------------------------------------------------------
-
-SECRET_FILES = frozenset({"key_file", "auth_file", "clouds_file", "token_file", "user_data_proxy_key"})
-"""Settings that name a file with a secret."""
-
-
-def _open_secrets(settings: Settings) -> Iterator[FileProblem]:
-    """Yield files with secrets that all users of this host can read, and so its process machines too."""
-    for place, key in {place.file: (place, key) for place, key in _secret_places(settings)}.values():
-        if problem := check_open_secret(Path(place.file)):
-            yield FileProblem.at(place, key, problem, fatal=False)
-
-
-def _secret_places(settings: Settings) -> Iterator[tuple[Place, str]]:
-    """Yield the place of each secret, and the setting that contains it or names its file."""
-    yield Place(f"{settings.files_directory}/{x509_proxy.KEY}"), "user_data_proxy_key"
-    for target in settings.targets:
-        if target.queue and target.queue.secrets():
-            yield target.places["queue"], f"targets.{target.name}.queue"
-    for row in effective(settings, settings.targets):
-        if row.value == HIDDEN:
-            yield parse_place(row.place), row.key
-        elif row.key.rpartition(".")[2] in SECRET_FILES and (name := json.loads(row.value)):
-            yield Place(name), row.key
-
-
 # --- targets and pipes ------------------------------------------------------------------------------
 
 
@@ -229,8 +206,12 @@ def _check_pipes(settings: Settings) -> Iterator[FileProblem]:
 
 
 def _check_project(settings: Settings) -> Iterator[FileProblem]:
+    return project_problems(settings, _known_targets(settings), at_target)
+
+
+def _known_targets(settings: Settings) -> tuple[Target, ...]:
     of_pipes = (target for pipe in settings.pipes for target in _read_local_pipe(pipe, settings).targets)
-    return project_problems(settings, (*settings.targets, *of_pipes), at_target)
+    return (*settings.targets, *of_pipes)
 
 
 def _read_local_pipe(source: PipeSource, settings: Settings) -> ParsedPipe:
@@ -318,6 +299,11 @@ def _check_programs(settings: Settings) -> Iterator[FileProblem]:
     checks = (check_program(one, offers.get(one.name), state) for one in targets)
     for target, found in zip(targets, _gather(checks), strict=True):
         yield from (at_target(target, option, problem) for option, problem in found)
+
+
+def _check_environment_files(settings: Settings) -> Iterator[FileProblem]:
+    found = _gather(check_environment_file(one) for one in settings.targets if one.environment_file)
+    yield from dict.fromkeys(problem for problems in found for problem in problems)
 
 
 def _check_mount_points(target: Target) -> Problem | None:
@@ -457,7 +443,7 @@ def _metadata_files(settings: Settings) -> Iterator[FileProblem]:
 
 _Checks = tuple[Callable[[Settings], Iterator[FileProblem]], ...]
 _CHECKS: _Checks = (
-    _open_secrets,
+    check_secrets,
     _machine_names,
     _advertised_address,
     _check_accounting,
@@ -466,6 +452,7 @@ _CHECKS: _Checks = (
     _check_pipes,
     lambda settings: _check_sources(settings.targets, settings),
     _user_data,
+    _check_environment_files,
     _check_images,
     _metadata_files,
 )
