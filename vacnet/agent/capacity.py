@@ -102,6 +102,7 @@ class ScheduledTarget(msgspec.Struct):
         asks = (rules.knows_workers or definition.stays) and self.offered and definition.has_count
         is_held = local.hold.held or self.name in host.facts.holds
         switched = local.queue.enable(now, is_enabled=asks and not host.is_settling, is_held=is_held)
+        switched |= local.queue.set_declined(now, is_declined=host.facts.declines(self.name))
         return self.space.follow_demand(is_enabled=asks and rules.knows_demand) or switched
 
     @property

@@ -124,6 +124,12 @@ def _is_at_space_cap(check: StartCheck) -> bool:
     return too_few or not tickets.machines_left(status, claims)
 
 
+def _lacks_files(check: StartCheck) -> bool:
+    """Return False during a rollout, which stops and says why only when its successors have failed."""
+    is_missing = bool(check.host.facts.why_blocked(Rule.FILES_AWAY, check.target.name))
+    return is_missing and not check.target.rollout.is_active
+
+
 def _awaits_epilog(check: StartCheck) -> bool:
     capacity = check.capacity
     if check.now < check.target.others_first_until:
@@ -162,6 +168,7 @@ CONSTRAINTS: Mapping[Rule, Callable[[StartCheck], object]] = {
     Rule.QUOTA_UNKNOWN: Blocked(Rule.QUOTA_UNKNOWN),
     Rule.QUOTA_USED_UP: Blocked(Rule.QUOTA_USED_UP),
     Rule.FIT_NEVER: lambda check: not placement.fits(check.definition, check.capacity.whole()),
+    Rule.FILES_AWAY: _lacks_files,
     Rule.OVERFLOW_RESERVE: lambda check: (overflow := check.target.space.overflow) and overflow.held_back,
     Rule.TIME_SHORT: lambda check: not placement.has_time(check.definition, check.room, check.now),
     Rule.ROOM_EPILOG: _awaits_epilog,

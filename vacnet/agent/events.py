@@ -339,6 +339,12 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
         reasons = self.blocked.get(rule)
         return reasons.get(target) or reasons.get(EVERY_TARGET, "") if reasons else ""
 
+    def declines(self, target: str) -> bool:
+        """Return whether a `health_command` says that a target is not for this host, or may be about to."""
+        return bool(
+            self.why_blocked(Rule.HEALTH_NOT_HERE, target) or self.why_blocked(Rule.HEALTH_UNCHECKED, target)
+        )
+
 
 class HostChanged(msgspec.Struct, frozen=True):
     """The host's facts, sent every few seconds and at once when they change."""

@@ -52,6 +52,7 @@ class Rule(enum.StrEnum):
     QUOTA_UNKNOWN = "quota.unknown"
     QUOTA_USED_UP = "quota.used-up"
     FIT_NEVER = "fit.never"
+    FILES_AWAY = "files.away"
     OVERFLOW_RESERVE = "overflow.reserve"
     TIME_SHORT = "time.short"
     ROOM_EPILOG = "room.epilog"
@@ -203,6 +204,7 @@ ADVICE: Mapping[Rule, Advice] = {
         "memory_per_processor, disk_gb_per_processor or gpus), or raise this host's limits in [factory]",
         may_be_harmless=True,
     ),
+    Rule.FILES_AWAY: Advice(NO_START),
     Rule.OVERFLOW_RESERVE: Advice("this factory is in reserve"),
     Rule.TIME_SHORT: Advice(NO_START),
     Rule.ROOM_EPILOG: Advice("a machine can start when an epilog has run"),

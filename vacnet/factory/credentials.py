@@ -64,7 +64,8 @@ class CredentialWatch:
     def _report(self) -> None:
         errors = {name: status.error for name, status in self._found.items()}
         self._host.set_blocked({Rule.CREDENTIALS_AWAY: errors})
-        self._warnings.replace(Topic.CREDENTIALS, _problems(self._found))
+        needed = {name: status for name, status in self._found.items() if not self._host.facts.declines(name)}
+        self._warnings.replace(Topic.CREDENTIALS, _problems(needed))
 
 
 def _problems(found: Mapping[str, CredentialStatus]) -> Iterator[Problem]:

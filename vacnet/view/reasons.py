@@ -324,6 +324,7 @@ EXPLANATIONS: Mapping[Rule, str | Callable[[StartCheck], str]] = {
         check.target.space.status, check.claims_before, check.target.claim.size
     ),
     Rule.FIT_NEVER: lambda check: why_too_large(check.definition, check.capacity.whole()),
+    Rule.FILES_AWAY: Blocked(Rule.FILES_AWAY),
     Rule.OVERFLOW_RESERVE: explain_reserve,
     Rule.TIME_SHORT: _time,
     Rule.ROOM_EPILOG: _epilogs,

@@ -31,12 +31,13 @@ REPORTED = frozenset(
         Rule.ENGINE_AWAY,
         Rule.CVMFS_AWAY,
         Rule.CREDENTIALS_AWAY,
+        Rule.FILES_AWAY,
         Rule.TARGET_NOT_MADE,
     }
 )
 """These have conditions of their own."""
 NO_ROOM = LACKS_ROOM | {Rule.TIME_SHORT}
-AWAY = (HostCondition.ENGINE, Topic.CVMFS, Topic.CREDENTIALS, Topic.HEALTH)
+AWAY = (HostCondition.ENGINE, HostCondition.NOT_MADE, Topic.CVMFS, Topic.CREDENTIALS, Topic.HEALTH)
 """A host with one of these offers a target nothing for now, whatever its size."""
 NEVER_FITS = (Rule.FIT_NEVER, Rule.CLOUD_UNFIT)
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from vacnet.agent.agent import Agent
+from vacnet.agent.capacity import ScheduledTarget
+from vacnet.agent.constraints import CONSTRAINTS, StartCheck
 from vacnet.agent.local_target import LocalTarget
 from vacnet.api.answers import WakeResult
 from vacnet.api.conditions import (
@@ -15,6 +17,7 @@ from vacnet.api.conditions import (
     TargetProblem,
 )
 from vacnet.api.rules import Rule
+from vacnet.config.model import Model
 from vacnet.config.queue import Queue
 from vacnet.decide.backoff import WindowState
 from vacnet.outcomes import Kind, means
@@ -25,6 +28,8 @@ from vacnet.view.reasons import why_too_large
 
 USELESS_ENDS = 6
 """Within `USELESS_SECONDS`, one of this many machines should find work or report that there is none."""
+NOT_MEANT_HERE = (Rule.SHARE_NONE, Rule.HOLD_SPACE, Rule.HOLD_HERE, Rule.CLOUD_UNFIT, Rule.FIT_NEVER)
+"""With one of these, it does not matter that this host lacks a target's files."""
 
 
 def effect_of_waking(agent: Agent, name: str, now: float) -> WakeResult:
@@ -41,14 +46,21 @@ def effect_of_waking(agent: Agent, name: str, now: float) -> WakeResult:
 
 
 def queues_in_use(agent: Agent) -> dict[str, Queue | str]:
-    """Return each target's `queue` or `work_command`. None is used while the space follows older rules."""
+    """Return each `queue` or `work_command` that must work here. None is used under older rules."""
     targets = agent.scheduler.targets.items()
     asked = ((name, one) for name, one in targets if one.local.queue.since is not None)
     return {
         name: one.definition.queue or one.definition.work_command
         for name, one in asked
-        if not one.local.queue.is_held
+        if not (one.local.queue.is_held or one.local.queue.is_declined)
     }
+
+
+def declines_model(agent: Agent, model: Model) -> bool:
+    """Return whether this host needs no engine for a model, because it declines all targets that use it."""
+    users = [one for one in agent.scheduler.targets.values() if one.definition.machine_model is model]
+    has_machines = any(one.local.unfinished() for one in users)
+    return bool(users) and not has_machines and all(agent.host.facts.declines(one.name) for one in users)
 
 
 def startable_targets(agent: Agent) -> frozenset[str]:
@@ -142,10 +154,22 @@ def target_conditions(agent: Agent, now: float) -> Iterator[tuple[HostCondition,
             text = f"{name} machines {what}, so this host seems to be at fault"
             remedy = f"`vacnet machines --ended 20 --factory {agent.settings.factory}` shows how they ended"
             yield HostCondition.BLACK_HOLE, TargetProblem("host.black-hole", text, remedy, target=name)
-        if keeps_failing_to_start(target.local, now):
+        if missing := _missing_files(agent, target, now):
+            text = f"{name} machines cannot start here: {missing}"
+            yield HostCondition.NOT_MADE, TargetProblem("host.cannot-start", text, target=name)
+        elif keeps_failing_to_start(target.local, now) and not agent.host.facts.declines(name):
             text = f"{name} machines cannot start here: {target.local.not_made}"
             remedy = f"fix that on the host; vacnet retries by itself, or after `vacnet target wake {name}`"
             yield HostCondition.NOT_MADE, TargetProblem("host.cannot-start", text, remedy, target=name)
+
+
+def _missing_files(agent: Agent, target: ScheduledTarget, now: float) -> str:
+    """Return what this host lacks for a target that is meant to run here; empty if nothing."""
+    facts, check = agent.host.facts, StartCheck(target, agent.scheduler.capacity, now)
+    missing = facts.why_blocked(Rule.FILES_AWAY, target.name)
+    if not missing or facts.draining or facts.declines(target.name):
+        return ""
+    return "" if any(CONSTRAINTS[rule](check) for rule in NOT_MEANT_HERE) else missing
 
 
 def keeps_failing_to_start(local: LocalTarget, now: float) -> bool:

@@ -4,6 +4,7 @@ import asyncio
 from types import SimpleNamespace
 
 from tests import wording
+from vacnet.agent.events import HostFacts
 from vacnet.config.model import Target
 from vacnet.factory import credentials
 from vacnet.factory.credentials import UNCHECKED, CredentialWatch
@@ -31,7 +32,9 @@ async def test_each_is_reported_as_soon_as_it_is_known(monkeypatch, until):
     targets = [Target(name=name, token_file="/t") for name in ("a", "b", "c", "slow")]  # noqa: S106 (a path)
     catalog = SimpleNamespace(all=lambda: [*targets, Target(name="free")])
     reported, warnings = {}, Warnings(lambda _event: None)
-    host = SimpleNamespace(set_blocked=lambda by_rule: (reported.clear(), reported.update(*by_rule.values())))
+    host = SimpleNamespace(
+        facts=HostFacts(), set_blocked=lambda by_rule: (reported.clear(), reported.update(*by_rule.values()))
+    )
     expired = CredentialStatus(error=EXPIRED)
     source = Source(a=expired, b=expired, c=CredentialStatus(warning=Problem("token.old", "OLD")))
     watch = CredentialWatch(catalog, source, host, warnings)
@@ -49,7 +52,7 @@ async def test_one_that_hangs_holds_up_no_later_check_of_others(monkeypatch, unt
     monkeypatch.setattr(credentials, "CHECK_SECONDS", 0.01)
     catalog = SimpleNamespace(all=lambda: [Target(name=name, token_file="/t") for name in ("a", "slow")])  # noqa: S106
     reported = {}
-    host = SimpleNamespace(set_blocked=lambda by_rule: reported.update(*by_rule.values()))
+    host = SimpleNamespace(facts=HostFacts(), set_blocked=lambda by_rule: reported.update(*by_rule.values()))
     source = Source(a=CredentialStatus())
     watch = CredentialWatch(catalog, source, host, Warnings(lambda _event: None))
     running = asyncio.create_task(watch.run())

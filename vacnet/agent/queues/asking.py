@@ -60,6 +60,8 @@ class QueueWatch(msgspec.Struct):
     """Since when answers are expected; None without a command, or while the space follows older rules."""
     is_held: bool = False
     """Whether the target is held, so that this factory does not ask."""
+    is_declined: bool = False
+    """Whether the target is not for this host, which therefore need not be able to reach its queue."""
     due: float = math.inf
     """When to check again whether it is this factory's turn."""
     is_wanted_now: bool = False
@@ -75,7 +77,7 @@ class QueueWatch(msgspec.Struct):
 
     @property
     def asking(self) -> Asking:
-        if self.is_held:
+        if self.is_held or (self.is_declined and self.failures):
             return Asking.NO_COMMAND
         return Asking.FAILED if self.failures else Asking.ABLE
 
@@ -89,6 +91,14 @@ class QueueWatch(msgspec.Struct):
             self.since, self.due, self.failures = now, now, 0
         self.is_held = is_held
         return True
+
+    def set_declined(self, now: float, *, is_declined: bool) -> bool:
+        """Follow the host's `health_command`; return whether that changes `asking`."""
+        before = self.asking
+        if self.is_declined and not is_declined and self.failures:
+            self.restart(now)  # what was missing has probably arrived
+        self.is_declined = is_declined
+        return self.asking is not before
 
     def restart(self, now: float) -> None:
         """Begin again, because the command or its interval may have been edited."""

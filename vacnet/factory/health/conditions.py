@@ -39,7 +39,7 @@ from vacnet.record.store import Record
 from vacnet.view.notices import name_conflict_warnings, wrong_key_warnings
 from vacnet.view.reasons import host_conditions
 from vacnet.view.troubles import hosts_if_all_have
-from vacnet.view.work import target_conditions
+from vacnet.view.work import declines_model, target_conditions
 
 CHECK_SECONDS = 2.0
 DROPPED_SECONDS = 3600.0
@@ -72,7 +72,8 @@ def _problems(
         (HostCondition.NAMESAKES, problem) for problem in name_conflict_warnings(agent.gossip.table, now)
     )
     for model, why in agent.host.facts.engines_away.items():
-        yield HostCondition.ENGINE, Problem("engine.unavailable", f"{model}: {why}")
+        if not declines_model(agent, model):
+            yield HostCondition.ENGINE, Problem("engine.unavailable", f"{model}: {why}")
     told = set(map(_target_of, warnings.about(Topic.PROLOGS)))
     for name, problem in target_conditions(agent, now):
         if name is not HostCondition.NOT_MADE or _target_of(problem) not in told:
