@@ -112,6 +112,8 @@ class Ending(msgspec.Struct, frozen=True):
     """It left a proof file, or is old enough and its target accepts that as a proof."""
     asked_to_leave: str = ""
     """Why it was asked to leave, if it is a worker that stays."""
+    oom_kills: int = 0
+    """How many of its processes were killed for lack of memory."""
 
     @property
     def accepted_kinds(self) -> frozenset[Kind]:
@@ -240,8 +242,20 @@ def judge(ending: Ending, policy: Policy) -> Outcome:
     found = _code_class(cause.code) if cause else None
     kind, blame = (found.kind, found.blame) if found else (Kind.NEUTRAL, Blame.NOBODY)
     cause = cause or Message(200, _describe_silent_end("ended", ending))
-    text = _printable(cause.text[:MESSAGE_BYTES_MAX]) + _quote(ending.message)
+    kills = (
+        f"; {describe_kills(ending.oom_kills)}" if ending.oom_kills and not ending.memory_limit_bytes else ""
+    )
+    text = _printable(cause.text[:MESSAGE_BYTES_MAX]) + kills + _quote(ending.message)
     return Outcome(kind, blame, Message(cause.code, text), by_vacnet=True, stopped=stopped)
+
+
+def describe_kills(count: int) -> str:
+    return plural(count, "out-of-memory kill") if count else ""
+
+
+def is_far_below(used_bytes: int, limit_bytes: int) -> bool:
+    """Whether a machine's own limit cannot be the reason why it had no memory left."""
+    return used_bytes < _REACHED * limit_bytes
 
 
 def _resolve(code: int, ending: Ending) -> int:
@@ -256,7 +270,7 @@ def _cause(ending: Ending, policy: Policy) -> Message | None:
     exit_means = 0 if ending.exit_code is None else policy.exit_codes.get(ending.exit_code, 0)
     if ending.reprieved and (ending.exit_code or 0) > SIGNALS_FROM:
         exit_means = 0  # our own signal, not the machine's word
-    host_ran_out = ending.memory_used_bytes < _REACHED * ending.memory_limit_bytes
+    host_ran_out = is_far_below(ending.memory_used_bytes, ending.memory_limit_bytes)
     who = "the host ran out of memory; the machine" if host_ran_out else "out of memory:"
     memory = f"{who} used {size(ending.memory_used_bytes)} of {size(ending.memory_limit_bytes)}"
     causes = (  # whether it applies, code, text

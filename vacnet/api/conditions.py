@@ -48,6 +48,8 @@ class Topic(enum.StrEnum):
     QUEUES = "queues"
     UNTAKEN = "untaken"
     LEAVING = "leaving"
+    STOP_SIGNAL = "stop-signal"
+    OOM_KILLS = "oom-kills"
     WAITING = "waiting"
     PROLOGS = "prologs"
     EPILOGS = "epilogs"
@@ -151,6 +153,10 @@ FAILURES_IN_A_ROW = 6
 """The same for machines that fail after they have found work."""
 LEAVING_SECONDS, IDLE_LEAVING_SECONDS = 3600.0, 120.0
 """How long a worker may take to leave, and how long if its queue says that no job runs."""
+UNHANDLED_SIGNAL_SECONDS, OUTDATED_SIGNAL_SECONDS = 86_400.0, 300.0
+"""How long a missing handler is shown, and how long if the target has changed. It does not mend itself."""
+MEMORY_KILL_SECONDS = 3600.0
+"""How long an OOM kill is shown. It may have been one unusual job."""
 UNTAKEN_SECONDS = 60.0
 """Jobs that are set aside by mistake are released well within this time."""
 DRIFT_SECONDS = 60.0
@@ -269,6 +275,19 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
             "job is running. Or a machine that has not written `job_started` is still running after "
             "`yield_seconds`, although the queue is empty"
         ),
+    ),
+    Topic.STOP_SIGNAL: ConditionKind(
+        Status.WARNING,
+        "a worker had no handler for its stop signal, which killed it or had no effect; the warning ends "
+        "when a worker of the target handles the signal on this host, or after "
+        f"{duration_in_words(UNHANDLED_SIGNAL_SECONDS)} ({duration_in_words(OUTDATED_SIGNAL_SECONDS)} if the "
+        "target was changed or restarted)",
+    ),
+    Topic.OOM_KILLS: ConditionKind(
+        Status.WARNING,
+        "processes of a target were killed for lack of memory; the warning ends "
+        f"{duration_in_words(MEMORY_KILL_SECONDS)} after the last kill, or when the target gets more memory, "
+        "is deployed again or is restarted",
     ),
     Topic.ROLLOUT: ConditionKind(
         Status.WARNING,

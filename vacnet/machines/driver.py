@@ -57,6 +57,26 @@ class Usage(msgspec.Struct, frozen=True):
 
     cpu_seconds: float = 0.0
     memory_bytes: int = 0
+    oom_kills: int = 0
+    """How many of its processes the kernel has killed for lack of memory."""
+    is_below_limit: bool = False
+    """They were killed although it never came near its limit, so the host had no memory left."""
+
+
+class Reaction(enum.Enum):
+    """What a worker does with its stop signal."""
+
+    HANDLED = enum.auto()
+    KILLED = enum.auto()
+    IGNORED = enum.auto()
+    """It has no handler, and the kernel discards the signal, as it does for process 1 of a container."""
+
+
+class StopSignal(msgspec.Struct, frozen=True):
+    """The signal that a worker was sent."""
+
+    name: str
+    reaction: Reaction
 
 
 class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,6 +94,7 @@ class MachineStatus(msgspec.Struct, frozen=True, kw_only=True):
     started_wall: float | None = None
     ended_wall: float | None = None
     exit_code: int | None = None
+    stop_signal: StopSignal | None = None
     out_of_memory: bool = False
     memory_used_bytes: int = 0
     memory_limit_bytes: int = 0

@@ -1,4 +1,4 @@
-"""The state of one unfinished machine, including its resource usage and heartbeat.
+"""The state of one unfinished machine, including its heartbeat.
 
 Only a machine's own `MachineWorker` changes its `Machine`. `MachineContext` holds what all workers share.
 Times without `_wall` in their name are CLOCK_BOOTTIME seconds of this boot. Times that the record holds from
@@ -8,7 +8,7 @@ an earlier boot are converted when they are loaded (see `rows`).
 from __future__ import annotations
 
 import math
-from collections import deque
+import signal
 from collections.abc import Callable, Iterator
 from itertools import count
 from pathlib import Path
@@ -19,11 +19,12 @@ from msgspec.structs import replace
 from vacnet.agent.events import Event as AgentEvent
 from vacnet.agent.events import Notify, RoomFreed
 from vacnet.config.model import Model, Proof, Target
-from vacnet.machines.driver import MachineStatus, Usage
+from vacnet.machines.driver import MachineStatus, Reaction, StopSignal
 from vacnet.machines.lifecycle import Event, State
+from vacnet.machines.meter import Meter
 from vacnet.machines.spec import Clock, Epilogs, HostIdentity, LeaveRequest, Prologs, Sources, Spec
 from vacnet.machines.user_data import TemplateValues
-from vacnet.outcomes import FOUND_NO_WORK, SPARE_NOT_NEEDED, Ending, Outcome, Policy
+from vacnet.outcomes import FOUND_NO_WORK, SIGNALS_FROM, SPARE_NOT_NEEDED, Ending, Outcome, Policy
 from vacnet.record.store import Record
 from vacnet.throttle import Throttle
 
@@ -42,42 +43,8 @@ REMOVED = "removed from outside vacnet"
 
 CLOCK_STEP_SECONDS = 2.0
 """If a time in a machine's files is off by more than this, the wall clock was set."""
-RECENT_SECONDS = 300.0
-"""The recent CPU efficiency covers this period, which is long enough to show pauses between jobs."""
 CHECK_GAP_SECONDS_MAX = 5.0
 """If two checks of a heartbeat file are further apart, only this much counts as silence. Normally 1 s."""
-
-
-class Meter(msgspec.Struct):
-    """CPU and memory usage of one machine."""
-
-    cpu_seconds: float = 0.0
-    memory_peak_bytes: int = 0
-    _samples: deque[tuple[float, float]] = msgspec.field(default_factory=deque)
-
-    def sample(self, usage: Usage, now: float) -> None:
-        """Add a measurement, ignoring its CPU time if that is lower than before or nothing was measured."""
-        self.memory_peak_bytes = max(self.memory_peak_bytes, usage.memory_bytes)
-        if usage.cpu_seconds < self.cpu_seconds or usage == Usage():
-            return
-        self.cpu_seconds = usage.cpu_seconds
-        self._samples.append((now, usage.cpu_seconds))
-        while len(self._samples) > 2 and now - self._samples[1][0] >= RECENT_SECONDS:  # noqa: PLR2004 (a span has two ends)
-            self._samples.popleft()
-
-    def efficiency(self, started_at: float | None, processors: int) -> float | None:
-        """CPU time divided by wall time and processors, at the last measurement; None before the first."""
-        if not self._samples or started_at is None or self._samples[-1][0] <= started_at:
-            return None
-        measured_at, cpu_seconds = self._samples[-1]
-        return cpu_seconds / (measured_at - started_at) / processors
-
-    def efficiency_recent(self, processors: int) -> float | None:
-        """The same for the last `RECENT_SECONDS`; None until there are two measurements."""
-        if len(self._samples) < 2:  # noqa: PLR2004 (a span has two ends)
-            return None
-        (first, cpu_first), (last, cpu_last) = self._samples[0], self._samples[-1]
-        return (cpu_last - cpu_first) / max(last - first, 1e-9) / processors
 
 
 class Heartbeat(msgspec.Struct):
@@ -212,6 +179,8 @@ class Machine(msgspec.Struct, kw_only=True):
     """Its files do not show its deadline, because the disk was full or the factory was killed."""
     engine_asked: bool = False
     """This factory has told the engine to ask it to leave."""
+    stop_signal: StopSignal | None = None
+    """As its engine last reported it."""
     changed_at_poll: int = 0
     """Polls with a lower serial number began before the last change to the machine, so they are outdated."""
     heartbeat: Heartbeat = msgspec.field(default_factory=Heartbeat)
@@ -240,6 +209,20 @@ class Machine(msgspec.Struct, kw_only=True):
         target = self.spec.target
         age_counts = target.proof is Proof.FIZZLE and not self.silent
         return self.proved_at is not None or (age_counts and self.lived_seconds >= target.fizzle_seconds)
+
+    def lacks_handler(self, now: float) -> bool:
+        """Whether a worker that stays had no handler for its stop signal, although it had time to start."""
+        target, sent = self.spec.target, self.stop_signal
+        if not target.stays or sent is None or sent.reaction is Reaction.HANDLED or self.started_at is None:
+            return False
+        return (now if self.ended_at is None else self.ended_at) >= self.started_at + target.fizzle_seconds
+
+    def describe_signal(self, now: float) -> str:
+        """Say what the stop signal did to a worker that lacks a handler; empty for all others."""
+        if self.stop_signal is None or not self.lacks_handler(now):
+            return ""
+        verb = "killed by" if self.stop_signal.reaction is Reaction.KILLED else "ignored"
+        return f"{verb} {self.stop_signal.name} (no handler)"
 
     def is_idle_too_long(self, factory_started_at: float, now: float) -> bool:
         """Whether it has shown no work for `find_work_seconds`.
@@ -273,7 +256,7 @@ class Machine(msgspec.Struct, kw_only=True):
                 self.reference = self.reference or event.status.reference
                 self.set_started(event.status.began_wall, now)
             case Event.OVER if event.status is not None:
-                self.final_status = event.status
+                self.final_status, self.stop_signal = event.status, event.status.stop_signal
                 if event.status.began:
                     self.set_started(event.status.began_wall, now)
                 self.meter.sample(event.status.usage, now.boot)
@@ -328,14 +311,22 @@ class Machine(msgspec.Struct, kw_only=True):
         reason = "" if reprieved else self.stop_reason
         idle = reason if reason == FOUND_NO_WORK else ""
         never_ran = bool(self.start_failure or self.no_program)
+        stopped = "" if heartbeat or idle or never_ran else reason or self._lost_reason()
+        if (why := stopped or self.leave_reason) and (unhandled := self.describe_signal(math.inf)):
+            stopped = f"{unhandled}: {why}"
+        # A worker may leave with any exit code; an earlier OOM kill of a task does not make that an error.
+        has_left = (
+            self.leave_reason and not status.over_limit and status.exit_code != SIGNALS_FROM + signal.SIGKILL
+        )
+        out_of_memory = status.out_of_memory and not has_left
         return Ending(
             lived_seconds=self.lived_seconds,
             message=self.message,
             start_failure=self.start_failure,
             no_program=self.no_program,
-            stopped="" if heartbeat or idle or never_ran else reason or self._lost_reason(),
+            stopped=stopped,
             memory_used_bytes=status.memory_used_bytes,
-            memory_limit_bytes=(status.memory_limit_bytes or self.spec.memory_bytes) * status.out_of_memory,
+            memory_limit_bytes=(status.memory_limit_bytes or self.spec.memory_bytes) * out_of_memory,
             over_disk=status.over_disk,
             over_limit=status.over_limit,
             heartbeat=heartbeat,
@@ -346,6 +337,7 @@ class Machine(msgspec.Struct, kw_only=True):
             rebooted=status.rebooted,
             showed_work=self.showed_work,
             asked_to_leave=self.leave_reason,
+            oom_kills=self.meter.oom_kills,
         )
 
     def policy(self) -> Policy:
@@ -394,6 +386,8 @@ class MachineContext(msgspec.Struct, kw_only=True):
     """Called with the name of each fault point; tests kill the factory there."""
     is_model_used: Callable[[frozenset[Model]], bool] = bool
     """Whether any target uses one of these models."""
+    note_kills: Callable[[Machine], None] = lambda _machine: None
+    """Reports what is new about a machine's stop signal and OOM kills."""
     prologs: Prologs | None = None
     epilogs: Epilogs | None = None
     stop_all_reason: str = ""

@@ -23,6 +23,7 @@ from vacnet.gossip.rows import initial_window
 from vacnet.machines import directory
 from vacnet.machines.driver import Driver, NoDriver
 from vacnet.machines.expiry import Expiry
+from vacnet.machines.kills import Kills
 from vacnet.machines.lifecycle import Event, State
 from vacnet.machines.machine import AVOIDED_SECONDS, Machine, MachineContext, MachineEvent
 from vacnet.machines.pinning import choose_cpus
@@ -121,6 +122,8 @@ class MachineManager:
             epilogs=epilogs,
             started_at=clock.boottime(),
         )
+        self.kills = Kills(self._context)
+        self._context.note_kills = self.kills.note
         self._workers = Workers(self._context)
         self._expiry = Expiry(self._context)
         self._is_disk_low = is_disk_low
@@ -150,6 +153,7 @@ class MachineManager:
         unfinished = [worker.machine for worker in self._workers if worker.machine.state is not State.ENDED]
         for machine in unfinished:
             machine.known_to_agent = True
+        await self.kills.load(self._unfinished_ids())
         await self._resume_epilogs({machine.spec.id for machine in unfinished})
         return (*map(describe_unfinished, unfinished), *await self._ended_in_newest_windows())
 
@@ -313,6 +317,8 @@ class MachineManager:
                 worker.steps.driver.cancel_start(worker.machine.spec.id)
             if worker.machine.state in {State.RUNNING, State.STOPPING}:
                 worker.check()
+                if worker.machine.final_status is None and worker.machine.outcome is None:
+                    self.kills.note(worker.machine)
                 log = worker.machine.spec.directory / CONSOLE
                 if directory.is_log_too_long(log):
                     try:

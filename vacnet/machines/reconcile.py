@@ -110,6 +110,8 @@ class Reconciler:
             status = listed.get(worker.machine.spec.id)
             if status is not None and worker.machine.spec.target.gpus and not worker.machine.spec.gpus:
                 self._learn_gpus(worker.machine, status)
+            if status is not None and status.running and worker.machine.final_status is None:
+                worker.machine.stop_signal = status.stop_signal
             if status is None or not status.start_unconfirmed:
                 worker.post(_event(status, serial))
         unknown = [status for status in listed.values() if self._workers.by_id(status.machine_id) is None]

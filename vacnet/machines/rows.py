@@ -17,9 +17,10 @@ from vacnet.api.space import MachineState
 from vacnet.config.model import KIND_OF_MODEL, Model, Target
 from vacnet.machines.directory import is_silent
 from vacnet.machines.lifecycle import State
-from vacnet.machines.machine import VERDICT_REASONS, Machine, Meter, Now
+from vacnet.machines.machine import VERDICT_REASONS, Machine, Now
+from vacnet.machines.meter import Meter
 from vacnet.machines.spec import HostIdentity, Spec, decode_spec, encode_spec
-from vacnet.outcomes import Blame, Kind, Message, Outcome
+from vacnet.outcomes import Blame, Kind, Message, Outcome, describe_kills
 from vacnet.record.rows import Column, Finish, LastEnd, MachineRecord
 
 STOPPED_CODE = 100
@@ -227,10 +228,12 @@ def _start_for_display(started: float | None, until: float, lived_seconds: float
 
 
 def machine_state(machine: Machine, now: Now) -> MachineState:
-    """Describe an unfinished machine for the control API; `message` says why it is being stopped."""
+    """Describe an unfinished machine for the control API; `message` says why it stops, or what is wrong."""
     spec, target = machine.spec, machine.spec.target
     lived = 0.0 if machine.started_at is None else max(0.0, now.boot - machine.started_at)
     stop_reason = "" if machine.state is State.RUNNING else machine.stop_reason
+    parts = stop_reason, machine.describe_signal(now.boot), describe_kills(machine.meter.oom_kills)
+    message = "; ".join(filter(None, parts))
     return MachineState(
         name=spec.name,
         id=spec.id,
@@ -250,8 +253,8 @@ def machine_state(machine: Machine, now: Now) -> MachineState:
         deadline=float(spec.deadline_wall),
         proven=machine.proved_at is not None,
         ticket=spec.ticket_number,
-        message=stop_reason,
-        by_vacnet=bool(stop_reason),
+        message=message,
+        by_vacnet=bool(message),
         directory=str(spec.directory),
         leave_by=float(spec.shutdown_wall) if spec.leave else None,
         leave_for=spec.leave.waiting_target if spec.leave else "",

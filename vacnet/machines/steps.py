@@ -7,6 +7,7 @@ killed while carrying it out.
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -36,6 +37,8 @@ from vacnet.record.rows import Column
 
 PROOF_SECONDS = 0.1
 """How often to look for the proof of a machine that is being stopped for having no work."""
+HANDLER_DUE = "handler_due"
+"""Tells `drivers.process.leaving` until when a worker without a handler may still be starting."""
 
 
 def format_time(wall: float) -> str:
@@ -227,6 +230,12 @@ class Steps:
         machine.started_at, machine.started_wall = context.clock.boottime(), context.clock.wall()
 
     async def engine_ask(self) -> None:
+        """Have it asked to leave. Unless its room is needed, it has `fizzle_seconds` to set its handler."""
+        spec, started_at = self.machine.spec, self.machine.started_at
+        if started_at is not None and spec.leave and not spec.leave.waiting_target:
+            due = b"%d" % math.ceil(started_at + spec.target.fizzle_seconds)
+            with suppress(OSError):  # a full disk must not keep workers from leaving
+                await asyncio.to_thread(directory.write_atomically, spec.directory / HANDLER_DUE, due, 0o600)
         await self.driver.ask_to_leave(self.machine.spec.id)
         self.machine.engine_asked = True
 
@@ -235,6 +244,8 @@ class Steps:
         spec, reason = self.machine.spec, self.machine.stop_reason
         if self.is_refuted(reason):
             return
+        with suppress(OSError):  # the signal must come within the grace period
+            (spec.directory / HANDLER_DUE).unlink()
         stop = asyncio.create_task(self.driver.stop(spec.id, spec.target.grace_seconds))
         try:
             while reason in IDLE_REASONS and not stop.done():
@@ -308,6 +319,7 @@ class Steps:
             by_vacnet=outcome.by_vacnet,
             lived_seconds=round(machine.lived_seconds, 1),
         )
+        self.context.note_kills(machine)
         has_epilog = self.context.has_epilog(machine.spec)
         self.context.send_to_agent(
             MachineEnded(machine.spec.uuid, outcome, machine.lived_seconds, has_epilog)

@@ -5,7 +5,8 @@ from msgspec import structs
 
 from vacnet.config.model import Target
 from vacnet.machines.driver import Usage
-from vacnet.machines.machine import NOT_CREATED, NOT_UPDATED, RECENT_SECONDS, Heartbeat, Meter
+from vacnet.machines.machine import NOT_CREATED, NOT_UPDATED, Heartbeat
+from vacnet.machines.meter import RECENT_SECONDS, Meter
 
 BEATING = Target(name="a", heartbeat_file="heartbeat", heartbeat_seconds=100, fizzle_seconds=600)
 

@@ -31,11 +31,9 @@ class ContainerLeaving:
 
     def __init__(self, home: Path) -> None:
         """`home` is the machine's directory."""
-        self._file = home / SIGNALLED
+        self._home = home
         self._busy = threading.Lock()
-        self._done: dict[str, float] = {}
-        with suppress(OSError, msgspec.DecodeError):
-            self._done = msgspec.json.decode(self._file.read_bytes(), type=dict[str, float])
+        self._done = read_signalled(home)
 
     def advance(self, api: Api, container: Container) -> None:
         """Do what is due now. Errors of the Docker library are passed on."""
@@ -45,7 +43,8 @@ class ContainerLeaving:
     def _advance(self, api: Api, container: Container) -> None:
         number, done = leaving.signal_number(container.stop_signal), dict(self._done)
         if first := _find_first(container):
-            leaving.Leaving(number, partial(self._send, api, container.id, done), done).advance(first)
+            send = partial(self._send, api, container.id, done)
+            leaving.Leaving(number, send, done, str(self._home)).advance(first)
         elif (
             container.pid
             and not done
@@ -80,7 +79,15 @@ class ContainerLeaving:
         if done != self._done:
             self._done = dict(done)
             with suppress(OSError):  # a full disk must not keep workers from leaving
-                write_atomically(self._file, msgspec.json.encode(done), 0o600)
+                write_atomically(self._home / SIGNALLED, msgspec.json.encode(done), 0o600)
+
+
+def read_signalled(home: Path) -> dict[str, float]:
+    """Return what was sent to the container of the machine with this directory."""
+    try:
+        return msgspec.json.decode((home / SIGNALLED).read_bytes(), type=dict[str, float])
+    except (OSError, msgspec.DecodeError):
+        return {}
 
 
 def _find_first(container: Container) -> processes.Process | None:

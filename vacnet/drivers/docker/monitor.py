@@ -30,11 +30,13 @@ import structlog
 
 from vacnet.drivers.docker.client import RESTART
 from vacnet.drivers.docker.create import TMP_BINDS
+from vacnet.drivers.docker.leaving import read_signalled
 from vacnet.drivers.docker.status import UNKNOWN_EXIT, Container, ContainerEvidence
 from vacnet.drivers.engine import read_stuck
 from vacnet.drivers.host import MOUNTINFO
 from vacnet.drivers.process import limits, processes
 from vacnet.drivers.process.limits import deleted_bytes, disk_bytes
+from vacnet.drivers.process.status import usage_with_kills
 from vacnet.machines.directory import write_atomically
 from vacnet.machines.driver import Usage
 from vacnet.machines.spec import JOBOUTPUTS
@@ -115,7 +117,7 @@ class Monitor:
         if counted or memory:
             cpu_seconds = max(cast("float", counted.get("cpu_seconds", 0.0)), observed.usage.cpu_seconds)
             peak, kills = (cast("int", counted.get(key, 0)) for key in ("memory_peak_bytes", "oom_kills"))
-            observed.usage = Usage(cpu_seconds, memory)
+            observed.usage = usage_with_kills(cpu_seconds, memory, counted)
             observed.memory_peak_bytes = max(memory, peak, observed.memory_peak_bytes)
             if kills > observed.oom_kills:
                 observed.oom_kills, observed.oom_wall = kills, time.time()
@@ -156,10 +158,11 @@ class Monitor:
         write_atomically(path, json.dumps(values).encode(), 0o600, durable=True)
 
     def read_reasons(self, containers: Iterable[Container]) -> None:
-        """Read the saved reasons why we ended containers."""
+        """Read the saved reasons why we ended containers, and the signals that they got."""
         for container in containers:
+            home, observed = self._machines / container.machine_id, self.of(container.machine_id)
+            observed.signalled = read_signalled(home)
             if not container.running:
-                home, observed = self._machines / container.machine_id, self.of(container.machine_id)
                 observed.stuck = read_stuck(home)
                 if exists(home / OVER_DISK):
                     observed.over_disk = observed.over_limit = True

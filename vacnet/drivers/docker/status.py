@@ -46,6 +46,8 @@ from vacnet.drivers.base import FACTORY_LABEL, machine_id_from_labels
 from vacnet.drivers.docker.client import RESTART_IF_PERSISTS, json_object
 from vacnet.drivers.docker.create import DISK_LABEL
 from vacnet.drivers.engine import ENDED_FROM_OUTSIDE, EngineObject, Stuck
+from vacnet.drivers.process.handlers import judge_signal
+from vacnet.drivers.process.leaving import signal_number
 from vacnet.drivers.process.processes import FILE_TOO_LARGE, SIGNAL_BASE
 from vacnet.machines.driver import MachineStatus, Usage
 from vacnet.machines.machine import NEVER_STARTED, REBOOTED
@@ -356,6 +358,8 @@ class ContainerEvidence(msgspec.Struct, kw_only=True):
     """True if we ended it for exceeding its disk limit."""
     stuck: Stuck | None = None
     """Why we ended it, if it could not continue."""
+    signalled: Mapping[str, float] = msgspec.field(default_factory=dict)
+    """What we have sent to its worker, with the notes of `Leaving`."""
     foreign_signal_wall: float | None = None
     """When somebody other than us last sent it a signal to end."""
     engine_started_wall: float | None = None
@@ -363,6 +367,10 @@ class ContainerEvidence(msgspec.Struct, kw_only=True):
 
 
 def describe(container: Container, evidence: ContainerEvidence) -> MachineStatus:
+    number, ended_wall = (
+        signal_number(container.stop_signal),
+        None if container.running else container.ended_wall,
+    )
     return MachineStatus(
         machine_id=container.machine_id,
         labels=container.labels,
@@ -372,6 +380,7 @@ def describe(container: Container, evidence: ContainerEvidence) -> MachineStatus
         start_unconfirmed=container.start_unconfirmed,
         started_wall=container.started_wall,
         memory_limit_bytes=container.memory_limit_bytes,
+        stop_signal=judge_signal(evidence.signalled, number, container.exit_code, ended_wall),
         **({} if container.running else _ending_fields(container, evidence)),
     )
 
@@ -384,6 +393,8 @@ def describe_as_running(container: Container, evidence: ContainerEvidence) -> Ma
 def _ending_fields(container: Container, evidence: ContainerEvidence) -> dict[str, Any]:
     out_of_memory, over_disk = _out_of_memory(container, evidence), _over_disk(container, evidence)
     used = max(container.memory_limit_bytes, evidence.memory_peak_bytes)
+    # The cgroup is gone, so only the engine knows of a kill since the last measurement.
+    kills = max(evidence.oom_kills, int(container.oom_killed or evidence.oom_event))
     return {
         "ended_wall": container.ended_wall,
         "exit_code": None if container.never_ran or container.missed else container.exit_code,
@@ -392,7 +403,7 @@ def _ending_fields(container: Container, evidence: ContainerEvidence) -> dict[st
         "over_disk": over_disk,
         "over_limit": evidence.over_limit,
         "lost": "" if out_of_memory or over_disk else _lost_reason(container, evidence),
-        "usage": evidence.usage,
+        "usage": msgspec.structs.replace(evidence.usage, oom_kills=kills),
     }
 
 

@@ -6,7 +6,8 @@ one process, which is found by walking down from the machine's first:
 - Launchers such as `npm` and `tini` are passed over, because they may hand the signal to a shell.
 - A shell with a trap is the worker. One without would die and take the machine with it, or not notice at all
   as process 1. It is paused, so that it starts nothing new, and ends after its children.
-- The worker gets the signal once it has a handler. One that sets none gets it after `BOOT_SECONDS`.
+- The worker gets the signal once it has a handler. One that sets none gets it after `BOOT_SECONDS`, or at
+  the time in `HANDLER_DUE`. What the signal will do to it is noted for `handlers`.
 
 Supervisors import this file, so it imports nothing large. Servers of a cloud run it with their own Python,
 from 3.9 on. Sources: proc(5), pid_namespaces(7), signal(7).
@@ -33,7 +34,14 @@ BOOT_SECONDS = 10.0
 """How long a process may take to set its handler."""
 CLEAN_UP_SECONDS = 2.0
 """How long a script runs on after its worker has left. If it is still there then, it is probably a loop."""
+HANDLER_DUE = "handler_due"
+"""A file that `machines.steps` may put into a machine's directory, with seconds of CLOCK_BOOTTIME."""
+HANDLED, FATAL, PERHAPS_FATAL, DROPPED = NOTES = ("handled", "fatal", "perhaps fatal", "dropped")
+"""Notes on what the signal does to a worker. They are stored, each with its Unix time."""
 
+IGNORED_BY_DEFAULT = frozenset({signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH})
+WAITERS = frozenset({"sleep", "tail"})
+"""Programs that scripts run to wait."""
 SHELLS = frozenset({"sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"})
 LAUNCHERS = frozenset(
     {"appinit", "bwrap", "catatonit", "docker-init", "dumb-init", "podman-init", "sinit", "tini"}
@@ -73,11 +81,21 @@ class Candidate:
 class Leaving:
     """The request that one machine leaves."""
 
-    def __init__(self, number: int, send: Callable[[Candidate, int], None], done: dict[str, float]) -> None:
-        """`done` has what was done to which process, and when. An entry is made before `send` is called."""
+    def __init__(
+        self, number: int, send: Callable[[Candidate, int], None], done: dict[str, float], home: str = ""
+    ) -> None:
+        """`done` has what was done to which process, and when. An entry is made before `send` is called.
+
+        `home` is the machine's directory, if that is on this host.
+        """
+        self._home = home
         self._number = number
         self._send = send
         self._done = done
+
+    @property
+    def notes(self) -> dict[str, float]:
+        return {note: self._done[note] for note in NOTES if note in self._done}
 
     def advance(self, first: Process) -> None:
         """Do what is due now, given the machine's first process. Call this until the machine has ended."""
@@ -99,15 +117,43 @@ class Leaving:
         # Node.js begins with a handler that only raises the signal again, which process 1 never gets.
         is_unsure = worker.name == "node" and worker.inner_pid == 1
         if worker.catches and (worker.has_booted or not is_unsure):
+            self._note(PERHAPS_FATAL if worker.is_shell and self._wraps_no_handler(worker) else HANDLED)
             self._send_once(worker, worker.key, self._number)
         elif not worker.has_booted or worker.ignores:
             return
         elif may_trap:
+            self._note(PERHAPS_FATAL if self._wraps_no_handler(may_trap) else HANDLED)
             self._end_shell(may_trap)
-        else:
+        elif (effect := self._effect_without_handler(worker)) == HANDLED or not self._may_be_starting():
+            self._note(effect)
             # A blocked signal waits for the handler that is yet to be set, so it must not be sent again.
             is_lost = worker.drops_signal and not worker.blocks
             self._send_once(worker, f"{worker.key}:dropped" if is_lost else worker.key, self._number)
+
+    def _may_be_starting(self) -> bool:
+        due = processes.number(f"{self._home}/{HANDLER_DUE}") if self._home and not self.notes else None
+        return due is not None and _now() < due
+
+    def _effect_without_handler(self, one: Candidate) -> str:
+        """A process may block the signal and fetch it. In sigwait(3), only its wait channel shows that."""
+        channel = processes.text(f"/proc/{one.process.pid}/wchan")
+        if one.blocks or "sigtimedwait" in channel:
+            return HANDLED
+        if one.drops_signal or self._number in IGNORED_BY_DEFAULT:
+            return DROPPED
+        is_hidden = one.process.state == "S" and channel in {"", "0"}
+        return PERHAPS_FATAL if is_hidden else FATAL
+
+    def _wraps_no_handler(self, shell: Candidate) -> bool:
+        """Whether a script has run a program from its start that a forwarded signal would kill."""
+        below = [Candidate(child, self._number) for child in children(shell.process)]
+        started_by = shell.process.start + BOOT_SECONDS * processes.TICKS_PER_SECOND
+        return not any(
+            one.catches or one.ignores or self._effect_without_handler(one) == HANDLED for one in below
+        ) and any(one.process.start <= started_by and one.name not in WAITERS | SHELLS for one in below)
+
+    def _note(self, effect: str) -> None:
+        self._done.setdefault(effect, time.time())
 
     def _pass_shell(self, shell: Candidate) -> Candidate | None:
         """Pause a shell and return the child to ask next. End the shell if it has none left."""

@@ -27,10 +27,12 @@ from pathlib import Path
 from typing import cast
 
 from vacnet.drivers.process import limits, prepare, processes
+from vacnet.drivers.process.handlers import judge_signal
 from vacnet.drivers.process.plan import EngineFolder, Plan
 from vacnet.drivers.process.processes import Process, Values
 from vacnet.machines.driver import MachineStatus, UnavailableError, Usage
 from vacnet.machines.machine import REBOOTED
+from vacnet.outcomes import is_far_below
 from vacnet.paths import is_dir
 
 _LIMITS = frozenset({"memory_limit_bytes", "disk_limit_bytes"})
@@ -82,14 +84,20 @@ def describe(folder: EngineFolder) -> MachineStatus:
     ended = folder.ended or {}
     used, limit = _memory_at_oom(folder)
     too_large = folder.plan["disk_bytes"] > 0 and ended.get("exit_code") == processes.FILE_TOO_LARGE
+    exit_code = cast("int | None", ended.get("exit_code"))
+    ended_wall = cast("float | None", ended.get("ended_wall"))
+    notes = cast("dict[str, float]", ended.get("signalled", {}))
     return MachineStatus(
         machine_id=folder.plan["machine"],
         labels=folder.plan["labels"],
         reference=folder.reference,
         running=folder.running,
         started_wall=cast("float | None", folder.supervisor.get("started_wall")),
-        ended_wall=cast("float | None", ended.get("ended_wall")),
-        exit_code=cast("int | None", ended.get("exit_code")),
+        ended_wall=ended_wall,
+        exit_code=exit_code,
+        stop_signal=judge_signal(
+            notes, folder.plan.get("stop_signal", signal.SIGTERM), exit_code, ended_wall
+        ),
         out_of_memory=limit > 0,
         memory_used_bytes=used,
         memory_limit_bytes=limit,
@@ -97,8 +105,17 @@ def describe(folder: EngineFolder) -> MachineStatus:
         over_limit=not _LIMITS.isdisjoint(folder.over),
         failed=str(ended.get("service_failure", "")),
         lost=str(ended.get("lost", "")),
-        usage=Usage(cast("float", ended.get("cpu_seconds", 0.0)), _int_value(ended, "memory_peak_bytes")),
+        usage=usage_with_kills(
+            cast("float", ended.get("cpu_seconds", 0.0)), _int_value(ended, "memory_peak_bytes"), ended
+        ),
     )
+
+
+def usage_with_kills(cpu_seconds: float, memory_bytes: int, counters: Values) -> Usage:
+    """Return a machine's usage with the OOM kills in its `processes.counters`. Old kernels keep no peak."""
+    kills, peak = _int_value(counters, "oom_kills"), _int_value(counters, "memory_peak_bytes")
+    is_below = kills > 0 and peak > 0 and is_far_below(peak, _int_value(counters, "memory_limit_bytes"))
+    return Usage(cpu_seconds, memory_bytes, kills, is_below)
 
 
 def _memory_at_oom(folder: EngineFolder) -> tuple[int, int]:
@@ -141,7 +158,7 @@ def usage_in(directory: Path) -> Usage:
         ticks += table[pid].children_ticks if pid in table else 0
         cpu = ticks / processes.TICKS_PER_SECOND if cpu is None else cpu
         memory = sum(child.memory_bytes for child in below) if memory is None else memory
-    return Usage(cpu, memory)
+    return usage_with_kills(cpu, memory, processes.counters(paths))
 
 
 SUPERVISOR_LOST = "its supervisor process was killed"

@@ -249,7 +249,7 @@ class Supervisor:
         number = self.plan.get("stop_signal", signal.SIGTERM)
         if self.plan.get("one_signal"):
             self.leaving = self.leaving or leaving.Leaving(
-                number, lambda one, sent: processes.send(one.process, sent), {}
+                number, lambda one, sent: processes.send(one.process, sent), {}, self.plan["directory"]
             )
             return
         if not self.stop and self.status is None and (started := processes.find_process(self.payload_pid)):
@@ -288,6 +288,8 @@ class Supervisor:
             "cpu_seconds": used.ru_utime + used.ru_stime,
             **processes.counters(self.plan["cgroups"]),
         }
+        if self.leaving:
+            ended["signalled"] = self.leaving.notes
         if self.service_failure:
             ended["service_failure"] = self.service_failure
         while True:
