@@ -15,9 +15,11 @@ from vacnet.cli.app import FACTORY, LOCAL, TARGET, FactoryOptions
 from vacnet.cli.errors import UsageError
 from vacnet.cli.hosts.reach import check_factory_name
 from vacnet.cli.lists import REMOTE_ANSWER_SECONDS, suggest_target
+from vacnet.console.machines import shown_message
 from vacnet.console.model import clean
 from vacnet.console.why import past, proof
-from vacnet.console.why_answer import answer, last_bad_machine
+from vacnet.console.why_answer import ENDED_READ, answer, last_bad_machine, last_crash
+from vacnet.quantities import duration
 
 NO_TARGET = (
     "this factory has no targets; add a [targets.NAME] or [pipes.PREFIX] section to its settings, then run "
@@ -96,9 +98,12 @@ def _first_end(client: Client, state: WhyState, space: SpaceState) -> float | No
 def _last_lines(client: Client, space: SpaceState, target: str) -> list[str]:
     """Return how the output of the last bad machine on this host ends. It is never sent to other hosts."""
     with suppress(ClientError):
-        if machine := last_bad_machine(space, target, lambda _factory, ended: client.machines(ended)):
+        here = client.machines(ENDED_READ)
+        if machine := last_bad_machine(space, target, lambda *_: here) or last_crash(here, target):
             lines = client.log_tail(machine.id, OUTPUT_LINES).decode(errors="replace").splitlines()
-            return [f"of {machine.id} on this host:", *(line[:LINE_MAX] for line in lines)] if lines else []
+            end = f"`{shown_message(machine)}`, {duration(here.time - (machine.ended or here.time))} ago"
+            shown = [line[:LINE_MAX] for line in lines] or ["(none)"]
+            return [f"of {machine.id} on this host ({end}):", *shown]
     return []
 
 
@@ -112,7 +117,7 @@ def _explain(
         text = proof(state.why, _width())
     else:
         last = last_bad_machine(space, state.why.target, client.machines_of)
-        lines = _last_lines(client, space, state.why.target) if last else []
+        lines = _last_lines(client, space, state.why.target) if last or state.factory == space.factory else []
         text = answer(state.why, _width(), space, _first_end(client, state, space), last, lines)
     for paragraph in (text, *map(clean, state.flaws)):
         print(paragraph, end="\n\n")

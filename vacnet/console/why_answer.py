@@ -6,7 +6,7 @@ It shows only the deciding reason: the first veto of the host or, if there is no
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 
 from vacnet.api.answers import Machines, SpaceState
@@ -27,6 +27,7 @@ from vacnet.outcomes import Kind
 from vacnet.quantities import duration, plural
 
 ENDED_READ = 50
+CRASH_SHOWN_SECONDS = 600.0
 
 
 def last_bad_machine(
@@ -37,10 +38,28 @@ def last_bad_machine(
     if target is None or not (hindrance(target) in {FAILS, UNTAKEN} or target.set_aside):
         return None
     with suppress(ClientError):  # the answer then has only its code
-        ended = (one for one in machines_of(target.last_factory, ENDED_READ).machines if one.target == name)
-        bad = [one for one in ended if one.outcome in {Kind.ERROR, Kind.NOWORK}]
-        return max(bad, key=lambda one: one.ended or 0.0, default=None)
+        return _last_ended(machines_of(target.last_factory, ENDED_READ), name, {Kind.ERROR, Kind.NOWORK})
     return None
+
+
+def last_crash(here: Machines, name: str) -> MachineState | None:
+    """Return a target's last failed machine on one host, unless that is long ago and a later one did well."""
+    crashed = _last_ended(here, name, {Kind.ERROR})
+    if crashed is None or here.time < (ended := crashed.ended or 0.0) + CRASH_SHOWN_SECONDS:
+        return crashed
+    later = (one for one in here.machines if one.target == name and one.created >= int(ended))
+    return None if any(map(_does_well, later)) else crashed
+
+
+def _does_well(machine: MachineState) -> bool:
+    if machine.ended is not None:
+        return machine.outcome != Kind.ERROR
+    return machine.proven or machine.hours * 3600 >= CRASH_SHOWN_SECONDS
+
+
+def _last_ended(found: Machines, name: str, kinds: Container[str]) -> MachineState | None:
+    ended = (one for one in found.machines if one.target == name and one.outcome in kinds)
+    return max(ended, key=lambda one: one.ended or 0.0, default=None)
 
 
 def answer(
@@ -54,7 +73,7 @@ def answer(
     """Return why machines are or are not starting, and what helps.
 
     `space` tells how the target is doing, `first_end` when a machine of the factory must end (Unix time),
-    `last` is what `last_bad_machine` has found, and `output` has the last lines of such a machine.
+    `last` is what `last_bad_machine` has found, and `output` has the last lines of a bad machine here.
     """
     rules = [reason.rule for reason in (*why.vetoes, why.reason) if reason is not None] or [""]
     if waits_without_room(why):
@@ -71,11 +90,11 @@ def answer(
         facts[:0] = [("Last", [_last_end(target, last, space.time)]), ("Output", output)]
     elif space and has_share and rules[0] in HOST_IN_USE:
         head, remedies = f"{why.target} has its share: {standing}", []
-        facts = [("Next", [_next_start(why, rules[0], space.time, first_end)])]
+        facts = [("Next", [_next_start(why, rules[0], space.time, first_end)]), ("Output", output)]
     else:
         head, remedies = f"{why.target} on {why.factory}: {_verdict(why, rules[0])}", _remedies(why, rules)
         room = [*holder_lines(why), *taking_back_lines(why)] if not why.vetoes else []
-        facts += [("Room", room), ("Has", [standing])]
+        facts += [("Output", output), ("Room", room), ("Has", [standing])]
         remedies = [f"on {why.factory}:", *remedies] if remedies and there else remedies
     steps = [
         *facts,
@@ -85,6 +104,7 @@ def answer(
         ("Rollout", proof["Rollout"]),
         ("Space", [f"{_machines(why.has)}{_able_factories(why.has)}"]),
         ("Hosts", _on_some_hosts(why.target, space)),
+        ("Warning", _kills(why.target, space)),
         ("Do", [*remedies, *_queue_remedy(why), *_rollout_remedy(why)]),
         ("More", [f"`vacnet why {why.target}{there} --full` shows every number"]),
     ]
@@ -109,6 +129,16 @@ def _on_some_hosts(target: str, space: SpaceState | None) -> list[str]:
         f"{model.summarize_names(as_ranges(one.factories))}: {one.problems[0].text}"
         for one in troubles
         if one.target == target and one.name in names
+    ]
+
+
+def _kills(target: str, space: SpaceState | None) -> list[str]:
+    """Return what interrupts a target's jobs on any host, with the remedy."""
+    troubles = (space.troubles or ()) if space else ()
+    return [
+        f"{model.summarize_names(as_ranges(one.factories))}: {one.problems[0]}"
+        for one in troubles
+        if one.target == target and one.name in {Topic.STOP_SIGNAL, Topic.OOM_KILLS}
     ]
 
 

@@ -11,10 +11,11 @@ from msgspec import structs
 
 from tests import wording
 from tests.support import scenes
+from tests.support.answer_builders import make_machine
 from tests.support.canned_factory import answering, answers
 from tests.unit.accounting.test_accounting_formats import MACHINE, OWNER
 from tests.unit.console.test_console_why import IDLE
-from vacnet.api.answers import Accounting, Flaw, WhyState
+from vacnet.api.answers import Accounting, Flaw, Machines, WhyState
 from vacnet.cli.app import FactoryOptions
 from vacnet.cli.errors import UsageError
 from vacnet.cli.history import history
@@ -134,3 +135,21 @@ def test_problems_of_the_target_follow_the_answer(vacnet, short_path):
     flawed = WhyState(factory="f", time=scenes.NOW, why=IDLE, flaws=(told,))
     with answering(short_path / "control.sock", answers() | {"/v1/targets/a/why": flawed}) as socket:
         assert vacnet("why", "a", socket=socket).stdout.endswith(f"\n\n{told}\n\n")
+
+
+@pytest.mark.parametrize(
+    ("ago", "has_successor", "is_shown"), [(60, True, True), (7200, False, True), (7200, True, False)]
+)
+def test_why_shows_a_crash_on_this_host_until_it_is_old_and_a_later_machine_works(
+    vacnet, short_path, ago, has_successor, is_shown
+):
+    here = scenes.SPACES["healthy"].factory
+    crashed = make_machine(1, IDLE.target, "ended", ended=scenes.NOW - ago, outcome="error")
+    later = (make_machine(2, IDLE.target, "running", hours=ago / 7200, proven=True),) * has_successor
+    given = {
+        "/v1/targets/a/why": WhyState(factory=here, time=scenes.NOW, why=IDLE),
+        "/v1/machines": Machines(factory=here, time=scenes.NOW, machines=(crashed, *later)),
+        f"/v1/machines/{crashed.id}/log": b"Traceback\n",
+    }
+    with answering(short_path / "control.sock", answers() | given) as socket:
+        assert ("Traceback" in vacnet("why", "a", socket=socket).stdout) == is_shown
