@@ -57,9 +57,9 @@ def test_workers_that_run_leave_and_crash_are_shown_in_plain_words(directory: Pa
         assert client.drain_state().last_deadline is None, "no worker is killed for its age"
 
         def has_left() -> bool:
-            return any(one.outcome == Kind.OK for one in client.machines(20).machines)
+            return any(one.outcome == Kind.NEUTRAL for one in client.machines(20).machines)
 
         (directory / "shop").write_text("0")
         until(has_left, PATIENCE_SECONDS, "the worker has left")
         assert jargon(member) == []
-        assert {one.message[:3] for one in client.machines(20).machines if one.ended} == {"200", "700"}
+        assert {one.message[:3] for one in client.machines(20).machines if one.ended} == {"100", "700"}
