@@ -246,8 +246,8 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     HostCondition.NOT_MADE: ConditionKind(
         Status.WARNING,
         (
-            "a target's machines cannot be created: something they need, such as an image, has been "
-            f"unavailable for over {duration_in_words(NOT_MADE_SECONDS)}"
+            "a target's machines cannot be created: a file or directory is missing, or something else, such "
+            f"as an image, has been unavailable for over {duration_in_words(NOT_MADE_SECONDS)}"
         ),
     ),
     Topic.MACHINES: ConditionKind(
