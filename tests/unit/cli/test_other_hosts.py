@@ -3,6 +3,8 @@
 import json
 import os
 import shlex
+import shutil
+import subprocess
 import sys
 
 import pytest
@@ -13,6 +15,7 @@ from tests.unit.cli.conftest import PROGRAM
 from vacnet.api.answers import Route
 from vacnet.api.client import ClientError
 from vacnet.cli.errors import UsageError
+from vacnet.cli.hosts.connection import ssh_command
 from vacnet.cli.hosts.messages import Wanted
 from vacnet.cli.hosts.names import host_for
 from vacnet.cli.hosts.ranges import expand
@@ -148,3 +151,30 @@ def test_logins_that_hang_are_given_up(vacnet, ssh, here, monkeypatch):
 @pytest.mark.parametrize(("is_whole_name", "matches"), [(True, False), (False, True)])
 def test_a_whole_name_is_not_taken_for_the_first_part_of_another(is_whole_name, matches):
     assert Wanted("vac01", is_whole_name).matches("vac01.cloud") is matches
+
+
+@pytest.mark.skipif(not shutil.which("ssh"), reason="ssh is not installed")
+@pytest.mark.parametrize(
+    ("line", "applies"),
+    [
+        ("RemoteCommand tmux attach", False),
+        ("RequestTTY force", False),
+        ("PermitLocalCommand yes", False),
+        ("LocalForward 8000 localhost:80", False),
+        ("RemoteForward 8000 localhost:80", False),
+        ("DynamicForward 1080", False),
+        ("Tunnel yes", False),
+        ("ForwardAgent yes", False),
+        ("ForwardX11 yes", False),
+        ("ControlMaster auto", False),
+        ("ControlPath /nowhere/socket", True),
+        ("ProxyJump gate", True),
+        ("User deploy", True),
+    ],
+)
+def test_ssh_settings_apply_unless_they_are_for_interactive_logins(tmp_path, line, applies):
+    def in_effect(config):
+        (tmp_path / "config").write_text(config)
+        return subprocess.check_output(ssh_command("localhost", "true", "-G", "-F", f"{tmp_path}/config"))
+
+    assert (in_effect(line) != in_effect("")) is applies

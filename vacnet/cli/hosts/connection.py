@@ -22,6 +22,16 @@ from vacnet.config.text import clean
 from vacnet.exits import Exit
 
 OPTIONS = ("-T", "-o", "ConnectTimeout=15", "-o", "ServerAliveInterval=15")
+NOT_INTERACTIVE = (
+    "-oRemoteCommand=none",
+    "-oPermitLocalCommand=no",
+    "-oClearAllForwardings=yes",
+    "-oForwardAgent=no",
+    "-oForwardX11=no",
+    "-oControlMaster=no",
+)
+"""Turns off what admins set for their own logins, as scp and sftp do. A shared connection is used but never
+opened, because the admin's later logins through it would lack their forwardings."""
 BATCH = ("-o", "BatchMode=yes")
 HOST_DOWN = ("No route to host", "Connection timed out", "Host is down")
 LOGIN_LINES_MAX = 1000
@@ -42,7 +52,7 @@ def end_all() -> None:
 
 
 def ssh_command(host: str, remote: str, *options: str) -> tuple[str, ...]:
-    return ("ssh", *OPTIONS, *options, "--", host, remote)
+    return ("ssh", *OPTIONS, *NOT_INTERACTIVE, *options, "--", host, remote)
 
 
 def with_path(script: str) -> str:
