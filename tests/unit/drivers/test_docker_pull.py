@@ -15,11 +15,11 @@ from tests.unit.drivers.toy_docker import toy_docker
 from vacnet.config.sections import DockerSettings, PullPolicy
 from vacnet.drivers.docker import pull
 from vacnet.drivers.docker.client import DockerClient
+from vacnet.drivers.docker.credentials import credentials_for
 from vacnet.drivers.docker.driver import find_engine_problem
 from vacnet.drivers.docker.pull import (
     ImagePulls,
     PullProgress,
-    credentials_for,
     find_missing_images,
     image_reference,
     image_registry,
@@ -203,14 +203,28 @@ FOUND: list[tuple[str, Any, str, dict[str, str]]] = [
         {**SECRET, "serveraddress": "docker.io"},
     ),
     ("without sections", {f"https://{HERE}/v1/": {"auth": AUTH}}, HERE, {**SECRET, "serveraddress": HERE}),
-    ("a token", {"auths": {HERE: {"identitytoken": "t", "auth": ""}}}, HERE, {"IdentityToken": "t"}),
+    ("a token", {"auths": {HERE: {"identitytoken": "t", "auth": ""}}}, HERE, {"identitytoken": "t"}),
     ("an empty one", {"auths": {HERE: {"auth": ""}}}, HERE, {}),
     ("none at all", {"auths": {HERE: {}}}, HERE, {}),
     ("another's fault", {"auths": {"x.example.org": {"auth": "%"}, HERE: 5}}, HERE, {}),
     ("a program", {"credHelpers": {HERE: "toy"}}, HERE, {**SECRET, "serveraddress": HERE}),
-    ("a program's token", {"credsStore": "toy"}, "token.example.org", {"IdentityToken": "t"}),
+    ("a program's token", {"credsStore": "toy"}, "token.example.org", {"identitytoken": "t"}),
     ("a program without", {"credsStore": "toy", "auths": {HUB: {"auth": AUTH}}}, "docker.io", SECRET),
     ("a program for others", {"credHelpers": {"x.example.org": "gone"}}, HERE, {}),
+    ("name and password", {"auths": {HERE: SECRET}}, HERE, SECRET),
+    ("auth before password", {"auths": {HERE: {"auth": AUTH, "password": "old"}}}, HERE, SECRET),
+    ("capitals", {"Auths": {HERE: {"Username": "me", "Password": "hunter:2"}}}, HERE, SECRET),
+    ("wrapped lines", {"auths": {HERE: {"auth": f"{AUTH[:8]}\r\n{AUTH[8:]}\n"}}}, HERE, SECRET),
+    ("a registry's token", {"auths": {HERE: {"registrytoken": "t"}}}, HERE, {"registrytoken": "t"}),
+    ("a token and a name", {"auths": {HERE: {"identitytoken": "t", "auth": AUTH}}}, HERE, SECRET),
+    ("exact name first", {"auths": {f"https://{HERE}": {}, HERE: {"auth": AUTH}}}, HERE, SECRET),
+    ("the hub's other name", {"auths": {HUB: {"auth": AUTH}}}, "index.docker.io", SECRET),
+    (
+        "exempt from the program",
+        {"credsStore": "gone", "credHelpers": {HERE: ""}, "auths": {HERE: {"auth": AUTH}}},
+        HERE,
+        SECRET,
+    ),
 ]
 
 

@@ -86,7 +86,7 @@ class Api(docker.api.APIClient):
 
     @property
     def _general_configs(self) -> Json:
-        """Keeps the library from reading the user's config.json, which `pull.credentials_for` does."""
+        """Keeps the library from reading the user's config.json, which `credentials_for` does."""
         return {"auths": {}}
 
     @_general_configs.setter

@@ -4,13 +4,8 @@ If a pull takes longer than `pull_seconds`, a waiting start fails with a message
 other factories can use the ticket. The pull continues, and the target is tried again here later. A pull is
 given up if the engine reports nothing for `STALL_SECONDS`.
 
-Credentials come from a file in the format of Docker's config.json, or from a program that this file names.
-The file is read for each pull, so changes do not need a restart. Error messages contain the name of the file
-but never its content.
-
 Sources: Docker Engine API, "Create an image", for the JSON stream with `status`, `id` and `progressDetail`;
-the OCI distribution specification and Docker's reference grammar for names; docker-credential-helpers,
-"Usage", for programs that read a registry from standard input and print `Username` and `Secret`.
+the OCI distribution specification and Docker's reference grammar for names.
 """
 
 from __future__ import annotations
@@ -18,22 +13,15 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import json
-import os
-import shutil
-import subprocess
 import time
-from base64 import b64decode
 from collections.abc import Collection, Mapping
 from contextlib import closing
-from pathlib import Path
-from shlex import quote
 from typing import Any
 
 import msgspec
 import structlog
 
 from vacnet.config.sections import DockerSettings, PullPolicy
-from vacnet.config.text import decode_text
 from vacnet.drivers.base import RefusalError, ThreadPool, find_pattern, shorten
 from vacnet.drivers.docker.client import (
     RATE_LIMITED,
@@ -42,6 +30,7 @@ from vacnet.drivers.docker.client import (
     json_object,
     rate_limit_remedy,
 )
+from vacnet.drivers.docker.credentials import DEFAULT_REGISTRY, credentials_for
 from vacnet.machines.driver import PULLING, UnavailableError
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks
@@ -341,22 +330,6 @@ async def _why_missing(client: DockerClient, settings: DockerSettings, root_imag
     return None
 
 
-DEFAULT_REGISTRY = "docker.io"
-HELPER = "docker-credential-"
-HELPER_SECONDS = 20.0
-"""How long to wait for the program. Some query a server, but one that prompts a person would never end."""
-FILE_BYTES_MAX = 1 << 20
-_HUB = "https://index.docker.io/v1/"
-"""The name of Docker's own registry in these files."""
-_TOKEN_USER = "<token>"  # noqa: S105 (the user name if the secret is a token)
-_NONE_FOUND = "credentials not found"
-"""The output of a program that has no credentials for a registry."""
-_SECTIONS = frozenset({"auths", "credHelpers", "credsStore"})
-
-Credentials = dict[str, Any]
-"""Credentials in the format of the Engine API; empty if there are none."""
-
-
 def image_reference(root_image: str) -> str:
     """Return the image name for the engine, without the ``docker://`` of Vac's pipes."""
     return root_image.removeprefix("docker://")
@@ -372,105 +345,3 @@ def image_registry(reference: str) -> str:
 def is_digest(reference: str) -> bool:
     """Return True if the name contains a digest, so that the image with this name never changes."""
     return "@" in reference
-
-
-def credentials_for(registry: str, auth_file: str) -> Credentials:
-    """Return a registry's credentials from `auth_file`, or else from the factory user's own file. Blocks.
-
-    Raises:
-        UnavailableError: the file, or the program that it names, cannot be used.
-    """
-    own = Path(os.environ.get("DOCKER_CONFIG") or Path("~/.docker").expanduser(), "config.json")
-    if not auth_file and not os.access(own, os.R_OK):
-        return {}
-    source = f"auth_file {auth_file} in [runtimes.docker]" if auth_file else str(own)
-    config = _read(auth_file or str(own), source)
-    key = _HUB if registry == DEFAULT_REGISTRY else registry
-    helper = json_object(config, "credHelpers").get(key) or config.get("credsStore")
-    found = _from_helper(str(helper), key, source) if helper else {}
-    return found or _from_file(config, registry, source)
-
-
-def _read(file: str, source: str) -> Mapping[str, object]:
-    expected = "expected a file that the factory can read, in Docker's config.json format"
-    try:
-        with open(file, "rb") as opened:  # noqa: PTH123 (a setting is a string)
-            config = json.loads(decode_text(opened.read(FILE_BYTES_MAX)).strip() or "{}")
-    except OSError as error:
-        text = f"{source} cannot be read ({error.strerror})"
-        raise UnavailableError("auth-file.unreadable", text, expected) from error
-    except ValueError as error:
-        where = f" (line {error.lineno})" if isinstance(error, json.JSONDecodeError) else ""
-        raise UnavailableError("auth-file.not-json", f"{source} is not valid JSON{where}", expected) from None
-    if not isinstance(config, dict):
-        raise UnavailableError("auth-file.not-object", f"{source} does not contain a JSON object", expected)
-    return config
-
-
-def _from_file(config: Mapping[str, object], registry: str, source: str) -> Credentials:
-    # In the oldest format, the whole file consists of credentials, without sections.
-    auths = json_object(config, "auths") if _SECTIONS & config.keys() else config
-    entry = next(
-        (json_object(auths, address) for address in auths if _entry_registry(address) == registry), {}
-    )
-    if token := entry.get("identitytoken"):
-        return {"IdentityToken": str(token)}
-    if not entry.get("auth"):
-        return {}
-    try:
-        user, colon, password = b64decode(str(entry["auth"]), validate=True).decode().partition(":")
-    except ValueError:
-        user, colon, password = "", "", ""
-    if not colon:
-        raise UnavailableError(
-            "auth-file.bad-entry",
-            f"the `auth` entry for {registry} in {source} does not contain a user name and password",
-            "expected the output of `printf %s 'USER:PASSWORD' | base64 -w0`",
-        )
-    return {"username": user, "password": password, "serveraddress": registry}
-
-
-def _from_helper(helper: str, key: str, source: str) -> Credentials:
-    program = shutil.which(HELPER + helper)
-    if program is None:
-        raise UnavailableError(
-            "auth-file.no-helper",
-            f"{source} says to get the credentials for {key} from {HELPER}{helper}, which is not in the "
-            "factory's PATH",
-            "install it, or set auth_file in [runtimes.docker] to a file that contains the credentials",
-        )
-    try:
-        ran = subprocess.run(  # noqa: S603 (an admin's own program)
-            [program, "get"], input=key.encode(), capture_output=True, timeout=HELPER_SECONDS, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired) as error:
-        why = (
-            str(error.strerror) if isinstance(error, OSError) else f"no response within {HELPER_SECONDS:g} s"
-        )
-        raise _no_credentials(program, key, why) from None
-    output = ran.stdout.decode(errors="replace")
-    if ran.returncode and _NONE_FOUND in output:
-        return {}
-    if ran.returncode:
-        why = shorten(output) or f"exit code {ran.returncode}"
-        raise _no_credentials(program, key, why)
-    try:
-        given = json.loads(output)
-        user, secret = str(given["Username"]), str(given["Secret"])
-    except (ValueError, KeyError, TypeError):
-        raise _no_credentials(program, key, "its output lacks Username or Secret") from None
-    if user == _TOKEN_USER:
-        return {"IdentityToken": secret}
-    return {"username": user, "password": secret, "serveraddress": key} if user or secret else {}
-
-
-def _no_credentials(program: str, key: str, why: str) -> UnavailableError:
-    remedy = f"run `echo {key} | {quote(program)} get` as the factory's user to see what is wrong"
-    text = f"{program} did not provide credentials for {key}: {why}"
-    return UnavailableError("auth-file.helper-failed", text, remedy)
-
-
-def _entry_registry(address: str) -> str:
-    """Return the registry of an entry. Old entries are complete URLs."""
-    host = address.removeprefix("https://").removeprefix("http://").partition("/")[0]
-    return DEFAULT_REGISTRY if host == f"index.{DEFAULT_REGISTRY}" else host
