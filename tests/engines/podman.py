@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -33,16 +33,22 @@ def probe_podman() -> str:
 
 
 @contextmanager
-def private_podman(home: Path) -> Iterator[str]:
-    """Run the service with all its files in `home`, and give its address."""
+def private_podman(home: Path, inside: Sequence[str] = ("unshare", "--net", "--mount")) -> Iterator[str]:
+    """Run the service with all its files in `home`, and give its address. `inside` isolates it."""
     address, settings = f"unix://{home}/podman.sock", home / "containers.conf"
     settings.write_text(_SETTINGS, encoding="utf-8")
     places = [f"--{name}={home}/{name}" for name in ("root", "runroot", "tmpdir")]
     command = ["podman", *places, "--storage-driver=vfs", "system", "service", "--time=0", address]
-    environment = {**os.environ, "CONTAINERS_CONF": str(settings)}
+    registries = home / "registries.conf"
+    registries.write_text('[[registry]]\nlocation = "127.0.0.1:5000"\ninsecure = true\n', encoding="utf-8")
+    environment = {
+        **os.environ,
+        "CONTAINERS_CONF": str(settings),
+        "CONTAINERS_REGISTRIES_CONF": str(registries),
+    }
     with (
         (home / "log").open("wb") as log,
-        subprocess.Popen(["unshare", "--net", "--mount", *command], env=environment, stderr=log) as service,
+        subprocess.Popen([*inside, *command], env=environment, stderr=log) as service,
     ):
         try:
             wait_until_it_answers(

@@ -15,6 +15,7 @@ from vacnet.drivers.apptainer.driver import ApptainerDriver
 from vacnet.drivers.docker.driver import DockerDriver
 from vacnet.drivers.docker.pull import image_reference
 from vacnet.drivers.engine import EngineDriver, machines_elsewhere
+from vacnet.drivers.image_store import ImageStore
 from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.local_addresses import refuse_local_image
 from vacnet.drivers.openstack.driver import OpenStackDriver
@@ -90,6 +91,8 @@ class Drivers:
                 libvirt(initial.libvirt.uri),
             )
         )
+        self.image_stores = {one.name: store for one in self.all if (store := self._image_store(one))}
+        """By the name of the engine."""
         self.all += _earlier_engines(
             state, self.all, {"docker": docker, "libvirt": libvirt, "openstack": openstack}
         )
@@ -136,6 +139,24 @@ class Drivers:
         if isinstance(driver, DockerDriver):
             return await driver.pulls.identify(image_reference(target.root_image))
         return b""
+
+    def _image_store(self, driver: AnyDriver) -> ImageStore | None:
+        if isinstance(driver, DockerDriver):
+            return driver.pulls.pulled
+        if isinstance(driver, ApptainerDriver):
+            return driver.images
+        return self._images if isinstance(driver, LibvirtDriver) else None
+
+    def stored_image(self, target: Target) -> tuple[str, str] | None:
+        """Return which of `image_stores` keeps a target's image, and under which key."""
+        driver, key = self.by_model()[target.machine_model], ""
+        if isinstance(driver, DockerDriver):
+            key = image_reference(target.root_image)
+        elif isinstance(driver, ApptainerDriver):
+            key = driver.images.key(target)
+        elif isinstance(driver, LibvirtDriver):
+            key = self._images.key(target)
+        return (driver.name, key) if key else None
 
     def update_offer(self, targets: Sequence[Target], changed: Callable[[], None]) -> None:
         """Work out `offer` again, without asking the cloud, and call `changed` if it has changed."""

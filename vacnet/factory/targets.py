@@ -72,6 +72,10 @@ class TargetCatalog:
     def why_missing(self, name: str) -> Problem:
         return why_missing(name, self.refused(), self.bad_settings, self._pipes.problems)
 
+    def is_missing_by_error(self, name: str) -> bool:
+        """Return whether a target that is not offered may come back when a file or a pipe is repaired."""
+        return self.why_missing(name).code != "target.unknown"
+
     def warn_of_pipes(self) -> None:
         """Warn of pipes that cannot be read, and of bad entries in the other pipes."""
         left_out = (problem for pipe in self._pipes.pipes.values() for problem in pipe.quarantined)

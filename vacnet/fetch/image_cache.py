@@ -19,7 +19,7 @@ import hashlib
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import TypeVar
 
@@ -102,6 +102,11 @@ class ImageCache:
     def path(self, sha256: str) -> Path:
         """Return the path of an image, whether or not it exists."""
         return self.directory / (sha256 + IMAGE)
+
+    def resolve(self, key: str) -> str:
+        """Return the SHA-256 of an image, given either that or the key of its address."""
+        cached = _read_json(self.directory / f"{key}.json", CachedImage)
+        return cached.sha256 if cached else key
 
     def size(self, sha256: str) -> int:
         """Return an image's size in bytes; 0 if it is not in the cache."""
@@ -229,6 +234,16 @@ class ImageCache:
             part = self.part_path(address)
             self._downloading[part] = _size(part) + need_bytes
         return removed
+
+    def keep_only(self, keys: Collection[str]) -> list[str]:
+        """Remove the unused images that no key names (see `resolve`), and return their file names."""
+        with self._lock:
+            kept = set(map(self.resolve, keys))
+            unused = (file.path for file in self._unused_files())
+            others = [path for path in unused if path.suffix == IMAGE and path.stem not in kept]
+            for path in others:
+                path.unlink(missing_ok=True)
+        return [path.name for path in others]
 
     def _excess(self, need_bytes: int, budget_bytes: int, unused_bytes: int) -> int:
         """Return how many bytes must be removed for the cache's limit and for the disk's free space."""

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 
@@ -51,7 +51,7 @@ def _address(target: Target) -> Address:
 
 
 class FetchedImages:
-    """Implements `machines.driver.Images`. Call `close` before closing the fetcher."""
+    """Implements `machines.driver.Images` and `ImageStore`. Call `close` before closing the fetcher."""
 
     def __init__(self, fetcher: Fetcher, directory: Path, notify: Callable[[Notify], None]) -> None:
         """`directory` is ``images/`` in the state directory, on the same file system as ``machines/``."""
@@ -109,6 +109,20 @@ class FetchedImages:
                 await self._downloads.run(address, lambda: self._fetch(address))
             if failure := self._failures.latest.get(address):
                 raise UnavailableError(failure.error.problem.about(redact_url(target.root_image)))
+
+    def key(self, target: Target) -> str:
+        """Return what the cache knows a target's image by; empty if it is not one that is downloaded."""
+        try:
+            return "" if is_local(target.root_image) else target.image_sha256 or _address(target).key
+        except UnavailableError:  # the address is invalid
+            return ""
+
+    async def has(self, key: str) -> bool:
+        return await asyncio.to_thread(lambda: self._cache.has(self._cache.resolve(key)))
+
+    async def keep_only(self, keys: Collection[str]) -> None:
+        for name in await asyncio.to_thread(self._cache.keep_only, keys):
+            self._notify(Notify("image.thrown-out", {"file": name}))
 
     async def close(self) -> None:
         """Cancel downloads. What they have received stays on disk, and the next start resumes them."""

@@ -76,14 +76,24 @@ async def test_credentials_are_those_of_the_file_and_without_them_it_says_where(
     token = base64.b64encode(b"reader:secret").decode()
     file = site.root / "auth.json"
     file.write_text(json.dumps({"auths": {f"127.0.0.1:{registry.server_port}": {"auth": token}}}))
-    driver._images.settings = type(driver._images.settings)(auth_file=str(file))
+    driver.images.settings = type(driver.images.settings)(auth_file=str(file))
     assert (await site.run(site.spec("exit 5", root_image=image), driver)).exit_code == 5
 
 
 async def test_the_image_used_longest_ago_makes_room(site, serve):
     images = [serve()[1] for _ in range(2)]
     driver = site.driver()
-    driver._images.settings = type(driver._images.settings)(images_bytes_max=1)
+    driver.images.settings = type(driver.images.settings)(images_bytes_max=1)
     for image in images:
         assert (await site.run(site.spec("exit 6", root_image=image), driver)).exit_code == 6
     assert len(list((site.root / "apptainer").iterdir())) == 1
+
+
+async def test_only_pulled_images_that_are_not_needed_are_removed(site, serve):
+    driver = site.driver()
+    old, new = (site.spec("exit 0", root_image=serve()[1]) for _ in range(2))
+    for spec in (old, new):
+        await site.run(spec, driver)
+    (site.root / "apptainer" / "mine.sif").touch()
+    await driver.images.keep_only({key := driver.images.key(new.target)})
+    assert {path.name for path in (site.root / "apptainer").iterdir()} == {key, "mine.sif"}

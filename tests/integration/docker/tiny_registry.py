@@ -1,7 +1,7 @@
 """A registry with one image, to pull from: ``tiny_registry.py PORT USER:PASSWORD BYTES_PER_SECOND``.
 
 It speaks as much of the OCI distribution specification as an engine needs to pull, at a chosen speed, and
-counts how often the layer was fetched (``/count``).
+counts how often the layer was fetched (``/count``). The image has the tag `latest`, and every number.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class Registry(ThreadingHTTPServer):
         if path == "/v2/":
             return "application/json", b"{}"
         kind, _, what = path.removeprefix(f"/v2/{NAME}/").partition("/")
-        if kind == "manifests" and what in {"latest", _digest(self.manifest)}:
+        if kind == "manifests" and (what.isdigit() or what in {"latest", _digest(self.manifest)}):
             return MANIFEST, self.manifest
         return self.blobs.get(what) if kind == "blobs" else None
 
@@ -87,6 +87,7 @@ class Answer(BaseHTTPRequestHandler):
 
     server: Registry
     protocol_version = "HTTP/1.1"
+    default_request_version = "HTTP/1.1"  # containerd tries TLS first, and needs a status line in response
 
     def do_HEAD(self):
         self._answer(body=False)

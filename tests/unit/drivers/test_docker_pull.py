@@ -133,7 +133,7 @@ async def test_a_registry_that_falls_silent_is_not_taken_for_the_engine(monkeypa
     over = threading.Event()
     with toy_docker({"POST /images/create": lambda _asked: (200, str(over.wait()))}) as engine:
         client = DockerClient(engine.socket_address)
-        pulls = ImagePulls(client, DockerSettings())
+        pulls = ImagePulls(client, DockerSettings(), "f1")
         with wording.raises(UnavailableError, "image.pull-stalled"):
             await pulls.ensure("r.example.org/x:1")
         over.set()
@@ -152,7 +152,7 @@ async def test_while_its_registry_is_away_the_copy_of_an_image_will_do(pulled):
     }
     with toy_docker(answers) as engine:
         client = DockerClient(engine.socket_address)
-        pulls = ImagePulls(client, DockerSettings(pull_policy=PullPolicy.ALWAYS))
+        pulls = ImagePulls(client, DockerSettings(pull_policy=PullPolicy.ALWAYS), "f1")
         for _ in range(2):
             await pulls.refresh("here:1")
         assert [asked.what for asked in engine.asked].count("POST /images/create") == 1
@@ -282,7 +282,7 @@ def test_a_pull_sends_them_and_without_good_ones_asks_the_engine_nothing(file):
 
 async def _pull(engine, file):
     client = DockerClient(engine.socket_address)
-    pulls = ImagePulls(client, DockerSettings(auth_file=str(file)))
+    pulls = ImagePulls(client, DockerSettings(auth_file=str(file)), "f1")
     try:
         await pulls.ensure(f"{HERE}/x:1")
     finally:

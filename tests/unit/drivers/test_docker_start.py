@@ -31,7 +31,7 @@ def engine():
 @pytest.fixture
 def starter(engine):
     client = DockerClient(engine.socket_address)
-    yield ContainerStarter(client, ImagePulls(client, DockerSettings()), Path("/cvmfs"))
+    yield ContainerStarter(client, ImagePulls(client, DockerSettings(), "f1"), Path("/cvmfs"))
     client.close()
 
 
@@ -72,7 +72,7 @@ async def test_a_cvmfs_that_hangs_does_not_keep_the_engine_from_being_asked(engi
     monkeypatch.setattr(host, "check_cvmfs", lambda *_: gate.wait())
     engine.answers["GET /_ping"] = (200, {})
     client = DockerClient(engine.socket_address, DockerTimeouts(ask_seconds=0.2))
-    starter = ContainerStarter(client, ImagePulls(client, DockerSettings()), Path("/cvmfs"))
+    starter = ContainerStarter(client, ImagePulls(client, DockerSettings(), "f1"), Path("/cvmfs"))
     try:
         for number in range(THREADS):
             with codes.raises(UnavailableError, "files.hung", "`cvmfs_config probe`"):

@@ -205,7 +205,7 @@ async def test_a_pipe_itself_is_fetched_from_loopback_only_if_the_site_names_tha
 async def test_docker_is_not_told_to_pull_from_a_local_registry(tmp_path, registry, policy):
     target = piped(machine_model="docker", root_image=f"docker://{registry}/image")
     with toy_docker({}) as engine, closing(DockerClient(engine.socket_address)) as client:
-        pulls = ImagePulls(client, DockerSettings(pull_policy=policy))
+        pulls = ImagePulls(client, DockerSettings(pull_policy=policy), "f1")
         starter = ContainerStarter(client, pulls, Path("/cvmfs"))
         with raises(REFUSED):
             await starter.start(replace(spec_in(tmp_path), target=target))

@@ -97,12 +97,12 @@ class ApptainerDriver(ProcessDriver):
         `find_file` returns the image file that a target names.
         """
         super().__init__(process, state_directory, factory)
-        self._images = ApptainerImages(state_directory / "apptainer", settings, find_file)
+        self.images = ApptainerImages(state_directory / "apptainer", settings, find_file)
         self._program = ""
 
     def use(self, settings: Settings) -> None:
         super().use(settings)
-        self._images.settings = settings.apptainer
+        self.images.settings = settings.apptainer
 
     async def _find_capabilities(self, settings: ProcessSettings) -> Capabilities:
         capabilities = await super()._find_capabilities(replace(settings, sandbox="none"))  # it is one itself
@@ -118,7 +118,7 @@ class ApptainerDriver(ProcessDriver):
     async def _command(self, spec: Spec) -> Command:
         if repositories := spec.target.cvmfs_repositories:
             await check_cvmfs_in_time(CVMFS, repositories, self._files)
-        image = await self._images.ensure_image(spec.target, self._program, self._files)
+        image = await self.images.ensure_image(spec.target, self._program, self._files)
         launch, config = await launch_of(spec, self._files), ImageConfig()
         if spec.target.gets_one_signal:
             config = await self._files.run(str(image), lambda: read_image_config(image))
@@ -133,7 +133,7 @@ class ApptainerDriver(ProcessDriver):
         return command if launch is NO_LAUNCH else _with_launch(command, spec.target, launch, config)
 
     def is_pulling(self, target: Target) -> bool:
-        return self._images.is_pulling(target)
+        return self.images.is_pulling(target)
 
     async def pull_again(self, target: Target) -> None:
         """Pull a target's image if this host has it; raise UnavailableError if that fails."""
@@ -142,7 +142,7 @@ class ApptainerDriver(ProcessDriver):
             await self._capabilities_for(target)
             return self._program
 
-        await self._images.pull_again(target, program)
+        await self.images.pull_again(target, program)
 
     def _describe(self, folder: EngineFolder) -> MachineStatus:
         found = super()._describe(folder)
@@ -150,7 +150,7 @@ class ApptainerDriver(ProcessDriver):
 
     async def close(self) -> None:
         """End pulls and all watching. Machines keep running."""
-        await self._images.close()
+        await self.images.close()
         await super().close()
 
 

@@ -21,7 +21,7 @@ import shutil
 import signal
 import struct
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from pathlib import Path
 
@@ -46,6 +46,7 @@ STALL_SECONDS = 600.0
 """How long a pull may write nothing. Packing an image of many gigabytes can cause a pause of minutes."""
 MB = 1_000_000
 WEB = ("docker://", "oras://", "http://", "https://")
+_PULLED_FILES = "[0-9a-f]" * 32 + ".sif"
 _LOOPBACK = ("localhost", "127.", "[::1]")
 """Registries on this host are used with plain HTTP, as Docker does."""
 
@@ -78,7 +79,7 @@ log = structlog.get_logger(__name__)
 
 
 class ApptainerImages:
-    """Finds and pulls the images of a factory's containers."""
+    """Finds and pulls the images of a factory's containers. Implements `drivers.image_store.ImageStore`."""
 
     def __init__(self, directory: Path, settings: ApptainerSettings, find_file: FindFile) -> None:
         """Keep pulled images in `directory`. `find_file` returns the image file that a target names."""
@@ -86,6 +87,7 @@ class ApptainerImages:
         self._find_file = find_file
         self._directory = directory
         self._pulls = Tasks[str, None](_log_failure)
+        self._removing = asyncio.Lock()
 
     async def ensure_image(self, target: Target, program: str, files: HangSafeReader) -> Path:
         """Return the file or directory of a target's image, after pulling it with `program` if necessary.
@@ -107,8 +109,7 @@ class ApptainerImages:
             if _is_complete(path):
                 os.utime(path)
                 return path
-            path.unlink()
-            log.info("apptainer.image-removed", file=str(path))
+            _remove(path)
         await refuse_local_image(target, look_up=True)
         try:
             await self._pulls.run(image, lambda: self._pull(image, path, program), WAIT_SECONDS)
@@ -151,7 +152,8 @@ class ApptainerImages:
             await asyncio.to_thread(shutil.rmtree, part, ignore_errors=True)
         size = (await asyncio.to_thread(path.stat)).st_size
         log.info("apptainer.pulled", image=image, seconds=round(time.monotonic() - began, 1), bytes=size)
-        await asyncio.to_thread(self._make_room, path)
+        async with self._removing:
+            await asyncio.to_thread(self._make_room, path)
 
     async def _run(self, image: str, part: Path, program: str) -> None:
         """Run the program that pulls the image, and log its progress now and then."""
@@ -200,18 +202,39 @@ class ApptainerImages:
 
     def _make_room(self, newest: Path) -> None:
         """Remove the least recently used images until the others are within the size limit."""
-        files = sorted(self._directory.glob("*.sif"), key=lambda file: file.stat().st_mtime)
+        files = sorted(self._directory.glob(_PULLED_FILES), key=lambda file: file.stat().st_mtime)
         total = sum(file.stat().st_size for file in files)
         for file in files:
             if total <= self.settings.images_bytes_max or file == newest:
                 return
             total -= file.stat().st_size
-            file.unlink()
-            log.info("apptainer.image-removed", file=str(file))
+            _remove(file)
+
+    def key(self, target: Target) -> str:
+        """Return the file name of a target's image; empty if it is not one that is pulled."""
+        image = remote_image(target)
+        return pulled_file(self._directory, image).name if image else ""
+
+    async def has(self, key: str) -> bool:
+        return await asyncio.to_thread(is_file, self._directory / key)
+
+    async def keep_only(self, keys: Collection[str]) -> None:
+        async with self._removing:
+            await asyncio.to_thread(self._remove_others, keys)
+
+    def _remove_others(self, keys: Collection[str]) -> None:
+        for file in self._directory.glob(_PULLED_FILES):
+            if file.name not in keys:
+                _remove(file)
 
     async def close(self) -> None:
         """Cancel all pulls. Incomplete images are removed."""
         await self._pulls.close()
+
+
+def _remove(file: Path) -> None:
+    file.unlink()
+    log.info("apptainer.image-removed", file=str(file))
 
 
 def _log_failure(image: str, error: BaseException) -> None:

@@ -16,7 +16,7 @@ from __future__ import annotations
 import socket
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from typing import Any, TypeVar
 
@@ -142,6 +142,14 @@ class Api(docker.api.APIClient):
         except NotFound:
             return None
         return data
+
+    def add_tag(self, image: str, name: str) -> None:
+        self.tag(image, *parse_repository_tag(name))
+
+    def delete_image(self, name: str) -> None:
+        """Remove a tag, or an image by its id, if it exists. Never by force, and never its parents."""
+        with suppress(NotFound):
+            self.remove_image(name, noprune=True)
 
     def log_frames(self, container: str, since: str) -> Iterator[bytes]:
         """Yield the entries of a container's log, starting at `since` (Unix seconds with nanoseconds).

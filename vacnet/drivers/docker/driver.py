@@ -114,7 +114,7 @@ class DockerDriver(EngineDriver[Container]):
         # Two paths may lead to one engine: /var/run is a link to /run.
         address = f"unix://{os.path.realpath(self._client.path)}"
         super().__init__(state_directory, address=address, leftovers=leftovers)
-        self.pulls = ImagePulls(self._client, settings)
+        self.pulls = ImagePulls(self._client, settings, factory)
         self._starter = ContainerStarter(self._client, self.pulls, cvmfs)
         self._containers = ContainerList(factory)
         self._monitor = Monitor(self._machines)

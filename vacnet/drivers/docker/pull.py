@@ -14,7 +14,7 @@ import asyncio
 import hashlib
 import json
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import closing
 from typing import Any
 
@@ -31,6 +31,7 @@ from vacnet.drivers.docker.client import (
     rate_limit_remedy,
 )
 from vacnet.drivers.docker.credentials import DEFAULT_REGISTRY, credentials_for
+from vacnet.drivers.docker.pulled import PulledImages
 from vacnet.machines.driver import PULLING, UnavailableError
 from vacnet.problems import Problem
 from vacnet.tasks import StillRunningError, Tasks
@@ -153,8 +154,9 @@ _WITHDRAWN = "image.withdrawn"
 class ImagePulls:
     """Pulls images, each only once at a time."""
 
-    def __init__(self, client: DockerClient, settings: DockerSettings) -> None:
+    def __init__(self, client: DockerClient, settings: DockerSettings, factory: str) -> None:
         self.settings = settings
+        self.pulled = PulledImages(client, factory)
         self._client = client
         self._threads = ThreadPool("docker-pull", THREADS)
         self._tasks = Tasks[str, None](_log_failure)
@@ -246,22 +248,18 @@ class ImagePulls:
             raise UnavailableError(pull_failure(image, refusal.message)) from refusal
         finally:
             del self._progress[image]
-        if progress.failure:
-            raise UnavailableError(pull_failure(image, progress.failure))
         seconds = round(time.monotonic() - began, 1)
         log.info("docker.pulled", image=image, seconds=seconds, bytes=progress.downloaded_bytes)
 
     def _follow(self, image: str, progress: PullProgress) -> None:
-        """Pull an image in this thread, and log the progress now and then."""
+        """Pull an image in this thread."""
         registry = image_registry(image)
         credentials = credentials_for(registry, self.settings.auth_file)
-        logged = time.monotonic()
         try:
-            for line in self._client.open(STALL_SECONDS).pull_lines(image, credentials):
-                progress.add(line)
-                if time.monotonic() - logged >= LOG_PROGRESS_SECONDS:
-                    logged = time.monotonic()
-                    log.info("docker.pulling", image=image, progress=str(progress))
+            with self._client.open(STALL_SECONDS) as api, self.pulled.marking(api, image):
+                _read_progress(image, api.pull_lines(image, credentials), progress)
+        except UnavailableError:
+            raise
         except Exception as error:
             silent = Problem(
                 "image.pull-stalled",
@@ -275,6 +273,18 @@ class ImagePulls:
         """Stop waiting for pulls. The engine cancels a pull when its client disconnects."""
         await self._tasks.close()
         self._threads.close()
+
+
+def _read_progress(image: str, lines: Iterable[Mapping[str, Any]], progress: PullProgress) -> None:
+    """Log the progress of a pull now and then; raise UnavailableError if it fails."""
+    logged = time.monotonic()
+    for line in lines:
+        progress.add(line)
+        if time.monotonic() - logged >= LOG_PROGRESS_SECONDS:
+            logged = time.monotonic()
+            log.info("docker.pulling", image=image, progress=str(progress))
+    if progress.failure:
+        raise UnavailableError(pull_failure(image, progress.failure))
 
 
 def _log_failure(image: str, error: BaseException) -> None:
