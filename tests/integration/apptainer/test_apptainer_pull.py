@@ -68,14 +68,18 @@ async def test_an_image_that_a_power_cut_left_in_part_is_pulled_again(site, serv
     assert registry.layers_fetched == 2
 
 
-async def test_credentials_are_those_of_the_file_and_without_them_it_says_where(site, serve):
+@pytest.mark.parametrize(
+    "entry",
+    [{"auth": base64.b64encode(b"reader:secret").decode()}, {"username": "reader", "password": "secret"}],
+    ids=["auth", "password"],
+)
+async def test_credentials_are_those_of_the_file_and_without_them_it_says_where(site, serve, entry):
     registry, image = serve("reader:secret")
     driver = site.driver()
     with codes.raises(UnavailableError, "image.pull-failed", "auth_file", "[runtimes.apptainer]"):
         await driver.start(site.spec("exit 0", root_image=image))
-    token = base64.b64encode(b"reader:secret").decode()
     file = site.root / "auth.json"
-    file.write_text(json.dumps({"auths": {f"127.0.0.1:{registry.server_port}": {"auth": token}}}))
+    file.write_text(json.dumps({"auths": {f"127.0.0.1:{registry.server_port}": entry}}))
     driver.images.settings = type(driver.images.settings)(auth_file=str(file))
     assert (await site.run(site.spec("exit 5", root_image=image), driver)).exit_code == 5
 

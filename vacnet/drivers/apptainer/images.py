@@ -30,6 +30,7 @@ import structlog
 from vacnet.config.model import Target
 from vacnet.config.sections import ApptainerSettings
 from vacnet.drivers.base import HangSafeReader, file_error, find_remedy, shorten
+from vacnet.drivers.docker.credentials import plain_login
 from vacnet.drivers.docker.pull import UNTRUSTED, image_registry, is_digest, pull_remedies
 from vacnet.drivers.host import CVMFS, find_repository_problem
 from vacnet.drivers.local_addresses import refuse_local_image
@@ -158,10 +159,15 @@ class ApptainerImages:
     async def _run(self, image: str, part: Path, program: str) -> None:
         """Run the program that pulls the image, and log its progress now and then."""
         arguments = ["pull", "--disable-cache"]
-        if image_registry(image.partition("://")[2]).startswith(_LOOPBACK):
+        variables = {variable(program, "CACHEDIR"): str(part / "cache"), **tmpdir(program, part)}
+        registry = image_registry(image.partition("://")[2])
+        if registry.startswith(_LOOPBACK):
             arguments.append("--no-https")
         if self.settings.auth_file:
             arguments += ["--authfile", self.settings.auth_file]
+            # Unlike Docker, Apptainer ignores these fields of the file.
+            login = await asyncio.to_thread(plain_login, registry, self.settings.auth_file)
+            variables |= {variable(program, f"DOCKER_{field.upper()}"): login[field] for field in login}
         by_hand = shlex.join([program, *arguments, image])
         pulling = await asyncio.create_subprocess_exec(
             program,
@@ -171,7 +177,7 @@ class ApptainerImages:
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
-            env={**os.environ, variable(program, "CACHEDIR"): str(part / "cache"), **tmpdir(program, part)},
+            env={**os.environ, **variables},
             start_new_session=True,
         )
         output = asyncio.create_task(_last_lines(pulling))

@@ -52,11 +52,25 @@ def credentials_for(registry: str, auth_file: str) -> Credentials:
         return {}
     source = f"auth_file {auth_file} in [runtimes.docker]" if auth_file else str(own)
     config = _read(auth_file or str(own), source)
-    registry = _entry_registry(registry)
-    key = _HUB if registry == DEFAULT_REGISTRY else registry
+    key = _key(registry)
     helper = json_object(config, "credhelpers").get(key, config.get("credsstore"))
     found = _from_helper(str(helper), key, source) if helper else {}
     return found or _from_file(config, key, source)
+
+
+def plain_login(registry: str, auth_file: str) -> dict[str, str]:
+    """Return a registry's `username` and `password` if the file has them in place of `auth`. Blocks."""
+    try:
+        entry = _entry(_read(auth_file, auth_file), _key(registry))
+    except UnavailableError:  # the program that pulls reads the file too, and says what is wrong
+        return {}
+    login = {field: str(entry.get(field) or "") for field in ("username", "password")}
+    is_usable = all(value and value.isprintable() for value in login.values())
+    return login if is_usable and not entry.get("auth") else {}
+
+
+def _key(registry: str) -> str:
+    return _HUB if _entry_registry(registry) == DEFAULT_REGISTRY else registry
 
 
 def _read(file: str, source: str) -> Mapping[str, object]:
@@ -80,12 +94,16 @@ def _lower_keys(fields: Mapping[str, object]) -> Mapping[str, object]:
     return {name.lower(): value for name, value in fields.items()}
 
 
-def _from_file(config: Mapping[str, object], key: str, source: str) -> Credentials:
+def _entry(config: Mapping[str, object], key: str) -> Mapping[str, object]:
     # In the oldest format, the whole file consists of credentials, without sections.
     auths = json_object(config, "auths") if _SECTIONS & config.keys() else config
     registry = _entry_registry(key)
     similar = (address for address in auths if _entry_registry(address) == registry)
-    entry = _lower_keys(json_object(auths, key if key in auths else next(similar, key)))
+    return _lower_keys(json_object(auths, key if key in auths else next(similar, key)))
+
+
+def _from_file(config: Mapping[str, object], key: str, source: str) -> Credentials:
+    entry, registry = _entry(config, key), _entry_registry(key)
     found = {field: str(entry[field]) for field in _FIELDS if entry.get(field)}
     if entry.get("auth"):
         found |= _decode_auth(str(entry["auth"]), registry, source)
