@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Collection
 from pathlib import Path
 
 import vacnet
@@ -30,6 +31,8 @@ PARTS = {
     "scenarios": "example sites for `vacnet simulate`",
 }
 """The files and directories that come with vacnet, with a description of each."""
+RETIRED = "retired"
+"""The directory of files that earlier releases listed. Scripts still install them by their old names."""
 SCENARIOS = "scenarios"
 _PROGRAM_IN_UNITS = "/usr/local/bin/vacnet"
 _WRAPPERS = {"/usr/lib/vacnet/environment/bin/vacnet": "/usr/bin/vacnet"}
@@ -47,27 +50,29 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
         name: Print this file, such as `vacnet.service` or `examples/batch/worker`.
         directory: Copy NAME, or else all files, into this directory. Existing files are not overwritten.
     """
-    known = _list_files()
+    listed = _list_files(FOLDER)
+    known = listed | _list_files(FOLDER / RETIRED)
     folder = [each for each in known if each.startswith(f"{name.rstrip('/')}/")] if directory else []
-    chosen = (folder or [_find(name, known)]) if name else known
+    chosen = (folder or [_find(name, known)]) if name else list(known)
     if directory is not None:
         for each in chosen:
-            print(write_or_keep(directory / each, _read(each), mode_of_copy(FOLDER / each)), directory / each)
+            source, copy = known[each], directory / each
+            print(write_or_keep(copy, _read(source), mode_of_copy(source)), copy)
     elif name:
-        print(_read(chosen[0]), end="")
+        print(_read(known[chosen[0]]), end="")
     else:
         for part, meaning in PARTS.items():
             print(f"{part}: {meaning}")
-            print("".join(f"  {each}\n" for each in known if each.startswith(f"{part}/")), end="")
+            print("".join(f"  {each}\n" for each in listed if each.startswith(f"{part}/")), end="")
 
 
-def _list_files() -> list[str]:
-    """Return the paths of all files below `FOLDER`, in the order of `PARTS`; pip adds compiled ones."""
-    paths = (path for part in PARTS for path in [FOLDER / part, *sorted((FOLDER / part).rglob("*"))])
-    return [str(path.relative_to(FOLDER)) for path in paths if is_file(path) and path.suffix != ".pyc"]
+def _list_files(top: Path) -> dict[str, Path]:
+    """Return all files below `top` by their names, in the order of `PARTS`; pip adds compiled ones."""
+    paths = (path for part in PARTS for path in [top / part, *sorted((top / part).rglob("*"))])
+    return {str(path.relative_to(top)): path for path in paths if is_file(path) and path.suffix != ".pyc"}
 
 
-def _find(name: str, known: list[str]) -> str:
+def _find(name: str, known: Collection[str]) -> str:
     """Return the path of a file that is given by its path or only by its name."""
     found = [each for each in known if name == Path(each).name]
     if name in known or len(found) == 1:
@@ -84,10 +89,10 @@ def _find(name: str, known: list[str]) -> str:
     raise CommandError(problem, exit_code=Exit.NO_INPUT)
 
 
-def _read(name: str) -> str:
+def _read(path: Path) -> str:
     """Return the text of a file; a unit starts this installation's program."""
-    text = (FOLDER / name).read_text(encoding="utf-8")
-    return text.replace(_PROGRAM_IN_UNITS, _program_for_unit()) if name.endswith(".service") else text
+    text = path.read_text(encoding="utf-8")
+    return text.replace(_PROGRAM_IN_UNITS, _program_for_unit()) if path.suffix == ".service" else text
 
 
 def _program_for_unit() -> str:

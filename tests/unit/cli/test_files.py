@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 
 from tests import wording
+from tests.releases import RELEASES, export
 from vacnet.cli.edit_file import MODE_SECRET, edit, write_new
 from vacnet.cli.errors import CommandError
-from vacnet.cli.files import FOLDER, PARTS
+from vacnet.cli.files import FOLDER, PARTS, RETIRED, files
 from vacnet.cli.load_config import or_sudo
 from vacnet.exits import Exit
 
@@ -192,8 +193,33 @@ def test_files_are_written_with_their_modes_and_none_is_overwritten(vacnet, tmp_
     assert f"kept {tmp_path}/vacnet.toml" in done.stdout
     assert (tmp_path / "vacnet.toml").read_text() == "mine"
     assert (tmp_path / "examples/batch/worker").stat().st_mode & 0o111
-    names = vacnet("files").stdout
-    assert all(str(path.relative_to(tmp_path)) in names for path in tmp_path.rglob("*") if path.is_file())
+
+
+def names_below(top):
+    return {str(path.relative_to(top)) for path in top.rglob("*") if path.is_file()}
+
+
+def test_all_files_are_listed_except_the_retired_ones(vacnet, tmp_path):
+    vacnet("files", "--directory", tmp_path)
+    listed = set(vacnet("files").stdout.replace(":", " ").split())
+    assert names_below(tmp_path) - listed == names_below(FOLDER / RETIRED)
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("commit", sorted({*(release.commit for release in RELEASES), "951e21c9"}))
+def test_every_name_of_an_earlier_release_is_still_printed(commit, tmp_path, capsys):
+    export(commit, tmp_path, "conf")
+    paths = [name for name in names_below(tmp_path / "conf") if not name.startswith("demo/")]
+    short = [Path(path).name for path in paths]
+    for name in (*paths, *(name for name in short if short.count(name) == 1)):
+        files(name)
+        assert capsys.readouterr().out, name
+
+
+@pytest.mark.parametrize("name", sorted(names_below(FOLDER / RETIRED)))
+def test_a_retired_script_is_installed_as_a_program_under_its_old_name(vacnet, tmp_path, name):
+    vacnet("files", name, "--directory", tmp_path)
+    assert os.access(tmp_path / name, os.X_OK)
 
 
 def test_what_pip_compiles_is_neither_listed_nor_written(vacnet, tmp_path, monkeypatch):
@@ -210,7 +236,7 @@ def test_what_pip_compiles_is_neither_listed_nor_written(vacnet, tmp_path, monke
 def test_the_wheel_has_every_file_that_is_listed(vacnet):
     included = tomllib.loads((FOLDER.parent / "pyproject.toml").read_text())["tool"]["hatch"]["build"]
     paths = included["targets"]["wheel"]["force-include"]
-    assert paths == {f"conf/{part}": f"vacnet/conf/{part}" for part in PARTS}
+    assert paths == {f"conf/{part}": f"vacnet/conf/{part}" for part in (*PARTS, RETIRED)}
 
 
 @pytest.mark.parametrize("user", [0, 900])
