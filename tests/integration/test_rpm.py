@@ -15,6 +15,10 @@ from vacnet import __version__
 
 CHECKOUT = Path(__file__).parents[2]
 UNITS = ("usr/lib/systemd/system/vacnet.service", "usr/lib/systemd/system/vacnet-cloud.service")
+FOR_SHUTDOWN = (
+    "usr/lib/systemd/system/vacnet-shutdown.service",
+    "usr/lib/systemd/system/libpod-.scope.d/10-vacnet.conf",
+)
 
 pytestmark = [
     pytest.mark.slow,  # two minutes of a processor: the package is built, and installed twice
@@ -74,12 +78,13 @@ def test_settings_outlive_an_upgrade_and_a_removal(root, tmp_path):
     for unit in (root / name for name in UNITS):
         assert "\nExecStart=/usr/bin/vacnet run" in unit.read_text()
         assert _inside(root, f"vacnet files {unit.name}") == unit.read_text().strip()
+    assert [name for name in FOR_SHUTDOWN if not (root / name).exists()] == []
     assert not list(root.glob("etc/systemd/system/*.wants/vacnet*"))
 
     (root / "etc/vacnet-cloud").mkdir()
     (root / "etc/vacnet-cloud/vacnet.toml").write_text('[runtimes.openstack]\ncloud = "project"\n')
     erased = subprocess.run([*rpm, "--erase", "vacnet"], capture_output=True, encoding="utf-8", check=True)
     assert re.findall(r"--config ([\w/-]+)", erased.stderr) == ["/etc/vacnet-cloud"]  # how to delete servers
-    left = ("usr/bin/vacnet", "usr/lib/vacnet", *UNITS)
+    left = ("usr/bin/vacnet", "usr/lib/vacnet", *UNITS, *FOR_SHUTDOWN)
     assert [name for name in left if (root / name).exists()] == []
     assert (root / "etc/vacnet/space.key").read_bytes() == key

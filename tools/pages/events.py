@@ -55,6 +55,8 @@ WORDS: Mapping[str, str] = {
     "factory.drained-by-order": "Somebody drained this host.",
     "factory.failed": "The factory exited because of an internal error. Its machines keep running.",
     "factory.holds-unreadable": "The saved holds of targets could not be read, and were discarded.",
+    "factory.host-shutdown": "The host is shutting down, so the factory stops its machines before it exits.",
+    "factory.host-shutdown-incomplete": "The shutdown goes on, although some machines could not be stopped.",
     "factory.live": "Another factory has become reachable.",
     "factory.silent": "Another factory has become unreachable.",
     "factory.started": "The factory is ready. The event shows its paths and addresses.",

@@ -25,6 +25,8 @@ mv %{buildroot}/usr/share/zsh/vendor-completions/_vacnet %{buildroot}/usr/share/
 /usr/lib/vacnet
 /usr/lib/systemd/system/vacnet.service
 /usr/lib/systemd/system/vacnet-cloud.service
+/usr/lib/systemd/system/vacnet-shutdown.service
+/usr/lib/systemd/system/*.d
 /usr/lib/sysusers.d/vacnet.conf
 /usr/lib/sysctl.d/60-vacnet.conf
 /usr/share/bash-completion/completions/vacnet

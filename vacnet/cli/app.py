@@ -226,6 +226,7 @@ def run(
     state_directory: Path | None = None,
     log: Literal["people", "json"] = "people",
     check: Annotated[bool, Parameter(negative="")] = False,
+    at_shutdown: Annotated[bool, Parameter(negative="")] = False,
 ) -> int:
     """Run the factory (vacnet's daemon) on this host. Workers keep running when it stops.
 
@@ -236,12 +237,16 @@ def run(
         state_directory: Directory for the factory's state and workers, unless the settings give one.
         log: Format of the log on stderr: `people` is plain text, and `json` is for programs.
         check: Only check the settings, keys and peers. The exit code is 78 if they have errors.
+        at_shutdown: For systemd: if the host is shutting down, stop all workers and wait for them; then exit.
     """
     with _without_unused_imports():
         from vacnet.factory.daemon import serve  # late: no other command needs the daemon
         from vacnet.factory.settings import RunOptions
 
-    return serve(RunOptions(config=config, state_directory=state_directory, log=log, check=check))
+    options = RunOptions(
+        config=config, state_directory=state_directory, log=log, check=check, at_shutdown=at_shutdown
+    )
+    return serve(options)
 
 
 @contextmanager

@@ -20,6 +20,8 @@ FOLDER = (_PACKAGE if is_dir(_PACKAGE / "conf") else _PACKAGE.parent) / "conf"
 PARTS = {
     "vacnet.service": "the systemd unit",
     "vacnet-cloud.service": "the systemd unit of a factory for an OpenStack project",
+    "vacnet-shutdown.service": "the systemd unit that lets workers finish their jobs at a shutdown",
+    "systemd": "drop-in files that keep systemd from cutting the grace period of containers short",
     "vacnet.toml": "example settings, with an explanation of each line",
     "peers.toml": "an example peer list",
     "pipe.schema.json": "a JSON Schema for pipes",
@@ -33,7 +35,11 @@ PARTS = {
 """The files and directories that come with vacnet, with a description of each."""
 RETIRED = "retired"
 """The directory of files that earlier releases listed. Scripts still install them by their old names."""
+_SHORT_NAMES = {"tasks.py": "examples/celery/tasks.py"}
+"""Names that only one file had in an earlier release."""
 SCENARIOS = "scenarios"
+INSTALL_SHUTDOWN_UNIT = "vacnet files vacnet-shutdown.service >/etc/systemd/system/vacnet-shutdown.service"
+INSTALL_DROP_INS = "vacnet files systemd --directory /etc"
 _PROGRAM_IN_UNITS = "/usr/local/bin/vacnet"
 _WRAPPERS = {"/usr/lib/vacnet/environment/bin/vacnet": "/usr/bin/vacnet"}
 """The deb and the rpm start the program through a script."""
@@ -53,7 +59,7 @@ def files(name: str = "", /, *, directory: Path | None = None) -> None:
     listed = _list_files(FOLDER)
     known = listed | _list_files(FOLDER / RETIRED)
     folder = [each for each in known if each.startswith(f"{name.rstrip('/')}/")] if directory else []
-    chosen = (folder or [_find(name, known)]) if name else list(known)
+    chosen = (folder or [_find(_SHORT_NAMES.get(name, name), known)]) if name else list(known)
     if directory is not None:
         for each in chosen:
             source, copy = known[each], directory / each

@@ -240,8 +240,8 @@ class DockerSettings(RuntimeSettings, frozen=True, kw_only=True):
     pids_limit_per_processor: Annotated[int, Setting(integer(16, 1 << 22))] = 4096
     """The maximum number of processes and threads in a container, for each of its processors."""
     stop_grace_seconds: Annotated[int, Setting(integer(0, 600))] = 10
-    """How long a container has to exit when it exceeds its disk limit, or when Docker or Podman shuts
-    down."""
+    """How long a container has to exit when it exceeds its disk limit. When Docker is stopped, a container
+    has this long or its target's `grace_seconds`, whichever is longer."""
 
 
 class LibvirtSettings(RuntimeSettings, frozen=True, kw_only=True):

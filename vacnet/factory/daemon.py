@@ -6,8 +6,8 @@ peers, control socket, then READY to systemd. Everything that prevents a start i
 With bad settings the factory runs on the last good copy from the record: it adopts its machines and gossips,
 but starts no new machines until the files are fixed.
 
-SIGTERM and SIGINT stop the factory; its machines keep running. SIGHUP reloads all files at once; without it,
-edits are noticed within two seconds.
+SIGTERM and SIGINT stop the factory; its machines keep running, unless the host is shutting down (see
+`shutdown.py`). SIGHUP reloads all files at once; without it, edits are noticed within two seconds.
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ from vacnet.factory.health.checks import check_open_secret
 from vacnet.factory.host import boot_id, boot_seconds, tick
 from vacnet.factory.settings import Places, RunOptions
 from vacnet.factory.settings_events import SettingsEvents
-from vacnet.factory.systemd import notify_reloading, notify_systemd, take_variables
+from vacnet.factory.shutdown import end_running_factory, is_host_shutting_down
+from vacnet.factory.systemd import is_service, notify_reloading, notify_systemd, take_variables
 from vacnet.factory.udp import ListenError
 from vacnet.gossip.security import cipher_problem
 from vacnet.paths import exists
@@ -104,12 +105,14 @@ async def run_factory(options: RunOptions, *, on_step: OnStep = lambda _step: No
         return _check_files(places)
     logs.set_up(options.log)
     try:
+        if options.at_shutdown and not await _take_over_at_shutdown(places):
+            return EXIT_OK
         async with AsyncExitStack() as stack:
             opened = await _open(places)
             stack.push_async_callback(opened.record.close)
             factory = Factory(opened.settings, opened.record, opened.problems, on_step)
             stack.push_async_callback(factory.close)
-            await _run(factory, places, opened.watch, SettingsEvents(places, opened.record, factory.notify))
+            await _run(factory, places, opened, at_shutdown=options.at_shutdown)
             return EXIT_OK
     except NoStartError:
         return EXIT_BAD_SETTINGS
@@ -119,6 +122,21 @@ async def run_factory(options: RunOptions, *, on_step: OnStep = lambda _step: No
     except Exception as error:  # noqa: BLE001 (log any crash before the exit; machines keep running)
         logs.log_failure("factory.failed", error)
         return EXIT_FAULT
+
+
+async def _take_over_at_shutdown(places: Places) -> bool:
+    """If the host is shutting down, let its factory end; return whether machines are left for us to stop."""
+    if not is_host_shutting_down():
+        return False
+    await end_running_factory()
+    database = places.state_directory / DATABASE
+    if not exists(database) or database.stat().st_uid != os.geteuid():  # root must not run a user's factory
+        return False
+    opened = await _open(places)
+    try:
+        return not opened.settings.openstack.cloud and bool(await opened.record.machines(unfinished=True))
+    finally:
+        await opened.record.close()
 
 
 def _explain(error: Exception) -> str:
@@ -272,7 +290,9 @@ async def _open_record(state: Path, name: str) -> Record:
     )
 
 
-async def _run(factory: Factory, places: Places, settings_watch: Watch, events: SettingsEvents) -> None:
+async def _run(factory: Factory, places: Places, opened: OpenedRecord, *, at_shutdown: bool) -> None:
+    settings_watch, events = opened.watch, SettingsEvents(places, opened.record, factory.notify)
+
     def read_keys() -> None:
         factory.use_keys(*usable_keys(factory.settings))
 
@@ -298,12 +318,17 @@ async def _run(factory: Factory, places: Places, settings_watch: Watch, events: 
     loop.add_signal_handler(signal.SIGTERM, stop.set)
     loop.add_signal_handler(signal.SIGINT, stop.set)
     loop.add_signal_handler(signal.SIGHUP, reloader.read_all)
+    if at_shutdown:
+        factory.shutdown.forbid_starts()
     if not await _run_until(stop, start()):
         return
     async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(work) for work in (*factory.tasks(), reloader.run(), events.run())]
         named = group.create_task(_end_when_named(factory, stop))
-        await _run_until(stop, factory.failed())
+        if not at_shutdown:
+            await _run_until(stop, factory.failed())
+        if at_shutdown or (is_service() and is_host_shutting_down()):
+            await factory.shutdown.stop_machines()
         notify_systemd(STOPPING=1)
         await factory.stop()
         await cancel_all((*tasks, named))

@@ -65,6 +65,7 @@ from vacnet.factory.revisions.images import Images
 from vacnet.factory.revisions.rollouts import Rollouts
 from vacnet.factory.revisions.watch import Revisions
 from vacnet.factory.settings import NO_KEY, LoadedSettings, for_agent, overrides_in_force, waits_for_restart
+from vacnet.factory.shutdown import HostShutdown
 from vacnet.factory.site_commands.commands import SiteCommands
 from vacnet.factory.systemd import feed_watchdog
 from vacnet.factory.targets import TargetCatalog
@@ -146,6 +147,7 @@ class Factory:
         self._resolver = Resolver(self._feed, moved=self._targets_changed)
         self._manager = self._make_manager(on_step)
         self._orders = self._make_orders()
+        self.shutdown = HostShutdown(self._orders)
         self._make_rollouts()
         self._accounting = AccountingExport(
             record, lambda: self.settings, partial(self._warnings.replace, Topic.ACCOUNTING)

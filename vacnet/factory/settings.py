@@ -74,6 +74,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     log: Literal["people", "json"] = "people"
     check: bool = False
     """Only check the settings, and start nothing."""
+    at_shutdown: bool = False
+    """Run only if the host is shutting down, and only until its machines have ended."""
 
 
 class Places(msgspec.Struct, frozen=True):

@@ -14,11 +14,13 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import subprocess
 import time
 from collections.abc import Callable
 from contextlib import suppress
 
 STATUS_SECONDS = 30.0
+SYSTEMCTL_SECONDS = 10
 FIRST_DESCRIPTOR = 3
 """The first descriptor that systemd passes."""
 _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
@@ -32,6 +34,27 @@ def take_variables() -> None:
 
 def _variable(name: str, default: str = "") -> str:
     return _taken.get(name) or os.environ.get(name, default)
+
+
+def is_service() -> bool:
+    """Return whether systemd has started this process, and expects its reports."""
+    return bool(_variable("NOTIFY_SOCKET"))
+
+
+def ask_systemctl(*arguments: str) -> str:
+    """Return what `systemctl` prints, whatever its exit code; an empty string if it does not answer."""
+    command = ["systemctl", *arguments]
+    try:
+        done = subprocess.run(  # noqa: S603 (a fixed command of the system)
+            command, capture_output=True, encoding="utf-8", timeout=SYSTEMCTL_SECONDS, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return ""
+    return done.stdout.strip()
+
+
+def unit_property(unit: str, name: str) -> str:
+    return ask_systemctl("show", "--value", f"--property={name}", unit)
 
 
 def notify_systemd(*descriptors: int, **fields: str | int) -> None:
@@ -61,7 +84,7 @@ def watchdog_seconds() -> float | None:
 
 async def feed_watchdog(status: Callable[[], str]) -> None:
     """Tell systemd regularly that the event loop runs. Without systemd, return at once."""
-    while _variable("NOTIFY_SOCKET"):
+    while is_service():
         notify_systemd(WATCHDOG=1, STATUS=status())
         await asyncio.sleep(watchdog_seconds() or STATUS_SECONDS)
 

@@ -13,6 +13,7 @@ import pytest
 from tests.guest.packaged import LATER, packaged_image
 from tests.guest.systemd import booted, says
 from tools.space.space import until
+from vacnet.factory.control.orders import SHUTTING_DOWN
 
 pytestmark = [
     pytest.mark.slow,
@@ -168,7 +169,7 @@ def test_a_reboot_ends_machines_and_a_drain_until_then(host):
     says(host, "vacnet drain --reason firmware --until-reboot")
     host.reboot("systemctl reboot")
     assert workers(host, other_than=before).isdisjoint(before)
-    assert messages(host) == dict.fromkeys(before, "100 host rebooted")
+    assert messages(host) == dict.fromkeys(before, f"100 {SHUTTING_DOWN}")
 
 
 def test_a_power_cut_loses_no_outcome_and_no_drain(host):

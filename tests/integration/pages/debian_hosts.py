@@ -29,6 +29,7 @@ PACKAGES = "systemd-sysv,dbus,openssh-server,iproute2,ca-certificates,curl"
 REPOSITORY = "/srv/vacnet.git"
 """Has the last commit of the checkout."""
 SECONDS = 180.0
+CGROUPS = Path("/sys/fs/cgroup")
 _INSTALLS = re.compile(r"(apt-get|pip) install|make .* deb")
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _SHELL = """
@@ -149,7 +150,11 @@ class DebianHosts(ExitStack):
         super().__init__()
         self.directory, self.nspawn_options, self._switch = directory, nspawn_options, 0
         self.all = [DebianHost(self, number) for number in range(1, count + 1)]
-        self.first, self.second = self.all[:2]
+        self.first = self.all[0]
+
+    @property
+    def second(self) -> DebianHost:
+        return self.all[1]
 
     def boot(self, *packages: str) -> None:
         """Install Debian, with these packages too, and start the hosts."""
@@ -201,9 +206,15 @@ def _install_debian(root: Path, packages: Sequence[str], hosts: Sequence[DebianH
 
 def _make_cgroups(name: str, stack: ExitStack) -> list[Path]:
     """Return new groups for a systemd; two hosts in one would end each other's units."""
-    tops = [Path("/sys/fs/cgroup", part) for part in ("", "systemd", "unified")]
+    tops = [CGROUPS / part for part in ("", "systemd", "unified")]
+    # With version 1, an engine on the host also writes to the tree of each controller.
+    own = (line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines())
+    tops += [CGROUPS / controller / path.lstrip("/") for _, controller, path in own if controller]
     groups = [top / name for top in tops if (top / "cgroup.procs").exists()]
     for group in groups:
         group.mkdir()
+        if (group / "cpuset.mem_exclusive").exists():  # version 1 begins without processors and memory
+            for file in ("cpuset.cpus", "cpuset.mems"):
+                (group / file).write_text((group.parent / file).read_text())
         stack.callback(run, "find", str(group), "-depth", "-type", "d", "-delete")
     return groups

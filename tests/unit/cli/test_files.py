@@ -206,8 +206,9 @@ def test_all_files_are_listed_except_the_retired_ones(vacnet, tmp_path):
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("commit", sorted({*(release.commit for release in RELEASES), "951e21c9"}))
+@pytest.mark.parametrize("commit", sorted({*(release.commit for release in RELEASES[1:]), "951e21c9"}))
 def test_every_name_of_an_earlier_release_is_still_printed(commit, tmp_path, capsys):
+    """The first release did not have the command."""
     export(commit, tmp_path, "conf")
     paths = [name for name in names_below(tmp_path / "conf") if not name.startswith("demo/")]
     short = [Path(path).name for path in paths]

@@ -233,12 +233,17 @@ async def test_an_engine_that_is_slow_to_describe_itself_is_there(engine, store,
 async def test_containers_are_made_as_the_settings_say_now(docker, store, spec):
     await docker.start(spec)
     first = store.made
-    docker.use(make_settings("[runtimes.docker]\npids_limit_per_processor = 100\nstop_grace_seconds = 3"))
+    docker.use(make_settings("[runtimes.docker]\npids_limit_per_processor = 100\nstop_grace_seconds = 45"))
     await docker.start(replace(spec, id="100_t_01"))
     limits = [
         (one["HostConfig"]["PidsLimit"] // spec.processors, one["StopTimeout"]) for one in (first, store.made)
     ]
-    assert limits == [(4096, 10), (100, 3)]
+    assert limits == [(4096, 30), (100, 45)]
+
+
+async def test_an_engine_that_stops_gives_a_container_the_grace_period_of_its_target(docker, store, spec):
+    await docker.start(replace(spec, target=replace(spec.target, grace_seconds=120)))
+    assert store.made["StopTimeout"] == 120
 
 
 def _killed(seconds_ago=0.0, **facts):

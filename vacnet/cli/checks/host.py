@@ -13,7 +13,6 @@ import re
 import resource
 import shutil
 import stat
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,6 +22,7 @@ from msgspec.structs import replace
 from vacnet.api.conditions import Status
 from vacnet.cli.checks.capabilities import capabilities_or_problem
 from vacnet.cli.checks.isolation import is_other_users_factory
+from vacnet.cli.checks.shutdown import check_shutdown
 from vacnet.config.model import Model
 from vacnet.config.site import Settings
 from vacnet.console.doctor import bad, good, warning
@@ -42,6 +42,7 @@ from vacnet.drivers.host import (
 from vacnet.drivers.libvirt.driver import LibvirtDriver
 from vacnet.drivers.process import prepare
 from vacnet.factory.settings import factory_resources, nearest_existing
+from vacnet.factory.systemd import ask_systemctl
 from vacnet.factory.udp import ENLARGE_BUFFER, RECEIVE_BUFFER_BYTES, Endpoint
 from vacnet.machines import directory, selinux
 from vacnet.machines.driver import UnavailableError
@@ -252,9 +253,6 @@ def _check_cgroups(host: InspectedHost) -> Iterator[Finding]:
         )
 
 
-SYSTEMCTL_SECONDS = 10
-
-
 def _not_loaded(name: str, load_state: str) -> Finding:
     install = f"vacnet files {name}.service >/etc/systemd/system/{name}.service"
     status = f"run `systemctl status {name}`"
@@ -311,6 +309,8 @@ def _check_unit(host: InspectedHost) -> Iterator[Finding]:
         yield warning("unit.disabled", text, f"run `{systemctl} enable {name}`")
     else:
         yield good("unit.active", status)
+    if unit.get("ActiveState") == "active" and systemctl == "systemctl" and not is_project:
+        yield from check_shutdown(host.settings, host.root)
 
 
 def _find_unit(name: str) -> tuple[str, dict[str, str]]:
@@ -325,14 +325,8 @@ def _find_unit(name: str) -> tuple[str, dict[str, str]]:
 
 def _read_unit(name: str, *options: str) -> dict[str, str]:
     fields = "LoadState,ActiveState,UnitFileState,KillMode"
-    command = ["systemctl", *options, "show", name, "-p", fields]
-    try:
-        done = subprocess.run(  # noqa: S603 (a fixed command of the system)
-            command, capture_output=True, encoding="utf-8", timeout=SYSTEMCTL_SECONDS, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired):
-        return {}
-    return dict(line.partition("=")[::2] for line in done.stdout.splitlines())
+    shown = ask_systemctl(*options, "show", name, "-p", fields)
+    return dict(line.partition("=")[::2] for line in shown.splitlines())
 
 
 def _check_buffers(host: InspectedHost) -> Iterator[Finding]:

@@ -117,10 +117,19 @@ add_users() {  # NAME NUMBER ...; hosts that share a file system need the same n
     done
 }
 
+has_unit() { systemctl cat "$1" >/dev/null 2>&1; }
+
+add_unit() {
+    unit=/etc/systemd/system/$1
+    vacnet files "$1" >"$unit.new"; mv "$unit.new" "$unit"
+}
+
 start() {
-    if ! systemctl cat vacnet.service >/dev/null 2>&1; then
-        unit=/etc/systemd/system/vacnet.service
-        vacnet files vacnet.service >"$unit.new"; mv "$unit.new" "$unit"
+    has_unit vacnet.service || add_unit vacnet.service
+    # Older releases do not have these files.
+    if ! has_unit vacnet-shutdown.service && vacnet files vacnet-shutdown.service >/dev/null 2>&1; then
+        vacnet files systemd --directory /etc >/dev/null
+        add_unit vacnet-shutdown.service
     fi
     systemctl daemon-reload
     systemctl enable --quiet vacnet

@@ -225,7 +225,8 @@ def _options(plan: ContainerPlan) -> Iterator[ContainerOption]:
     arguments = [word for bind in binds for word in ("--mount", bind.option())]
     yield _host_config_option(arguments, Mounts=[bind.mount() for bind in binds])
     yield _log_option(plan.settings)
-    seconds = plan.settings.stop_grace_seconds
+    # The engine waits this long for the container when the engine itself is stopped.
+    seconds = max(spec.target.grace_seconds, plan.settings.stop_grace_seconds)
     yield _top_level_option(["--stop-timeout", str(seconds)], StopTimeout=seconds)
     yield from _program_options(spec, plan.launch)
     # Not in the command line: the factory should not manage a container that somebody creates by hand.

@@ -71,6 +71,7 @@ from vacnet.throttle import Throttle
 from vacnet.view.rollouts import names_of, out_of_reach
 from vacnet.view.work import effect_of_waking
 
+SHUTTING_DOWN = "the host is shutting down"
 REASON_CHARACTERS_MAX = 200
 DRAINS_MAX = 8
 BY_SECONDS_MAX = 366 * 86_400.0
@@ -95,6 +96,8 @@ class AdminOrders(msgspec.Struct, kw_only=True):
     """Called when `drains` or `holds` has changed."""
     drains: tuple[Drain, ...] = ()
     holds: Holds = msgspec.field(default_factory=Holds)
+    is_shutting_down: bool = False
+    """Whether the host is going down. This is not stored, and leaves the drains of admins as they are."""
     _woken: Throttle = msgspec.field(default_factory=lambda: Throttle(WAKE_LOG_SECONDS))
 
     async def load(self) -> None:
@@ -156,7 +159,11 @@ class AdminOrders(msgspec.Struct, kw_only=True):
 
     def draining(self) -> str:
         """Return why the host is drained, or an empty string."""
-        return draining(self.settings().factory, self.drains, self.downtimes.draining())
+        drained = draining(self.settings().factory, self.drains, self.downtimes.draining())
+        return "; ".join(filter(None, (drained, self._shutdown_reason())))
+
+    def _shutdown_reason(self) -> str:
+        return SHUTTING_DOWN if self.is_shutting_down else ""
 
     def drained(self) -> str:
         """Return the details of ordered drains and of the site's outage, or an empty string."""
@@ -167,8 +174,8 @@ class AdminOrders(msgspec.Struct, kw_only=True):
         return deadline(self.settings().factory, self.drains, self.downtimes.deadline())
 
     def reason_to_stop_all(self) -> str:
-        """Return the reason of a drain that stops all machines now, or an empty string."""
-        return next((one.reason for one in self.drains if one.now), "")
+        """Return why all machines are to be stopped now, or an empty string."""
+        return next((one.reason for one in self.drains if one.now), self._shutdown_reason())
 
     async def drain_state(self, replaced: Sequence[Drain] = ()) -> DrainState:
         """Return why the host is drained, which machines are left, and which drains an order has replaced."""

@@ -1,0 +1,108 @@
+"""A factory and its processes at a shutdown; a script stands in for `systemctl`."""
+
+from __future__ import annotations
+
+import os
+import signal
+from pathlib import Path
+
+import pytest
+
+from tests.integration.factory.test_drain import PATIENCE_SECONDS, ended, finish, running, vacnet
+from tools.space import settings
+from tools.space.space import until
+from vacnet.api.answers import DrainOrder
+from vacnet.factory.control.orders import SHUTTING_DOWN
+
+pytestmark = pytest.mark.medium
+
+FINISHES_ITS_JOB = """#!/bin/sh
+trap 'touch "$JOBOUTPUTS/signalled"' TERM
+touch "$JOBOUTPUTS/job_started"
+while [ ! -e "$JOBOUTPUTS/finish" ]; do sleep 0.1; done
+echo "200 done" >"$JOBOUTPUTS/shutdown_message"
+"""
+
+
+@pytest.fixture
+def system_state(directory, monkeypatch):
+    """Return the file whose text `systemctl` prints."""
+    state, systemctl = directory / "system-state", directory / "systemctl"
+    state.write_text("stopping")
+    systemctl.write_text(f"#!/bin/sh\ncat {state}\n")
+    systemctl.chmod(0o755)
+    monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
+    monkeypatch.setenv("NOTIFY_SOCKET", str(directory / "notify"))
+    return state
+
+
+@pytest.fixture
+def factory(make_space, directory, system_state):
+    (directory / "work").write_text(FINISHES_ITS_JOB)
+    return make_space(1).members[0]
+
+
+def start_job(factory, grace_seconds):
+    settings.add(
+        factory, "z", f"[targets.worker]\nmax_machines_running = 1\ngrace_seconds = {grace_seconds}\n"
+    )
+    factory.start()
+    until(lambda: any(one.proven for one in running(factory)), PATIENCE_SECONDS, "a job has begun")
+    return running(factory)[0]
+
+
+def was_signalled(machine):
+    return Path(machine.directory, "joboutputs/signalled").exists()
+
+
+def start_again(factory):
+    until(lambda: not factory.running(), PATIENCE_SECONDS, "the factory has exited")
+    factory.start(environment={"NOTIFY_SOCKET": ""})
+    until(lambda: vacnet(factory, "machines").returncode == 0, PATIENCE_SECONDS, "the factory answers")
+
+
+def run_at_shutdown(factory):
+    done = vacnet(factory, "run", "--at-shutdown", "--config", str(factory.config))
+    assert done.returncode == 0, done.stderr
+    return done.stderr
+
+
+def test_a_job_finishes_and_the_drain_of_the_admin_survives(factory):
+    machine = start_job(factory, grace_seconds=600)
+    drain = factory.client().drain(DrainOrder(reason="new disk"))
+    os.kill(factory.pid, signal.SIGTERM)
+    until(lambda: was_signalled(machine), PATIENCE_SECONDS, "the machine has its signal")
+    assert factory.client().drain_state().left == (machine.id,)
+    finish(machine)
+    start_again(factory)
+    assert ended(factory) == ["200 done"]
+    assert factory.client().drain_state().words == drain.words
+
+
+def test_the_machines_of_a_crashed_factory_are_stopped_and_no_drain_remains(factory):
+    start_job(factory, grace_seconds=1)
+    factory.kill()
+    run_at_shutdown(factory)
+    start_again(factory)
+    assert ended(factory) == [f"100 {SHUTTING_DOWN}"]
+    assert not factory.client().drain_state().draining
+
+
+def test_no_machine_is_signalled_while_the_host_stays_up(factory, system_state):
+    system_state.write_text("degraded")
+    machine = start_job(factory, grace_seconds=1)
+    factory.stop()
+    run_at_shutdown(factory)
+    assert not was_signalled(machine)
+
+
+def test_no_factory_is_run_on_a_host_that_never_had_one(factory):
+    assert run_at_shutdown(factory) == ""
+
+
+def test_the_factory_of_a_cloud_stops_nothing(factory):
+    settings.add(factory, "z", '[runtimes.openstack]\ncloud = "none"\n')
+    factory.start()
+    until(lambda: "factory.started" in factory.log.read_text(), PATIENCE_SECONDS, "the factory is ready")
+    factory.stop()
+    assert "factory.host-shutdown" not in factory.log.read_text()
