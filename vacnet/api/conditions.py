@@ -371,7 +371,9 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
         Status.WARNING, "targets need a CernVM-FS repository that is hung or unavailable"
     ),
     Topic.QUEUES: ConditionKind(
-        Status.WARNING, "a `queue` or `work_command` fails on this host; another host polls the queue instead"
+        Status.WARNING,
+        "a `queue` or `work_command` fails on this host, so another host polls the queue; or jobs are not "
+        "counted at one of a queue's several addresses",
     ),
     Topic.PROLOGS: ConditionKind(
         Status.WARNING,

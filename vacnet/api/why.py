@@ -86,6 +86,8 @@ class QueueFacts(msgspec.Struct, frozen=True, kw_only=True):
     target has no long-running workers."""
     idle_seconds: int = 0
     """How long the last long-running worker is currently kept when there are no jobs."""
+    names: tuple[str, ...] = ()
+    """The queues that are counted, as `name` in the target's `queue` is written."""
 
 
 class WindowFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -258,7 +260,9 @@ def describe_queue(queue: QueueFacts) -> str:
 def _describe_count(queue: QueueFacts, ago: str) -> str:
     jobs = plural(queue.waiting, "job") if queue.waiting else "no jobs"
     running = f", {queue.running} running" if queue.running else ""
-    words = f"{jobs} waiting{running} (polled by {queue.asked_by} {ago} ago)"
+    names = ", ".join(f'"{name}"' for name in queue.names)
+    where = f" in {names}" if names else ""
+    words = f"{jobs} waiting{where}{running} (polled by {queue.asked_by} {ago} ago)"
     if queue.set_aside:
         words += f"; machines could not take {queue.set_aside} of them"
     if queue.slots:

@@ -60,6 +60,7 @@ _RULES = {
     QueueKind.RABBITMQ: _Rules((Service.AMQP,), ("name", "management_url")),
     QueueKind.HTTP: _Rules((Service.HTTP,), ("waiting", "running", "token")),
 }
+USUAL_NAMES = tuple(sorted({rules.usual_name for rules in _RULES.values()} - {""}))
 
 
 class Queue(msgspec.Struct, frozen=True, kw_only=True):
@@ -103,8 +104,18 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
 
     def servers(self) -> tuple["Server", ...]:
         """Parse `url`, which may list alternatives with semicolons, as in Celery; raises `RefusedError`."""
-        urls = _ALTERNATIVE.split(self.url.strip().rstrip(";"))
-        return tuple(parse_server("url", url, _RULES[self.kind].services) for url in urls)
+        return _parse_servers("url", self.url, _RULES[self.kind].services)
+
+    @property
+    def is_on_rabbitmq(self) -> bool:
+        return self.servers()[0].service is Service.AMQP
+
+    def management_of(self, broker: "Server") -> "Server":
+        """Return the management API for one of `servers`; raises `RefusedError`."""
+        apis, brokers = _parse_servers("management_url", self.management_url, (Service.HTTP,)), self.servers()
+        if len(apis) not in {1, len(brokers)}:
+            raise RefusedError("management_url must have one address, or one for each address in url")
+        return apis[brokers.index(broker)] if len(apis) > 1 else apis[0]
 
     def without_secrets(self) -> "Queue":
         """Hide the token, and the credentials and query values of addresses."""
@@ -118,7 +129,7 @@ class Queue(msgspec.Struct, frozen=True, kw_only=True):
         """Return the passwords and the token that are written in the table itself."""
         found = [
             one
-            for url in (*_ALTERNATIVE.split(self.url), self.management_url)
+            for url in (*_ALTERNATIVE.split(self.url), *_ALTERNATIVE.split(self.management_url))
             for form in (r"://[^:/@]*:(.*)@", r"[?&]\w*(?:password|token|key|secret)=([^&]*)")
             for one in re.findall(form, url)
         ]
@@ -162,6 +173,10 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
     database: str
     """The number of a database in Redis, or a virtual host of RabbitMQ."""
     options: Mapping[str, str]
+
+
+def _parse_servers(key: str, urls: str, services: tuple[Service, ...]) -> tuple[Server, ...]:
+    return tuple(parse_server(key, url, services) for url in _ALTERNATIVE.split(urls.strip().rstrip(";")))
 
 
 def parse_server(key: str, url: str, services: tuple[Service, ...]) -> Server:
@@ -237,7 +252,7 @@ def _check_what_is_written(queue: Queue) -> None:
     if "$" not in queue.url:
         queue.servers()
     if queue.management_url and "$" not in queue.management_url:
-        parse_server("management_url", queue.management_url, (Service.HTTP,))
+        _parse_servers("management_url", queue.management_url, (Service.HTTP,))
     if queue.kind is not QueueKind.HTTP:
         queue.names()
 

@@ -112,10 +112,7 @@ class QueueAsker:
         try:
             count = await self._count(target)
         except UnavailableError as error:
-            problem = error.problem.about(name)
-            self._note_failure(
-                name, source, TargetProblem(problem.code, problem.text, problem.remedy, target=name)
-            )
+            self._note_failure(name, source, _of_target(name, error.problem))
         else:
             answer = QueueAnswered(name, count.waiting, count.running, count.has_moved)
             if failure := self._failures.get(name):
@@ -148,6 +145,14 @@ class QueueAsker:
             for name, failure in self._failures.items()
             if sources.get(name) == failure.source and now < failure.works_since + QUIET_SECONDS
         }
-        self._warnings.replace(
-            Topic.QUEUES, [one.problem for one in self._failures.values() if one.is_shown(now)]
-        )
+        failures = [one.problem for one in self._failures.values() if one.is_shown(now)]
+        at_other_addresses = [
+            _of_target(name, problem)
+            for name, connection in self._connections.items()
+            for problem in connection.counter.problems()
+        ]
+        self._warnings.replace(Topic.QUEUES, [*failures, *at_other_addresses])
+
+
+def _of_target(name: str, problem: Problem) -> TargetProblem:
+    return TargetProblem(problem.code, problem.about(name).text, problem.remedy, target=name)

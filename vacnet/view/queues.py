@@ -43,6 +43,7 @@ def queue_of(target: ScheduledTarget, rules: Rules, now: float) -> QueueFacts | 
         else None,
         slots=status.jobs_unproven if staying else None,
         idle_seconds=max(definition.idle_seconds, round(staying.keep.seconds(definition))) if staying else 0,
+        names=definition.queue.name if definition.queue else (),
     )
 
 

@@ -6,12 +6,23 @@ import time
 import pytest
 
 from tests.integration.queues.brokers import PASSWORD
+from vacnet.cli.checks.queues import QueueChecks
 from vacnet.config.model import Target
 from vacnet.config.queue import QUEUE
 from vacnet.fetch.queues.counter import QueueCounter
+from vacnet.fetch.queues.failover import STRANDED_POLLS
 from vacnet.machines.driver import UnavailableError
 
 PATIENCE_SECONDS = 60
+
+
+async def uncounted(*askers):
+    """Return what `config check` finds beside the queues of these targets."""
+    targets = [Target(name=f"shop{number}", queue=one.target.queue) for number, one in enumerate(askers)]
+    checks = QueueChecks("")
+    for target in targets:
+        await checks.check(target)
+    return [problem for _, problem in await checks.find_uncounted(targets)]
 
 
 class Asker:
@@ -33,6 +44,12 @@ class Asker:
                 return count
             assert time.monotonic() < end, count
             await asyncio.sleep(0.05)
+
+    async def warnings(self):
+        """Poll for long enough, and return the codes of what is wrong at other addresses."""
+        for _ in range(STRANDED_POLLS):
+            await self.count()
+        return [problem.code for problem in self.counter.problems()]
 
     async def changed(self):
         await asyncio.wait_for(self.changes.get(), PATIENCE_SECONDS)

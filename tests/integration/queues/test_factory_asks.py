@@ -30,6 +30,18 @@ def waiting(factory):
 
 
 @pytest.mark.slow
+def test_health_reports_jobs_at_the_second_address_and_why_names_the_queue(site):
+    first, second = Redis(site), Redis(site)
+    second.run("lpush", "mail", "one")
+    site.start(f"""{TARGET}command = "/bin/sleep 600"
+        work_seconds = 2
+        queue = {{ kind = "list", url = "{first.url};{second.url}", name = "mail" }}""")
+    (factory,) = site.factories
+    site.wait(lambda: "address 2" in vacnet(factory, "health"), "health warns")
+    assert '"mail"' in vacnet(factory, "why", "shop")
+
+
+@pytest.mark.slow
 @pytest.mark.engine("workers")
 def test_a_new_task_starts_a_machine_without_waiting_for_the_next_question(site):
     app = Application(site, "celery", Redis(site).url)

@@ -5,7 +5,9 @@ import json
 
 import pytest
 
+from tests import wording
 from tests.integration.queues.applications import KINDS, Application, kill
+from tests.integration.queues.asking import uncounted
 from tests.integration.queues.brokers import Redis
 from vacnet.fetch.queues.counts import Count
 
@@ -50,6 +52,17 @@ async def test_a_worker_moves_its_own_queue_and_only_when_it_has_a_job(site, ask
         site.wait(lambda job=job: job in app.ended(), "a job ends that no count has shown")
         assert (await queue.count()).has_moved
     assert (await other.count(), other.changes.empty()) == (Count(0, 0), True)
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("mistake", ["name", "prefix"])
+async def test_the_check_finds_jobs_that_a_wrong_name_or_prefix_hides(site, asker, kind, mistake):
+    redis = Redis(site)
+    redis.run("lpush", "cache:recent", "not a job")
+    app = Application(site, kind, redis.url)
+    app.submit()
+    (problem,) = await uncounted(asker(kind, app.url, **{"name": app.queue, mistake: "wrong"}))
+    wording.check(problem)
 
 
 @pytest.mark.parametrize("kind", KINDS[1:])

@@ -12,6 +12,7 @@ import pytest
 
 from tests.integration.examples.site import Site
 from tests.integration.queues.applications import Application
+from tests.integration.queues.asking import uncounted
 from tests.integration.queues.brokers import PASSWORD, RabbitMq
 from vacnet.fetch.queues.counts import Count
 
@@ -70,6 +71,38 @@ async def test_addresses_are_written_as_for_celery(rabbit, asker):
     assert await asker("celery", tls).failure() == "tls.untrusted"
 
 
+async def test_the_check_finds_jobs_in_a_similar_queue_until_it_has_a_consumer(site, rabbit, asker):
+    app = Application(site, "celery", rabbit.url)
+    for _ in range(8):
+        app.submit(3600, queue="reports")
+    queue = asker("rabbitmq", rabbit.url, name="report", management_url=rabbit.management_url)
+    assert [one.code for one in await uncounted(queue)] == ["queue.uncounted"]
+    app.start_worker("-Q", "reports")
+    site.wait(app.started, "a job starts")
+    assert await uncounted(queue) == []
+
+
+async def test_the_check_tries_the_management_api_before_the_queue_exists(rabbit, asker):
+    wrong = rabbit.management_url.replace("//", "//shop:wrong@")
+    found = await uncounted(asker("celery", rabbit.url, name="none", management_url=wrong))
+    assert [one.code for one in found] == ["queue.wrong-password"]
+
+
+async def test_counting_fails_over_and_returns_with_each_brokers_management_api(
+    site, rabbit, asker, monkeypatch
+):
+    monkeypatch.setattr("vacnet.fetch.queues.poller.RECONNECT_SECONDS", 0)
+    first = RabbitMq(site, has_management=True)
+    Application(site, "celery", rabbit.url).submit(queue="left")
+    apis = f"{first.management_url};{rabbit.management_url}"
+    queue = asker("celery", f"{first.url};{rabbit.url}", name="left", management_url=apis)
+    first.stop()
+    assert await queue.count() == Count(1, 0)
+    first.start()
+    await queue.until(waiting=0)
+    assert await queue.warnings() == ["queue.stranded"]
+
+
 async def test_any_name_that_the_broker_takes_is_counted(site, rabbit, asker):
     name = "größe {1}/a+b%"
     Application(site, "celery", rabbit.url).submit(queue=name)
@@ -103,7 +136,7 @@ async def test_a_broker_that_hangs_or_restarts_is_asked_again(rabbit, asker, mon
     queue = asker("celery", rabbit.url, name="none")
     await queue.count()
     with monkeypatch.context() as patch, ExitStack() as frozen:
-        patch.setattr("vacnet.fetch.queues.counter.TIMEOUT_SECONDS", 1)
+        patch.setattr("vacnet.fetch.queues.poller.TIMEOUT_SECONDS", 1)
         for child in psutil.Process(rabbit.process.pid).children(recursive=True):
             child.suspend()
             frozen.callback(child.resume)

@@ -147,7 +147,7 @@ async def test_a_server_that_hangs_times_out_and_is_asked_again(site, asker, mon
     with monkeypatch.context() as patch, ExitStack() as frozen:
         redis.process.send_signal(signal.SIGSTOP)
         frozen.callback(redis.process.send_signal, signal.SIGCONT)
-        patch.setattr("vacnet.fetch.queues.counter.TIMEOUT_SECONDS", 0.4)
+        patch.setattr("vacnet.fetch.queues.poller.TIMEOUT_SECONDS", 0.4)
         async with asyncio.timeout(5):
             assert await queue.failure() == "queue.timeout"
     assert await queue.count() == Count(0)

@@ -99,6 +99,28 @@ def test_the_effect_of_a_queue_that_does_not_answer_depends_on_whether_workers_s
     expect(problems(f"command = 'true'\nidle_seconds = {seconds}\n{queue('rq')}"), "queue.unreachable")
 
 
+@pytest.mark.medium
+@pytest.mark.parametrize(
+    ("kind", "more", "line", "is_reported"),
+    [
+        ("celery", "", "", True),
+        ("dramatiq", "", "", True),
+        ("celery", ", management_url = 'http://127.0.0.1:1'", "", False),
+        ("celery", "", "spare_machines = 1", False),
+        ("rabbitmq", ", name = 'jobs'", "", False),
+    ],
+)
+def test_workers_that_would_return_delayed_jobs_to_rabbitmq_are_reported(
+    problems, tmp_path, kind, more, line, is_reported
+):
+    file = tmp_path / "etc/shop.env"
+    file.write_text(file.read_text().replace("redis:", "amqp:"))
+    found = problems(f"command = 'true'\n{line}\n{queue(kind, more)}")
+    expect(
+        [one for one in found if one["code"] != "queue.unreachable"], *["queue.no-management"] * is_reported
+    )
+
+
 def advice(problems, command, kind, more=""):
     found = problems(f"command = {json.dumps(command)}\n{queue(kind, more)}")
     return [one for one in found if one["key"] == "targets.shop.command"]

@@ -320,7 +320,7 @@ def answer_on_an_overloaded_host():
         target="shop",
         window=replace(WINDOW, state="open"),
         has=(here, *(replace(here, factory=name, machines_running=4, processors=4) for name in NAMES[1:])),
-        queue=replace(queue, is_command=False, running=8, slots=8, idle_seconds=120),
+        queue=replace(queue, is_command=False, running=8, slots=8, idle_seconds=120, names=("celery",)),
         reason=Reason("shop", Rule.HOST_VETO),
         vetoes=(Reason("", Rule.HOST_OVERLOAD, VETOES[Rule.HOST_OVERLOAD](host)),),
     )

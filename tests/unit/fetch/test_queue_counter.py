@@ -149,7 +149,7 @@ def floods(start):
 )
 async def test_a_server_that_hangs_closes_or_floods_is_left(count, monkeypatch, kind, scheme, serve, code):
     if serve is never_answers:
-        monkeypatch.setattr("vacnet.fetch.queues.counter.TIMEOUT_SECONDS", 0.2)
+        monkeypatch.setattr("vacnet.fetch.queues.poller.TIMEOUT_SECONDS", 0.2)
     served = []
     async with await asyncio.start_server(
         lambda *streams: served.append(asyncio.create_task(serve(*streams))), "127.0.0.1", 0

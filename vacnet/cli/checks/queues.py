@@ -1,75 +1,90 @@
-"""Asks each target's queue, and looks for flags that its worker lacks."""
+"""Asks each target's queue, and checks that the queue and the worker fit together."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
+from vacnet.cli.checks.similar_queues import Counted, find_uncounted
+from vacnet.cli.checks.worker_flags import check_flags
 from vacnet.config.model import Target
 from vacnet.config.queue import Queue, QueueKind
+from vacnet.config.values import RefusedError
+from vacnet.drivers.base import HangSafeReader
 from vacnet.factory.health.checks import with_effect
 from vacnet.fetch.queues.command import JobCounter
 from vacnet.fetch.queues.counter import QueueCounter
 from vacnet.machines.driver import UnavailableError
-from vacnet.problems import Problem
+from vacnet.machines.environment import read_launch
+from vacnet.problems import Problem, ProblemError
 
-_CELERY_FLAGS = {
-    r"--disable-prefetch|--prefetch-multiplier": (
-        "prefetches tasks that other workers could start",
-        "--disable-prefetch (on RabbitMQ: --prefetch-multiplier 1)",
-    ),
-    r"--without-mingle": ("waits a second for other workers when it starts", "--without-mingle"),
-    r" -c|--concurrency|--autoscale|\bsolo\b": (
-        "may start a process for each CPU of the host",
-        "--concurrency ${VACNET_PROCESSORS}",
-    ),
-}
-"""What a command should have, what Celery does without it, and what to add."""
+Found = tuple[str, Problem]
+"""An option, and what is wrong with it."""
 
 
-async def check_queue(target: Target, ca_file: str) -> list[tuple[str, Problem]]:
-    """Return the problems of a target that has a count, each with its option."""
-    found = [("command", problem) for problem in _check_flags(target)]
-    counter = QueueCounter()
+class QueueChecks:
+    """Call `check` for each target that has a count, and then `find_uncounted`."""
+
+    def __init__(self, ca_file: str) -> None:
+        self._ca_file = ca_file
+        self._counted: dict[str, Counted] = {}
+
+    async def check(self, target: Target) -> list[Found]:
+        found = await _check_worker(target, target.queue) if target.queue else []
+        try:
+            if target.queue:
+                found += [("queue", problem) for problem in await self._count(target, target.queue)]
+            else:
+                await JobCounter().count(target.work_command)
+        except UnavailableError as error:
+            otherwise = (
+                "running workers are kept, and at least one worker runs"
+                if target.stays
+                else "workers are started to look for jobs"
+            )
+            effect = f"another host polls the queue, or else {otherwise}"
+            found.append(("queue" if target.queue else "work_command", with_effect(error.problem, effect)))
+        return found
+
+    async def _count(self, target: Target, queue: Queue) -> list[Problem]:
+        counter = QueueCounter()
+        try:
+            count = await counter.count(target, queue, self._ca_file)
+            if failover := counter.failover:
+                self._counted[target.name] = Counted(target, failover.queue, failover.in_use.server, count)
+            return counter.problems()
+        finally:
+            await counter.close()
+
+    async def find_uncounted(self, targets: Sequence[Target]) -> list[tuple[Target, Problem]]:
+        counted = [self._counted[one.name] for one in targets if one.name in self._counted]
+        others = [one for one in targets if one.name not in self._counted]
+        return await find_uncounted(counted, others, self._ca_file)
+
+
+async def _check_worker(target: Target, queue: Queue) -> list[Found]:
+    def check() -> list[Found]:
+        launch = read_launch(target)
+        return [
+            *(("command", problem) for problem in check_flags(target, queue, launch)),
+            *(
+                ("queue", problem)
+                for problem in _check_delayed_jobs(target, queue.expanded(launch.variables))
+            ),
+        ]
+
     try:
-        if target.queue:
-            await counter.count(target, target.queue, ca_file)
-        else:
-            await JobCounter().count(target.work_command)
-    except UnavailableError as error:
-        otherwise = (
-            "running workers are kept, and at least one worker runs"
-            if target.stays
-            else "workers are started to look for jobs"
-        )
-        effect = f"another host polls the queue, or else {otherwise}"
-        found.append(("queue" if target.queue else "work_command", with_effect(error.problem, effect)))
-    finally:
-        await counter.close()
-    return found
+        return await HangSafeReader().run(f"{target.name}'s files", check)
+    except (ProblemError, RefusedError, OSError):  # other checks report the variables, program and address
+        return []
 
 
-def _check_flags(target: Target) -> Iterator[Problem]:
-    """Look only at a command that plainly is the library's own: a script or an image may have any flags."""
-    queue, line = target.queue, " ".join(target.command)
-    if queue is None:
-        return
-    if queue.kind is QueueKind.CELERY and (found := re.search(r"\bcelery\b.*? worker(?!\S)(.*)", line)):
-        yield from _check_celery(queue, found[1])
-    elif queue.kind is QueueKind.RQ and re.search(r"\brq ?worker(?!\S)(?!.* (--with-scheduler|-s)\b)", line):
-        text = "delayed jobs and retries are counted when they are due, but this worker never starts them"
-        yield Problem("queue.rq-scheduler", text, "add --with-scheduler")
-
-
-def _check_celery(queue: Queue, flags: str) -> Iterator[Problem]:
-    if lacking := [advice for form, advice in _CELERY_FLAGS.items() if not re.search(form, flags)]:
-        effects, additions = zip(*lacking, strict=True)
-        text = f"by default Celery {', and '.join(effects)}"
-        yield Problem("queue.celery-flags", text, f"to start tasks sooner, add {', '.join(additions)}")
-    served = re.search(r" (?:-Q ?|--queues[= ])['\"]?([^\s'\"]+)", flags)
-    if served and "$" not in f"{served[1]}{queue.name}" and set(served[1].split(",")) != set(queue.names()):
+def _check_delayed_jobs(target: Target, queue: Queue) -> Iterator[Problem]:
+    """AMQP tells neither what a worker holds, nor the type of a queue."""
+    holds_jobs = queue.kind in {QueueKind.CELERY, QueueKind.DRAMATIQ} and queue.is_on_rabbitmq
+    if holds_jobs and target.stays and not (queue.management_url or target.spare_machines):
         text = (
-            f"the worker consumes from {served[1]}, but the `queue` setting counts the tasks in "
-            f"{','.join(queue.names())}"
+            "a worker that holds a delayed job or a retry looks idle, and is restarted again and again; "
+            "a quorum queue drops the job after 20 restarts"
         )
-        yield Problem("queue.other-names", text, f'set name = "{served[1]}" in `queue`')
+        remedy = 'add management_url = "http://HOST:15672" to `queue`, or set spare_machines = 1'
+        yield Problem("queue.no-management", text, remedy)

@@ -21,7 +21,7 @@ from vacnet.cli.checks.options import check_options
 from vacnet.cli.checks.places import at_target
 from vacnet.cli.checks.programs import check_program
 from vacnet.cli.checks.project import project_problems
-from vacnet.cli.checks.queues import check_queue
+from vacnet.cli.checks.queues import QueueChecks
 from vacnet.cli.checks.reserve import check_reserve
 from vacnet.cli.checks.secrets import check_secrets
 from vacnet.cli.checks.services import check_services
@@ -254,8 +254,11 @@ def _check_command(line: str, effect: str) -> Problem | None:
 
 
 def _check_queues(targets: list[Target], ca_file: str) -> Iterator[FileProblem]:
-    for target, found in zip(targets, _gather(check_queue(one, ca_file) for one in targets), strict=True):
+    checks = QueueChecks(ca_file)
+    for target, found in zip(targets, _gather(map(checks.check, targets)), strict=True):
         yield from (at_target(target, option, problem) for option, problem in found)
+    for target, problem in asyncio.run(checks.find_uncounted(targets)):
+        yield at_target(target, "queue", problem)
 
 
 def _check_credentials(targets: tuple[Target, ...]) -> Iterator[FileProblem]:

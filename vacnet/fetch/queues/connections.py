@@ -15,6 +15,7 @@ from typing import SupportsIndex
 
 from vacnet.config.queue import Server
 from vacnet.config.text import resolver_problem
+from vacnet.config.values import RefusedError
 from vacnet.fetch.fetcher import tls_context
 from vacnet.fetch.http import certificate_problem
 from vacnet.machines.driver import UnavailableError
@@ -120,6 +121,10 @@ def _make_tls(server: Server, ca_file: str) -> ssl.SSLContext:
         remedy = "put the certificate there on every host, and make it readable by the factory's user"
         raise UnavailableError("queue.bad-file", f"{option} in url cannot be used ({why})", remedy) from None
     return context
+
+
+def invalid(error: RefusedError) -> Problem:
+    return Problem("queue.invalid", error.why, "correct it, or the variable that it refers to")
 
 
 def _causes(error: BaseException | None) -> list[BaseException]:

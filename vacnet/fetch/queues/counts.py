@@ -14,11 +14,21 @@ _NUMBER = re.compile(r"[0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?")
 
 
 class Count(msgspec.Struct, frozen=True):
-    """The fields mean the same as in `QueueAnswered`."""
+    """The first three fields mean the same as in `QueueAnswered`."""
 
     waiting: int
     running: int | None = None
     has_moved: bool = False
+    is_replica: bool = False
+    """Whether the server only has a copy of the queue, from which no worker can take jobs."""
+
+
+class QueueName(msgspec.Struct, frozen=True):
+    """A queue that was found beside a target's own."""
+
+    name: str
+    prefix: str | None = None
+    """None if it is the target's."""
 
 
 class Client(Protocol):
@@ -28,7 +38,7 @@ class Client(Protocol):
         """Connect if necessary, and ask. After any error, the caller calls `close`."""
 
     async def close(self) -> None:
-        """Drop the connection, without waiting long for the server."""
+        """Drop the connection, without waiting long for the server. `count` connects again."""
 
 
 def parse_number(text: str) -> int | None:

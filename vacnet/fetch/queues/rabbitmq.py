@@ -10,6 +10,7 @@ import asyncio
 import logging
 import re
 from base64 import b64encode
+from contextlib import suppress
 from typing import Any
 from urllib.parse import quote
 
@@ -20,13 +21,14 @@ from aiormq.connection import TransportFactory
 from pamqp.constants import DOMAIN_REGEX
 from yarl import URL
 
-from vacnet.config.queue import Queue, QueueKind, Server, Service, parse_server
+from vacnet.config.queue import USUAL_NAMES, Queue, QueueKind, Server
 from vacnet.fetch.queues.connections import WRONG_PASSWORD, Link
 from vacnet.fetch.queues.counts import Count
 from vacnet.fetch.queues.web import Endpoint
 from vacnet.machines.driver import UnavailableError
 
 CLOSE_SECONDS = 0.5
+LISTED_MAX = 100
 _GUEST = "guest"
 
 logging.getLogger("aiormq").setLevel(logging.CRITICAL)  # it would log each attempt; we warn once
@@ -43,25 +45,39 @@ class _Statistics(msgspec.Struct, frozen=True):
     message_stats: _Counters = _Counters()
 
 
+class _Listed(msgspec.Struct, frozen=True):
+    name: str
+
+
+class _Page(msgspec.Struct, frozen=True):
+    items: list[_Listed]
+
+
 class _Management:
     """The HTTP API. Unless its address names a user, it is asked as the broker's."""
 
-    def __init__(self, url: str, broker: Server, ca_file: str) -> None:
-        server = parse_server("management_url", url, (Service.HTTP,))
+    def __init__(self, server: Server, broker: Server, ca_file: str) -> None:
         login = b64encode(f"{broker.user or _GUEST}:{broker.password or _GUEST}".encode()).decode()
         self.endpoint = Endpoint(server, ca_file, "" if server.user else f"Basic {login}")
-        start = url.partition("#")[0].rstrip("/").removesuffix("/api")
+        start = server.url.partition("#")[0].rstrip("/").removesuffix("/api")
         self._queues = f"{start}/api/queues/{quote(broker.database, safe='')}"
 
     async def statistics(self, name: str) -> _Statistics:
         query = "columns=messages_unacknowledged,message_stats.deliver_get,message_stats.ack"
-        try:
-            answer = await self.endpoint.get(f"{self._queues}/{quote(name, safe='')}?{query}")
-        except UnavailableError as error:
-            raise UnavailableError(error.problem.about("management_url")) from None
+        answer = await self._get(f"/{quote(name, safe='')}?{query}")
         # RabbitMQ writes an empty object as []: `message_stats` is one until a worker has taken a message.
         fields = msgspec.convert(answer or {}, dict[str, object])
         return msgspec.convert({key: value for key, value in fields.items() if value}, _Statistics)
+
+    async def longest_queues(self) -> list[str]:
+        query = f"page=1&page_size={LISTED_MAX}&sort=messages_ready&sort_reverse=true&columns=name"
+        return [one.name for one in msgspec.convert(await self._get(f"?{query}"), _Page).items[:LISTED_MAX]]
+
+    async def _get(self, rest: str) -> object:
+        try:
+            return await self.endpoint.get(self._queues + rest)
+        except UnavailableError as error:
+            raise UnavailableError(error.problem.about("management_url")) from None
 
 
 class _OwnSocket(TransportFactory):
@@ -79,7 +95,9 @@ class RabbitClient:
         self._kind, self._names = queue.kind, queue.names()
         self._delay_names = [f"{name}.DQ" for name in self._names if queue.kind is QueueKind.DRAMATIQ]
         self._link = Link(server, ca_file)
-        self._api = _Management(queue.management_url, server, ca_file) if queue.management_url else None
+        self._api = (
+            _Management(queue.management_of(server), server, ca_file) if queue.management_url else None
+        )
         self._connection: aiormq.Connection | None = None
         self._channel: AbstractChannel | None = None
         self._ready: dict[str, int] = {}
@@ -100,6 +118,17 @@ class RabbitClient:
         # All that Celery's workers hold may be tasks for a later time.
         return Count(waiting, min(running, 1) if self._kind is QueueKind.CELERY else running, has_moved)
 
+    async def unserved_queues(self) -> set[str]:
+        """Return queues with messages but no consumer. Only the API can list queues."""
+        names = await self._api.longest_queues() if self._api else USUAL_NAMES
+        unserved = set()
+        for name in names:
+            with suppress(aiormq.ChannelAccessRefused, aiormq.ChannelLockedResource):
+                found = await self._declare(name)
+                if found and found.message_count and not found.consumer_count:
+                    unserved.add(name)
+        return unserved
+
     def _total(self, counts: dict[str, int]) -> int:
         """Add up the queues. One worker is enough to hold all delayed messages."""
         return sum(counts.get(name, 0) for name in self._names) + any(map(counts.get, self._delay_names))
@@ -107,26 +136,29 @@ class RabbitClient:
     async def _ask_broker(self) -> dict[str, int]:
         """Return the ready messages of the queues that exist."""
         try:
-            return await self._declare(self._connection or await self._connect())
+            found = {name: await self._declare(name) for name in (*self._names, *self._delay_names)}
         except aiormq.ChannelAccessRefused:
             text = "the user in url has no permission to inspect the queue"
             raise UnavailableError(
                 "queue.forbidden", text, "give that user the same permissions as the workers"
             ) from None
+        return {name: one.message_count or 0 for name, one in found.items() if one}
+
+    async def _declare(self, name: str) -> aiormq.spec.Queue.DeclareOk | None:
+        """Return None if there is no such queue: the first job or worker will create it."""
+        channel, self._channel = self._channel, None  # any error closes it
+        try:
+            connection = self._connection or await self._connect()
+            channel = channel or await connection.channel(publisher_confirms=False)
+            found = await channel.queue_declare(name, passive=True)
+        except aiormq.ChannelNotFoundEntity:
+            return None
         except asyncio.CancelledError:
             if (task := asyncio.current_task()) and task.cancelling():
                 raise
             raise ConnectionResetError from None  # aiormq cancels its calls when it loses the connection
-
-    async def _declare(self, connection: aiormq.Connection) -> dict[str, int]:
-        ready = {}
-        for name in (*self._names, *self._delay_names):
-            self._channel = self._channel or await connection.channel(publisher_confirms=False)
-            try:
-                ready[name] = (await self._channel.queue_declare(name, passive=True)).message_count or 0
-            except aiormq.ChannelNotFoundEntity:  # the first job or worker will create it
-                self._channel = None
-        return ready
+        self._channel = channel
+        return found
 
     async def _connect(self) -> aiormq.Connection:
         server = self._link.server
@@ -155,6 +187,7 @@ class RabbitClient:
                 closing = asyncio.gather(self._connection.close(), return_exceptions=True)
                 await asyncio.wait([closing], timeout=CLOSE_SECONDS)
         finally:
+            self._connection = self._channel = None
             self._link.abort()
             if self._api:
                 await self._api.endpoint.close()

@@ -7,7 +7,6 @@ different databases. So it announces new jobs, and stands in for `WATCH` only wh
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import Callable
 
@@ -57,11 +56,8 @@ class RedisClient:
         self._last: _Snapshot | None = None
         self._unread_until = 0.0
         self._was_list_reported = False
-        self._may_have_new_job = False
-        self._was_empty = False
 
     async def count(self) -> Count:
-        self._was_empty = False
         await self._redis.stop_listening()
         try:
             count = await self._count_or_ask_less()
@@ -69,13 +65,10 @@ class RedisClient:
             if problem := refusal(error):
                 raise UnavailableError(problem) from None
             raise
-        self._was_empty = not count.waiting
         self._redis.start_listening()
-        asyncio.get_running_loop().call_soon(self._announce)  # after the caller has passed on the answer
         return count
 
     async def close(self) -> None:
-        self._was_empty = False
         self._link.abort()
         await self._redis.stop_listening()
         await self._redis.disconnect(nowait=True)
@@ -101,7 +94,7 @@ class RedisClient:
         self._link.renew_limit()
         if not self._redis.is_connected:
             await self._connect()
-        self._may_have_new_job = False
+        is_replica = await self._redis.check_role()
         self._layout.reads_jobs = time.monotonic() >= self._unread_until
         replies = await self._redis.run(*self._watch, *(("LLEN", key) for key in self._lists))
         was_written = replies[1] is None if self._watch else self._was_list_reported
@@ -111,7 +104,7 @@ class RedisClient:
         last, self._last = self._last, _Snapshot(lengths, await self._ends(lengths), jobs.held)
         has_moved = last is not None and self._last.has_moved_since(last, was_written=was_written)
         running = None if jobs.running is None else jobs.running + min(jobs.for_later, 1)
-        return Count(jobs.waiting, running, has_moved)
+        return Count(jobs.waiting, running, has_moved, is_replica)
 
     async def _ends(self, lengths: dict[str, int]) -> dict[str, tuple[int, int]]:
         keys = [key for key, length in lengths.items() if length and self._layout.reads_jobs]
@@ -121,10 +114,5 @@ class RedisClient:
     def _note_change(self, keys: list[bytes]) -> None:
         changed = {key.decode(errors="replace") for key in keys}
         self._was_list_reported |= not changed.isdisjoint(self._lists)
-        self._may_have_new_job |= not changed.isdisjoint(self._layout.entrances())
-        self._announce()
-
-    def _announce(self) -> None:
-        if self._was_empty and self._may_have_new_job:
-            self._was_empty = False
+        if not changed.isdisjoint(self._layout.entrances()):
             self._on_change()

@@ -12,6 +12,7 @@ from redis import exceptions
 from redis.asyncio.connection import Connection
 
 from vacnet.fetch.queues.connections import WRONG_PASSWORD, Link
+from vacnet.machines.driver import UnavailableError
 from vacnet.problems import Problem
 
 Command = tuple[str | bytes | float, ...]
@@ -71,6 +72,7 @@ class RedisConnection(Connection):
             driver_info=None,
         )
         self._link = link
+        self._refused: set[str] = set()
         self._listener: asyncio.Task[None] | None = None
 
     async def _connect(self) -> None:
@@ -98,6 +100,29 @@ class RedisConnection(Connection):
         except exceptions.ResponseError:
             return False
         return True
+
+    async def check_role(self) -> bool:
+        """Return whether the server is known to be a replica; raises `UnavailableError` for a stale one."""
+        hello = await self._ask_if_allowed("HELLO")  # unlike ROLE, it needs no administrator's rights
+        role = hello.get(b"role") if isinstance(hello, dict) else None
+        if role == b"master":
+            return False
+        match await self._ask_if_allowed("ROLE"):
+            case [b"slave" | b"replica", _host, _port, b"connected", *_]:
+                return True
+            case [b"slave" | b"replica", *_]:
+                text = "the server is a replica that is not in sync with its master"
+                raise UnavailableError(
+                    "queue.stale-replica", text, "point url or its host name to the master"
+                )
+        return role == b"replica"
+
+    async def _ask_if_allowed(self, command: str) -> object:
+        if command not in self._refused:
+            with suppress(exceptions.ResponseError):
+                return (await self.run((command,)))[0]
+            self._refused.add(command)
+        return None
 
     async def track(self, on_change: Callable[[list[bytes]], None]) -> None:
         """Have the server report changed keys, if it can and will. It does so once after each read."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime
 from typing import Any, Generic, TypeVar
@@ -9,6 +10,7 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from vacnet.config.queue import Queue, QueueKind
+from vacnet.fetch.queues.counts import QueueName
 
 T = TypeVar("T")
 Run = Callable[..., Awaitable[list[Any]]]
@@ -58,6 +60,8 @@ class Layout:
     """Plain lists, and the base of all other kinds."""
 
     usual_prefix = ""
+    list_pattern = r"()(.+)"
+    """Splits the key of any queue's waiting jobs into prefix and name."""
     reads_jobs = True
     """False while the jobs themselves are too large to be read."""
     guesses_keys = True
@@ -81,6 +85,14 @@ class Layout:
         """Count the jobs, given the lengths of `lists` and the Unix time."""
         return Jobs(sum(lengths.values()))
 
+    async def queue_at(self, key: str) -> QueueName | None:
+        """Return the queue whose waiting jobs are in this list; None if the list is something else."""
+        found = re.fullmatch(self.list_pattern, key)
+        if not found:
+            return None
+        prefix, name = found.groups("")
+        return QueueName(name, None if prefix == self._prefix.removesuffix(":") else prefix)
+
     def _keys(self, *forms: str) -> list[str]:
         return [self._prefix + form.format(name) for form in forms for name in self._names]
 
@@ -98,6 +110,7 @@ _SEPARATOR = "\x06\x16"
 
 class _Headers(msgspec.Struct):
     eta: datetime | None = None
+    task: str | None = None
 
 
 class _Task(msgspec.Struct):
@@ -138,6 +151,19 @@ class Celery(Layout):
         due = sum(one.is_due(now) for one in ours)
         return Jobs(sum(lengths.values()), due, len(ours) - due)
 
+    async def queue_at(self, key: str) -> QueueName | None:
+        (raw,) = await self._run(("LINDEX", key, -1))
+        message = _decode(raw, _Task)
+        if not (message and message.headers.task):  # events and replies are in lists too
+            return None
+        key = re.sub(rf"({_SEPARATOR}|:)[1-9]$", "", key)
+        # Nothing marks the end of a prefix, but the key of the queue's binding has the same one.
+        for name in filter(key.endswith, self._names):
+            prefix = key.removesuffix(name)
+            if await self._run(("EXISTS", f"{prefix}_kombu.binding.{name}")) == [1]:
+                return QueueName(name, prefix)
+        return QueueName(key.removeprefix(self._prefix)) if key.startswith(self._prefix) else None
+
     async def _routes(self, exchanges: list[str]) -> set[tuple[str, str]]:
         """Return the exchanges and routing keys that lead to our queues; any pattern is taken to fit all."""
         routes = {("", name) for name in self._names}
@@ -167,6 +193,7 @@ class Dramatiq(Layout):
     """A list of ids, a hash of messages, and a set for each worker. Delayed ones have a queue `NAME.DQ`."""
 
     usual_prefix = "dramatiq"
+    list_pattern = r"(.+):(.+)"
 
     def __init__(self, queue: Queue, run: Run) -> None:
         super().__init__(queue, run)
@@ -183,6 +210,9 @@ class Dramatiq(Layout):
             await self._held("", sum(stored) - ready),
             await self._held(".DQ", sum(stored_delayed) - sum(delayed)) + (len(times) < sum(delayed)),
         )
+
+    async def queue_at(self, key: str) -> QueueName | None:
+        return await super().queue_at(key) if await self._run(("EXISTS", f"{key}.msgs")) == [1] else None
 
     async def _due_times(self) -> list[float]:
         lists = await self._run(*(("LRANGE", key, 0, READ_MAX - 1) for key in self._delayed))
@@ -208,6 +238,7 @@ class Rq(Layout):
     """A list of ids, and sorted sets of scheduled and started jobs."""
 
     usual_prefix = "rq"
+    list_pattern = r"(.+?):queue:(.+)(?<!:intermediate)"
 
     def lists(self) -> list[str]:
         return self._keys("queue:{}")
@@ -228,6 +259,8 @@ class _InQueue(msgspec.Struct):
 
 class Sidekiq(Layout):
     """A list of jobs. Scheduled jobs, retries, and what each process last reported mix all queues."""
+
+    list_pattern = r"(?!rq:)(?:(.+?):)?queue:(.+)"
 
     def lists(self) -> list[str]:
         return self._keys("queue:{}")
@@ -256,6 +289,7 @@ class BullMq(Layout):
     """Lists of waiting and active ids, and sorted sets of those with a priority or a delay."""
 
     usual_prefix = "bull"
+    list_pattern = r"(.+):(.+):wait"
     _SCORES_PER_SECOND = 1000 * 4096
 
     def lists(self) -> list[str]:

@@ -50,8 +50,9 @@ class Endpoint:
             ) from None
 
     async def close(self) -> None:
-        if self._session:
-            await self._session.close()
+        session, self._session = self._session, None
+        if session:
+            await session.close()
 
 
 def _check_status(status: int) -> None:

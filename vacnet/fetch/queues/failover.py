@@ -1,0 +1,107 @@
+"""Chooses among the addresses of a queue, and notices jobs that are left behind at the others.
+
+A new worker connects to the first address that works, so the jobs there are counted. But a program that has
+failed over stays where it is, so all addresses are polled.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+
+import msgspec
+
+from vacnet.config.queue import Queue, Service
+from vacnet.fetch.queues.counts import Count
+from vacnet.fetch.queues.poller import Poller
+from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem
+
+STRANDED_POLLS = 6
+"""Jobs at another address are reported once none was taken for this many polls."""
+_MISTAKES = {
+    "queue.wrong-password",
+    "queue.no-password-needed",
+    "queue.forbidden",
+    "queue.no-database",
+    "queue.no-virtual-host",
+    "queue.bad-file",
+    "queue.status",
+    "tls.untrusted",
+}
+"""Unlike after an outage, applications may well be using a server that fails in one of these ways."""
+
+
+class _Backlog(msgspec.Struct):
+    """Jobs that wait at an address that is not in use, since one was last taken there."""
+
+    waiting: int = 0
+    waiting_in_use: int = 0
+    polls: int = 0
+    is_stranded: bool = False
+
+    def follow(self, waiting: int, waiting_in_use: int) -> None:
+        # The nodes of a cluster show one queue. While it only grows, none can show less than another did.
+        is_separate = waiting_in_use < self.waiting or waiting < self.waiting_in_use
+        self.waiting, self.waiting_in_use, self.polls = waiting, waiting_in_use, self.polls + 1
+        self.is_stranded |= is_separate and self.polls >= STRANDED_POLLS
+
+
+class Failover:
+    """All addresses of one queue, whose variables must be filled in."""
+
+    def __init__(self, queue: Queue, ca_file: str, on_change: Callable[[], None]) -> None:
+        self.queue, self.ca_file = queue, ca_file
+        self._pollers = [Poller(queue, server, ca_file, on_change) for server in queue.servers()]
+        self.in_use = self._pollers[0]
+        self._backlogs: dict[Poller, _Backlog] = {}
+
+    async def count(self) -> Count:
+        """Return the count of the address that new workers use; raises `UnavailableError`."""
+        counts = await self._poll()
+        if not counts:
+            raise UnavailableError(next(one.problem for one in self._pollers if one.problem))
+        self.in_use = min(counts, key=lambda poller: counts[poller].is_replica)
+        count = counts.pop(self.in_use)
+        others = {poller: other for poller, other in counts.items() if not other.is_replica}
+        self._follow_backlogs(others, count)
+        # Workers that have failed over are not idle, and nothing could replace them.
+        runs_elsewhere = any(other.running for other in others.values())
+        has_moved = any(one.has_moved for one in (count, *others.values()))
+        return Count(count.waiting, 1 if count.running == 0 and runs_elsewhere else count.running, has_moved)
+
+    async def _poll(self) -> dict[Poller, Count]:
+        """Return the answers in the order of the addresses. Wait for one that was down only if all are."""
+        polls = {poller: poller.poll() for poller in self._pollers}
+        if not any(await asyncio.gather(*(poll for poller, poll in polls.items() if not poller.problem))):
+            await asyncio.gather(*polls.values())
+        return {poller: count for poller, poll in polls.items() if poll.done() and (count := poll.result())}
+
+    def _follow_backlogs(self, others: dict[Poller, Count], in_use: Count) -> None:
+        self._backlogs = {
+            poller: self._backlogs.get(poller, _Backlog())
+            for poller, count in others.items()
+            if count.waiting and not count.has_moved
+        }
+        for poller, backlog in self._backlogs.items():
+            backlog.follow(others[poller].waiting, in_use.waiting)
+
+    def problems(self) -> Iterator[Problem]:
+        """Yield what the last count leaves out. An address may be secret, so it is named by its position."""
+        if self.in_use.problem or self.in_use.server.service is Service.HTTP:
+            return
+        used = self._pollers.index(self.in_use) + 1
+        for number, poller in enumerate(self._pollers, start=1):
+            address = f"address {number} of the queue's url"
+            if poller.problem and poller.problem.code in _MISTAKES:
+                yield poller.problem.about(f"no job count from {address}")
+            elif poller in self._backlogs and self._backlogs[poller].is_stranded:
+                text = f"jobs are waiting at {address}, but new workers connect to address {used}"
+                remedy = (
+                    f"restart the programs that still submit jobs to address {number}, "
+                    "and run a worker with only that address until its queue is empty"
+                )
+                yield Problem("queue.stranded", text, remedy)
+
+    async def close(self) -> None:
+        await asyncio.gather(*(poller.close() for poller in self._pollers))

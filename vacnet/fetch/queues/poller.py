@@ -1,0 +1,107 @@
+"""Polls a queue at one address, with the client that the address needs."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+from msgspec.structs import replace
+
+from vacnet.agent.queues.asking import TIMEOUT_SECONDS
+from vacnet.config.queue import Queue, Server, Service
+from vacnet.config.values import RefusedError
+from vacnet.drivers.base import HangSafeReader
+from vacnet.fetch.queues.connections import explain, invalid
+from vacnet.fetch.queues.counts import Client, Count
+from vacnet.machines.driver import UnavailableError
+from vacnet.problems import Problem, ProblemError
+
+RECONNECT_SECONDS = 60.0
+"""After a failover, a host name or a proxy leads only new connections to the new server."""
+
+
+class Poller:
+    """Stays connected between polls. The queue's variables must be filled in."""
+
+    def __init__(
+        self, queue: Queue, server: Server, ca_file: str, on_change: Callable[[], None] = lambda: None
+    ) -> None:
+        self.server = server
+        self.problem: Problem | None = None
+        """Why the last poll failed, if it did."""
+        self._has_alternatives = len(queue.servers()) > 1
+        self._make_client = partial(_make_client, queue, server, ca_file, on_change)
+        self._files = HangSafeReader(TIMEOUT_SECONDS)
+        self._client: Client | None = None
+        self._connected_at = 0.0
+        self._task: asyncio.Task[Count | None] | None = None
+
+    def poll(self) -> asyncio.Task[Count | None]:
+        """Start a poll, unless one is running. Its result is None if it fails."""
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._poll())
+        return self._task
+
+    async def close(self) -> None:
+        if self._task and self._task.cancel():
+            await asyncio.wait([self._task])
+        await self._drop_client()
+
+    async def _drop_client(self) -> None:
+        client, self._client = self._client, None
+        if client:
+            await client.close()
+
+    async def _poll(self) -> Count | None:
+        count = None
+        try:
+            count, self.problem = await self._count(), None
+        except RefusedError as error:
+            self.problem = invalid(error)
+        except ProblemError as error:
+            self.problem = error.problem
+        return count
+
+    async def _count(self) -> Count:
+        # One more attempt on an old connection, which a server or a firewall may have dropped meanwhile.
+        is_old = self._client is not None
+        seconds = TIMEOUT_SECONDS / (1 + is_old + self._has_alternatives)
+        has_moved = False
+        if self._client:
+            with suppress(UnavailableError):
+                count = await self._ask(seconds)
+                if time.monotonic() < self._connected_at + RECONNECT_SECONDS:
+                    return count
+                has_moved = count.has_moved  # only the old connection knows what has happened meanwhile
+                await self._client.close()
+        self._connected_at = time.monotonic()
+        count = await self._ask(seconds)
+        return replace(count, has_moved=has_moved or count.has_moved)
+
+    async def _ask(self, seconds: float) -> Count:
+        if self._client is None:
+            self._client = await self._files.run("the client and its certificates", self._make_client)
+        try:
+            async with asyncio.timeout(seconds):
+                return await self._client.count()
+        except Exception as error:  # noqa: BLE001 (libraries raise anything if a server answers nonsense)
+            await self._drop_client()
+            raise UnavailableError(explain(error)) from None
+
+
+def _make_client(queue: Queue, server: Server, ca_file: str, on_change: Callable[[], None]) -> Client:
+    """Make a client; this blocks. The imports are late: most sites can save their time and memory."""
+    if server.service is Service.REDIS:
+        from vacnet.fetch.queues.redis_client import RedisClient
+
+        return RedisClient(queue, server, ca_file, on_change)
+    if server.service is Service.AMQP:
+        from vacnet.fetch.queues.rabbitmq import RabbitClient
+
+        return RabbitClient(queue, server, ca_file)
+    from vacnet.fetch.queues.web import WebClient
+
+    return WebClient(queue, server, ca_file)
