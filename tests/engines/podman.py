@@ -48,7 +48,8 @@ def private_podman(home: Path, inside: Sequence[str] = ("unshare", "--net", "--m
     }
     with (
         (home / "log").open("wb") as log,
-        subprocess.Popen([*inside, *command], env=environment, stderr=log) as service,
+        # After an OOM kill, conmon leaves a file in its working directory.
+        subprocess.Popen([*inside, *command], env=environment, stderr=log, cwd=home) as service,
     ):
         try:
             wait_until_it_answers(

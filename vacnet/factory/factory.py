@@ -47,6 +47,7 @@ from vacnet.factory.event_loop import EventLoop, ObservedAgent, handlers, restor
 from vacnet.factory.health.conditions import ConditionWatch
 from vacnet.factory.health.crashes import CrashWatch
 from vacnet.factory.health.drift import DriftWatch
+from vacnet.factory.health.kills import watch_kills
 from vacnet.factory.health.user_data import watch_user_data
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity
@@ -325,6 +326,7 @@ class Factory:
             self._conditions.run(),
             self._drift.run(),
             self._rollouts.run(),
+            watch_kills(self._agent, self._manager.kills, self._warnings),
             watch_user_data(self._agent, self._sources, self._orders.tell_agent),
             self._host.follow_clock(self._deadline_at, self._apply_orders),
             feed_watchdog(self._status),
