@@ -48,7 +48,7 @@ from vacnet.factory.health.conditions import ConditionWatch
 from vacnet.factory.health.crashes import CrashWatch
 from vacnet.factory.health.drift import DriftWatch
 from vacnet.factory.health.kills import watch_kills
-from vacnet.factory.health.user_data import watch_user_data
+from vacnet.factory.health.target_files import watch_target_files
 from vacnet.factory.health.work import WorkWatch
 from vacnet.factory.host import HostClock, HostMonitor, boot_id, boot_seconds, host_identity
 from vacnet.factory.logs import log_event
@@ -163,7 +163,8 @@ class Factory:
         """Create the parts that check something regularly."""
         self._crashes = CrashWatch(self._record, self._host, self._warnings)
         self._repositories = Repositories(
-            lambda: self._targets.repositories() | self._manager.repositories(), self._use_repositories
+            lambda: self._targets.repositories(self._host.facts.declines) | self._manager.repositories(),
+            self._use_repositories,
         )
         self._credentials = CredentialWatch(self._targets, self._sources, self._host, self._warnings)
         self._commands = SiteCommands(
@@ -327,7 +328,7 @@ class Factory:
             self._drift.run(),
             self._rollouts.run(),
             watch_kills(self._agent, self._manager.kills, self._warnings),
-            watch_user_data(self._agent, self._sources, self._orders.tell_agent),
+            watch_target_files(self._agent, self._sources, self._host, self._orders.tell_agent),
             self._host.follow_clock(self._deadline_at, self._apply_orders),
             feed_watchdog(self._status),
         )

@@ -53,9 +53,10 @@ class TargetCatalog:
         """Return the machine models of all offered targets."""
         return {target.machine_model for target in self.all()}
 
-    def repositories(self) -> set[str]:
+    def repositories(self, is_declined: Callable[[str], bool]) -> set[str]:
         """Return the CernVM-FS repositories that this host must provide to machines."""
-        return {name for target in self.all() for name in target.host_repositories}
+        accepted = (target for target in self.all() if not is_declined(target.name))
+        return {name for target in accepted for name in target.host_repositories}
 
     def refused(self) -> tuple[Flaw, ...]:
         """Return the targets that are defined but not offered."""
