@@ -326,7 +326,7 @@ class Factory:
             ).run(),
             self._conditions.run(),
             self._drift.run(),
-            self._rollouts.run(),
+            self._rollouts.run(self._targets),
             watch_kills(self._agent, self._manager.kills, self._warnings),
             watch_target_files(self._agent, self._sources, self._host, self._orders.tell_agent),
             self._host.follow_clock(self._deadline_at, self._apply_orders),

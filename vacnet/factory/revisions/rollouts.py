@@ -17,7 +17,9 @@ from vacnet.factory.health.warnings import Warnings
 from vacnet.factory.health.work import MACHINES_READ, describe_end
 from vacnet.factory.host import boot_seconds, tick
 from vacnet.factory.revisions.images import Images
+from vacnet.factory.revisions.old_images import OldImages
 from vacnet.factory.revisions.watch import Revisions
+from vacnet.factory.targets import TargetCatalog
 from vacnet.machines.rows import read_outcome
 from vacnet.outcomes import Kind
 from vacnet.problems import Problem
@@ -41,10 +43,12 @@ class Rollouts(msgspec.Struct):
     warnings: Warnings
     _stops: dict[str, _Stop] = {}
 
-    async def run(self) -> None:
+    async def run(self, catalog: TargetCatalog) -> None:
+        old_images = OldImages(self.revisions.record, catalog, self.revisions.manager, self.images.drivers)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self.revisions.run())
             tasks.create_task(self.images.run())
+            tasks.create_task(old_images.run())
             while True:
                 await self._check(boot_seconds())
                 await tick(CHECK_SECONDS)
