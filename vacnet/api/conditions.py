@@ -246,7 +246,7 @@ CONDITION_KINDS: Mapping[Topic | HostCondition, ConditionKind] = {
     HostCondition.NOT_MADE: ConditionKind(
         Status.WARNING,
         (
-            "a target's machines cannot be created: a file or directory is missing, or something else, such "
+            "a target's machines cannot be created: a mount or a file is missing, or something else, such "
             f"as an image, has been unavailable for over {duration_in_words(NOT_MADE_SECONDS)}"
         ),
     ),
