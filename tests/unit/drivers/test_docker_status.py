@@ -166,6 +166,21 @@ def test_the_cause_of_a_containers_end_is_recognised(facts, known, lost):
     assert describe(ended(**facts), ContainerEvidence(**known)).lost == lost
 
 
+@pytest.mark.parametrize(
+    ("known", "lost"),
+    [
+        ({"foreign_signal_wall": 1700.0}, FOREIGN),
+        ({"foreign_signal_wall": 1600.0}, ""),
+        ({"engine_started_wall": 2300.0}, RESTARTED),
+        ({"engine_started_wall": 2400.0}, ""),
+    ],
+)
+def test_a_stop_by_the_engine_may_take_the_whole_stop_timeout(known, lost):
+    timeout = parse_container({"Id": "c", "Config": {"StopTimeout": 300}}, "m").stop_timeout_seconds
+    container = ended(exit_code=1, stop_timeout_seconds=timeout)
+    assert describe(container, ContainerEvidence(**known)).lost == lost
+
+
 def test_a_container_that_was_created_and_not_started_never_began():
     assert not describe(ended(status="created"), ContainerEvidence()).began
     assert describe(ended(), ContainerEvidence()).began

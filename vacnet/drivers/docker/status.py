@@ -17,7 +17,7 @@ or from a restart of the engine. So:
   continued after one of its processes was killed, and then succeeded, it did not run out of memory.
 - A container is *lost* if something other than itself or vacnet ended it. If it started before this boot, the
   host was rebooted. If it ended before the last start of the engine, that restart ended it, provided that a
-  signal ended it (137, 143), its exit code is unknown (255), or it ended within a minute before the start,
+  signal ended it (137, 143), its exit code is unknown (255), or it ended shortly before the start,
   while the old engine was shutting down. If it ended soon after a signal that we did not send, it was ended
   from outside vacnet.
 - If a container was created but never started, the factory stopped in between.
@@ -89,6 +89,8 @@ class Container(EngineObject):
     ended_wall: float | None = None
     memory_limit_bytes: int = 0
     stop_signal: str = "SIGTERM"
+    stop_timeout_seconds: int = 0
+    """How long the engine waits for it at `docker stop`, and when the engine itself is stopped."""
     log_path: str = ""
     disk_bytes: int = 0
     """Its disk limit; 0 means none."""
@@ -149,6 +151,7 @@ def parse_container(data: Mapping[str, Any], machine_id: str) -> Container:
         ended_wall=unix_seconds(state.get("FinishedAt")),
         memory_limit_bytes=_int_or_zero(host.get("Memory")),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
+        stop_timeout_seconds=_int_or_zero(config.get("StopTimeout")),
         log_path=str(data.get("LogPath") or ""),
         disk_bytes=_int_or_zero(labels.get(DISK_LABEL)),
         engine_limits_layer=bool(host.get("StorageOpt")) and str(driver.get("Name")) in _SIZING_DRIVERS,
@@ -335,7 +338,7 @@ ENGINE_RESTARTED = "engine restarted"
 
 ENDED_BY_ENGINE = frozenset({137, 143, 255})
 SHUTDOWN_SECONDS = 60.0
-"""How long a restart of the engine may take. It gives containers 15 s to end, and then has to start."""
+"""How long a restart of the engine may take, apart from the stop timeout of a container."""
 OUTLIVED_SECONDS = 5.0
 """If a container runs for so long after an OOM kill, the kill was not the reason for its end."""
 KILLED = SIGNAL_BASE + signal.SIGKILL
@@ -452,7 +455,7 @@ def _lost_reason(container: Container, evidence: ContainerEvidence) -> str:
         return ENGINE_RESTARTED
     signalled = evidence.foreign_signal_wall
     if signalled is not None and container.ended_wall is not None:
-        return ENDED_FROM_OUTSIDE if container.ended_wall - signalled <= SHUTDOWN_SECONDS else ""
+        return ENDED_FROM_OUTSIDE if container.ended_wall - signalled <= _stop_seconds(container) else ""
     return ""
 
 
@@ -461,4 +464,9 @@ def _ended_with_engine(container: Container, engine_started_wall: float | None) 
         return False
     ended = engine_started_wall if container.ended_wall is None else container.ended_wall
     by_signal = container.exit_code in ENDED_BY_ENGINE
-    return ended <= engine_started_wall and (by_signal or engine_started_wall - ended <= SHUTDOWN_SECONDS)
+    is_recent = engine_started_wall - ended <= _stop_seconds(container)
+    return ended <= engine_started_wall and (by_signal or is_recent)
+
+
+def _stop_seconds(container: Container) -> float:
+    return container.stop_timeout_seconds + SHUTDOWN_SECONDS
