@@ -39,8 +39,9 @@ class Saved(msgspec.Struct):
     """What survives a restart."""
 
     signal: dict[str, Kill] = msgspec.field(default_factory=dict)
+    """By target."""
     memory: dict[str, Kill] = msgspec.field(default_factory=dict)
-    """Both by target."""
+    """By target and revision, because machines of several revisions run during a rollout."""
     counted: dict[str, int] = msgspec.field(default_factory=dict)
     """By machine id, the OOM kills that were reported."""
 
@@ -89,7 +90,8 @@ class Kills:
             problem = _memory_problem(machine)
             self._context.log_event("machine.oom-kill", machine, warning=True, kills=new, why=str(problem))
             self._saved.counted[spec.id] = count
-            self._saved.memory[spec.target.name] = self._kill(machine, problem)
+            key = f"{spec.target.name} {spec.target.revision.hex()}"
+            self._saved.memory = self._recent_memory_kills() | {key: self._kill(machine, problem)}
             self._save()
 
     def _kill(self, machine: Machine, problem: TargetProblem) -> Kill:
@@ -101,24 +103,23 @@ class Kills:
 
     def signal_problems(self, targets: Mapping[str, Target]) -> Iterator[TargetProblem]:
         """Yield the warnings about stop signals. A deployment may bring the fix, but it kills workers too."""
-        for kill, target, age in self._of(self._saved.signal, targets):
-            is_current = (kill.revision, kill.stop_signal) == (target.revision, target.stop_signal)
-            if age < (UNHANDLED_SIGNAL_SECONDS if is_current else OUTDATED_SIGNAL_SECONDS):
-                yield kill.problem
+        for name, kill in self._saved.signal.items():
+            if target := targets.get(name):
+                is_current = (kill.revision, kill.stop_signal) == (target.revision, target.stop_signal)
+                if self._age(kill) < (UNHANDLED_SIGNAL_SECONDS if is_current else OUTDATED_SIGNAL_SECONDS):
+                    yield kill.problem
 
     def memory_problems(self, targets: Mapping[str, Target]) -> Iterator[TargetProblem]:
-        for kill, target, age in self._of(self._saved.memory, targets):
-            if kill.revision == target.revision and age < MEMORY_KILL_SECONDS:
+        for kill in self._recent_memory_kills().values():
+            if (target := targets.get(kill.problem.target)) and target.revision == kill.revision:
                 yield kill.problem
 
-    def _of(
-        self, kills: Mapping[str, Kill], targets: Mapping[str, Target]
-    ) -> list[tuple[Kill, Target, float]]:
-        """Return each kill with its target and age. The clock may have been set back since."""
-        wall = self._context.clock.wall()
-        return [
-            (kill, targets[name], abs(wall - kill.wall)) for name, kill in kills.items() if name in targets
-        ]
+    def _recent_memory_kills(self) -> dict[str, Kill]:
+        kills = self._saved.memory
+        return {key: kill for key, kill in kills.items() if self._age(kill) < MEMORY_KILL_SECONDS}
+
+    def _age(self, kill: Kill) -> float:
+        return abs(self._context.clock.wall() - kill.wall)  # the clock may have been set back
 
 
 def _signal_problem(target: str, sent: StopSignal) -> TargetProblem:

@@ -142,6 +142,15 @@ async def test_the_memory_warning_ends_with_a_new_revision_or_after_its_time(har
     assert not _problems(manager)
 
 
+async def test_a_kill_in_an_outdated_worker_does_not_end_the_memory_warning(harness):
+    async with harness.running() as manager:
+        outdated = await harness.started(manager, "uuid-2", replace(STAYING, revision=b"old"))
+        await _lose_tasks(harness, manager)
+        harness.engine.end(outdated, usage=Usage(oom_kills=1))
+        await harness.ended("uuid-2")
+    assert len(_problems(manager)) == 1
+
+
 async def test_a_worker_that_lost_a_task_and_later_leaves_by_its_signal_has_not_failed(harness):
     status = {"out_of_memory": True, "memory_limit_bytes": 1 << 30, "usage": Usage(oom_kills=1)}
     async with harness.running() as manager:
