@@ -1,4 +1,4 @@
-"""The tests of limits, pinning and accounting, run again in a guest that has only cgroup version 2."""
+"""The tests of limits, pinning, accounting and kills, run again in a guest that has only cgroup version 2."""
 
 from pathlib import Path
 from xml.etree import ElementTree as ET
@@ -40,7 +40,18 @@ def test_vacnet_finds_all_controllers_so_that_no_test_takes_the_way_without_them
 def test_limits_pinning_and_accounting_hold_with_cgroup_version_2(checkout, engine):
     subjects = (*SUBJECTS, *MORE_SUBJECTS[engine])
     files = " ".join(f"tests/integration/{engine}/test_{engine}_{name}.py" for name in ("limits", "life"))
-    chosen = f"-k '({' or '.join(subjects)}) and not apptainer'"
+    _assert_tests_pass(checkout, files, subjects, "not apptainer")
+
+
+@pytest.mark.parametrize("engine", ["bwrap", "docker"])
+def test_oom_kills_and_missing_handlers_are_noticed_with_cgroup_version_2(checkout, engine):
+    subjects = ("killed_at_the_memory_limit", "although_its_shell_succeeds", "raises_the_signal_again")
+    _assert_tests_pass(checkout, "tests/integration/as_is/test_interrupted_jobs.py", subjects, engine)
+
+
+def _assert_tests_pass(checkout, files, subjects, engines):
+    """Each subject must have a test, and none may be skipped. `engines` is an expression for `pytest -k`."""
+    chosen = f"-k '({' or '.join(subjects)}) and {engines}'"
     command = f"cd /srv/checkout && {PYTEST} {chosen} {files}"
     answer = checkout.run(command, seconds=SECONDS)
     print(answer.output)
