@@ -12,7 +12,9 @@ from vacnet.machines.driver import Reaction, StopSignal
 from vacnet.machines.steps import HANDLER_DUE
 
 READY = "cd $JOBOUTPUTS; echo ready >>said"
-NO_HANDLER = f"{READY}; exec $(which awk) 'BEGIN {{ system(\"echo busy >>said; sleep 999\") }}'"
+BUSY = """'BEGIN { system("mkfifo never"); print "busy" >>"said"; close("said"); getline <"never" }'"""
+"""For awk. It starts no program once it is busy, because system(3) blocks all signals for a moment."""
+NO_HANDLER = f"{READY}; exec $(which awk) {BUSY}"
 """Without a path, BusyBox would run awk inside its shell."""
 RERAISES = f"trap 'trap - TERM; kill -TERM $$' TERM; {READY}; echo busy >>said; sleep 999 & wait"
 RUN = "sh $JOBOUTPUTS/worker"
@@ -52,6 +54,19 @@ async def test_a_worker_that_raises_the_signal_again_has_handled_it(site):
     status = await _end(site, RERAISES, f"{RUN}; exit $?")
     assert status.exit_code == 143
     assert status.stop_signal == HANDLED
+
+
+@only_on(PLAIN)
+@pytest.mark.parametrize(
+    "child",
+    [
+        pytest.param("(echo busy; sleep 999; true) | tee -a said", id="a copier of its log"),
+        pytest.param(f"ln -s $(which awk) redis-cli; ./redis-cli {BUSY}", id="a client that waits for a job"),
+    ],
+)
+async def test_an_idle_script_with_a_trap_is_not_judged_by_its_helper(site, child):
+    worker = f"trap 'exit 143' TERM; {READY}; {child} & wait"
+    assert (await _end(site, worker, f"exec {RUN}")).stop_signal == HANDLED
 
 
 @pytest.mark.slow

@@ -40,7 +40,7 @@ HANDLED, FATAL, PERHAPS_FATAL, DROPPED = NOTES = ("handled", "fatal", "perhaps f
 """Notes on what the signal does to a worker. They are stored, each with its Unix time."""
 
 IGNORED_BY_DEFAULT = frozenset({signal.SIGCHLD, signal.SIGCONT, signal.SIGURG, signal.SIGWINCH})
-WAITERS = frozenset({"sleep", "tail"})
+WAITERS = frozenset({"inotifywait", "redis-cli", "sleep", "tail", "valkey-cli"})
 """Programs that scripts run to wait."""
 SHELLS = frozenset({"sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"})
 LAUNCHERS = frozenset(
@@ -145,12 +145,14 @@ class Leaving:
         return PERHAPS_FATAL if is_hidden else FATAL
 
     def _wraps_no_handler(self, shell: Candidate) -> bool:
-        """Whether a script has run a program from its start that a forwarded signal would kill."""
+        """Whether a script only wraps a worker, which a forwarded signal would kill."""
         below = [Candidate(child, self._number) for child in children(shell.process)]
+        if any(one.catches or one.ignores or self._effect_without_handler(one) == HANDLED for one in below):
+            return False
+        programs = (one.process for one in below if one.name not in WAITERS | SHELLS)
         started_by = shell.process.start + BOOT_SECONDS * processes.TICKS_PER_SECOND
-        return not any(
-            one.catches or one.ignores or self._effect_without_handler(one) == HANDLED for one in below
-        ) and any(one.process.start <= started_by and one.name not in WAITERS | SHELLS for one in below)
+        # A later program is one of the script's own jobs, and one that reads a pipe copies its log.
+        return any(one.start <= started_by and not _reads_pipe(one) for one in programs)
 
     def _note(self, effect: str) -> None:
         self._done.setdefault(effect, time.time())
