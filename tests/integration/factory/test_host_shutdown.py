@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import signal
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from tools.space import settings
 from tools.space.space import until
 from vacnet.api.answers import DrainOrder
 from vacnet.factory.control.orders import SHUTTING_DOWN
+from vacnet.record.store import DATABASE
 
 pytestmark = pytest.mark.medium
 
@@ -98,6 +100,16 @@ def test_no_machine_is_signalled_while_the_host_stays_up(factory, system_state):
 
 def test_no_factory_is_run_on_a_host_that_never_had_one(factory):
     assert run_at_shutdown(factory) == ""
+    assert not (factory.state / DATABASE).exists()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_root_does_not_open_the_record_of_another_users_factory(factory):
+    database = factory.state / DATABASE
+    database.touch()
+    shutil.chown(database, "nobody")
+    run_at_shutdown(factory)
+    assert database.stat().st_size == 0
 
 
 def test_the_factory_of_a_cloud_stops_nothing(factory):
