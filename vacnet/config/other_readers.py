@@ -15,7 +15,6 @@ from vacnet.config.variables import Assignment, read_assignments
 from vacnet.problems import Problem
 
 _QUOTE_IT = "write the value in single quotes, exactly as the worker must get it"
-_QUOTE_OR_BRACE = f"{_QUOTE_IT}, or write ${{NAME}} to insert a variable"
 
 _NO_VALUE = Problem(
     "variable.no-value",
@@ -30,12 +29,12 @@ _TWO_DOLLARS = Problem(
 _INSERTED = Problem(
     "variable.dollar-inserts",
     "vacnet replaces $NAME with a variable's value, but systemd, python-dotenv and `docker run` do not",
-    _QUOTE_OR_BRACE,
+    f"{_QUOTE_IT}, or write ${{NAME}} to insert the variable",
 )
 _KEPT = Problem(
     "variable.dollar-kept",
     "vacnet keeps $NAME because no such variable is set, but Compose replaces or removes it",
-    _QUOTE_OR_BRACE,
+    f"{_QUOTE_IT}, or set that variable on an earlier line",
 )
 _COMMENT = Problem(
     "variable.cut-at-comment",

@@ -16,6 +16,7 @@ DISPUTED = [
     ('A="a$$b"', "variable.two-dollars", "A='a$b'"),
     ("A=a$x9", "variable.dollar-kept", "A='a$x9'"),
     (r'A="a\\$x9"', "variable.dollar-kept", r"A='a\$x9'"),
+    ("A=$HOME/models", "variable.dollar-kept", "HOME=/srv\nA=$HOME/models"),
     ("A=a$HOST", "variable.dollar-inserts", "A=a${HOST}"),
     ("PASSWORD=a!$HOST", "variable.dollar-inserts", "PASSWORD='a!$HOST'"),
     ("A=a #b", "variable.cut-at-comment", "A='a #b'"),
