@@ -16,9 +16,11 @@ from vacnet.machines.driver import UnavailableError
 PATIENCE_SECONDS = 60
 
 
-async def uncounted(*askers):
+async def uncounted(*askers, **options):
     """Return what `config check` finds beside the queues of these targets."""
-    targets = [Target(name=f"shop{number}", queue=one.target.queue) for number, one in enumerate(askers)]
+    targets = [
+        Target(name=f"shop{number}", queue=one.target.queue, **options) for number, one in enumerate(askers)
+    ]
     checks = QueueChecks("")
     for target in targets:
         await checks.check(target)

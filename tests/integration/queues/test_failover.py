@@ -7,6 +7,7 @@ import pytest
 
 from tests import wording
 from tests.integration.queues.brokers import PASSWORD, Redis
+from vacnet.cli.checks.queues import QueueChecks
 from vacnet.fetch.queues.counts import Count
 from vacnet.fetch.queues.failover import STRANDED_POLLS
 
@@ -77,6 +78,14 @@ async def test_two_addresses_of_one_queue_are_neither_added_up_nor_reported(aske
 async def test_an_address_that_is_down_is_not_reported(both, first):
     first.stop()
     assert await both.warnings() == []
+
+
+@pytest.mark.parametrize("position", [0, 1])
+async def test_the_check_reports_any_address_that_does_not_answer(both, first, second, position):
+    (first, second)[position].stop()
+    problems = [problem for _, problem in await QueueChecks("").check(both.target)]
+    assert [one.code for one in problems] == ["queue.unreachable"]
+    wording.check(problems[0])
 
 
 async def test_an_address_with_a_wrong_password_is_reported(both, first):

@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import json
+import socket
 from base64 import b64encode
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
@@ -10,6 +11,7 @@ from http.client import HTTPConnection
 import psutil
 import pytest
 
+from tests import wording
 from tests.integration.examples.site import Site
 from tests.integration.queues.applications import Application
 from tests.integration.queues.asking import uncounted
@@ -101,6 +103,21 @@ async def test_counting_fails_over_and_returns_with_each_brokers_management_api(
     first.start()
     await queue.until(waiting=0)
     assert await queue.warnings() == ["queue.stranded"]
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_a_broker_that_is_passed_over_for_its_management_api_is_reported(site, rabbit, asker, hangs):
+    Application(site, "celery", rabbit.url).submit(queue="unseen")
+    with socket.socket() as api:
+        api.bind(("127.0.0.1", 0))
+        if hangs:
+            api.listen()
+        apis = f"http://127.0.0.1:{api.getsockname()[1]};{rabbit.management_url}"
+        queue = asker("celery", f"{rabbit.url};{rabbit.url}//", name="unseen", management_url=apis)
+        await queue.count()
+        (problem,) = queue.counter.problems()
+    if hangs:  # the other message has the port in it
+        wording.check(problem)
 
 
 async def test_any_name_that_the_broker_takes_is_counted(site, rabbit, asker):

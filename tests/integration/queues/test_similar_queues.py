@@ -33,6 +33,33 @@ async def test_a_queue_that_other_workers_serve_is_not_reported(redis, asker):
     assert await uncounted(asker("rq", redis.url, name="mail")) == []
 
 
+@pytest.mark.parametrize(
+    ("flags", "other", "problems"),
+    [
+        ("-Q mail", "celery", 0),
+        ("--queues=mail", "reports", 0),
+        ("-Q mail", "mails", 1),
+        ("-Q mail,reports", "reports", 1),
+        ("-Q ${QUEUES:-reports}", "reports", 1),
+        ("", "reports", 1),
+    ],
+)
+async def test_a_worker_that_lists_its_queues_is_not_told_of_unrelated_ones(
+    redis, asker, flags, other, problems
+):
+    redis.run("lpush", other, '{"headers": {"task": "send"}}')
+    command = ("celery", "worker", *flags.split())
+    assert len(await uncounted(asker("celery", redis.url, name="mail"), command=command)) == problems
+
+
+@pytest.mark.parametrize(("kind", "prefix", "problems"), [("sidekiq", "queue:", 1), ("list", "", 0)])
+async def test_only_a_plain_list_called_processing_is_taken_for_running_jobs(
+    redis, asker, kind, prefix, problems
+):
+    redis.run("lpush", f"{prefix}shop_images_processing", "one")
+    assert len(await uncounted(asker(kind, redis.url, name="shop_images_pending"))) == problems
+
+
 @pytest.mark.parametrize("kind", ["celery", "dramatiq", "sidekiq", "bullmq", "list"])
 async def test_a_queue_of_another_library_is_not_reported(redis, asker, kind):
     assert await uncounted(asker(kind, redis.url, name="default")) == []

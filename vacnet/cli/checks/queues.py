@@ -49,9 +49,10 @@ class QueueChecks:
         counter = QueueCounter()
         try:
             count = await counter.count(target, queue, self._ca_file)
-            if failover := counter.failover:
-                self._counted[target.name] = Counted(target, failover.queue, failover.in_use.server, count)
-            return counter.problems()
+            if not (failover := counter.failover):
+                return []
+            self._counted[target.name] = Counted(target, failover.queue, failover.in_use.server, count)
+            return list(failover.problems(with_outages=True))  # a misspelt address looks like an outage
         finally:
             await counter.close()
 

@@ -21,12 +21,14 @@ from vacnet.problems import Problem
 from vacnet.quantities import plural
 
 QUEUES_MAX = 10
-"""So many queues of a broker are counted, the most similar first."""
+"""At most this many queues of a broker are counted, the most similar first."""
 WATCH_SECONDS = 1.0
 """A queue from which a job is taken in this time has workers of its own."""
 SIMILARITY_MIN = 0.75
-_PARKED = re.compile(r"dead|dl[qx]|fail|error|retry|delay|processing|\.[dx]q$", re.IGNORECASE)
+_PARKED = re.compile(r"dead|dl[qx]|fail|error|retry|delay|\.[dx]q$", re.IGNORECASE)
 """In the names of queues whose messages are not meant for a worker."""
+_LISTS_QUEUES = re.compile(r"\bcelery\b.* worker\b.* (?:-Q ?|--queues[= ])([^\s$]+)(?!\S)")
+"""In the command of a Celery worker that serves only the queues that are written there."""
 
 
 class Counted(msgspec.Struct, frozen=True):
@@ -44,13 +46,16 @@ class Counted(msgspec.Struct, frozen=True):
 
     def may_mean(self, other: QueueName) -> bool:
         """Whether the target may be meant for that queue. Only Redis shows which library has filled one."""
-        if _PARKED.search(other.name):
+        holds_running_jobs = self.queue.kind is QueueKind.LIST and "processing" in other.name.lower()
+        if holds_running_jobs or _PARKED.search(other.name):
             return False
+        if self.similarity(other) >= SIMILARITY_MIN:
+            return True
+        if listed := _LISTS_QUEUES.search(" ".join(self.target.command)):
+            return other.name in listed[1].strip("'\"").split(",")
         is_library = self.queue.kind not in {QueueKind.LIST, QueueKind.RABBITMQ}
         is_same_application = self.server.service is Service.REDIS and other.prefix is None
-        if is_library and (is_same_application or other.name in USUAL_NAMES):
-            return True
-        return self.similarity(other) >= SIMILARITY_MIN
+        return is_library and (is_same_application or other.name in USUAL_NAMES)
 
 
 async def find_uncounted(
@@ -123,4 +128,5 @@ def _describe(target: Target, other: QueueName, waiting: int) -> Problem:
         f"the queue {which} has {plural(waiting, 'waiting job')}, but no target counts it, "
         f"and this target's queue ({own}) is empty"
     )
-    return Problem("queue.uncounted", text, f"if this target's workers serve it, use {setting} in `queue`")
+    remedy = f"if this target's workers serve it, use {setting} in `queue`; if other workers do, ignore this"
+    return Problem("queue.uncounted", text, remedy)

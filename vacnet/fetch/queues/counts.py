@@ -34,6 +34,9 @@ class QueueName(msgspec.Struct, frozen=True):
 class Client(Protocol):
     """Counts a queue on one server, and stays connected between questions."""
 
+    awaits_management: bool
+    """Whether the broker has answered the last question, but its management API has not."""
+
     async def count(self) -> Count:
         """Connect if necessary, and ask. After any error, the caller calls `close`."""
 

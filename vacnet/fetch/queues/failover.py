@@ -86,15 +86,16 @@ class Failover:
         for poller, backlog in self._backlogs.items():
             backlog.follow(others[poller].waiting, in_use.waiting)
 
-    def problems(self) -> Iterator[Problem]:
+    def problems(self, *, with_outages: bool = False) -> Iterator[Problem]:
         """Yield what the last count leaves out. An address may be secret, so it is named by its position."""
         if self.in_use.problem or self.in_use.server.service is Service.HTTP:
             return
         used = self._pollers.index(self.in_use) + 1
         for number, poller in enumerate(self._pollers, start=1):
             address = f"address {number} of the queue's url"
-            if poller.problem and poller.problem.code in _MISTAKES:
-                yield poller.problem.about(f"no job count from {address}")
+            problem = poller.problem
+            if problem and (with_outages or poller.is_management_at_fault or problem.code in _MISTAKES):
+                yield problem.about(f"no job count from {address}")
             elif poller in self._backlogs and self._backlogs[poller].is_stranded:
                 text = f"jobs are waiting at {address}, but new workers connect to address {used}"
                 remedy = (

@@ -21,6 +21,11 @@ from vacnet.problems import Problem, ProblemError
 
 RECONNECT_SECONDS = 60.0
 """After a failover, a host name or a proxy leads only new connections to the new server."""
+_MANAGEMENT_HANGS = Problem(
+    "queue.timeout",
+    "the server at the address in management_url did not respond in time",
+    "check the address and its scheme, and the firewalls",
+)
 
 
 class Poller:
@@ -32,6 +37,8 @@ class Poller:
         self.server = server
         self.problem: Problem | None = None
         """Why the last poll failed, if it did."""
+        self.is_management_at_fault = False
+        """Whether the broker itself answered in the last poll that failed."""
         self._has_alternatives = len(queue.servers()) > 1
         self._make_client = partial(_make_client, queue, server, ca_file, on_change)
         self._files = HangSafeReader(TIMEOUT_SECONDS)
@@ -88,7 +95,10 @@ class Poller:
             async with asyncio.timeout(seconds):
                 return await self._client.count()
         except Exception as error:  # noqa: BLE001 (libraries raise anything if a server answers nonsense)
+            self.is_management_at_fault = self._client.awaits_management
             await self._drop_client()
+            if self.is_management_at_fault and isinstance(error, TimeoutError):
+                raise UnavailableError(_MANAGEMENT_HANGS) from None
             raise UnavailableError(explain(error)) from None
 
 

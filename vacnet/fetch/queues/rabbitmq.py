@@ -102,6 +102,7 @@ class RabbitClient:
         self._channel: AbstractChannel | None = None
         self._ready: dict[str, int] = {}
         self._handled: int | None = None
+        self.awaits_management = False
 
     async def count(self) -> Count:
         self._link.renew_limit()
@@ -110,7 +111,9 @@ class RabbitClient:
         has_moved = any(ready < before.get(name, 0) for name, ready in self._ready.items())
         if self._api is None:
             return Count(waiting, None, has_moved)
+        self.awaits_management = True
         found = {name: await self._api.statistics(name) for name in self._ready}
+        self.awaits_management = False
         handled = sum(one.message_stats.deliver_get + one.message_stats.ack for one in found.values())
         has_moved |= self._handled is not None and handled > self._handled
         self._handled = handled

@@ -46,6 +46,8 @@ class _Snapshot(msgspec.Struct, frozen=True):
 class RedisClient:
     """A `Client` for all kinds of queues on Redis."""
 
+    awaits_management = False
+
     def __init__(self, queue: Queue, server: Server, ca_file: str, on_change: Callable[[], None]) -> None:
         self._link = Link(server, ca_file)
         self._redis = RedisConnection(self._link)

@@ -90,6 +90,8 @@ class _Path:
 class WebClient:
     """A `Client` for the kind `http`."""
 
+    awaits_management = False
+
     def __init__(self, queue: Queue, server: Server, ca_file: str) -> None:
         if queue.token and "@" in urlsplit(server.url).netloc:
             raise RefusedError("token and a user in url cannot both be set")
