@@ -41,7 +41,7 @@ class Poller:
         """Whether the broker itself answered in the last poll that failed."""
         self._has_alternatives = len(queue.servers()) > 1
         self._make_client = partial(_make_client, queue, server, ca_file, on_change)
-        self._files = HangSafeReader(TIMEOUT_SECONDS)
+        self._files = HangSafeReader()
         self._client: Client | None = None
         self._connected_at = 0.0
         self._task: asyncio.Task[Count | None] | None = None
