@@ -57,6 +57,11 @@ def test_a_job_that_has_not_started_counts_with_its_wait_so_far():
     assert waits_of(queue, 100) == Waits(jobs=4, started=3, mean_seconds=22.5, p95_seconds=50)
 
 
+def test_a_job_that_has_yet_to_arrive_has_no_wait():
+    queue = JobQueue(Payload(traced=(Arrival(0), Arrival(500))), 1000, "")
+    assert waits_of(queue, 100) == Waits(jobs=1, started=0, mean_seconds=100, p95_seconds=100)
+
+
 @pytest.mark.parametrize(("slow", "p95"), [(5, 1), (6, 90)])
 def test_the_95th_percentile_is_the_longest_wait_of_19_in_20_jobs(slow, p95):
     queue = JobQueue(Payload(jobs=((0, 100),)), 90, "")

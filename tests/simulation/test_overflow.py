@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from tests.simulation.test_spares import now_running, waits
+from tests.simulation.test_spares import now_running
 from tests.simulation.workers import HOUR, Run, at_hour
 from vacnet.agent.events import HostChanged, HostFacts
 from vacnet.agent.overflow import HeldBack
@@ -53,7 +53,7 @@ def held_back(run, target="ci"):
 @pytest.mark.parametrize(("hosts", "size", "jobs"), [(4, 200, 24), (2, 8, 1), (4, 200, 32)])
 def test_jobs_that_fit_at_home_stay_there(options, hosts, size, jobs):
     run = site(options, burst(jobs), cloud(size, delay=1), hosts).until(400)
-    assert (len(waits(run)), rented(run), held_back(run)) == (jobs, [], HeldBack.NO_JOBS)
+    assert (run.jobs_started("ci"), rented(run), held_back(run)) == (jobs, [], HeldBack.NO_JOBS)
 
 
 @every_worker
@@ -74,7 +74,7 @@ def test_a_queue_that_is_never_empty_but_moves_quickly_sends_nothing():
     )
     run = site(WORKERS["says when it has a job"], payload.replace("4]", "6]", 1), hosts=1, processors=4)
     run.until(900)
-    assert (20 < max(waits(run)) < DELAY, rented(run)) == (True, [])
+    assert (20 < max(run.waits("ci")) < DELAY, rented(run)) == (True, [])
 
 
 def test_later_jobs_wait_for_their_own_delay():
@@ -172,7 +172,7 @@ def test_a_target_that_fits_only_in_reserve_recovers_from_a_back_off():
     options = WORKERS["says when it has a job"] + "min_processors = 16\nbackoff_seconds = 60\n"
     run = site(options, "stuck_jobs = 1\n" + burst(3, at=HOUR), cloud(64), hosts=1).until(HOUR)
     assert 2 <= run.useless("ci") <= 12
-    assert len(waits(run.until(1.25 * HOUR))) == len(now_running(run)) == 3
+    assert run.until(1.25 * HOUR).jobs_started("ci") == len(now_running(run)) == 3
 
 
 @pytest.mark.parametrize(("jobs", "too_many"), [(32, 0), (40, 8)])
@@ -181,4 +181,4 @@ def test_jobs_wait_for_workers_at_home_that_are_still_starting(jobs, too_many):
     arrivals = [[at_hour(60), 11], [at_hour(66), jobs - 11]]
     payload = f"counts_running = false\nwork_seconds = 1800\nboot_seconds = [6, 7]\njobs = {arrivals}"
     run = site(WORKERS["stays"], payload, cloud(delay=2), hosts=1, processors=32).until(300)
-    assert (len(waits(run)), len(rented(run))) == (jobs, too_many)
+    assert (run.jobs_started("ci"), len(rented(run))) == (jobs, too_many)

@@ -23,11 +23,6 @@ def spare(count, options=""):
     return f"{COUNTED}spare_machines = {count}\n{options}"
 
 
-def waits(run, target="ci"):
-    found = run.space.workloads[target].queue.waits(run.clock.now)
-    return [seconds for seconds, jobs in found for _ in range(jobs)]
-
-
 def now_running(run, target="ci"):
     return [one for one in run.machines(target) if one.ended is None]
 
@@ -43,14 +38,14 @@ def test_exactly_the_spare_machines_wait_and_are_neither_jobs_nor_useless(hosts,
 def test_jobs_start_at_once_although_machines_need_a_minute_to_boot():
     jobs = f"jobs = {[[at_hour(200 + 45 * number), 1] for number in range(30)]}"
     run = Run(3, 8, {"ci": (spare(2), SLOW_BOOT + jobs)}).until(HOUR / 2)
-    assert (max(waits(run)) < 1, len(run.machines("ci")), run.useless("ci")) == (True, 32, 0)
+    assert (max(run.waits("ci")) < 1, len(run.machines("ci")), run.useless("ci")) == (True, 32, 0)
 
 
 @pytest.mark.parametrize("options", ["", "jobs_per_processor = 1\nmax_processors = 4"])
 def test_a_burst_waits_no_longer_than_without_spare_machines_and_leaves_only_them(options):
     payload = f"{SLOW_BOOT}jobs = [[0.1, 20]]\n" + "jobs_per_processor = 1\n" * bool(options)
     runs = [Run(3, 8, {"ci": (spare(count, options), payload)}).until(HOUR / 3) for count in (0, 2)]
-    assert mean(waits(runs[1])) < mean(waits(runs[0]))
+    assert mean(runs[1].waits("ci")) < mean(runs[0].waits("ci"))
     assert (len(now_running(runs[1])), runs[1].useless("ci")) == (2, 0)
 
 
@@ -65,7 +60,7 @@ def test_spare_machines_give_way_to_the_jobs_of_another_target_and_come_back(siz
     jobs = f"work_seconds = 600\njobs = [[0.1, {16 // size}]]"
     targets = {"ci": (spare(6), SLOW_BOOT + NO_JOBS), "other": (f"{COUNTED}min_processors = {size}", jobs)}
     run = Run(4, 4, targets).until(450)
-    assert (run.processors(), max(waits(run, "other")) < 30) == ({"other": 16}, True)
+    assert (run.processors(), max(run.waits("other")) < 30) == ({"other": 16}, True)
     assert (run.until(1500).processors(), len(run.machines("ci")), run.useless("ci")) == ({"ci": 6}, 12, 0)
 
 
@@ -100,13 +95,13 @@ def test_a_spare_machine_is_replaced_before_its_time_gets_short_and_one_is_alway
     jobs = f"jobs = {[[at_hour(seconds), 1] for seconds in (730, 1500, 2300)]}"
     run = Run(2, 4, {"ci": (spare(1, "max_wallclock_seconds = 7200"), SLOW_BOOT + jobs)}).until(HOUR)
     lives = [(one.ended or HOUR) - one.began for one in run.machines("ci") if one.kind is not Kind.OK]
-    assert (max(waits(run)) < 1, max(lives) < 900, run.useless("ci")) == (True, True, 0)
+    assert (max(run.waits("ci")) < 1, max(lives) < 900, run.useless("ci")) == (True, True, 0)
 
 
 def test_jobs_that_nobody_can_take_are_set_aside_and_do_not_keep_the_site_full():
     jobs = "stuck_jobs = 50\njobs = [[0.9, 1]]"
     run = Run(3, 4, {"ci": (spare(2, "find_work_seconds = 60"), jobs)}).until(HOUR)
-    assert (run.status("ci").jobs_set_aside, max(waits(run)) < 1) == (50, True)
+    assert (run.status("ci").jobs_set_aside, max(run.waits("ci")) < 1) == (50, True)
     assert len(run.machines("ci", since=HOUR / 2)) <= 10
 
 
@@ -116,13 +111,13 @@ def test_a_job_that_was_set_aside_is_tried_again_although_no_spare_machine_fits_
     with monkeypatch.context() as hanging:
         hanging.setattr(Workload, "_look", lambda *_: None)
         assert run.until(90).status("ci").jobs_set_aside == 1
-    assert max(waits(run.until(600))) < 200
+    assert max(run.until(600).waits("ci")) < 200
 
 
 def test_a_spare_machine_has_not_missed_a_job_that_was_taken_since_the_queue_was_asked():
     options = spare(2, "find_work_seconds = 90\nwork_seconds = 400")
     run = Run(1, 4, {"ci": (options, SLOW_BOOT + "jobs = [[0, 1]]")}).until(HOUR / 2)
-    assert (len(waits(run)), run.useless("ci")) == (1, 0)
+    assert (run.jobs_started("ci"), run.useless("ci")) == (1, 0)
 
 
 def test_spare_machines_that_fail_are_replaced_slowly():

@@ -30,11 +30,6 @@ def jobs(*batches, seconds):
     return f"jobs = {[[at_hour(at), count] for at, count in batches]}\nwork_seconds = {seconds}\n"
 
 
-def waits(run, target="app"):
-    found = run.space.workloads[target].queue.waits(run.clock.now)
-    return [seconds for seconds, count in found for _ in range(count)]
-
-
 def finished(run):
     workload = run.space.workloads["app"]
     return workload.moves - len(workload.queue.taken_at)
@@ -48,7 +43,7 @@ def test_no_job_costs_no_machine(site):
 def test_long_jobs_get_one_worker_each_and_all_finish(site, hosts, processors, count):
     run = site(jobs((20, count), seconds=300), hosts=hosts, processors=processors).until(800)
     assert (len(run.machines("app")), finished(run), run.processors()) == (count, count, {})
-    assert max(waits(run)) < 35
+    assert max(run.waits("app")) < 35
 
 
 def test_a_thousand_tiny_jobs_start_few_workers(site):
@@ -61,13 +56,13 @@ def test_a_thousand_tiny_jobs_start_few_workers(site):
 def test_a_job_a_second_needs_few_machines_and_hardly_waits(site):
     run = site("jobs_per_hour = 3600\nwork_seconds = 1\nboot_seconds = 8").until(HOUR / 2)
     assert len(run.machines("app")) <= 30
-    assert mean(waits(run)) < 0.5
+    assert mean(run.waits("app")) < 0.5
 
 
 def test_workers_leave_in_steps_and_the_last_after_idle_seconds(site):
     run = site(jobs((20, 300), seconds=10)).until(500)
     times = [at for at, _ in run.asked_to_leave]
-    assert 110 <= times[-1] - (20 + max(waits(run))) <= 140
+    assert 110 <= times[-1] - (20 + max(run.waits("app"))) <= 140
     assert sum(at < times[0] + 3 for at in times) <= len(times) / 8
     assert len({what.uuid for _, what in run.asked_to_leave}) == len(times) == len(run.machines("app"))
 
@@ -101,7 +96,7 @@ def test_a_filler_that_ends_on_its_signal_lets_large_jobs_start_within_a_minute(
     ci = ASKS + "target_share = 100\nmin_processors = 4", jobs((300, 1), (400, 3), seconds=300)
     run = site("work_seconds = 14400\nsignal_seconds = 10", hosts=2, ci=ci)
     assert run.until(295).processors() == {"app": 32}
-    assert max(waits(run.until(500), "ci")) < 60
+    assert max(run.until(500).waits("ci")) < 60
 
 
 def test_a_drained_host_empties_and_others_take_over(site):
@@ -109,7 +104,7 @@ def test_a_drained_host_empties_and_others_take_over(site):
     node = max(run.nodes, key=lambda one: len(one.workers))
     node.tell(HostChanged(HostFacts(draining="repair")))
     assert (run.until(120).clock.now, node.workers) == (120, {})
-    assert max(waits(run.until(300))) < 25
+    assert max(run.until(300).waits("app")) < 25
 
 
 @pytest.mark.parametrize("change", ["hold", "removal", "no idle_seconds"])
@@ -189,7 +184,7 @@ def test_workers_that_exit_at_once_without_an_error_back_off_and_are_reported(si
 def test_a_job_that_no_worker_takes_neither_fills_the_site_nor_blocks_others(site):
     run = site(jobs((1200, 5), seconds=100) + "stuck_jobs = 1").until(1190)
     assert len(run.machines("app")) <= 6
-    assert max(waits(run.until(1300))) < 25
+    assert max(run.until(1300).waits("app")) < 25
 
 
 def test_a_backlog_that_no_worker_takes_does_not_keep_the_site_full():
@@ -202,7 +197,7 @@ def test_workers_that_leave_with_one_long_job_do_not_make_the_others_look_idle()
     queue, lengths = run.space.workloads["app"].queue, iter([20] * 10 + [9000] * 10)
     take = queue.take
     queue.take = lambda now: take(now) and next(lengths)
-    assert max(waits(run.until(3100))) < 15
+    assert max(run.until(3100).waits("app")) < 15
 
 
 def test_a_start_that_hangs_holds_up_its_job_for_ten_minutes_at_most(site, monkeypatch):
@@ -228,7 +223,7 @@ def test_jobs_go_to_another_host_if_workers_hang_on_one(site):
     workload = run.space.workloads["app"]
     look = workload._look
     workload._look = lambda worker: worker.factory == run.machines("app")[0].factory or look(worker)
-    assert max(waits(run.until(200))) < 55
+    assert max(run.until(200).waits("app")) < 55
     assert {one.kind for one in run.until(900).machines("app")} == {Kind.OK}
 
 

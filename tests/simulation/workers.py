@@ -47,6 +47,14 @@ class Run:
     def useless(self, target, since=0.0):
         return sum(span.kind is Kind.NOWORK for span in self.machines(target, since))
 
+    def waits(self, target):
+        """Return how long each job has waited so far, whether or not it has started."""
+        found = self.space.workloads[target].queue.waits(self.clock.now)
+        return [seconds for seconds, jobs in found for _ in range(jobs)]
+
+    def jobs_started(self, target):
+        return len(self.space.workloads[target].queue.taken_at)
+
     def processors(self):
         """Return the processors that each target has now."""
         found = Counter()

@@ -65,7 +65,8 @@ class JobQueue:
 
     def waits(self, now: float) -> Iterator[tuple[float, int]]:
         """Yield each wait with the number of jobs that had it. Jobs that still wait count until `now`."""
-        for arrival, before in zip(self.arrivals, self._totals, strict=False):
+        arrived = self.arrivals[: bisect_right(self._times, now)]
+        for arrival, before in zip(arrived, self._totals, strict=False):
             taken_at = self.taken_at[before : before + arrival.jobs]
             yield from ((at - arrival.at, 1) for at in taken_at)
             if left := arrival.jobs - len(taken_at):
