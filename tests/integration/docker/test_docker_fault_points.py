@@ -1,4 +1,4 @@
-"""A factory with containers, killed around every durable write and engine call, and at random, costs nothing.
+"""A factory with containers, killed around every engine call, and at random, costs nothing.
 
 The stories are those of the process driver (tests/integration/faults), each with a factory and containers of
 its own; after the kill a plain factory comes to rest, and what the payloads wrote is held against its record.
@@ -18,9 +18,8 @@ from tests.integration.faults.dying import lose_record
 from tests.integration.faults.engine_space import PATIENCE_SECONDS
 from tests.integration.faults.fate import STAR, Fate
 from tests.integration.faults.scene import directory
-from tests.integration.faults.stories import CROWD, STORIES
+from tests.integration.faults.stories import CROWD, STORIES, engine_points_of
 from tools.space.space import until
-from vacnet.machines.lifecycle import fault_points
 
 pytestmark = [pytest.mark.engine("docker"), pytest.mark.timeout(1200)]
 
@@ -39,9 +38,6 @@ LOAD = {
     "refused": "no-program",
 }
 STOPPED, FIZZLED, REFUSED = "100 ", "700 fizzled", ("500 ", "600 ")
-ROWS = tuple(dict.fromkeys(point.split(".", maxsplit=1)[0] for point in fault_points()))
-FEW = ("starting-next",)
-"""Where engine and record can come apart most; the others are slow together, not each."""
 
 Tell = Callable[[str, object], None]
 
@@ -77,11 +73,9 @@ def _between(stage, member, story):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "row", [row if row in FEW else pytest.param(row, marks=pytest.mark.slow) for row in ROWS]
-)
-def test_a_kill_at_any_fault_point_of_a_row_costs_no_container(image, row, record_property):
-    points = [point for point in fault_points() if point.startswith(f"{row}.")]
+@pytest.mark.parametrize("row", STORIES)
+def test_a_kill_in_any_row_of_the_life_cycle_costs_no_container(image, row, record_property):
+    points = engine_points_of(row)
     with ThreadPoolExecutor(AT_ONCE) as pool:
         wrong = list(pool.map(lambda point: _play(image, STORIES[row], point), points))
     bad = [(point, lines) for point, lines in zip(points, wrong, strict=True) if lines]

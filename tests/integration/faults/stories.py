@@ -13,6 +13,7 @@ from types import MappingProxyType
 
 from tests.integration.faults.fate import ADOPTED, Fate
 from tests.integration.faults.payloads import MISSING
+from vacnet.machines.lifecycle import fault_points
 
 STARTED = "starting-next.engine.start.after"
 RUNS = "starting-next.record.started.after"
@@ -90,3 +91,17 @@ STORIES: Mapping[str, Story] = MappingProxyType(
         "ended-over": Story(before="running-over.record.finish.after", ends=True),
     }
 )
+
+
+def points_of(row: str) -> list[str]:
+    """Return all fault points of a row."""
+    return [point for point in fault_points() if point.startswith(f"{row}.")]
+
+
+def engine_points_of(row: str) -> list[str]:
+    """Return the fault points beside a row's engine calls, or its last one if it has no such call.
+
+    The other steps are the same code for every engine, and processes are tested at all points.
+    """
+    points = points_of(row)
+    return [point for point in points if ".engine." in point] or points[-1:]

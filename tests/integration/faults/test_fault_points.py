@@ -13,22 +13,20 @@ import pytest
 
 from tests.integration.faults.kinds import KINDS, PROCESS, Kind
 from tests.integration.faults.scene import play
-from tests.integration.faults.stories import STORIES
+from tests.integration.faults.stories import STORIES, engine_points_of, points_of
 from vacnet.machines.lifecycle import fault_points
 
 AT_ONCE = 4
 """Scenes that are played side by side: most of their time they wait."""
 
-FEW = ("starting-next", "running-over")
-"""Rows that are not slow: a start and an end."""
 ROWS = tuple(dict.fromkeys(point.split(".", maxsplit=1)[0] for point in fault_points()))
 
 Tell = Callable[[str, object], None]
 
 
 def _costs(row: str, kind: Kind, passing: int, tell: Tell) -> str:
-    """Play every point of a row and return what was wrong, point by point."""
-    points = [point for point in fault_points() if point.startswith(f"{row}.")]
+    """Play the points of a row and return what was wrong, point by point."""
+    points = points_of(row) if kind is PROCESS else engine_points_of(row)
     with ThreadPoolExecutor(AT_ONCE) as pool:
         wrong = list(pool.map(lambda point: play(STORIES[row], kind, point, passing), points))
     bad = [(point, lines) for point, lines in zip(points, wrong, strict=True) if lines]
@@ -40,9 +38,7 @@ def _costs(row: str, kind: Kind, passing: int, tell: Tell) -> str:
 
 @pytest.mark.slow
 @KINDS
-@pytest.mark.parametrize(
-    "row", [row if row in FEW else pytest.param(row, marks=pytest.mark.slow) for row in ROWS]
-)
+@pytest.mark.parametrize("row", ROWS)
 def test_a_kill_at_any_fault_point_of_a_row_costs_nothing(
     row: str, kind: Kind, record_property: Tell
 ) -> None:

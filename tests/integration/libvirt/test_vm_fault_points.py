@@ -1,4 +1,4 @@
-"""A factory with virtual machines, killed around writes and engine calls, and at random, costs nothing.
+"""A factory with virtual machines, killed around every engine call, and at random, costs nothing.
 
 The stories are those of the process driver (tests/integration/faults), all of them; what their machines are
 stands in `vm_payloads`.
@@ -22,19 +22,16 @@ from tests.integration.faults.dying import lose_record
 from tests.integration.faults.engine_space import PATIENCE_SECONDS
 from tests.integration.faults.fate import STAR, Fate
 from tests.integration.faults.scene import directory
-from tests.integration.faults.stories import NOT_FOR_VMS, STORIES
+from tests.integration.faults.stories import NOT_FOR_VMS, STORIES, engine_points_of
 from tests.integration.libvirt.vm_payloads import LONG, NO_PROGRAM, SHORT, options_of
 from tests.integration.libvirt.vm_space import sector, vm_space
 from tools.space.space import until
-from vacnet.machines.lifecycle import fault_points
 
 pytestmark = [pytest.mark.engine("libvirt"), pytest.mark.timeout(1200)]
 
 AT_ONCE = 2
 """Scenes that are played side by side: so many machines run."""
 ROWS = tuple(row for row in STORIES if row not in NOT_FOR_VMS)
-FEW = ("starting-next",)
-"""Where libvirt and record can come apart most; the others are slow together, not each."""
 WORDS = ("100 ", "200 ended", "700 fizzled")
 REFUSED = "500 "
 """As begins what is said of a start that QEMU refused, or in the midst of which it was killed."""
@@ -81,11 +78,9 @@ def _words_of(pid):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "row", [row if row in FEW else pytest.param(row, marks=pytest.mark.slow) for row in ROWS]
-)
-def test_a_kill_at_any_fault_point_of_a_row_costs_no_virtual_machine(libvirt, row, record_property):
-    points = [point for point in fault_points() if point.startswith(f"{row}.")]
+@pytest.mark.parametrize("row", ROWS)
+def test_a_kill_in_any_row_of_the_life_cycle_costs_no_virtual_machine(libvirt, row, record_property):
+    points = engine_points_of(row)
     with ThreadPoolExecutor(AT_ONCE) as pool:
         wrong = list(pool.map(lambda point: _play(libvirt, STORIES[row], point), points))
     bad = [(point, lines) for point, lines in zip(points, wrong, strict=True) if lines]

@@ -1,4 +1,4 @@
-"""A factory of a real project, killed at every step of a server's life, loses nothing and leaves nothing.
+"""A factory of a real project, killed around every engine call, loses nothing and leaves nothing.
 
 The stories are those of the process driver (tests/integration/faults), without bystanders.
 """
@@ -13,10 +13,9 @@ from tests.integration.faults.dying import lose_record
 from tests.integration.faults.fate import STAR, Fate
 from tests.integration.faults.payloads import MISSING
 from tests.integration.faults.scene import directory
-from tests.integration.faults.stories import NOT_FOR_VMS, RUNS, STOPS, STORIES, Story
+from tests.integration.faults.stories import NOT_FOR_VMS, RUNS, STOPS, STORIES, Story, engine_points_of
 from tests.integration.openstack.guests import DONE
 from tests.integration.openstack.server_space import server_space, wait_for
-from vacnet.machines.lifecycle import fault_points
 
 pytestmark = [pytest.mark.engine("openstack"), pytest.mark.slow, pytest.mark.timeout(1200)]
 
@@ -68,8 +67,8 @@ def _kill(stage, story, point):
 
 
 @pytest.mark.parametrize("row", SERVER_STORIES)
-def test_a_kill_at_any_fault_point_of_a_row_costs_no_server(cloud, row, record_property):
-    points = [point for point in fault_points() if point.startswith(f"{row}.")]
+def test_a_kill_in_any_row_of_the_life_cycle_costs_no_server(cloud, row, record_property):
+    points = engine_points_of(row)
     with ThreadPoolExecutor(AT_ONCE) as pool:
         wrong = list(pool.map(lambda point: _play(SERVER_STORIES[row], point), points))
     bad = [(point, lines) for point, lines in zip(points, wrong, strict=True) if lines]
